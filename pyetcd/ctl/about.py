@@ -10,7 +10,7 @@ from pyetcd.version import ETCD_VERSION, VERSION, major_minor
 
 @click.command("version", cls=GoCommand)
 @arguments("")
-def version(args: tuple[str, ...]) -> None:
+def version() -> None:
     """Print the versions of etcdctl, its API and this program."""
     # Scripts parse the first line and compare it with etcd version numbers.
     click.echo(f"etcdctl version: {ETCD_VERSION}\nAPI version: {major_minor(ETCD_VERSION)}")
@@ -20,7 +20,7 @@ def version(args: tuple[str, ...]) -> None:
 @click.command("options", cls=GoCommand)
 @arguments("")
 @click.pass_context
-def options(ctx: click.Context, args: tuple[str, ...]) -> None:
+def options(ctx: click.Context) -> None:
     """Print the global flags."""
     root = ctx.find_root()
     formatter = root.make_formatter()

@@ -5,7 +5,7 @@ from typing import Final
 import click
 from click.shell_completion import get_completion_class
 
-from pyetcd.ctl.grammar import GoCommand, arguments
+from pyetcd.ctl.grammar import GoCommand, raw_arguments
 from pyetcd.ctl.v3.connection import bad_arguments
 
 _SHELLS: Final = ("bash", "zsh", "fish", "powershell")
@@ -125,7 +125,7 @@ Register-ArgumentCompleter -Native -CommandName {name} -ScriptBlock {{
 
 
 @click.command("completion", cls=GoCommand)
-@arguments("<bash|zsh|fish|powershell>")
+@raw_arguments("<bash|zsh|fish|powershell>")
 @click.pass_context
 def completion(ctx: click.Context, args: tuple[str, ...]) -> None:
     """Print a shell completion script for commands, flags, keys and files.

@@ -8,7 +8,7 @@ from typing import Final
 
 import click
 
-from pyetcd.ctl.grammar import GoCommand, arguments, string, switch
+from pyetcd.ctl.grammar import GoCommand, raw_arguments, string, switch
 from pyetcd.ctl.long_work import Notes, progress, text_of
 from pyetcd.ctl.settings import Exit, Failed
 from pyetcd.ctl.v2.connection import refuse
@@ -50,7 +50,7 @@ def backup(data_dir: str, wal_dir: str, backup_dir: str, backup_wal_dir: str) ->
 
 
 @click.command("doctor", cls=GoCommand)
-@arguments("<data directory>...")
+@raw_arguments("<data directory>...")
 @string("--wal-dir", text="WAL directory, if it is outside the data directory")
 @switch("--repair", text="repair the files, and keep a copy of all removed data")
 def doctor(args: tuple[str, ...], wal_dir: str, repair: bool) -> None:

@@ -148,9 +148,30 @@ class GoGroup(click.Group):
         ctx.exit()
 
 
-def arguments(usage: str) -> Callable[[Any], Any]:
-    """Add positional arguments, which the command validates itself to match etcdctl's errors."""
+def raw_arguments(usage: str) -> Callable[[Any], Any]:
+    """Add positional arguments, which the command receives as `args` and validates itself."""
     return click.argument("args", nargs=-1, metavar=usage, shell_complete=_proposals)
+
+
+def arguments(usage: str, wrong: Failed | None = None) -> Callable[[Any], Any]:
+    """Add the arguments in `usage`, such as "<key> [file]", and pass them on by position.
+
+    If their number is wrong, the command raises `wrong`. Without it, extra arguments are ignored.
+    """
+    names = usage.split()
+    required = sum(name.startswith("<") for name in names)
+
+    def decorate(function: Callable[..., None]) -> Any:
+        @raw_arguments(usage)
+        @wraps(function)
+        def command(args: tuple[str, ...], **flags: Any) -> None:
+            if wrong is not None and not required <= len(args) <= len(names):
+                raise wrong
+            function(*args[: len(names)], **flags)
+
+        return command
+
+    return decorate
 
 
 def coroutine_command(
@@ -160,19 +181,16 @@ def coroutine_command(
 ) -> Callable[[Callable[..., Awaitable[None]]], Any]:
     """Make a command from a coroutine that receives a client, the arguments and the flags.
 
-    `usage` names the arguments. If their number is wrong, the command raises `wrong`, or ignores
-    extra arguments if `wrong` is None. `run(settings, action)` must call `action` with a client.
+    `usage` and `wrong` are as in `arguments`. `run(settings, action)` must call `action` with a
+    client.
     """
 
     def decorate(action: Callable[..., Awaitable[None]]) -> Any:
-        @arguments(usage)
+        @arguments(usage, wrong)
         @pass_settings
         @wraps(action)
-        def command(settings: Settings, /, args: tuple[str, ...], **flags: Any) -> None:
-            count = len(usage.split())
-            if wrong is not None and len(args) != count:
-                raise wrong
-            run(settings, lambda client: action(client, *args[:count], **flags))
+        def command(settings: Settings, /, *args: str, **flags: Any) -> None:
+            run(settings, lambda client: action(client, *args, **flags))
 
         return command
 

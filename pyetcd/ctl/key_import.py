@@ -4,7 +4,7 @@ from typing import Any, Final
 
 import click
 
-from pyetcd.ctl.grammar import GoCommand, arguments, string
+from pyetcd.ctl.grammar import GoCommand, raw_arguments, string
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v2.snapshot_import import import_ as import_snapshot
 from pyetcd.ctl.v3.arguments import encoded
@@ -25,7 +25,7 @@ _SHOWN_KEYS: Final = 5
 @string("--prefix", text="folder to prepend to each name")
 @string("--strip-prefix", text="folder to remove from each name first")
 @preview_flags
-@arguments("<file>")
+@raw_arguments("<file>")
 @pass_settings
 def import_(
     settings: Settings,

@@ -15,14 +15,14 @@ def monitoring() -> None:
 
 @monitoring.command("alerts")
 @arguments("")
-def alerts(args: tuple[str, ...]) -> None:
+def alerts() -> None:
     """Print alerting rules for the rule_files setting of Prometheus."""
     click.echo(files("pyetcd.monitoring").joinpath("alerts.yaml").read_text("utf-8"), nl=False)
 
 
 @monitoring.command("dashboard")
 @arguments("")
-def dashboard(args: tuple[str, ...]) -> None:
+def dashboard() -> None:
     """Print a dashboard to import into Grafana."""
     import json
 

@@ -38,7 +38,7 @@ CLIENT_PORT: Final = 2379
 
 
 @click.command("restore", cls=GoCommand)
-@arguments("<file>")
+@arguments("<file>", bad_arguments("snapshot restore requires exactly one argument"))
 @string("--name", text="member to restore (default: all members)")
 @string("--data-dir", text="data directory (default: NAME.etcd), or the parent of several")
 @string("--wal-dir", text="WAL directory, if it is outside the data directory")
@@ -57,7 +57,7 @@ CLIENT_PORT: Final = 2379
 @click.option("--from", "start", default="", help="full backup to start from, in a --backup-dir")
 @interrupted_by_signals()
 def restore(
-    args: tuple[str, ...],
+    location: str,
     name: str,
     data_dir: str,
     wal_dir: str,
@@ -86,10 +86,8 @@ def restore(
         skip_past,
     )
 
-    if len(args) != 1:
-        raise bad_arguments("snapshot restore requires exactly one argument")
     step = _skipped_revisions(bump_revision, mark_compacted)
-    source = parse_source(args[0])
+    source = parse_source(location)
     urls_map = _new_cluster(name, initial_cluster, initial_advertise_peer_urls)
     if initial_advertise_peer_urls or len(urls_map) == 1:
         name = name or (DEFAULT_NAME if DEFAULT_NAME in urls_map else next(iter(urls_map)))

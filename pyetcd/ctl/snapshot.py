@@ -38,38 +38,36 @@ def snapshot() -> None:
 
 
 @snapshot.command("save")
-@arguments("<file>")
+@arguments("<file>", bad_arguments("snapshot save expects one argument <filename>"))
 @pass_settings
 @interrupted_by_signals()
-def save(settings: Settings, args: tuple[str, ...]) -> None:
+def save(settings: Settings, file: str) -> None:
     """Save a backup of the cluster to a file, which etcd can restore too.
 
     It contains every acknowledged write. If authentication is enabled, only root may save it.
     """
     from pyetcd.ctl.archive import parse_source
 
-    if len(args) != 1:
-        raise bad_arguments("snapshot save expects one argument <filename>")
-    if not isinstance(parse_source(args[0]), Path):
+    if not isinstance(parse_source(file), Path):
         raise bad_arguments(
             "snapshot save writes a local file; for S3, set --backup-dir on members"
         )
-    version, has_leader = asyncio.run(_save(settings, Path(args[0])))
+    version, has_leader = asyncio.run(_save(settings, Path(file)))
     if not has_leader:
         click.echo(
             "Warning: the cluster has no leader, so the newest writes may be missing from the"
             " snapshot; save another one once the cluster has quorum",
             err=True,
         )
-    click.echo(f"Snapshot saved at {args[0]}")
+    click.echo(f"Snapshot saved at {file}")
     if version:
         click.echo(f"Server version {version}")
 
 
 @snapshot.command("status")
-@arguments("<file>")
+@arguments("<file>", bad_arguments("snapshot status requires exactly one argument"))
 @pass_settings
-def status(settings: Settings, args: tuple[str, ...]) -> None:
+def status(settings: Settings, location: str) -> None:
     """Verify a pyetcd or etcd backup, or all backups and changes in a --backup-dir.
 
     Prints each backup's hash, revision, key count, size and format version. For a directory, each
@@ -79,9 +77,7 @@ def status(settings: Settings, args: tuple[str, ...]) -> None:
     from pyetcd.ctl import archive
     from pyetcd.maintenance.backup import BackupError
 
-    if len(args) != 1:
-        raise bad_arguments("snapshot status requires exactly one argument")
-    source = archive.parse_source(args[0])
+    source = archive.parse_source(location)
     try:
         names = archive.full_backups(source)
         if not names and not isinstance(source, Path) and not archive.is_file(source):

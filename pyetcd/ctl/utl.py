@@ -63,10 +63,10 @@ snapshot.add_command(status)
 
 
 @click.command("hashkv", cls=GoCommand)
-@arguments("<file>")
+@arguments("<file>", bad_arguments("hashkv requires exactly one argument"))
 @number("--rev", text="last revision to include; 0 means the latest")
 @pass_settings
-def hash_kv(settings: Settings, args: tuple[str, ...], rev: int) -> None:
+def hash_kv(settings: Settings, file: str, rev: int) -> None:
     """Print the hash of the keys and their history in a snapshot, as etcd computes it.
 
     Equal hashes mean equal keys. pyetcd members compute a different hash for "endpoint hashkv".
@@ -74,9 +74,7 @@ def hash_kv(settings: Settings, args: tuple[str, ...], rev: int) -> None:
     from pyetcd.maintenance.backup import BackupError
     from pyetcd.maintenance.status import read_history_hash
 
-    if len(args) != 1:
-        raise bad_arguments("hashkv requires exactly one argument")
-    path = Path(args[0])
+    path = Path(file)
     try:
         with progress("reading", path) as reading:
             found = read_history_hash(path, rev, reading)
@@ -95,7 +93,7 @@ def hash_kv(settings: Settings, args: tuple[str, ...], rev: int) -> None:
 @click.command("defrag", cls=GoCommand)
 @string("--data-dir", text="data directory of a member")
 @arguments("")
-def defrag(args: tuple[str, ...], data_dir: str) -> None:
+def defrag(data_dir: str) -> None:
     """Defragment an etcd database; pyetcd does not need this."""
     _check(data_dir)
     click.echo(f"finished defragmenting directory {data_dir}, which has no unused space")
@@ -106,7 +104,7 @@ def defrag(args: tuple[str, ...], data_dir: str) -> None:
 @string("--target-version", text="etcd version as X.Y, for example 3.6")
 @switch("--force", text="ignored; accepted for compatibility")
 @arguments("")
-def migrate(args: tuple[str, ...], data_dir: str, target_version: str, force: bool) -> None:
+def migrate(data_dir: str, target_version: str, force: bool) -> None:
     """Migrate an etcd database to another version; pyetcd does not need this."""
     if not re.fullmatch(r"[0-9]+\.[0-9]+", target_version):
         wrong = f'wrong target version format, expected "X.Y", got "{target_version}"'
@@ -122,7 +120,7 @@ def migrate(args: tuple[str, ...], data_dir: str, target_version: str, force: bo
 
 @click.command("version", cls=GoCommand)
 @arguments("")
-def version(args: tuple[str, ...]) -> None:
+def version() -> None:
     """Print the etcd version that these commands are compatible with."""
     click.echo(f"etcdutl version: {ETCD_VERSION}\nAPI version: {major_minor(ETCD_VERSION)}")
 

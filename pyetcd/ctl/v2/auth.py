@@ -27,12 +27,10 @@ def auth() -> None:
 
 
 @auth.command("enable")
-@arguments("")
+@arguments("", refuse(NO_ARGUMENTS))
 @pass_settings
-def enable(settings: Settings, args: tuple[str, ...]) -> None:
+def enable(settings: Settings) -> None:
     """Enable authentication; the user root must exist."""
-    if args:
-        raise refuse(NO_ARGUMENTS)
 
     async def action(client: Client) -> None:
         are_guests_admitted = await _are_guests_admitted(client)

@@ -28,7 +28,7 @@ Report = Callable[[str], None]
 @switch("--forever", text=f"repeat the check every {CHECK_SECONDS} seconds until Ctrl-C")
 @arguments("")
 @pass_settings
-def cluster_health(settings: Settings, args: tuple[str, ...], wait: bool, forever: bool) -> None:
+def cluster_health(settings: Settings, wait: bool, forever: bool) -> None:
     """Check that each member is healthy, or wait until all are.
 
     The exit code is 5 if no member is healthy.

@@ -7,7 +7,15 @@ import click
 
 from pyetcd.client.errors import NotEtcd
 from pyetcd.client.v2 import Client, Event, Node
-from pyetcd.ctl.grammar import GoCommand, arguments, number, string, switch, whole_seconds
+from pyetcd.ctl.grammar import (
+    GoCommand,
+    arguments,
+    number,
+    raw_arguments,
+    string,
+    switch,
+    whole_seconds,
+)
 from pyetcd.ctl.settings import (
     Exit,
     Failed,
@@ -27,7 +35,7 @@ TTL_TEXT: Final = "seconds until the key expires"
 @click.command("get", cls=GoCommand)
 @switch("--sort", text="sort the keys of a directory")
 @switch("--quorum", text="linearizable read, which sees all acknowledged writes")
-@arguments("<key>")
+@raw_arguments("<key>")
 @pass_settings
 def get(settings: Settings, args: tuple[str, ...], sort: bool, quorum: bool) -> None:
     """Print the value of a key."""
@@ -50,15 +58,9 @@ def get(settings: Settings, args: tuple[str, ...], sort: bool, quorum: bool) -> 
 @arguments("[key]")
 @pass_settings
 def ls(
-    settings: Settings,
-    args: tuple[str, ...],
-    sort: bool,
-    recursive: bool,
-    slash: bool,
-    quorum: bool,
+    settings: Settings, key: str = "/", *, sort: bool, recursive: bool, slash: bool, quorum: bool
 ) -> None:
     """Print the keys in a directory."""
-    key = args[0] if args else "/"
 
     async def action(client: Client) -> None:
         event = await client.get(key, recursive=recursive, in_order=sort, quorum=quorum)
@@ -79,7 +81,7 @@ def ls(
 @whole_seconds("--ttl", text=TTL_TEXT)
 @string("--swap-with-value", text="set the key only if it has this value")
 @number("--swap-with-index", text="set the key only if it has this modified index")
-@arguments("<key> <value>")
+@raw_arguments("<key> <value>")
 @pass_settings
 def set_(
     settings: Settings,
@@ -111,7 +113,7 @@ def set_(
 @click.command("mk", cls=GoCommand)
 @switch("--in-order", text="create a sequentially numbered key in the directory <key>")
 @whole_seconds("--ttl", text=TTL_TEXT)
-@arguments("<key> <value>")
+@raw_arguments("<key> <value>")
 @pass_settings
 def mk(settings: Settings, args: tuple[str, ...], in_order: bool, ttl: int) -> None:
     """Create a key, failing if it already exists."""
@@ -128,7 +130,7 @@ def mk(settings: Settings, args: tuple[str, ...], in_order: bool, ttl: int) -> N
 
 @click.command("update", cls=GoCommand)
 @whole_seconds("--ttl", text=TTL_TEXT)
-@arguments("<key> <value>")
+@raw_arguments("<key> <value>")
 @pass_settings
 def update(settings: Settings, args: tuple[str, ...], ttl: int) -> None:
     """Change the value of an existing key."""
@@ -145,7 +147,7 @@ def _directory_command(name: str, text: str, prev_exist: bool | None) -> click.C
 
     @click.command(name, cls=GoCommand, help=text)
     @whole_seconds("--ttl", text=TTL_TEXT)
-    @arguments("<key>")
+    @raw_arguments("<key>")
     @pass_settings
     def command(settings: Settings, args: tuple[str, ...], ttl: int) -> None:
         key = first(args)
@@ -170,7 +172,7 @@ updatedir: Final = _directory_command("updatedir", "Change the TTL of an existin
 @switch("--recursive", text="delete a directory with all its keys")
 @string("--with-value", text="delete the key only if it has this value")
 @number("--with-index", text="delete the key only if it has this modified index")
-@arguments("<key>")
+@raw_arguments("<key>")
 @pass_settings
 def rm(
     settings: Settings,
@@ -197,7 +199,7 @@ def rm(
 
 
 @click.command("rmdir", cls=GoCommand)
-@arguments("<key>")
+@raw_arguments("<key>")
 @pass_settings
 def rmdir(settings: Settings, args: tuple[str, ...]) -> None:
     """Delete an empty directory or a key."""

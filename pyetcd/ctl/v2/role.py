@@ -6,7 +6,7 @@ import click
 
 from pyetcd.client.v2 import Client, ClientError
 from pyetcd.client.v2.wire import clean_key
-from pyetcd.ctl.grammar import GoGroup, arguments, string, switch
+from pyetcd.ctl.grammar import GoGroup, raw_arguments, string, switch
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v2.connection import (
     NO_ARGUMENTS,
@@ -76,7 +76,7 @@ def _add_command(name: str, text: str, done: str) -> None:
     @switch("--read", text="read access")
     @switch("--write", text="write access")
     @switch("--readwrite", text="read and write access")
-    @arguments("<role>")
+    @raw_arguments("<role>")
     @pass_settings
     def command(
         settings: Settings,

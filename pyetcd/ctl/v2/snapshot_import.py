@@ -53,9 +53,7 @@ class Copy:
 @number("-c", "--clients", default=CLIENTS, text="number of concurrent writes")
 @arguments("")
 @pass_settings
-def import_(
-    settings: Settings, args: tuple[str, ...], snap: str, hidden: tuple[str, ...], clients: int
-) -> None:
+def import_(settings: Settings, snap: str, hidden: tuple[str, ...], clients: int) -> None:
     """Import the keys of an etcd 0.4 snapshot."""
     if not snap:
         click.echo("no snapshot file provided (use --snap)")

@@ -5,7 +5,7 @@ from typing import Final
 import click
 
 from pyetcd.client.v2 import Client, ClientError
-from pyetcd.ctl.grammar import GoGroup, arguments, strings
+from pyetcd.ctl.grammar import GoGroup, raw_arguments, strings
 from pyetcd.ctl.settings import Settings, ask_password, pass_settings, split_user
 from pyetcd.ctl.v2.connection import (
     NO_ARGUMENTS,
@@ -80,7 +80,7 @@ def _add_command(name: str, text: str) -> None:
 
     @user.command(name, help=text)
     @strings("--roles", text="role name; can be repeated")
-    @arguments("<user>")
+    @raw_arguments("<user>")
     @pass_settings
     def command(settings: Settings, args: tuple[str, ...], roles: tuple[str, ...]) -> None:
         if not roles:

@@ -7,7 +7,7 @@ from typing import Final
 import click
 
 from pyetcd.client.v2 import Client, Event, Watcher
-from pyetcd.ctl.grammar import GoCommand, arguments, number, switch
+from pyetcd.ctl.grammar import GoCommand, number, raw_arguments, switch
 from pyetcd.ctl.settings import Exit, Failed, Settings, pass_settings
 from pyetcd.ctl.v2.connection import Action, bad_arguments, with_client
 from pyetcd.ctl.v2.keys import first
@@ -19,7 +19,7 @@ from pyetcd.ctl.v3.program import describe_end
 @switch("--forever", text="print all changes until Ctrl-C")
 @number("--after-index", text="start with the first change after this index")
 @switch("--recursive", text="also watch all keys below the key")
-@arguments("<key>")
+@raw_arguments("<key>")
 @pass_settings
 def watch(
     settings: Settings,
@@ -47,7 +47,7 @@ def watch(
 @click.command("exec-watch", cls=GoCommand)
 @number("--after-index", text="start with the first change after this index")
 @switch("--recursive", text="also watch all keys below the key")
-@arguments("<key> -- <command> [args...]")
+@raw_arguments("<key> -- <command> [args...]")
 @pass_settings
 def exec_watch(
     settings: Settings, args: tuple[str, ...], after_index: int, recursive: bool

@@ -106,19 +106,15 @@ def user() -> None:
 @string("--new-user-password", text="password of the user")
 @switch("--no-password", text="let the user log in with a certificate only")
 @_INTERACTIVE
-@arguments("<user>[:<password>]")
+@arguments(
+    "<user>[:<password>]", bad_arguments("user add command requires user name as its argument")
+)
 @pass_settings
 def add_user(
-    settings: Settings,
-    args: tuple[str, ...],
-    new_user_password: str,
-    no_password: bool,
-    interactive: bool,
+    settings: Settings, name: str, new_user_password: str, no_password: bool, interactive: bool
 ) -> None:
     """Create a user, prompting for the password if it is not given."""
-    if len(args) != 1:
-        raise bad_arguments("user add command requires user name as its argument")
-    name, password = args[0], new_user_password
+    password = new_user_password
     if not password and not no_password:
         name, colon, password = name.partition(":")
         if colon and not name:
@@ -131,14 +127,12 @@ def add_user(
 
 @user.command("passwd")
 @_INTERACTIVE
-@arguments("<user>")
+@arguments("<user>", bad_arguments("user passwd command requires user name as its argument"))
 @pass_settings
-def passwd(settings: Settings, args: tuple[str, ...], interactive: bool) -> None:
+def passwd(settings: Settings, name: str, interactive: bool) -> None:
     """Change a user's password."""
-    if len(args) != 1:
-        raise bad_arguments("user passwd command requires user name as its argument")
-    password = _new_password(args[0], interactive)
-    request = auth_service.AuthUserChangePasswordRequest(args[0], password)
+    password = _new_password(name, interactive)
+    request = auth_service.AuthUserChangePasswordRequest(name, password)
     with_cluster(settings, lambda it: _change(it, request, "Password updated"))
 
 
@@ -259,18 +253,17 @@ async def delete_role(cluster: ClusterClient, role_name: str) -> None:
 @role.command("grant-permission")
 @PREFIX
 @FROM_KEY
-@arguments("<role> <read|write|readwrite> <key> [range_end]")
+@arguments(
+    "<role> <read|write|readwrite> <key> [range_end]",
+    bad_arguments(
+        "role grant command requires role name, permission type, and key [endkey] as its argument"
+    ),
+)
 @pass_settings
 def grant_permission(
-    settings: Settings, args: tuple[str, ...], prefix: bool, from_key: bool
+    settings: Settings, name: str, kind: str, *keys: str, prefix: bool, from_key: bool
 ) -> None:
     """Grant a role permission to read or write keys."""
-    if not 3 <= len(args) <= 4:
-        raise bad_arguments(
-            "role grant command requires role name, permission type, and key [endkey]"
-            " as its argument"
-        )
-    name, kind, *keys = args
     if kind.upper() not in Type.__members__:
         raise bad_arguments(f"invalid permission type: {kind}", "expected read, write or readwrite")
     permission = Permission(Type[kind.upper()], *_permitted(keys, prefix, from_key))
@@ -287,17 +280,17 @@ def grant_permission(
 @role.command("revoke-permission")
 @PREFIX
 @FROM_KEY
-@arguments("<role> <key> [range_end]")
+@arguments(
+    "<role> <key> [range_end]",
+    bad_arguments(
+        "role revoke-permission command requires role name and key [endkey] as its argument"
+    ),
+)
 @pass_settings
 def revoke_permission(
-    settings: Settings, args: tuple[str, ...], prefix: bool, from_key: bool
+    settings: Settings, name: str, *keys: str, prefix: bool, from_key: bool
 ) -> None:
     """Revoke a role's permission. Specify the same keys as in `role grant-permission`."""
-    if not 2 <= len(args) <= 3:
-        raise bad_arguments(
-            "role revoke-permission command requires role name and key [endkey] as its argument"
-        )
-    name, *keys = args
     key, end = _permitted(keys, prefix, from_key)
     what = f"range {range_text(encoded(keys[0]), end)}" if end else f"key {keys[0]}"
     line = f"Permission of {what} is revoked from role {name}"
@@ -308,7 +301,7 @@ def revoke_permission(
 COMMANDS: Final = (auth, user, role)
 
 
-def _permitted(keys: list[str], prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
+def _permitted(keys: tuple[str, ...], prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
     """Return the key range of a permission. Raises Failed."""
     if len(keys) == 2 and (prefix or from_key):
         flag = "--prefix" if prefix else "--from-key"

@@ -79,8 +79,6 @@ def _add_command(name: str, measure: Measure) -> None:
     @pass_settings
     def command(
         settings: Settings,
-        /,
-        args: tuple[str, ...],
         load: str,
         prefix: str,
         auto_compact: bool,

@@ -6,7 +6,7 @@ from typing import Any, Final, NoReturn
 import click
 
 from pyetcd.client.errors import ClientError
-from pyetcd.ctl.grammar import GoCommand, GoGroup, arguments, string, switch
+from pyetcd.ctl.grammar import GoCommand, GoGroup, arguments, raw_arguments, string, switch
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.shell import in_quotes
 from pyetcd.ctl.v3 import rollback
@@ -104,7 +104,7 @@ def _fields(each: Member) -> list[tuple[str, object]]:
 @member.command("add")
 @_PEER_URLS
 @switch("--learner", text="add a learner, which does not vote until it is promoted")
-@arguments("<name>")
+@raw_arguments("<name>")
 @pass_settings
 def add(settings: Settings, args: tuple[str, ...], peer_urls: str, learner: bool) -> None:
     """Add a member, and print the environment variables to start it with."""
@@ -248,17 +248,15 @@ def _show_alarms(cluster: ClusterClient, answer: maintenance.AlarmResponse) -> N
 
 
 @click.command("move-leader", cls=GoCommand)
-@arguments("<memberID>")
+@arguments("<memberID>", bad_arguments("move-leader command needs 1 argument"))
 @pass_settings
-def move_leader(settings: Settings, args: tuple[str, ...]) -> None:
+def move_leader(settings: Settings, id_or_name: str) -> None:
     """Transfer leadership to another member."""
-    if len(args) != 1:
-        raise bad_arguments("move-leader command needs 1 argument")
     try:
-        target = member_id(args[0])
+        target = member_id(id_or_name)
     except ValueError as error:
         wrong = str(error)
-        with_cluster(settings, lambda it: _refuse_name(it, args[0], wrong))
+        with_cluster(settings, lambda it: _refuse_name(it, id_or_name, wrong))
 
     async def action() -> None:
         for url in urls:
@@ -282,7 +280,7 @@ def downgrade() -> None:
 
 def _add_downgrade_command(action: DowngradeAction, text: str, usage: str = "<version>") -> None:
     @downgrade.command(action.name.lower(), help=text)
-    @arguments(usage)
+    @raw_arguments(usage)
     @pass_settings
     def command(settings: Settings, args: tuple[str, ...]) -> None:
         if usage and len(args) != 1:

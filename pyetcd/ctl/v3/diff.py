@@ -25,19 +25,17 @@ from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
 @PREFIX
 @past_time("--from", "start", text=f"start time or revision: {EXAMPLES}")
 @past_time("--to", "end", text="end time or revision (default: now)")
-@arguments("<key> [other_key]")
+@arguments("<key> [other_key]", bad_arguments("diff command needs one key, or two keys to compare"))
 @pass_settings
-def diff(settings: Settings, args: tuple[str, ...], prefix: bool, start: str, end: str) -> None:
+def diff(settings: Settings, *keys: str, prefix: bool, start: str, end: str) -> None:
     """Compare keys at two points in time, or compare two keys or folders.
 
     With one key, each change is shown with its time, user and revision. With two, the first is read
     at --from and the second at --to, both now by default: diff --prefix /staging/ /prod/.
     """
-    if not 1 <= len(args) <= 2:
-        raise bad_arguments("diff command needs one key, or two keys to compare")
-    if len(args) == 1 and not start:
+    if len(keys) == 1 and not start:
         raise bad_arguments("--from is missing", f"pass {EXAMPLES}, or a second key to compare")
-    names = [encoded(it) for it in args]
+    names = [encoded(it) for it in keys]
 
     async def action(cluster: ClusterClient) -> None:
         revisions = [await find_revision(cluster, it or "now") for it in (start, end)]

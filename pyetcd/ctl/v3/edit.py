@@ -46,19 +46,16 @@ class Version:
 
 
 @click.command("edit", cls=GoCommand)
-@arguments("<key>")
+@arguments("<key>", bad_arguments("edit command needs one key"))
 @pass_settings
 @interrupted_by_signals()
-def edit(settings: Settings, args: tuple[str, ...]) -> None:
+def edit(settings: Settings, name: str) -> None:
     """Edit a key's value in $VISUAL or $EDITOR.
 
     Before saving, the command validates JSON and YAML, shows a diff and asks for confirmation. If
     someone else has changed the key meanwhile, the changes are merged, or you are shown the
     conflict.
     """
-    if len(args) != 1:
-        raise bad_arguments("edit command needs one key")
-    name = args[0]
     user, password = find_now(settings)[1]
     if user:  # Each request opens a new connection, so prompt for the password only once.
         settings = settings._replace(user=f"{user}:{password}", password="")

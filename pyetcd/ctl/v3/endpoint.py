@@ -63,7 +63,7 @@ def endpoint() -> None:
 @_CLUSTER
 @arguments("")
 @pass_settings
-def status(settings: Settings, args: tuple[str, ...], cluster: bool) -> None:
+def status(settings: Settings, cluster: bool) -> None:
     """Print each endpoint's leader status, data size and Raft indexes."""
     _report(
         settings,
@@ -128,7 +128,7 @@ def _status_fields(url: str, answer: StatusResponse) -> list[tuple[str, object]]
 @number("--rev", text="hash the keys up to this revision")
 @arguments("")
 @pass_settings
-def hash_kv(settings: Settings, args: tuple[str, ...], cluster: bool, rev: int) -> None:
+def hash_kv(settings: Settings, cluster: bool, rev: int) -> None:
     """Print a hash of all keys, which is equal on all members at the same revision."""
     _report(
         settings,
@@ -151,7 +151,7 @@ def hash_kv(settings: Settings, args: tuple[str, ...], cluster: bool, rev: int) 
 @_CLUSTER
 @arguments("")
 @pass_settings
-def slow(settings: Settings, args: tuple[str, ...], cluster: bool) -> None:
+def slow(settings: Settings, cluster: bool) -> None:
     """Print recent slow requests and what they waited for (pyetcd only)."""
     _report(
         settings,
@@ -176,7 +176,7 @@ def _slow_row(url: str, each: SlowRequest) -> list[str]:
 @_CLUSTER
 @arguments("")
 @pass_settings
-def health(settings: Settings, args: tuple[str, ...], cluster: bool) -> None:
+def health(settings: Settings, cluster: bool) -> None:
     """Check whether each endpoint can commit; the exit code is 1 if one cannot."""
 
     urls, user = endpoint_urls(settings, cluster)
@@ -236,7 +236,7 @@ def _report_health(form: str, found: Sequence[tuple[str, str, str]]) -> None:
 @string("--data-dir", text="data directory of a stopped pyetcd member")
 @arguments("")
 @pass_settings
-def defrag(settings: Settings, args: tuple[str, ...], cluster: bool, data_dir: str) -> None:
+def defrag(settings: Settings, cluster: bool, data_dir: str) -> None:
     """Defragment an etcd database; pyetcd does not need this."""
     if data_dir:
         check_data_dir(Path(data_dir))

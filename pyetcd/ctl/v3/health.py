@@ -18,16 +18,14 @@ _UNKNOWN: Final = 3
 
 
 @click.command("health", cls=GoCommand)
-@arguments("")
+@arguments("", bad_arguments("health command accepts no arguments"))
 @pass_settings
-def health(settings: Settings, args: tuple[str, ...]) -> None:
+def health(settings: Settings) -> None:
     """Check the cluster's health, and suggest a remedy for each problem.
 
     The exit code is 0 if it is healthy, 1 if something needs attention, 2 if that is critical, and
     3 if no member returns a report.
     """
-    if args:
-        raise bad_arguments("health command accepts no arguments")
     if settings.output not in ("simple", "json"):
         raise failure(f"{settings.output} not supported as output format", Exit.BAD_FEATURE)
     verdict = _best_verdict(settings)

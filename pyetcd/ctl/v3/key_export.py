@@ -19,25 +19,22 @@ from pyetcd.v3.key_files.writing import to_text
 
 @click.command("export", cls=GoCommand)
 @PREFIX
-@arguments("<key> [file]")
+@arguments("<key> [file]", bad_arguments("export command needs one key, and optionally a file"))
 @pass_settings
-def export(settings: Settings, /, args: tuple[str, ...], prefix: bool) -> None:
+def export(settings: Settings, key: str, name: str = "-", *, prefix: bool) -> None:
     """Export keys to a YAML or JSON file.
 
     The format is YAML with --write-out=yaml or if the file name ends in .yaml or .yml, and JSON
     otherwise. Without a file, the keys are printed. For a folder: export --prefix /app/ app.yaml.
     """
-    if not 1 <= len(args) <= 2:
-        raise bad_arguments("export command needs one key, and optionally a file")
-    name = args[1] if len(args) == 2 else "-"
     as_yaml = settings.output == "yaml" or name.lower().endswith((".yaml", ".yml"))
     if settings.output == "yaml":
         settings = settings._replace(output="simple")
 
     async def action(cluster: ClusterClient) -> None:
-        answer = await read_keys(cluster, encoded(args[0]), prefix=prefix)
+        answer = await read_keys(cluster, encoded(key), prefix=prefix)
         if prefix:
-            await warn_about_neighbors(cluster, encoded(args[0]), "also exports")
+            await warn_about_neighbors(cluster, encoded(key), "also exports")
         content = to_text(answer.kvs, as_yaml=as_yaml)
         try:
             _write(name, content)

@@ -11,10 +11,10 @@ import click
 from pyetcd.client.errors import ClientError
 from pyetcd.ctl.grammar import (
     GoCommand,
-    arguments,
     number,
     parse_duration,
     past_time,
+    raw_arguments,
     string,
     switch,
 )
@@ -78,7 +78,7 @@ _TARGETS: Final = {
 @number("--min-mod-rev", text="omit keys whose last change was before this revision")
 @number("--max-mod-rev", text="omit keys whose last change was after this revision")
 @switch("--stream", text="ignored; accepted for compatibility")
-@arguments("<key> [range_end]")
+@raw_arguments("<key> [range_end]")
 @pass_settings
 def get(
     settings: Settings,
@@ -214,7 +214,7 @@ def is_serializable(consistency: str) -> bool:
 @switch("--prev-kv", text="also print the previous value")
 @switch("--ignore-value", text="keep the value; change only the lease")
 @switch("--ignore-lease", text="keep the lease; change only the value")
-@arguments("<key> <value>")
+@raw_arguments("<key> <value>")
 @pass_settings
 def put(settings: Settings, /, args: tuple[str, ...], ttl: str | None, **flags: Any) -> None:
     """Set a key.
@@ -284,7 +284,7 @@ def put_request(
 @FROM_KEY
 @switch("--prev-kv", text="also print the deleted keys and values")
 @switch("--range", "is_range", text="delete a range without the safety delay")
-@arguments("<key> [range_end]")
+@raw_arguments("<key> [range_end]")
 @pass_settings
 def delete(
     settings: Settings,

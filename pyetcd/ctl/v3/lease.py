@@ -120,13 +120,11 @@ async def list_(cluster: ClusterClient) -> None:
 
 @lease.command("keep-alive")
 @switch("--once", text="renew the lease once and exit")
-@arguments(_ID_TEXT)
+@arguments(_ID_TEXT, bad_arguments("lease keep-alive command needs lease ID as argument"))
 @pass_settings
-def keep_alive(settings: Settings, args: tuple[str, ...], once: bool) -> None:
+def keep_alive(settings: Settings, id_text: str, once: bool) -> None:
     """Renew a lease until Ctrl-C."""
-    if len(args) != 1:
-        raise bad_arguments("lease keep-alive command needs lease ID as argument")
-    lease_id = _lease_id(args[0])
+    lease_id = _lease_id(id_text)
 
     async def action(cluster: ClusterClient) -> None:
         # When the lease expires unless it is renewed

@@ -5,10 +5,10 @@ from typing import Final
 
 import click
 
-from pyetcd.ctl.grammar import GoCommand, arguments
-from pyetcd.ctl.settings import Settings, pass_settings
+from pyetcd.ctl.grammar import GoCommand
 from pyetcd.ctl.v3.arguments import encoded, selected
-from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
+from pyetcd.ctl.v3.command import cluster_command
+from pyetcd.ctl.v3.connection import ClusterClient
 from pyetcd.ctl.v3.output import key_text, show
 from pyetcd.parsers.folder import as_folder
 from pyetcd.step_size import StepSize
@@ -20,23 +20,15 @@ _PAGE_KEYS: Final[StepSize] = 200
 
 
 @click.command("list", cls=GoCommand)
-@arguments("[key]")
-@pass_settings
-def list_(settings: Settings, args: tuple[str, ...]) -> None:
+@cluster_command("[key]", "list command takes at most one folder", limited=False)
+async def list_(cluster: ClusterClient, folder: str = "") -> None:
     """Print the keys and subfolders directly inside a folder.
 
     Subfolders end with a slash. Without an argument, print the top level.
     """
-    if len(args) > 1:
-        raise bad_arguments("list command takes at most one folder")
-    folder = as_folder(encoded(args[0])) if args else b""
-
-    async def action(cluster: ClusterClient) -> None:
-        names = [it async for it in children(cluster, folder)]
-        response = RangeResponse(kvs=[KeyValue(it) for it in names], count=len(names))
-        show(settings, response, (key_text(it, settings.hex) for it in names))
-
-    with_cluster(settings, action, limited=False)
+    names = [it async for it in children(cluster, as_folder(encoded(folder)))]
+    response = RangeResponse(kvs=[KeyValue(it) for it in names], count=len(names))
+    show(cluster.settings, response, (key_text(it, cluster.settings.hex) for it in names))
 
 
 async def children(

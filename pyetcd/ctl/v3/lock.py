@@ -10,7 +10,7 @@ import click
 
 from pyetcd.client.v3.lease import Lease, LeaseLost, hold
 from pyetcd.client.v3.lock import Lock, acquire, owned
-from pyetcd.ctl.grammar import GoCommand, arguments, switch, whole_seconds
+from pyetcd.ctl.grammar import GoCommand, arguments, raw_arguments, switch, whole_seconds
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, receive, with_cluster
@@ -28,7 +28,7 @@ _SIGNALED: Final = 255
 @whole_seconds(
     "--ttl", default=_TTL_SECONDS, text="seconds until the lock expires if its holder crashes"
 )
-@arguments("<name> [program args...]")
+@raw_arguments("<name> [program args...]")
 @pass_settings
 def lock(settings: Settings, args: tuple[str, ...], ttl: int) -> None:
     """Acquire a lock, and hold it until interrupted or while a program runs.
@@ -53,20 +53,19 @@ def lock(settings: Settings, args: tuple[str, ...], ttl: int) -> None:
 
 @click.command("elect", cls=GoCommand)
 @switch("--listen", "-l", text="observe the election, and print each new leader")
-@arguments("<election> [value]")
+@arguments(
+    "<election> [value]",
+    bad_arguments("elect takes one election name argument and an optional proposal argument"),
+)
 @pass_settings
-def elect(settings: Settings, args: tuple[str, ...], listen: bool) -> None:
+def elect(settings: Settings, name: str, value: str | None = None, *, listen: bool) -> None:
     """Campaign in a leader election, and lead until interrupted."""
-    if not 1 <= len(args) <= 2:
-        raise bad_arguments(
-            "elect takes one election name argument and an optional proposal argument"
-        )
-    if listen == (len(args) == 2):
+    if listen == (value is not None):
         wrong = "proposal given but -l is set" if listen else "no proposal argument but -l not set"
         raise bad_arguments(wrong)
 
     async def observe(cluster: ClusterClient) -> None:
-        lines = await cluster.open(LeaderRequest(encoded(args[0])))
+        lines = await cluster.open(LeaderRequest(encoded(name)))
         try:
             while answer := await receive(lines, LeaderResponse):
                 leader = [answer.kv] if answer.kv else []
@@ -78,7 +77,7 @@ def elect(settings: Settings, args: tuple[str, ...], listen: bool) -> None:
     if listen:
         _with_signals(settings, observe)
     else:
-        _with_signals(settings, lambda it: _own(it, args[0], args[1], _TTL_SECONDS))
+        _with_signals(settings, lambda it: _own(it, name, value, _TTL_SECONDS))
 
 
 COMMANDS: Final = (lock, elect)

@@ -21,15 +21,13 @@ _NO_RECORD: Final = (
 
 
 @click.command("status", cls=GoCommand)
-@arguments("")
+@arguments("", bad_arguments("downgrade status command accepts no arguments"))
 @pass_settings
-def status(settings: Settings, args: tuple[str, ...]) -> None:
+def status(settings: Settings) -> None:
     """Check whether a pyetcd cluster can roll back to the previous release.
 
     The exit code is 0 if it can, 2 if it has used a newer feature, and 3 if no member can tell.
     """
-    if args:
-        raise bad_arguments("downgrade status command accepts no arguments")
     if settings.output not in ("simple", "json"):
         raise failure(f"{settings.output} not supported as output format", Exit.BAD_FEATURE)
     pages, errors = ask_members(settings, "/rollback", "release", _is_certain)

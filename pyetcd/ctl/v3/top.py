@@ -24,14 +24,10 @@ _TITLES: Final = [name.upper() for name in _ORDERS]
 @string("--sort-by", text=f"one of {', '.join(_ORDERS)}; the default is requests")
 @number("--depth", text="number of key levels to group by", default=2)
 @number("--limit", text="the number of rows in each table, at most 50", default=10)
-@arguments("")
+@arguments("", bad_arguments("top command accepts no arguments"))
 @pass_settings
-def top(
-    settings: Settings, args: tuple[str, ...], cluster: bool, sort_by: str, depth: int, limit: int
-) -> None:
+def top(settings: Settings, cluster: bool, sort_by: str, depth: int, limit: int) -> None:
     """Print the busiest clients and key prefixes of the last minute."""
-    if args:
-        raise bad_arguments("top command accepts no arguments")
     order = _ORDERS.get(sort_by.lower() or "requests")
     if order is None:
         raise bad_arguments(f"invalid --sort-by {sort_by}: expected one of {', '.join(_ORDERS)}")

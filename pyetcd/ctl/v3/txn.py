@@ -37,9 +37,9 @@ _TARGETS: Final = {
 
 @click.command("txn", cls=GoCommand)
 @switch("--interactive", "-i", text="prompt for each section")
-@arguments("")
+@arguments("", bad_arguments("txn command does not accept argument"))
 @pass_settings
-def txn(settings: Settings, args: tuple[str, ...], interactive: bool) -> None:
+def txn(settings: Settings, interactive: bool) -> None:
     """Run a transaction read from stdin.
 
     Enter the conditions, one per line, then the requests to run if they all hold, and then the
@@ -54,8 +54,6 @@ def txn(settings: Settings, args: tuple[str, ...], interactive: bool) -> None:
 
         del key
     """
-    if args:
-        raise bad_arguments("txn command does not accept argument")
 
     def part(title: str, parse: Callable[[str], T]) -> list[T]:
         if interactive or sys.stdin.isatty():

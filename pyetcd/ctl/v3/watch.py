@@ -9,7 +9,7 @@ import click
 
 from pyetcd.client.errors import ClientError, Refused, Unavailable
 from pyetcd.client.lines import Lines
-from pyetcd.ctl.grammar import GoCommand, arguments, number, switch
+from pyetcd.ctl.grammar import GoCommand, number, raw_arguments, switch
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
 from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.connection import (
@@ -62,7 +62,7 @@ class WatchCommand(GoCommand):
 @number("--rev", text="revision to start watching from")
 @switch("--prev-kv", text="also print the previous value")
 @switch("--progress-notify", text="print the server's periodic progress notifications")
-@arguments("[key] [range_end] [-- program args...]")
+@raw_arguments("[key] [range_end] [-- program args...]")
 @pass_settings
 def watch(
     settings: Settings,

@@ -34,12 +34,11 @@ _DESTINATION_HINT: Final = "this error comes from the destination; check --dest-
     default=True,
     help="use http (default) or https for a destination without a scheme and certificates",
 )
-@arguments("<destination>")
+@arguments("<destination>", bad_arguments("make-mirror takes one destination argument"))
 @pass_settings
 def mirror(
     settings: Settings,
-    /,
-    args: tuple[str, ...],
+    endpoints: str,
     prefix: str,
     dest_prefix: str,
     no_dest_prefix: bool,
@@ -60,8 +59,6 @@ def mirror(
     command resumes where it stopped. The copies have no leases; instead, the mirror deletes them
     when the original lease expires.
     """
-    if len(args) != 1:
-        raise bad_arguments("make-mirror takes one destination argument")
     if no_dest_prefix and dest_prefix:
         raise bad_arguments(
             "`--dest-prefix` and `--no-dest-prefix` cannot be set at the same time, choose one"
@@ -69,7 +66,7 @@ def mirror(
     if max_txn_ops < _MIN_TXN_OPS:
         raise bad_arguments(f"--max-txn-ops must be at least {_MIN_TXN_OPS}")
     other = settings._replace(
-        endpoints=args[0],
+        endpoints=endpoints,
         discovery_srv="",
         user=dest_user,
         password=dest_password,

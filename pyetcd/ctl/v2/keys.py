@@ -1,7 +1,8 @@
 """The commands that read and write keys and directories."""
 
 from collections.abc import Awaitable, Callable
-from typing import Final
+from functools import wraps
+from typing import Any, Final
 
 import click
 
@@ -30,6 +31,32 @@ from pyetcd.ctl.v2.output import show_event
 from pyetcd.errors import KeyNotFound
 
 TTL_TEXT: Final = "seconds until the key expires"
+
+
+def _write_command(name: str, usage: str) -> Callable[[Callable[..., Awaitable[Event]]], Any]:
+    """Make a command from a coroutine that changes a key. It prints the key, but no directory."""
+
+    def decorate(write: Callable[..., Awaitable[Event]]) -> Any:
+        @raw_arguments(usage)
+        @pass_settings
+        @wraps(write)
+        def command(settings: Settings, /, args: tuple[str, ...], **flags: Any) -> None:
+            key = first(args)
+            if "<value>" in usage:
+                flags["value"] = _value(args)
+
+            async def action(client: Client) -> None:
+                event = await write(client, key, **flags)
+                if not event.node.is_dir:
+                    show_event(event, settings.output)
+                if not is_v2_selected():
+                    await _note(settings, client, name, key)
+
+            _on_key(settings, name, key, action)
+
+        return command
+
+    return decorate
 
 
 @click.command("get", cls=GoCommand)
@@ -81,66 +108,41 @@ def ls(
 @whole_seconds("--ttl", text=TTL_TEXT)
 @string("--swap-with-value", text="set the key only if it has this value")
 @number("--swap-with-index", text="set the key only if it has this modified index")
-@raw_arguments("<key> <value>")
-@pass_settings
-def set_(
-    settings: Settings,
-    args: tuple[str, ...],
-    ttl: int,
-    swap_with_value: str,
-    swap_with_index: int,
-) -> None:
+@_write_command("set", "<key> <value>")
+async def set_(
+    client: Client, key: str, value: str, ttl: int, swap_with_value: str, swap_with_index: int
+) -> Event:
     """Set a v2 key. To read it, run: ETCDCTL_API=2 pyetcdctl get KEY.
 
     If the value is omitted, it is read from stdin. If it starts with a dash, put two dashes before
     the key: set -- KEY VALUE.
     """
-    key, value = key_and_value(args)
-    run_write(
-        settings,
-        "set",
+    return await client.set(
         key,
-        lambda client: client.set(
-            key,
-            value,
-            ttl_seconds=positive(ttl),
-            prev_value=swap_with_value or None,
-            prev_index=swap_with_index or None,
-        ),
+        value,
+        ttl_seconds=positive(ttl),
+        prev_value=swap_with_value or None,
+        prev_index=swap_with_index or None,
     )
 
 
 @click.command("mk", cls=GoCommand)
 @switch("--in-order", text="create a sequentially numbered key in the directory <key>")
 @whole_seconds("--ttl", text=TTL_TEXT)
-@raw_arguments("<key> <value>")
-@pass_settings
-def mk(settings: Settings, args: tuple[str, ...], in_order: bool, ttl: int) -> None:
+@_write_command("mk", "<key> <value>")
+async def mk(client: Client, key: str, value: str, in_order: bool, ttl: int) -> Event:
     """Create a key, failing if it already exists."""
-    key, value = key_and_value(args)
-    seconds = positive(ttl)
-
-    def write(client: Client) -> Awaitable[Event]:
-        if in_order:
-            return client.create_in_order(key, value, ttl_seconds=seconds)
-        return client.set(key, value, ttl_seconds=seconds, prev_exist=False)
-
-    run_write(settings, "mk", key, write)
+    if in_order:
+        return await client.create_in_order(key, value, ttl_seconds=positive(ttl))
+    return await client.set(key, value, ttl_seconds=positive(ttl), prev_exist=False)
 
 
 @click.command("update", cls=GoCommand)
 @whole_seconds("--ttl", text=TTL_TEXT)
-@raw_arguments("<key> <value>")
-@pass_settings
-def update(settings: Settings, args: tuple[str, ...], ttl: int) -> None:
+@_write_command("update", "<key> <value>")
+async def update(client: Client, key: str, value: str, ttl: int) -> Event:
     """Change the value of an existing key."""
-    key, value = key_and_value(args)
-    run_write(
-        settings,
-        "update",
-        key,
-        lambda client: client.set(key, value, ttl_seconds=positive(ttl), prev_exist=True),
-    )
+    return await client.set(key, value, ttl_seconds=positive(ttl), prev_exist=True)
 
 
 def _directory_command(name: str, text: str, prev_exist: bool | None) -> click.Command:
@@ -172,57 +174,28 @@ updatedir: Final = _directory_command("updatedir", "Change the TTL of an existin
 @switch("--recursive", text="delete a directory with all its keys")
 @string("--with-value", text="delete the key only if it has this value")
 @number("--with-index", text="delete the key only if it has this modified index")
-@raw_arguments("<key>")
-@pass_settings
-def rm(
-    settings: Settings,
-    args: tuple[str, ...],
-    is_dir: bool,
-    recursive: bool,
-    with_value: str,
-    with_index: int,
-) -> None:
+@_write_command("rm", "<key>")
+async def rm(
+    client: Client, key: str, is_dir: bool, recursive: bool, with_value: str, with_index: int
+) -> Event:
     """Delete a key or a directory."""
-    key = first(args)
-    run_write(
-        settings,
-        "rm",
+    return await client.delete(
         key,
-        lambda client: client.delete(
-            key,
-            is_dir=is_dir,
-            recursive=recursive,
-            prev_value=with_value or None,
-            prev_index=with_index or None,
-        ),
+        is_dir=is_dir,
+        recursive=recursive,
+        prev_value=with_value or None,
+        prev_index=with_index or None,
     )
 
 
 @click.command("rmdir", cls=GoCommand)
-@raw_arguments("<key>")
-@pass_settings
-def rmdir(settings: Settings, args: tuple[str, ...]) -> None:
+@_write_command("rmdir", "<key>")
+async def rmdir(client: Client, key: str) -> Event:
     """Delete an empty directory or a key."""
-    key = first(args)
-    run_write(settings, "rmdir", key, lambda client: client.delete(key, is_dir=True))
+    return await client.delete(key, is_dir=True)
 
 
 COMMANDS: Final = (get, set_, mk, update, rm, ls, mkdir, setdir, updatedir, rmdir)
-
-
-def run_write(
-    settings: Settings, command: str, key: str, write: Callable[[Client], Awaitable[Event]]
-) -> None:
-    """Write a key, and print it unless it is a directory."""
-
-    async def action(client: Client) -> None:
-        event = await write(client)
-        if not event.node.is_dir:
-            show_event(event, settings.output)
-        if not is_v2_selected():
-            await _note(settings, client, command, key)
-
-    _on_key(settings, command, key, action)
 
 
 def _on_key(settings: Settings, command: str, key: str, action: Action) -> None:
@@ -265,15 +238,14 @@ def first(args: tuple[str, ...]) -> str:
     return args[0]
 
 
-def key_and_value(args: tuple[str, ...]) -> tuple[str, str]:
-    """Return the key and the value; read a missing value from stdin."""
-    key = first(args)
+def _value(args: tuple[str, ...]) -> str:
+    """Return the argument after the key, or else read the value from stdin."""
     if len(args) > 1:
-        return key, args[1]
+        return args[1]
     value = read_value().decode(errors="surrogateescape")
     if not value:
         raise bad_arguments("value required")
-    return key, value
+    return value
 
 
 def positive(ttl: int) -> int | None:

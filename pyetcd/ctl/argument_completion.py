@@ -86,7 +86,7 @@ async def _v3_keys(cluster: ClusterClient, word: str) -> Iterable[str]:
     if len(found) == _MAX_KEYS:
         # The list was cut short, so add the last match. Otherwise the shell would insert a common
         # prefix that the omitted keys do not share.
-        request = RangeRequest(*selected(prefix, b"", True, False), 1, sort_order=SortOrder.DESCEND)
+        request = RangeRequest(*selected(prefix, prefix=True), 1, sort_order=SortOrder.DESCEND)
         request.serializable = request.keys_only = True
         last = await cluster.call(request, RangeResponse)
         found += [child_name(prefix, kv.key) for kv in last.kvs]

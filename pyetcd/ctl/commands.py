@@ -37,8 +37,11 @@ V3: Final = {
     "lease": ("v3.lease", "Manage leases."),
     "lock": ("v3.lock", "Acquire a lock, and hold it until interrupted or while a program runs."),
     "elect": ("v3.lock", "Campaign in a leader election, and lead until interrupted."),
-    "mirror": ("v3.mirror", "Continuously replicate keys to another cluster until interrupted."),
-    "make-mirror": ("v3.mirror", ""),
+    "mirror": (
+        "v3.mirror.command",
+        "Continuously replicate keys to another cluster until interrupted.",
+    ),
+    "make-mirror": ("v3.mirror.command", ""),
     "health": ("v3.health", "Check the cluster's health, and suggest a remedy for each problem."),
     "top": ("v3.top", "Print the busiest clients and key prefixes of the last minute."),
     "endpoint": ("v3.endpoint", "Show the state of each endpoint."),

@@ -53,21 +53,18 @@ class GoCommand(click.Command):
         if ctx.resilient_parsing:  # for shell completion
             return super().parse_args(ctx, args)
         top = ctx.find_root().command
+        is_of_v2 = self.callback.__module__.startswith("pyetcd.ctl.v2.")
+        proposed = synonyms.V2_FLAGS if is_of_v2 else synonyms.V3_FLAGS
         with augment_usage_errors(ctx):
             params = self.get_params(ctx)
             flags, arguments = split_arguments(
-                [*top.params, *params], args, between=True, proposed=self._proposed_flags
+                [*top.params, *params], args, between=True, proposed=proposed
             )
             own = {spelled for param in params for spelled in (*param.opts, *param.secondary_opts)}
             above = [flag for flag in flags if flag.partition("=")[0] not in own]
             if above:
                 ctx.obj = ctx.obj._replace(**_given(top, above))
         return super().parse_args(ctx, [*(it for it in flags if it not in above), "--", *arguments])
-
-    @property
-    def _proposed_flags(self) -> Mapping[str, str]:
-        is_of_v2 = getattr(self.callback, "__module__", "").startswith("pyetcd.ctl.v2.")
-        return synonyms.V2_FLAGS if is_of_v2 else synonyms.V3_FLAGS
 
 
 class GoGroup(click.Group):

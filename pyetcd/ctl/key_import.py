@@ -10,8 +10,8 @@ from pyetcd.ctl.v2.snapshot_import import import_ as import_snapshot
 from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.bulk import Batch, Planned, apply, common_folder, preview, preview_flags
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
-from pyetcd.ctl.v3.output import quoted
-from pyetcd.ctl.v3.transactions import counted, parts, read_each
+from pyetcd.ctl.v3.output import counted, quoted
+from pyetcd.ctl.v3.transactions import parts, read_each
 from pyetcd.v3.key_files.documents import InvalidFile
 from pyetcd.v3.key_files.reading import NO_VALUES, USE_EXPORT, KeyFileReader
 from pyetcd.v3.messages import rpc

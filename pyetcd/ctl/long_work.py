@@ -28,49 +28,40 @@ _SILENT: Final = logging.NullHandler()
 @contextmanager
 def progress(what: str, path: Path | None = None) -> Iterator[Callable[[int], None]]:
     """Show progress on stderr, in place on a terminal and as separate lines otherwise."""
-    total = path.stat().st_size if path is not None and path.is_file() else None
-    shown = _Progress(what, total)
-    try:
-        yield shown.add
-    finally:
-        shown.clear()
+    of_total = f" of {size_text(path.stat().st_size)}" if path and path.is_file() else ""
+    # Bypass sys.stderr, which would escape the carriage returns.
+    stream = sys.__stderr__
+    terminal = stream if stream is not None and stream.isatty() else None
+    done, is_drawn = 0, False
+    # When to print the next line; 0 before the work has begun
+    next_time = 0.0
 
+    def draw(line: str) -> None:
+        click.echo(f"\r{line:{_COLUMNS}}\r", terminal, nl=False)
 
-class _Progress:
-    def __init__(self, what: str, total: int | None) -> None:
-        self._what = what
-        self._of_total = f" of {size_text(total)}" if total is not None else ""
-        self._done = 0
-        # When to print the next line; 0 before the work has begun
-        self._next = 0.0
-        # Bypass sys.stderr, which would escape the carriage returns.
-        stream = sys.__stderr__
-        self._terminal = stream if stream is not None and stream.isatty() else None
-        self._is_drawn = False
-
-    def add(self, size: int) -> None:
-        self._done += size
+    def add(size: int) -> None:
+        nonlocal done, is_drawn, next_time
+        done += size
         now = time.monotonic()
         # Show nothing for short operations: control characters would confuse programs that capture
         # terminal output, as with `docker exec -t`.
-        self._next = self._next or now + (SHOWN_SECONDS if self._terminal else LINE_SECONDS)
-        if now < self._next:
+        next_time = next_time or now + (SHOWN_SECONDS if terminal else LINE_SECONDS)
+        if now < next_time:
             return
-        line = f"{self._what}: {size_text(self._done)}{self._of_total}"
-        if self._terminal is None:
-            self._next = now + LINE_SECONDS
+        line = f"{what}: {size_text(done)}{of_total}"
+        if terminal is None:
+            next_time = now + LINE_SECONDS
             click.echo(line, err=True)
         else:
-            self._next = now + CHANGE_SECONDS
-            self._is_drawn = True
-            self._draw(line)
+            next_time = now + CHANGE_SECONDS
+            is_drawn = True
+            draw(line)
 
-    def clear(self) -> None:
-        if self._is_drawn:
-            self._draw("")
-
-    def _draw(self, line: str) -> None:
-        click.echo(f"\r{line:{_COLUMNS}}\r", self._terminal, nl=False)
+    try:
+        yield add
+    finally:
+        if is_drawn:
+            draw("")
 
 
 class Notes(logging.Handler):

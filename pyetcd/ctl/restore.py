@@ -16,6 +16,7 @@ import click
 from pyetcd.ctl.grammar import GoCommand, arguments, past_time, string, switch
 from pyetcd.ctl.long_work import Notes, progress, text_of
 from pyetcd.ctl.v3.connection import bad_arguments, failure
+from pyetcd.ctl.v3.output import counted
 from pyetcd.parsers.backup_location import S3Url
 from pyetcd.parsers.urls import (
     UrlError,
@@ -121,7 +122,9 @@ def _skipped_revisions(bump: str, mark_compacted: bool) -> int:
     """Return how many revisions to skip. Raises Failed if the flags conflict."""
     from pyetcd.maintenance.backup import SKIPPED_REVISIONS
 
-    skipped = _natural("--bump-revision", bump) if bump else 0
+    if not re.fullmatch("[0-9]*", bump):
+        raise bad_arguments(f'invalid argument "{bump}" for --bump-revision: expected an integer')
+    skipped = int(bump or 0)
     if mark_compacted != (skipped > 0):
         raise bad_arguments("--mark-compacted required if --revision-bump > 0")
     return skipped if bump else SKIPPED_REVISIONS
@@ -172,19 +175,15 @@ def _resolved(urls: Urls) -> list[tuple[str, int]]:
 
 def _describe(summary: "Summary", source: Path | S3Url) -> str:
     text = (
-        f"restored {_count(summary.keys, 'key')} and {_count(summary.users, 'user')}"
+        f"restored {counted(summary.keys)} and {counted(summary.users, 'user')}"
         f" at revision {summary.revision}"
     )
     if not summary.keys and not summary.v2_keys:
         text = f"there are no keys in {source}: {text}"
     if summary.v2_keys or summary.v2_users:
-        keys, users = _count(summary.v2_keys, "key"), _count(summary.v2_users, "user")
+        keys, users = counted(summary.v2_keys), counted(summary.v2_users, "user")
         text += f", and {keys} and {users} of the v2 API"
     return text
-
-
-def _count(number: int, what: str) -> str:
-    return f"{number} {what}{'' if number == 1 else 's'}"
 
 
 def _start_advice(targets: Sequence["Target"], urls_map: UrlsMap) -> str:
@@ -240,9 +239,3 @@ def _link_former_place(target: "Target") -> None:
         (target.data_dir / f"{target.name}.etcd").symlink_to(".")
     except OSError:
         pass  # The file system does not support symlinks.
-
-
-def _natural(flag: str, text: str) -> int:
-    if not re.fullmatch("[0-9]+", text):
-        raise bad_arguments(f'invalid argument "{text}" for {flag}: expected an integer')
-    return int(text)

@@ -16,8 +16,8 @@ from pyetcd.ctl.grammar import GoGroup, arguments
 from pyetcd.ctl.long_work import Notes, progress, text_of
 from pyetcd.ctl.restore import restore
 from pyetcd.ctl.settings import Settings, pass_settings
+from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, find, receive
 from pyetcd.ctl.v3.connection import Exit as Exit3
-from pyetcd.ctl.v3.connection import bad_arguments, connect, failure, find, receive
 from pyetcd.ctl.v3.output import Plain, show_report
 from pyetcd.parsers.sizes import size_text
 from pyetcd.system.process import interrupted_by_signals
@@ -131,7 +131,7 @@ async def _save(settings: Settings, path: Path) -> tuple[str, bool]:
 
     version, has_leader = "", True
     try:
-        async with connect(settings, *await find(settings)) as cluster:
+        async with ClusterClient(settings, *await find(settings)) as cluster:
             with progress("saving") as saving:
 
                 async def pieces() -> AsyncIterator[bytes]:

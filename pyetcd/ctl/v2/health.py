@@ -11,7 +11,7 @@ from pyetcd.client.v2 import Client, ClientError, Member, Unavailable
 from pyetcd.ctl.grammar import GoCommand, arguments, switch
 from pyetcd.ctl.settings import Exit, Failed, Settings, pass_settings
 from pyetcd.ctl.v2.connection import server_error, with_client
-from pyetcd.ctl.v3.connection import connect
+from pyetcd.ctl.v3.connection import ClusterClient
 from pyetcd.v3.messages.cluster import MemberListRequest, MemberListResponse
 
 CHECK_SECONDS: Final = 10
@@ -104,7 +104,7 @@ async def list_members(settings: Settings, client: Client) -> Sequence[Member]:
     except NotEtcd:
         # Don't prompt again. A password that was entered at the prompt is not available here.
         user = settings.find_user() if settings.has_password else ("", "")
-        async with connect(settings, client.endpoints, user) as cluster:
+        async with ClusterClient(settings, client.endpoints, user) as cluster:
             answer = await cluster.call(MemberListRequest(), MemberListResponse)
     return [
         Member(f"{member.ID:x}", member.name, tuple(member.peerURLs), tuple(member.clientURLs))

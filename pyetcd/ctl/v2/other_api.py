@@ -37,7 +37,7 @@ async def note_on_v3(settings: Settings, endpoints: Sequence[str], command: str,
     try:
         async with connect_directly(settings, endpoints, user) as cluster:
             for key in dict.fromkeys((name, path, path[1:])):
-                start, end = selected(encoded(key), b"", command == "ls", False)
+                start, end = selected(encoded(key), prefix=command == "ls")
                 if not start:
                     continue
                 request = RangeRequest(start, end, limit=1, keys_only=True)

@@ -15,7 +15,10 @@ def show_event(event: Event, form: str) -> None:
     elif form == "extended":
         click.echo(_extended(event))
     elif form == "json":
-        click.echo(go_json(_event(event)))
+        previous = None if event.prev_node is None else _node(event.prev_node)
+        click.echo(
+            go_json({"action": event.action, "node": _node(event.node), "prevNode": previous})
+        )
     else:
         click.echo(f"Unsupported output format: {form}", err=True)
 
@@ -40,16 +43,8 @@ def _extended(event: Event) -> str:
     return "\n".join(lines)
 
 
-def _event(event: Event) -> dict[str, Any]:
-    """Return the fields of an event in the order that etcdctl prints them."""
-    return {
-        "action": event.action,
-        "node": _node(event.node),
-        "prevNode": None if event.prev_node is None else _node(event.prev_node),
-    }
-
-
 def _node(node: Node) -> dict[str, Any]:
+    """Return the fields of a node in the order that etcdctl prints them."""
     fields: dict[str, Any] = {"key": node.key}
     if node.is_dir:
         fields["dir"] = True

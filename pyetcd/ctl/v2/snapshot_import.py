@@ -7,7 +7,6 @@ anything is written.
 
 import asyncio
 import base64
-import binascii
 import json
 import math
 import posixpath
@@ -23,7 +22,7 @@ import click
 from pyetcd.client.v2 import Client, ClientError
 from pyetcd.ctl.grammar import GoCommand, arguments, number, string, strings
 from pyetcd.ctl.settings import Exit, Failed, Settings, pass_settings
-from pyetcd.ctl.v2.connection import describe, with_client
+from pyetcd.ctl.v2.connection import describe, refuse, server_error, with_client
 from pyetcd.errors import EtcdError
 
 CLIENTS: Final = 10
@@ -66,7 +65,7 @@ def import_(settings: Settings, snap: str, hidden: tuple[str, ...], clients: int
     try:
         copies = list(read_snapshot(data, hidden, datetime.now(UTC)))
     except BadSnapshot as error:
-        raise Failed(Exit.SERVER_ERROR, f"Error:  {error}\n") from error
+        raise server_error(error) from error
     click.echo(f"starting to import snapshot {snap} with {clients} clients")
 
     async def action(client: Client) -> None:
@@ -97,8 +96,7 @@ async def copy_keys(client: Client, source: Iterator[Copy]) -> None:
         try:
             await client.set(copy.key, copy.value, ttl_seconds=ttl or None)
         except (ClientError, EtcdError) as error:
-            text = f"failed to copy key: {describe(error)}\n"
-            raise Failed(Exit.BAD_ARGUMENTS, text) from error
+            raise refuse(f"failed to copy key: {describe(error)}") from error
 
 
 def read_snapshot(data: bytes, hidden: tuple[str, ...], now: datetime) -> Iterator[Copy]:
@@ -122,7 +120,7 @@ def store_of(data: bytes) -> dict[str, Any]:
             raise BadSnapshot("the checksum of the snapshot does not match")
         try:
             data = base64.b64decode(parse_object(rest).get("state") or b"", validate=True)
-        except (binascii.Error, TypeError, ValueError):
+        except (TypeError, ValueError):
             raise BadSnapshot("the snapshot holds no store") from None
     return parse_object(data)
 

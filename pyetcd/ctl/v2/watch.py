@@ -2,14 +2,15 @@
 
 import asyncio
 import os
+from contextlib import suppress
 from typing import Final
 
 import click
 
 from pyetcd.client.v2 import Client, Event, Watcher
 from pyetcd.ctl.grammar import GoCommand, number, raw_arguments, switch
-from pyetcd.ctl.settings import Exit, Failed, Settings, pass_settings
-from pyetcd.ctl.v2.connection import Action, bad_arguments, with_client
+from pyetcd.ctl.settings import Settings, pass_settings
+from pyetcd.ctl.v2.connection import Action, bad_arguments, refuse, with_client
 from pyetcd.ctl.v2.keys import first
 from pyetcd.ctl.v2.output import show_event
 from pyetcd.ctl.v3.program import describe_end
@@ -97,7 +98,7 @@ async def start(program: list[str], event: Event) -> asyncio.subprocess.Process:
             *program, env=environment, stdin=asyncio.subprocess.DEVNULL
         )
     except (OSError, ValueError) as error:
-        raise Failed(Exit.BAD_ARGUMENTS, f"{error}\n") from error
+        raise refuse(str(error)) from error
 
 
 async def _wait(program: list[str], process: asyncio.subprocess.Process) -> None:
@@ -108,7 +109,5 @@ async def _wait(program: list[str], process: asyncio.subprocess.Process) -> None
 
 def run_until_interrupt(settings: Settings, action: Action) -> None:
     """Run an action without a timeout until Ctrl-C, which exits with status 0."""
-    try:
+    with suppress(KeyboardInterrupt):
         with_client(settings, action, limited=False)
-    except KeyboardInterrupt:
-        return

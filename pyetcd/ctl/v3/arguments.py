@@ -31,10 +31,12 @@ def key_range(
         raise bad_arguments(
             "too many arguments, only accept one argument when `--prefix` or `--from-key` is set"
         )
-    return selected(encoded(args[0]), encoded(args[1]) if len(args) == 2 else b"", prefix, from_key)
+    return selected(*map(encoded, args), prefix=prefix, from_key=from_key)
 
 
-def selected(key: bytes, end: bytes, prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
+def selected(
+    key: bytes, end: bytes = b"", *, prefix: bool, from_key: bool = False
+) -> tuple[bytes, bytes]:
     """Return the range for a single key, a prefix, or all keys from a key onward."""
     if from_key or (prefix and not key):
         # There is no empty key, so the range of all keys starts at a zero byte.

@@ -32,7 +32,7 @@ _ROLE_EXISTS: Final = "etcdserver: role name already exists"
 async def _change(cluster: ClusterClient, request: Message, line: str) -> None:
     """Send a request whose response has only a header, and print the result."""
     answer = await cluster.execute(request)
-    show(cluster.settings, answer, [line], fields=header_fields(answer.header))
+    show(cluster.settings, answer, [line], fields=header_fields(answer))
 
 
 # -------------------------------------------------------------------------------------------- auth
@@ -225,7 +225,7 @@ async def add_role(cluster: ClusterClient, role_name: str) -> None:
 async def get_role(cluster: ClusterClient, role_name: str) -> None:
     """Print the permissions of a role."""
     answer = await cluster.execute(auth_service.AuthRoleGetRequest(role_name))
-    fields = header_fields(answer.header)
+    fields = header_fields(answer)
     for each in answer.perm:
         fields.append(("PermType", Plain(f" {Type(each.permType).name}")))
         fields += [("Key", each.key), ("RangeEnd", each.range_end)]
@@ -238,7 +238,7 @@ async def list_roles(cluster: ClusterClient) -> None:
     """Print all roles."""
     answer = await cluster.execute(auth_service.AuthRoleListRequest())
     names = Plain(" ".join(quoted(name) for name in answer.roles))
-    fields = [*header_fields(answer.header), ("Roles", names)]
+    fields = [*header_fields(answer), ("Roles", names)]
     show(cluster.settings, answer, answer.roles, fields=fields)
 
 
@@ -306,8 +306,7 @@ def _permitted(keys: tuple[str, ...], prefix: bool, from_key: bool) -> tuple[byt
     if len(keys) == 2 and (prefix or from_key):
         flag = "--prefix" if prefix else "--from-key"
         raise bad_arguments(f"unexpected endkey argument with {flag} flag")
-    end = encoded(keys[1]) if len(keys) == 2 else b""
-    return selected(encoded(keys[0]), end, prefix, from_key)
+    return selected(*map(encoded, keys), prefix=prefix, from_key=from_key)
 
 
 def _role_lines(name: str, permissions: list[Permission]) -> Iterator[str]:

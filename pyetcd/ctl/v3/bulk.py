@@ -15,8 +15,8 @@ from pyetcd.ctl.signals import deferred_signals
 from pyetcd.ctl.v3.arguments import selected
 from pyetcd.ctl.v3.connection import ClusterClient, failure
 from pyetcd.ctl.v3.differences import value_diff
-from pyetcd.ctl.v3.output import key_text, quoted, text
-from pyetcd.ctl.v3.transactions import MAX_BYTES, change, count_deleted, counted
+from pyetcd.ctl.v3.output import counted, header_of, key_text, quoted, text
+from pyetcd.ctl.v3.transactions import MAX_BYTES, change, count_deleted
 from pyetcd.ctl.v3.undo import lacks_undo, undo_command
 from pyetcd.v3.errors import PERMISSION_REFUSED
 from pyetcd.v3.messages import rpc
@@ -109,7 +109,7 @@ async def _write(
                 raise
             if not response.succeeded:
                 raise failure("another client has changed the keys in the meantime; try again")
-            revisions.append((response.header or rpc.ResponseHeader()).revision)
+            revisions.append(header_of(response).revision)
             done += len(batch.puts)
             click.echo(f"{verb} {counted(len(batch.puts))}")
             if batch.deletions and (revived := len(batch.puts) - count_deleted(response)):
@@ -217,7 +217,7 @@ async def _is_denied(cluster: ClusterClient, prefix: bytes) -> bool:
     because it has no revision.
     """
     try:
-        await cluster.call(RevertRequest(*selected(prefix, b"", True, False)), RevertResponse)
+        await cluster.call(RevertRequest(*selected(prefix, prefix=True)), RevertResponse)
     except (Refused, NotEtcd) as error:
         return str(error) == PERMISSION_REFUSED[1]
     return False

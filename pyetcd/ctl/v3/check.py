@@ -17,7 +17,7 @@ from pyetcd.client.errors import ClientError
 from pyetcd.client.v3.wire import put_request, range_request, revision_of
 from pyetcd.ctl.grammar import GoGroup, arguments, switch
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
-from pyetcd.ctl.v3.connection import ClusterClient, Exit, connect, describe, failure, find, run
+from pyetcd.ctl.v3.connection import ClusterClient, Exit, describe, failure, find, run
 from pyetcd.ctl.v3.output import quoted
 
 # The request timeout, which is long because deleting or compacting many keys is slow.
@@ -97,7 +97,7 @@ async def _check(
     """Run a measurement, print its results and delete its keys."""
     settings, keys = settings._replace(command_timeout=_TIMEOUT_SECONDS), range_request(prefix)
     urls, user = await find(settings)
-    async with connect(settings, urls, user) as cluster:
+    async with ClusterClient(settings, urls, user) as cluster:
         call = cluster.gateway.call
         if (await call("kv/range", {**keys, "limit": "1"}, idempotent=True)).get("kvs"):
             remedy = f"Delete with 'pyetcdctl del --prefix {prefix}' first"
@@ -111,7 +111,7 @@ async def _check(
             revision = str(revision_of(deleted))
             await call("kv/compaction", {"revision": revision, "physical": True})
     for url in urls if defrag else ():
-        async with connect(settings, [url], user) as member:
+        async with ClusterClient(settings, [url], user) as member:
             await member.gateway.call("maintenance/defragment", {})
     if lines[-1].startswith("FAIL"):
         raise Failed(Exit.ERROR)

@@ -22,13 +22,20 @@ from pyetcd.ctl.v3.connection import (
     with_cluster,
 )
 from pyetcd.ctl.v3.keys import CONSISTENCY, is_serializable
-from pyetcd.ctl.v3.output import Id, field_text, go_fields, header_fields, show, show_json
+from pyetcd.ctl.v3.output import (
+    Id,
+    field_text,
+    go_fields,
+    header_fields,
+    header_of,
+    show,
+    show_json,
+)
 from pyetcd.parsers.urls import UrlError, parse_urls
 from pyetcd.v3.messages import Message, maintenance
 from pyetcd.v3.messages import cluster as membership
 from pyetcd.v3.messages.cluster import Member, MemberListRequest, MemberListResponse
 from pyetcd.v3.messages.maintenance import AlarmAction, AlarmType, DowngradeAction
-from pyetcd.v3.messages.rpc import ResponseHeader
 
 _PEER_URLS: Final = string("--peer-urls", text="comma-separated peer URLs of the member")
 _NO_ID: Final = "member ID is not provided"
@@ -52,7 +59,7 @@ async def list_(cluster: ClusterClient, consistency: str) -> None:
     request = MemberListRequest(linearizable=not is_serializable(consistency))
     answer = await cluster.call(request, MemberListResponse)
     rows = [_row(each) for each in answer.members]
-    fields = header_fields(answer.header)
+    fields = header_fields(answer)
     for each in answer.members:
         fields += _fields(each)
     _show(cluster.settings, answer, map(", ".join, rows), fields=fields, table=(_TITLES, rows))
@@ -126,7 +133,7 @@ def add(settings: Settings, args: tuple[str, ...], peer_urls: str, learner: bool
         ]
         lines = [
             f"Member {added.ID:16x} added{' as learner' if added.isLearner else ''}"
-            f" to cluster {_cluster_id(answer.header)}",
+            f" to cluster {header_of(answer).cluster_id:16x}",
             "",
             f"ETCD_NAME={in_quotes(args[0])}",
             f"ETCD_INITIAL_CLUSTER={in_quotes(','.join(initial))}",
@@ -169,12 +176,8 @@ async def update(cluster: ClusterClient, id_or_name: str, peer_urls: str) -> Non
 
 async def _change(cluster: ClusterClient, request: Any, done: str) -> None:
     answer = await cluster.execute(request)
-    line = f"Member {request.ID:16x} {done} cluster {_cluster_id(answer.header)}"
+    line = f"Member {request.ID:16x} {done} cluster {header_of(answer).cluster_id:16x}"
     _show(cluster.settings, answer, [line])
-
-
-def _cluster_id(header: ResponseHeader | None) -> str:
-    return f"{header.cluster_id if header else 0:16x}"
 
 
 async def _member_id(cluster: ClusterClient, id_or_name: str) -> int:
@@ -239,7 +242,7 @@ async def disarm(cluster: ClusterClient) -> None:
 
 
 def _show_alarms(cluster: ClusterClient, answer: maintenance.AlarmResponse) -> None:
-    lines, fields = [], header_fields(answer.header)
+    lines, fields = [], header_fields(answer)
     for each in answer.alarms:
         kind = AlarmType(each.alarm)
         lines.append(f"memberID:{each.memberID} alarm:{kind.name} ")
@@ -262,7 +265,7 @@ def move_leader(settings: Settings, id_or_name: str) -> None:
         for url in urls:
             async with connect_directly(settings, [url], user) as cluster:
                 status = await cluster.execute(maintenance.StatusRequest())
-                leader = status.header.member_id if status.header else 0
+                leader = header_of(status).member_id
                 if leader == status.leader:
                     await cluster.execute(maintenance.MoveLeaderRequest(target))
                     click.echo(f"Leadership transferred from {leader:x} to {target:x}")

@@ -66,20 +66,23 @@ class ClusterClient:
         user: tuple[str, str],
         transport: Transport | None = None,
     ) -> None:
-        """Raises BadSetting or NoEndpoints."""
+        """Raises Failed if an endpoint or a TLS flag is invalid."""
         self.settings = settings
         urls = [*urls]
-        self.endpoints = Endpoints(
-            urls,
-            username=user[0],
-            password=user[1],
-            tls=settings.find_tls(urls, user[0]),
-            timeout_seconds=settings.command_timeout,
-            connect_seconds=settings.dial_timeout,
-            default_scheme=settings.default_scheme,
-            trace=print_debug if settings.debug else None,
-            transport=transport,
-        )
+        try:
+            self.endpoints = Endpoints(
+                urls,
+                username=user[0],
+                password=user[1],
+                tls=settings.find_tls(urls, user[0]),
+                timeout_seconds=settings.command_timeout,
+                connect_seconds=settings.dial_timeout,
+                default_scheme=settings.default_scheme,
+                trace=print_debug if settings.debug else None,
+                transport=transport,
+            )
+        except (BadSetting, NoEndpoints) as error:
+            raise bad_arguments(str(error)) from error
         self.endpoints.authorization = settings.auth_jwt_token
         self.gateway = GatewayClient(self.endpoints)
         # Whether the client runs in an event loop
@@ -186,7 +189,7 @@ async def _with_loop(settings: Settings, action: Action[Result], seconds: float)
     import asyncio
 
     urls, user = await find(settings)
-    async with connect(settings, urls, user) as cluster, asyncio.timeout(seconds or None):
+    async with ClusterClient(settings, urls, user) as cluster, asyncio.timeout(seconds or None):
         return await action(cluster)
 
 
@@ -240,20 +243,7 @@ def connect_directly(
         total_seconds=settings.command_timeout if limited else 0,
         answer_seconds=settings.command_timeout,
     )
-    return connect(settings, urls, user, transport)
-
-
-def connect(
-    settings: Settings,
-    urls: Iterable[str],
-    user: tuple[str, str],
-    transport: Transport | None = None,
-) -> ClusterClient:
-    """Return a client for the given endpoints. Raises Failed."""
-    try:
-        return ClusterClient(settings, urls, user, transport)
-    except (BadSetting, NoEndpoints) as error:
-        raise bad_arguments(str(error)) from error
+    return ClusterClient(settings, urls, user, transport)
 
 
 async def receive(lines: Lines, answer: type[Answer]) -> Answer | None:

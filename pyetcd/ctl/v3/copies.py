@@ -11,7 +11,7 @@ from pyetcd.ctl.v3.bulk import Batch, Planned, apply, preview, preview_flags
 from pyetcd.ctl.v3.command import cluster_command
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure
 from pyetcd.ctl.v3.keys import PREFIX
-from pyetcd.ctl.v3.output import quoted
+from pyetcd.ctl.v3.output import header_of, quoted
 from pyetcd.ctl.v3.transactions import MAX_OPERATIONS, parts, read_keys
 from pyetcd.parsers.folder import as_folder
 from pyetcd.v3.messages import rpc
@@ -63,7 +63,7 @@ async def _copy(
     with_diff: bool,
 ) -> None:
     found = await read_keys(cluster, source, prefix=prefix)
-    kvs, revision = found.kvs, (found.header or rpc.ResponseHeader()).revision
+    kvs, revision = found.kvs, header_of(found).revision
     if not literal:
         target = _target_prefix(source, target, kvs) if prefix else _target_key(source, target)
     copies = [

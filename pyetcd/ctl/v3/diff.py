@@ -40,7 +40,7 @@ def diff(settings: Settings, *keys: str, prefix: bool, start: str, end: str) -> 
     async def action(cluster: ClusterClient) -> None:
         revisions = [await find_revision(cluster, it or "now") for it in (start, end)]
         if len(names) == 1:
-            await _compare_moments(cluster, selected(names[0], b"", prefix, False), revisions)
+            await _compare_moments(cluster, selected(names[0], prefix=prefix), revisions)
         else:
             await _compare_names(cluster, names, revisions, prefix=prefix)
 
@@ -80,7 +80,7 @@ async def _compare_names(
     for name, revision in zip(names, revisions, strict=True):
         # Reuse the first read's revision, so that "now" means the same on both sides.
         revision_read = revision or (header.revision if header else 0)
-        request = RangeRequest(*selected(name, b"", prefix, False), revision=revision_read)
+        request = RangeRequest(*selected(name, prefix=prefix), revision=revision_read)
         found = await cluster.call(request, RangeResponse)
         if not found.kvs:
             hint = "" if prefix else "for folders, add --prefix"

@@ -71,7 +71,8 @@ def edit(settings: Settings, name: str) -> None:
             if answer.succeeded:
                 show(settings, answer, ["OK"])
                 return
-            now = Version.of(name, _found(answer))
+            found = answer.responses[0].response_range
+            now = Version.of(name, found.kvs if found else [])
             mine = _merged(path, name, form, base.text, mine, now)
             base = now
     click.echo("nothing has changed", err=True)
@@ -102,11 +103,6 @@ def _write(settings: Settings, name: str, revision: int, value: str) -> rpc.TxnR
         [rpc.RequestOp(request_range=rpc.RangeRequest(key))],
     )
     return with_cluster(settings, lambda it: it.call(request, rpc.TxnResponse))
-
-
-def _found(answer: rpc.TxnResponse) -> list[KeyValue]:
-    found = answer.responses[0].response_range
-    return found.kvs if found else []
 
 
 @contextmanager

@@ -4,10 +4,10 @@ Each of them sends a request to every endpoint.
 """
 
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NamedTuple
 
 import click
 
@@ -16,6 +16,7 @@ from pyetcd.client.exchange import complete
 from pyetcd.ctl.grammar import GoCommand, GoGroup, arguments, number, string, switch
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
 from pyetcd.ctl.v3.connection import (
+    Action,
     ClusterClient,
     Exit,
     bad_arguments,
@@ -30,10 +31,9 @@ from pyetcd.ctl.v3.output import (
     field_text,
     go_fields,
     header_fields,
+    header_of,
     range_text,
-    show_json,
     show_report,
-    show_rows,
     text,
 )
 from pyetcd.parsers.go_duration import to_text
@@ -44,14 +44,21 @@ from pyetcd.v3.messages.maintenance import AlarmType, DowngradeInfo, StatusRespo
 from pyetcd.v3.messages.rpc import RangeRequest
 from pyetcd.v3.messages.slow_requests import SlowRequest, SlowRequestsRequest
 
-T = TypeVar("T")
-
 _CLUSTER: Final = switch("--cluster", text="use the endpoints that the members advertise")
 # The key that a health check reads. Any key would do, since a linearizable read requires a quorum.
 _HEALTH_KEY: Final = b"health"
 _NO_PERMISSION: Final = "etcdserver: permission denied"
 # The maximum number of concurrent health checks
 _MAX_CHECKS: Final = 16
+
+
+class Reply(NamedTuple):
+    """The outcome of a request to one endpoint. `response` is None if the request failed."""
+
+    url: str
+    response: Any
+    error: str
+    took: str
 
 
 @click.group("endpoint", cls=GoGroup)
@@ -78,7 +85,7 @@ def status(settings: Settings, cluster: bool) -> None:
 
 def _status_columns(url: str, answer: StatusResponse) -> dict[str, str]:
     """Return the column titles and values of a row. Scripts rely on the column order."""
-    member_id = answer.header.member_id if answer.header else 0
+    member_id = header_of(answer).member_id
     downgrade = answer.downgradeInfo or DowngradeInfo()
     used = answer.dbSizeInUse * 100 // answer.dbSize if answer.dbSize else 100
     return {
@@ -104,7 +111,7 @@ def _status_columns(url: str, answer: StatusResponse) -> dict[str, str]:
 def _status_fields(url: str, answer: StatusResponse) -> list[tuple[str, object]]:
     downgrade = answer.downgradeInfo or DowngradeInfo()
     return [
-        *header_fields(answer.header),
+        *header_fields(answer),
         ("Version", answer.version),
         ("StorageVersion", answer.storageVersion),
         ("DBSize", answer.dbSize),
@@ -138,7 +145,7 @@ def hash_kv(settings: Settings, cluster: bool, rev: int) -> None:
         ("ENDPOINT", "HASH", "HASH REVISION"),
         lambda found: [[url, str(it.hash), str(it.hash_revision)] for url, it in found],
         lambda url, it: [
-            *header_fields(it.header),
+            *header_fields(it),
             ("Endpoint", url),
             ("Hash", it.hash),
             ("HashRevision", it.hash_revision),
@@ -179,16 +186,17 @@ def _slow_row(url: str, each: SlowRequest) -> list[str]:
 def health(settings: Settings, cluster: bool) -> None:
     """Check whether each endpoint can commit; the exit code is 1 if one cannot."""
 
-    urls, user = endpoint_urls(settings, cluster)
+    urls, user = _endpoint_urls(settings, cluster)
 
-    def check(url: str) -> tuple[str, str, str]:
-        """Return the URL, the elapsed time and the error message, which is empty on success."""
-        start = time.monotonic_ns()
-        problem, error = ask_endpoint(settings, url, user, _problem)
-        return url, to_text(time.monotonic_ns() - start), problem or error
+    def check(url: str) -> Reply:
+        reply = _ask(settings, url, user, _problem)
+        return reply._replace(error=reply.response or reply.error)
 
     with ThreadPoolExecutor(_MAX_CHECKS) as threads:
-        _report_health(settings.output, [*threads.map(check, urls)])
+        replies = [*threads.map(check, urls)]
+    _show_health(settings, replies)
+    if any(it.error for it in replies):
+        raise failure("unhealthy cluster")
 
 
 async def _problem(member: ClusterClient) -> str:
@@ -203,32 +211,23 @@ async def _problem(member: ClusterClient) -> str:
     return f"Active Alarm(s): {names}" if names else ""
 
 
-def _report_health(form: str, found: Sequence[tuple[str, str, str]]) -> None:
-    match form:
-        case "simple":
-            for url, took, error in found:
-                if error:
-                    reason = f"{url} is unhealthy: failed to commit proposal: {error}"
-                    click.echo(reason, err=True)
-                else:
-                    click.echo(f"{url} is healthy: successfully committed proposal: took = {took}")
-        case "json":
-            show_json(
-                [
-                    {"endpoint": url, "health": not error, "took": took}
-                    | ({"error": error} if error else {})
-                    for url, took, error in found
-                ]
-            )
-        case "fields":
-            for url, took, error in found:
-                click.echo(f'"Endpoint" : {field_text(url)}\n"Health" : {field_text(not error)}')
-                click.echo(f'"Took" : {took}\n"Error" : {error}\n')
-        case _:
-            rows = [[url, field_text(not error), took, error] for url, took, error in found]
-            show_rows(form, ("ENDPOINT", "HEALTH", "TOOK", "ERROR"), rows)
-    if any(error for _, _, error in found):
-        raise failure("unhealthy cluster")
+def _show_health(settings: Settings, replies: Sequence[Reply]) -> None:
+    if settings.output == "simple":
+        for url, _, error, took in replies:
+            if error:
+                click.echo(f"{url} is unhealthy: failed to commit proposal: {error}", err=True)
+            else:
+                click.echo(f"{url} is healthy: successfully committed proposal: took = {took}")
+        return
+    json, rows = [], []
+    fields: list[tuple[str, object]] = []
+    for url, _, error, took in replies:
+        record = {"endpoint": url, "health": not error, "took": took}
+        json.append(record | {"error": error} if error else record)
+        fields += [("Endpoint", url), ("Health", not error), ("Took", Plain(took))]
+        fields += [("Error", Plain(error)), ("", "")]
+        rows.append([url, field_text(not error), took, error])
+    show_report(settings, json, fields, ("ENDPOINT", "HEALTH", "TOOK", "ERROR"), rows)
 
 
 @click.command("defrag", cls=GoCommand)
@@ -244,13 +243,7 @@ def defrag(settings: Settings, cluster: bool, data_dir: str) -> None:
         return
 
     is_complete = True
-    urls, user = endpoint_urls(settings, cluster)
-    for url in urls:
-        start = time.monotonic_ns()
-        error = ask_endpoint(
-            settings, url, user, lambda it: it.execute(maintenance.DefragmentRequest())
-        )[1]
-        took = to_text(time.monotonic_ns() - start)
+    for url, _, error, took in ask_endpoints(settings, cluster, maintenance.DefragmentRequest()):
         if error:
             text = f"Failed to defragment etcd member[{url}]. took {took}. ({error})"
             click.echo(text, err=True)
@@ -286,39 +279,41 @@ def _report(
     `purpose` holds each response's JSON field name, and the action as worded in error messages.
     """
     found: list[tuple[str, Any]] = []
-    urls, user = endpoint_urls(settings, is_cluster)
-    for url in urls:
-        answer, error = ask_endpoint(settings, url, user, lambda it: it.execute(request))
+    is_complete = True
+    for url, answer, error, _ in ask_endpoints(settings, is_cluster, request):
         if answer is None:
             click.echo(f"Failed to {purpose[1].format(url)} ({error})", err=True)
+            is_complete = False
         else:
             found.append((url, answer))
     json = [{"Endpoint": url, purpose[0]: go_fields(it)} for url, it in found]
     listed = None if fields is None else [each for it in found for each in fields(*it)]
     show_report(settings, json, listed, titles, rows(found))
-    if len(found) < len(urls):
+    if not is_complete:
         raise Failed(Exit.ERROR)
 
 
-def ask_endpoint(
-    settings: Settings,
-    url: str,
-    user: tuple[str, str],
-    ask: Callable[[ClusterClient], Awaitable[T]],
-) -> tuple[T | None, str]:
-    """Return an endpoint's response, or None and an error message."""
+def ask_endpoints(settings: Settings, is_cluster: bool, request: Message) -> Iterator[Reply]:
+    """Send a request to each endpoint in turn, or with `is_cluster` to each advertised one."""
+    urls, user = _endpoint_urls(settings, is_cluster)
+    for url in urls:
+        yield _ask(settings, url, user, lambda it: it.execute(request))
 
-    async def action() -> T:
+
+def _ask(settings: Settings, url: str, user: tuple[str, str], action: Action[Any]) -> Reply:
+    async def act() -> Any:
         async with connect_directly(settings, [url], user) as member:
-            return await ask(member)
+            return await action(member)
 
+    start = time.monotonic_ns()
     try:
-        return complete(action()), ""
+        response, problem = complete(act()), ""
     except (ClientError, TimeoutError) as error:
-        return None, describe(error)
+        response, problem = None, describe(error)
+    return Reply(url, response, problem, to_text(time.monotonic_ns() - start))
 
 
-def endpoint_urls(settings: Settings, is_cluster: bool) -> tuple[Sequence[str], tuple[str, str]]:
+def _endpoint_urls(settings: Settings, is_cluster: bool) -> tuple[Sequence[str], tuple[str, str]]:
     """Return the endpoints to query and the credentials."""
     urls, user = find_now(settings)
     if not is_cluster:

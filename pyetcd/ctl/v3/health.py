@@ -8,8 +8,8 @@ import click
 from pyetcd.client.errors import NotEtcd
 from pyetcd.ctl.grammar import GoCommand, arguments
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
-from pyetcd.ctl.v3.connection import Exit, bad_arguments, describe, failure
-from pyetcd.ctl.v3.output import show_json
+from pyetcd.ctl.v3.connection import bad_arguments, describe, failure
+from pyetcd.ctl.v3.output import show_json, unsupported
 from pyetcd.ctl.v3.public_pages import ask_members
 
 # The exit codes follow the convention of Nagios and other monitoring systems.
@@ -27,7 +27,7 @@ def health(settings: Settings) -> None:
     3 if no member returns a report.
     """
     if settings.output not in ("simple", "json"):
-        raise failure(f"{settings.output} not supported as output format", Exit.BAD_FEATURE)
+        raise unsupported(settings.output)
     verdict = _best_verdict(settings)
     if settings.output == "json":
         show_json(verdict)

@@ -1,6 +1,7 @@
 """The `history` and `undelete` commands, which etcdctl does not have."""
 
 from collections.abc import AsyncIterator
+from contextlib import closing
 from typing import Final
 
 import click
@@ -13,7 +14,7 @@ from pyetcd.ctl.v3.command import cluster_command
 from pyetcd.ctl.v3.connection import ClusterClient, failure, receive
 from pyetcd.ctl.v3.differences import value_diff
 from pyetcd.ctl.v3.moment import EXAMPLES, find_revision, not_offered, origin_text
-from pyetcd.ctl.v3.output import key_text, show, text
+from pyetcd.ctl.v3.output import header_of, key_text, show, text
 from pyetcd.ctl.v3.transactions import read_each
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.history import ChangesRequest, ChangesResponse, HistoryEvent
@@ -42,7 +43,7 @@ async def history(
     Each line shows the revision, time, user and change. `get KEY --at=REVISION` reads the
     key as it was at a revision.
     """
-    key, range_end = selected(encoded(name), b"", prefix, False)
+    key, range_end = selected(encoded(name), prefix=prefix)
     request = ChangesRequest(key, range_end, limit=limit)
     if start:
         request.min_revision = await find_revision(cluster, start) + 1
@@ -150,7 +151,7 @@ async def changes(cluster: ClusterClient, key: bytes) -> list[Event]:
     if now.kvs:
         watched, last = rpc.WatchCreateRequest(key), now.kvs[0].mod_revision
     else:
-        newest = (now.header or rpc.ResponseHeader()).revision
+        newest = header_of(now).revision
         watched, last = rpc.WatchCreateRequest(key), await _deletion(cluster, key, newest)
         if last == 0:
             # The key's last change is unknown, so watch all keys: every revision changes some key,
@@ -194,8 +195,7 @@ async def _collect(
     """
     if watched.start_revision > last or last == 1:  # Revision 1 is the empty store.
         return 0
-    lines = await cluster.open(rpc.WatchRequest(watched))
-    try:
+    with closing(await cluster.open(rpc.WatchRequest(watched))) as lines:
         while answer := await receive(lines, rpc.WatchResponse):
             if answer.canceled:
                 if not answer.compact_revision:
@@ -204,6 +204,4 @@ async def _collect(
             events += (event for event in answer.events if event.kv and event.kv.key == key)
             if answer.events and (answer.events[-1].kv or KeyValue()).mod_revision >= last:
                 return 0
-    finally:
-        lines.close()
     raise failure("the connection was closed before the last change")

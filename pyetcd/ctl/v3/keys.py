@@ -132,7 +132,7 @@ def get(
 async def _note_folder(cluster: ClusterClient, key: bytes) -> None:
     """Print a note on stderr if a missing key is actually a folder."""
     folder = key.removesuffix(b"/") + b"/"
-    request = rpc.RangeRequest(*selected(folder, b"", True, False), limit=1, keys_only=True)
+    request = rpc.RangeRequest(*selected(folder, prefix=True), limit=1, keys_only=True)
     with suppress(ClientError):
         if (await cluster.call(request, rpc.RangeResponse)).kvs:
             command = key_command("pyetcdctl list", text(folder))

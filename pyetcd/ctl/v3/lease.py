@@ -1,8 +1,9 @@
 """The `lease grant`, `revoke`, `timetolive`, `list` and `keep-alive` commands."""
 
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 from time import monotonic
-from typing import Any, Final
+from typing import Final
 
 import click
 
@@ -20,8 +21,9 @@ from pyetcd.ctl.v3.connection import (
     receive,
     with_cluster,
 )
-from pyetcd.ctl.v3.output import LeaseId, go_fields, header_fields, show, show_json, text
+from pyetcd.ctl.v3.output import LeaseId, go_fields, header_fields, header_of, show, show_json, text
 from pyetcd.parsers.units import SECOND, parse_time
+from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.lease import (
     LeaseGrantRequest,
     LeaseGrantResponse,
@@ -35,7 +37,6 @@ from pyetcd.v3.messages.rpc import (
     LeaseKeepAliveRequest,
     LeaseKeepAliveResponse,
     LeaseLeasesResponse,
-    ResponseHeader,
 )
 
 # How many times a lease is renewed within its TTL
@@ -79,7 +80,7 @@ async def revoke(cluster: ClusterClient, id_text: str) -> None:
     except ClientError as error:
         raise failure(f"failed to revoke lease ({error})") from error
     line = f"lease {lease_id:016x} revoked"
-    show(cluster.settings, answer, [line], fields=header_fields(answer.header))
+    show(cluster.settings, answer, [line], fields=header_fields(answer))
 
 
 @lease.command("timetolive")
@@ -90,9 +91,8 @@ async def time_to_live(cluster: ClusterClient, id_text: str, keys: bool) -> None
     lease_id = _lease_id(id_text)
     request = LeaseTimeToLiveRequest(lease_id, keys)
     answer = await cluster.call(request, LeaseTimeToLiveResponse)
-    values = (answer.ID, answer.TTL, answer.grantedTTL)
-    json = dict(zip(("id", "ttl", "granted-ttl"), values, strict=True))
-    fields = dict(zip(("ID", "TTL", "GrantedTTL"), values, strict=True))
+    json = {"id": answer.ID, "ttl": answer.TTL, "granted-ttl": answer.grantedTTL}
+    fields = {"ID": answer.ID, "TTL": answer.TTL, "GrantedTTL": answer.grantedTTL}
     shown = {"keys": go_fields(answer).get("keys")}
     listed = [("Key", key) for key in answer.keys]
     _show(cluster, answer, [_remaining(answer, keys)], json | shown, fields, listed)
@@ -160,11 +160,8 @@ COMMANDS: Final = (lease,)
 
 async def _renew(cluster: ClusterClient, lease_id: int) -> LeaseKeepAliveResponse:
     """Renew a lease. The response has a TTL of 0 if the lease has expired."""
-    lines = await cluster.open(LeaseKeepAliveRequest(lease_id))
-    try:
+    with closing(await cluster.open(LeaseKeepAliveRequest(lease_id))) as lines:
         answer = await receive(lines, LeaseKeepAliveResponse)
-    finally:
-        lines.close()
     if answer is None:
         raise Unavailable((Attempt(lines.endpoint, closed(lines.endpoint)),))
     return answer
@@ -179,7 +176,7 @@ def _lease_id(argument: str) -> int:
 
 def _show(
     cluster: ClusterClient,
-    answer: Any,
+    answer: Message,
     lines: Sequence[str],
     json: Mapping[str, object],
     fields: Mapping[str, int],
@@ -187,8 +184,8 @@ def _show(
 ) -> None:
     """Print a response in etcdctl's special format for leases. `listed` holds repeated fields."""
     if cluster.settings.output == "json":
-        show_json({**go_fields(answer.header or ResponseHeader()), **json})
+        show_json({**go_fields(header_of(answer)), **json})
         return
     named = [(name, LeaseId(it) if name == "ID" else it) for name, it in fields.items()]
-    shown = [*header_fields(answer.header), *named, *listed]
+    shown = [*header_fields(answer), *named, *listed]
     show(cluster.settings, answer, lines, fields=shown)

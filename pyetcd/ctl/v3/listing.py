@@ -35,7 +35,7 @@ async def children(
     cluster: ClusterClient, prefix: bytes, *, serializable: bool = False
 ) -> AsyncGenerator[bytes, None]:
     """Yield the keys under a prefix in order, collapsing each subfolder into a single name."""
-    start, end = selected(prefix, b"", True, False)
+    start, end = selected(prefix, prefix=True)
     last = None
     while True:
         request = RangeRequest(start, end, _PAGE_KEYS, serializable=serializable, keys_only=True)

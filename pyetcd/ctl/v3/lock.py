@@ -4,6 +4,7 @@ import asyncio
 import signal
 import sys
 from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import closing, suppress
 from typing import Final
 
 import click
@@ -65,13 +66,10 @@ def elect(settings: Settings, name: str, value: str | None = None, *, listen: bo
         raise bad_arguments(wrong)
 
     async def observe(cluster: ClusterClient) -> None:
-        lines = await cluster.open(LeaderRequest(encoded(name)))
-        try:
+        with closing(await cluster.open(LeaderRequest(encoded(name)))) as lines:
             while answer := await receive(lines, LeaderResponse):
                 leader = [answer.kv] if answer.kv else []
                 show_keys(settings, RangeResponse(answer.header, leader, count=len(leader)))
-        finally:
-            lines.close()
         raise failure("elect: observer lost")
 
     if listen:
@@ -104,7 +102,8 @@ async def _own(
             loss = f"{name} was lost, so another program may have owned it meanwhile"
             async with owned(cluster.gateway, lock):
                 if run is None:
-                    await _show(cluster, lock.key)
+                    answer = await cluster.call(RangeRequest(encoded(lock.key)), RangeResponse)
+                    show_keys(cluster.settings, answer)
                     await _wait_for_signal(lease)
                 else:
                     code = await run(lock)
@@ -118,11 +117,6 @@ async def _own(
         click.echo(f"Warning: {loss}", err=True)
     if code:
         raise failure(describe_end(code), code if code > 0 else _SIGNALED)
-
-
-async def _show(cluster: ClusterClient, key: str) -> None:
-    answer = await cluster.call(RangeRequest(encoded(key)), RangeResponse)
-    show_keys(cluster.settings, answer)
 
 
 async def _wait_for_signal(lease: Lease) -> None:
@@ -174,7 +168,5 @@ async def _until_signal(work: Coroutine[None, None, None]) -> None:
             signals.append(signal.SIGHUP)
         for number_ in signals:
             asyncio.get_running_loop().add_signal_handler(number_, task.cancel)
-    try:
+    with suppress(asyncio.CancelledError):
         await task
-    except asyncio.CancelledError:
-        return

@@ -9,8 +9,7 @@ import click
 from pyetcd.client.errors import Refused
 from pyetcd.ctl.v3.arguments import selected
 from pyetcd.ctl.v3.connection import ClusterClient
-from pyetcd.ctl.v3.output import quoted
-from pyetcd.ctl.v3.transactions import counted
+from pyetcd.ctl.v3.output import counted, quoted
 from pyetcd.parsers.folder import as_folder
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 
@@ -22,7 +21,7 @@ def neighbor_ranges(prefix: bytes) -> list[tuple[bytes, bytes]]:
     if as_folder(prefix) == prefix:
         return []
     # "0" is the character after "/".
-    return [(prefix + b"\0", prefix + b"/"), (prefix + b"0", selected(prefix, b"", True, False)[1])]
+    return [(prefix + b"\0", prefix + b"/"), (prefix + b"0", selected(prefix, prefix=True)[1])]
 
 
 def warn_about(prefix: bytes, verb: str, keys: Sequence[bytes], count: int) -> None:
@@ -47,7 +46,7 @@ async def warn_about_neighbors(
     if not (ranges := neighbor_ranges(prefix)):
         return
     with suppress(Refused):
-        if needs_folder and not (await read(*selected(as_folder(prefix), b"", True, False))).kvs:
+        if needs_folder and not (await read(*selected(as_folder(prefix), prefix=True))).kvs:
             return
         found = [await read(*it) for it in ranges]
         if keys := [kv.key for it in found for kv in it.kvs]:

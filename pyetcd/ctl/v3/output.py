@@ -15,7 +15,7 @@ from typing import Any, Final, TypeAlias
 
 import click
 
-from pyetcd.ctl.settings import Settings
+from pyetcd.ctl.settings import Failed, Settings
 from pyetcd.ctl.v3.connection import Exit, failure
 from pyetcd.errors import go_json
 from pyetcd.v3.messages import Message, rpc
@@ -88,7 +88,11 @@ def show(
         case "table" if table is not None:
             show_table(*table)
         case form:
-            raise failure(f"{form} not supported as output format", Exit.BAD_FEATURE)
+            raise unsupported(form)
+
+
+def unsupported(form: str) -> Failed:
+    return failure(f"{form} not supported as output format", Exit.BAD_FEATURE)
 
 
 def show_json(value: object) -> None:
@@ -148,17 +152,6 @@ def _transposed(titles: Sequence[str], rows: Sequence[Sequence[str]], columns: i
     return "\n\n".join("\n".join(line.rstrip() for line in block) for block in blocks)
 
 
-def show_rows(form: str, titles: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
-    """Print rows in the `simple` or `table` format. Raises Failed for any other format."""
-    if form == "table":
-        show_table(titles, rows)
-    elif form == "simple":
-        for row in rows:
-            click.echo(", ".join(row))
-    else:
-        raise failure(f"{form} not supported as output format", Exit.BAD_FEATURE)
-
-
 def show_report(
     settings: Settings,
     json: object,
@@ -171,8 +164,13 @@ def show_report(
         show_json(json)
     elif settings.output == "fields" and fields is not None:
         show_fields(fields, settings.hex)
+    elif settings.output == "table":
+        show_table(titles, rows)
+    elif settings.output == "simple":
+        for row in rows:
+            click.echo(", ".join(row))
     else:
-        show_rows(settings.output, titles, rows)
+        raise unsupported(settings.output)
 
 
 def _row(cells: Iterable[str]) -> str:
@@ -208,7 +206,7 @@ def answer_fields(
     answer: KeysAnswer, ttls: Mapping[int, int] | None = None
 ) -> list[tuple[str, object]]:
     """Render a response in the `fields` format. `ttls` maps leases to their remaining TTLs."""
-    fields = header_fields(answer.header)
+    fields = header_fields(answer)
     match answer:
         case rpc.RangeResponse():
             for kv in answer.kvs:
@@ -254,6 +252,10 @@ def key_text(key: bytes, as_hex: bool = False) -> str:
     return quoted(name) if _MISLEADING.search(name) else name
 
 
+def counted(number: int, what: str = "key") -> str:
+    return f"1 {what}" if number == 1 else f"{number} {what}s"
+
+
 def range_text(key: bytes, end: bytes) -> str:
     return f"[{text(key)}, <open ended>" if end == b"\0" else f"[{text(key)}, {text(end)})"
 
@@ -270,8 +272,13 @@ def kv_fields(kv: KeyValue, prefix: str = "") -> list[tuple[str, object]]:
     return [(prefix + name, value) for name, value in fields.items()]
 
 
-def header_fields(header: rpc.ResponseHeader | None) -> list[tuple[str, object]]:
-    header = header or rpc.ResponseHeader()
+def header_of(response: Any) -> rpc.ResponseHeader:
+    """Return a response's header, or an empty one if the server omitted it."""
+    return response.header or rpc.ResponseHeader()
+
+
+def header_fields(response: Message) -> list[tuple[str, object]]:
+    header = header_of(response)
     # Some services omit the revision from their responses.
     revision = [("Revision", header.revision)] if header.revision else []
     return [
@@ -302,7 +309,7 @@ def field_text(value: object) -> str:
 
 def quoted(value: bytes | str) -> str:
     """Return a string in double quotes with Go's escape sequences."""
-    characters = value if isinstance(value, str) else value.decode(errors="surrogateescape")
+    characters = value if isinstance(value, str) else text(value)
     return f'"{"".join(map(_escaped, characters))}"'
 
 

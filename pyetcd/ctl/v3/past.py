@@ -17,8 +17,8 @@ from pyetcd.ctl.v3.differences import value_diff
 from pyetcd.ctl.v3.keys import PREFIX
 from pyetcd.ctl.v3.moment import EXAMPLES, NO_PAST, find_revision, not_offered
 from pyetcd.ctl.v3.neighbors import neighbor_ranges, warn_about
-from pyetcd.ctl.v3.output import key_text, quoted, show
-from pyetcd.ctl.v3.transactions import counted, read_each
+from pyetcd.ctl.v3.output import counted, header_of, key_text, quoted, show
+from pyetcd.ctl.v3.transactions import read_each
 from pyetcd.ctl.v3.undo import lacks_undo, parse_revisions, undo_command
 from pyetcd.parsers.folder import as_folder
 from pyetcd.v3.messages.history import (
@@ -28,7 +28,7 @@ from pyetcd.v3.messages.history import (
     RevertRequest,
     RevertResponse,
 )
-from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
+from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 
 _REASONS: Final = {
     Outcome.LEASE_ENDED: "its lease has ended",
@@ -72,7 +72,7 @@ async def revert(
     """
     if not moment and only is None:
         raise bad_arguments("--to is missing", f"pass {EXAMPLES}")
-    key, range_end = selected(encoded(name), b"", prefix, False)
+    key, range_end = selected(encoded(name), prefix=prefix)
     request = RevertRequest(
         key, range_end, dry_run=dry_run or with_diff, without_lease=without_lease
     )
@@ -136,7 +136,7 @@ async def _is_folder(cluster: ClusterClient, key: bytes) -> bool:
     """Return whether a name ends like a folder's, or the user can see keys below it."""
     if (folder := as_folder(key)) == key:
         return True
-    request = RangeRequest(*selected(folder, b"", True, False), count_only=True)
+    request = RangeRequest(*selected(folder, prefix=True), count_only=True)
     try:
         return (await cluster.call(request, RangeResponse)).count > 0
     except Refused:
@@ -148,7 +148,7 @@ async def _diffs(
 ) -> dict[bytes, list[str]]:
     """Return a diff for each key that a dry run reports as changed."""
     keys = [it.key for it in response.keys if it.outcome not in _REASONS]
-    now = (response.header or ResponseHeader()).revision
+    now = header_of(response).revision
     current = await read_each(cluster, keys, now)
     restored = await read_each(cluster, keys, request.revision or request.only[0] - 1)
     undone = set(request.only)
@@ -188,7 +188,7 @@ def _reverted(
         return
     yield f"changed: {changes}"
     if answer.put or answer.deleted:
-        revision = (answer.header or ResponseHeader()).revision
+        revision = header_of(answer).revision
         undo = undo_command(name, [revision], is_prefix=bool(request.range_end), settings=settings)
         yield f"to undo this: {undo}"
 

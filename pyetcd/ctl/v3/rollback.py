@@ -8,8 +8,8 @@ import click
 from pyetcd.client.errors import NotEtcd
 from pyetcd.ctl.grammar import GoCommand, arguments
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
-from pyetcd.ctl.v3.connection import Exit, bad_arguments, describe, failure
-from pyetcd.ctl.v3.output import show_json
+from pyetcd.ctl.v3.connection import bad_arguments, describe
+from pyetcd.ctl.v3.output import show_json, unsupported
 from pyetcd.ctl.v3.public_pages import Page, ask_members
 
 # These match the exit codes of the `health` command.
@@ -29,7 +29,7 @@ def status(settings: Settings) -> None:
     The exit code is 0 if it can, 2 if it has used a newer feature, and 3 if no member can tell.
     """
     if settings.output not in ("simple", "json"):
-        raise failure(f"{settings.output} not supported as output format", Exit.BAD_FEATURE)
+        raise unsupported(settings.output)
     pages, errors = ask_members(settings, "/rollback", "release", _is_certain)
     page = max(pages, key=_is_certain) if pages else _without_report(errors)
     if settings.output == "json":

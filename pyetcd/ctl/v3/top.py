@@ -8,9 +8,9 @@ import click
 
 from pyetcd.ctl.grammar import GoCommand, arguments, number, string, switch
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
-from pyetcd.ctl.v3.connection import Exit, bad_arguments, failure, hint_for
-from pyetcd.ctl.v3.endpoint import ask_endpoint, endpoint_urls
-from pyetcd.ctl.v3.output import go_fields, quoted, show_json, show_table
+from pyetcd.ctl.v3.connection import Exit, bad_arguments, hint_for
+from pyetcd.ctl.v3.endpoint import ask_endpoints
+from pyetcd.ctl.v3.output import go_fields, quoted, show_json, show_table, unsupported
 from pyetcd.parsers.sizes import size_text
 from pyetcd.v3.messages.top import FIGURES, TopRequest, TopResponse, TopRow
 
@@ -34,16 +34,12 @@ def top(settings: Settings, cluster: bool, sort_by: str, depth: int, limit: int)
     if depth < 1 or not 1 <= limit <= 50:
         raise bad_arguments("--depth must be at least 1, and --limit between 1 and 50")
     if settings.output not in ("simple", "table", "json"):
-        raise failure(f"{settings.output} not supported as output format", Exit.BAD_FEATURE)
+        raise unsupported(settings.output)
 
     # The responses, keyed by member ID because a member can have several endpoints
     found: dict[int, TopResponse] = {}
-    urls, user = endpoint_urls(settings, cluster)
     is_complete = True
-    for url in urls:
-        response, error = ask_endpoint(
-            settings, url, user, lambda it: it.execute(TopRequest(depth))
-        )
+    for url, response, error, _ in ask_endpoints(settings, cluster, TopRequest(depth)):
         if response is None:
             click.echo(f"Failed to get the load of endpoint {url} ({error})", err=True)
             if hint := hint_for(error):

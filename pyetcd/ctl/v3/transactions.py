@@ -76,7 +76,7 @@ def count_deleted(response: TxnResponse) -> int:
 
 async def read_keys(cluster: ClusterClient, key: bytes, *, prefix: bool) -> RangeResponse:
     """Return a key, or all keys with a prefix. Raises Failed if there is none."""
-    answer = await cluster.call(RangeRequest(*selected(key, b"", prefix, False)), RangeResponse)
+    answer = await cluster.call(RangeRequest(*selected(key, prefix=prefix)), RangeResponse)
     if not answer.kvs:
         hint = "" if prefix else "for a folder, add --prefix"
         raise failure(f"there is no key {quoted(key)}", hint=hint)
@@ -95,7 +95,3 @@ async def read_each(
             if response.response_range is not None:
                 found |= {kv.key: kv for kv in response.response_range.kvs}
     return found
-
-
-def counted(number: int) -> str:
-    return "1 key" if number == 1 else f"{number} keys"

@@ -3,7 +3,7 @@
 import re
 import sys
 from collections.abc import Callable, Iterator
-from typing import Any, Final, TypeVar
+from typing import Final, TypeVar
 
 import click
 
@@ -116,9 +116,10 @@ def operation(line: str) -> rpc.RequestOp:
         command = next(each for each in (get, put, delete) if (each.name or "").startswith(name))
         if not words:
             raise _invalid(f"invalid txn compare request: {line}")
-        args, flags = _parsed(command, words)
+        flags = command.make_context(command.name, words, click.get_current_context()).params
     except (ValueError, StopIteration, click.UsageError, click.exceptions.Exit):
         raise _invalid(f"invalid txn request: {line}") from None
+    args = flags.pop("args")
     if command is get:
         if flags.pop("at"):
             raise _invalid(f"use --rev=REVISION instead of --at in a transaction: {line}")
@@ -134,11 +135,6 @@ def operation(line: str) -> rpc.RequestOp:
     del flags["is_range"]
     key, end = key_range("del", args, **flags)
     return rpc.RequestOp(request_delete_range=rpc.DeleteRangeRequest(key, end, is_shown))
-
-
-def _parsed(command: click.Command, words: list[str]) -> tuple[tuple[str, ...], dict[str, Any]]:
-    ctx = command.make_context(command.name, words, click.get_current_context())
-    return ctx.params.pop("args"), ctx.params
 
 
 def _invalid(text: str) -> Failed:

@@ -3,6 +3,7 @@
 import os
 import sys
 import threading
+from contextlib import closing, suppress
 from typing import Any, Final
 
 import click
@@ -23,6 +24,7 @@ from pyetcd.ctl.v3.connection import (
 from pyetcd.ctl.v3.output import (
     go_fields,
     header_fields,
+    header_of,
     kv_fields,
     kv_lines,
     quoted,
@@ -96,8 +98,7 @@ def watch_request(
         raise bad_arguments("bad number of arguments", "write: watch KEY")
     if prefix and len(args) == 2:
         raise bad_arguments("`range_end` and `--prefix` are mutually exclusive")
-    end = encoded(args[1]) if len(args) == 2 else b""
-    key, end = selected(encoded(args[0]), end, prefix, False)
+    key, end = selected(*map(encoded, args), prefix=prefix)
     return rpc.WatchCreateRequest(key, end, rev, progress_notify=progress_notify, prev_kv=prev_kv)
 
 
@@ -202,7 +203,8 @@ async def follow(
     """Print all events of a watch, reconnecting if a member fails. Raises Failed."""
     lines = await cluster.open(rpc.WatchRequest(request))
     while True:
-        try:
+        # After a refusal, such as a lost leader, reconnecting shows whether the error persists.
+        with closing(lines), suppress(Refused):
             while answer := await receive(lines, rpc.WatchResponse):
                 if answer.canceled:
                     if cluster.settings.output == "json":
@@ -213,10 +215,6 @@ async def follow(
                 for event in answer.events if program else ():
                     await _run(program, event_variables(event, answer), has_loop=cluster.has_loop)
                 request.start_revision = _next_revision(answer, request.start_revision)
-        except Refused:
-            pass  # Reconnect, which shows whether the error (such as a lost leader) persists.
-        finally:
-            lines.close()
         lines = await _reconnect(cluster, request)
 
 
@@ -228,7 +226,7 @@ def _next_revision(answer: rpc.WatchResponse, start_revision: int) -> int:
         return (answer.events[-1].kv or KeyValue()).mod_revision + 1
     if answer.created and start_revision:
         return start_revision
-    return (answer.header or rpc.ResponseHeader()).revision + 1
+    return header_of(answer).revision + 1
 
 
 async def _reconnect(cluster: ClusterClient, request: rpc.WatchCreateRequest) -> Lines:
@@ -252,7 +250,7 @@ def _canceled(answer: rpc.WatchResponse) -> Failed:
 
 
 def _show(answer: rpc.WatchResponse, settings: Settings) -> None:
-    header = answer.header or rpc.ResponseHeader()
+    header = header_of(answer)
     if settings.output == "json":
         # etcdctl prints its own response type rather than the protobuf message.
         ends = {"CompactRevision": answer.compact_revision, "Canceled": answer.canceled}
@@ -260,7 +258,7 @@ def _show(answer: rpc.WatchResponse, settings: Settings) -> None:
         show_json({"Header": go_fields(header), "Events": events, **ends, "Created": False})
         return
     lines = [] if answer.events else [f"progress notify: {header.revision}"]
-    fields = header_fields(header)
+    fields = header_fields(answer)
     for event in answer.events:
         kind = EventType(event.type)
         lines.append(kind.name)
@@ -277,7 +275,7 @@ def event_variables(event: Event, answer: rpc.WatchResponse) -> dict[str, str]:
     """Return the environment variables that describe an event to a program."""
     kv = event.kv or KeyValue()
     return {
-        "ETCD_WATCH_REVISION": str(answer.header.revision if answer.header else 0),
+        "ETCD_WATCH_REVISION": str(header_of(answer).revision),
         "ETCD_WATCH_EVENT_TYPE": quoted(EventType(event.type).name),
         "ETCD_WATCH_KEY": quoted(kv.key),
         "ETCD_WATCH_VALUE": quoted(kv.value),

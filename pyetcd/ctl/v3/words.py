@@ -12,8 +12,7 @@ _ESCAPE: Final = re.compile(rb'\\(x[0-9a-fA-F]{2}|[0-7]{3}|u.{4}|U.{8}|[abfnrtv\
 
 def split_words(line: str) -> list[str]:
     """Return the words of a line that etcdctl reads from stdin. Raises ValueError."""
-    words: list[str] = _WORD.findall(line)
-    return [_without_quotes(word) for word in words]
+    return [_without_quotes(word) for word in _WORD.findall(line)]
 
 
 def _without_quotes(word: str) -> str:

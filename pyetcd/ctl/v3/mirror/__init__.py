@@ -8,7 +8,3 @@ The progress is stored in a key on the destination. Each transaction updates tha
 copied keys, provided that no other mirror has changed it. A mirror can therefore stop at any time
 and resume without losing or repeating a change.
 """
-
-from pyetcd.ctl.v3.mirror.command import COMMANDS
-
-__all__ = ["COMMANDS"]

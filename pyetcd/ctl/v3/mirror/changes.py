@@ -5,6 +5,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final, Self, TypeAlias
 
+from pyetcd.ctl.v3.arguments import encoded
+from pyetcd.ctl.v3.output import text
 from pyetcd.ctl.v3.transactions import MAX_BYTES
 
 # Maps key names, without the prefix, to their new values, or to None for a deletion.
@@ -30,11 +32,11 @@ class Progress:
     def encode(self) -> bytes:
         fields: dict[str, object] = {
             "source": f"{self.cluster_id:x}",
-            "prefix": _text(self.prefix),
+            "prefix": text(self.prefix),
             "revision": self.revision,
         }
         if self.copied_to is not None:
-            fields["copied_to"] = _text(self.copied_to)
+            fields["copied_to"] = text(self.copied_to)
         return json.dumps(fields).encode()
 
     @classmethod
@@ -45,9 +47,9 @@ class Progress:
             copied_to = fields.get("copied_to")
             return cls(
                 int(fields["source"], 16),
-                _bytes(fields["prefix"]),
+                encoded(fields["prefix"]),
                 int(fields["revision"]),
-                None if copied_to is None else _bytes(copied_to),
+                None if copied_to is None else encoded(copied_to),
             )
         except (AttributeError, KeyError, TypeError) as error:
             raise ValueError(f"not the progress of a mirror: {data!r}") from error
@@ -85,11 +87,3 @@ def joined(steps: Iterable[Step], max_operations: int) -> Iterator[Step]:
         ready = step if ready is None else Step(ready.changes | step.changes, step.progress)
     if ready is not None:
         yield ready
-
-
-def _text(data: bytes) -> str:
-    return data.decode(errors="surrogateescape")
-
-
-def _bytes(text: str) -> bytes:
-    return text.encode(errors="surrogateescape")

@@ -1,13 +1,13 @@
 """The flags of `mirror`, a superset of those of `etcdctl make-mirror`."""
 
-from typing import Final
+from typing import Any, Final
 
 import click
 
 from pyetcd.ctl.grammar import GoCommand, arguments, number, string, switch
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.arguments import encoded
-from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, connect, find, with_cluster
+from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, find, with_cluster
 from pyetcd.ctl.v3.mirror.mirror import Keys, Mirror
 from pyetcd.ctl.v3.transactions import MAX_OPERATIONS
 
@@ -38,6 +38,7 @@ _DESTINATION_HINT: Final = "this error comes from the destination; check --dest-
 @pass_settings
 def mirror(
     settings: Settings,
+    /,
     endpoints: str,
     prefix: str,
     dest_prefix: str,
@@ -46,12 +47,7 @@ def mirror(
     once: bool,
     rev: int,
     max_txn_ops: int,
-    dest_user: str,
-    dest_password: str,
-    dest_cacert: str,
-    dest_cert: str,
-    dest_key: str,
-    dest_insecure_transport: bool,
+    **destination_flags: Any,
 ) -> None:
     """Continuously replicate keys to another cluster until interrupted.
 
@@ -65,22 +61,15 @@ def mirror(
         )
     if max_txn_ops < _MIN_TXN_OPS:
         raise bad_arguments(f"--max-txn-ops must be at least {_MIN_TXN_OPS}")
+    # Each remaining flag, such as --dest-user, replaces the global flag of the same name.
+    flags = {name.removeprefix("dest_"): value for name, value in destination_flags.items()}
     other = settings._replace(
-        endpoints=endpoints,
-        discovery_srv="",
-        user=dest_user,
-        password=dest_password,
-        cacert=dest_cacert,
-        cert=dest_cert,
-        key=dest_key,
-        insecure_skip_tls_verify=False,
-        insecure_transport=dest_insecure_transport,
+        endpoints=endpoints, discovery_srv="", insecure_skip_tls_verify=False, **flags
     )
     target = "" if no_dest_prefix else dest_prefix or prefix
 
     async def action(source: ClusterClient) -> None:
-        urls, user = await find(other)
-        async with connect(other, urls, user) as destination:
+        async with ClusterClient(other, *await find(other)) as destination:
             await Mirror(
                 Keys(source, encoded(prefix)),
                 Keys(destination, encoded(target), _DESTINATION_HINT),

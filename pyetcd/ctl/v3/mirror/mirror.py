@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Final
@@ -13,7 +14,7 @@ from pyetcd.client.v3.wire import prefix_end
 from pyetcd.ctl.v3.connection import ClusterClient, failure, receive
 from pyetcd.ctl.v3.mirror.changes import PROGRESS_KEYS, Progress, Step, joined
 from pyetcd.ctl.v3.neighbors import warn_about_neighbors
-from pyetcd.ctl.v3.output import text
+from pyetcd.ctl.v3.output import header_of, text
 from pyetcd.ctl.v3.transactions import nested
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages import rpc
@@ -197,7 +198,7 @@ class Mirror:
                     "the source is the destination, or a copy of it; if that mirror has stopped,"
                     f" delete the key {text(kv.key)} of the source"
                 )
-        return answer.header or rpc.ResponseHeader()
+        return header_of(answer)
 
     async def _check_clusters(self) -> None:
         """Raise Failed if the mirror would copy its own output.
@@ -251,7 +252,7 @@ class Mirror:
             raise failure(f"{what}: {error}") from error
         if not answer.succeeded:
             raise _Overtaken
-        self._saved_at = answer.header.revision if answer.header else 0
+        self._saved_at = header_of(answer).revision
         self._has_saved = True
 
     async def _operations(self, step: Step) -> list[rpc.RequestOp]:
@@ -323,8 +324,7 @@ class Mirror:
         # Ask for progress notifications, so that an idle mirror's revision keeps advancing and does
         # not fall behind the source's compaction.
         request = rpc.WatchCreateRequest(*keys, progress.revision + 1, progress_notify=True)
-        lines = await self._source.cluster.open(rpc.WatchRequest(request))
-        try:
+        with closing(await self._source.cluster.open(rpc.WatchRequest(request))) as lines:
             while answer := await receive(lines, rpc.WatchResponse):
                 steps = [*self._steps(answer, progress)]
                 # Batch any changes that have queued up in the meantime.
@@ -332,8 +332,6 @@ class Mirror:
                     steps += self._steps(answer, progress)
                 for step in joined(steps, self._max_operations):
                     await self._save(step)
-        finally:
-            lines.close()
 
     def _steps(self, answer: rpc.WatchResponse, progress: Progress) -> Iterator[Step]:
         """Yield one step for each revision in a watch response. Raises _Compacted."""

@@ -37,10 +37,10 @@ class Found(NamedTuple):
     """The data read from a restore source."""
 
     data: Data
-    # A fingerprint of the data
+    # A fingerprint of the data, from which the new cluster's IDs are derived
     salt: str
-    # The source cluster's ID, and how far its location's highest revision is ahead of the data.
-    # Both are 0 for a source that is not in a backup location.
+    # The source cluster's ID, and the number of revisions in its backup location that are newer
+    # than the data. Both are 0 if the source is not in a backup location.
     cluster_id: int
     later_revisions: int
 
@@ -128,7 +128,11 @@ def _place_of_file(source: Path | S3Url, data: Data) -> tuple[int, int]:
 def later_revisions(
     source: Path | S3Url, found: Found, name: str, urls_map: UrlsMap, token: str, step: int
 ) -> int:
-    """Return how many later revisions to skip, ignoring a cluster that awaits member `name`."""
+    """Return how many revisions newer than the restored data the new cluster must skip.
+
+    If other members have already restored this data and are waiting for member `name`, return the
+    number that they used, so that all of them derive the same cluster ID.
+    """
 
     def skipped_past(revision: int) -> int:
         steps = (revision - found.data[2].store.revision) // step
@@ -156,7 +160,7 @@ def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
 def read_statuses(
     source: Path | S3Url, names: list[str]
 ) -> tuple[list[tuple[str, Status]], dict[str, str], int]:
-    """Return the intact backups' statuses, the damaged ones' errors, and the archived count."""
+    """Return the intact backups' statuses, the damaged ones' errors, and how many are archived."""
     found, damaged, archived = [], {}, 0
     for name in names:
         try:
@@ -196,7 +200,7 @@ def check_location(
 def _read_location(
     source: Path | S3Url, at: str, start: str, reading: Progress, *, skip_hash_check: bool
 ) -> Restored:
-    """Read and describe the state at a given time. Raises Failed, BackupError or OSError."""
+    """Read the state at time `at`, and print its origin. Raises Failed, BackupError or OSError."""
     now = time.time()
     try:
         moment = parse_moment(at, now) if at else now

@@ -94,7 +94,6 @@ async def _v3_keys(cluster: ClusterClient, word: str) -> Iterable[str]:
 
 
 async def _others(cluster: ClusterClient, usage: str) -> Mapping[str, str | None]:
-    """Return the completions for a member ID, user or role."""
     from pyetcd.v3.messages.auth_service import AuthRoleListRequest, AuthUserListRequest
     from pyetcd.v3.messages.cluster import MemberListRequest
 

@@ -1,6 +1,6 @@
 """The `backup` and `doctor` commands, which operate on a member's data directory.
 
-`pyetcd.maintenance` is imported lazily, so that other commands start faster.
+`pyetcd.maintenance` is imported lazily, because it would slow down the help and completion.
 """
 
 from pathlib import Path

@@ -95,7 +95,7 @@ class GoGroup(click.Group):
     def complete_argument(
         self, ctx: click.Context, param: click.Parameter, word: str
     ) -> "list[CompletionItem]":
-        """Return the completions of an argument or path. Only called on the root command."""
+        """Return the completions of an argument or path. Only the root command overrides this."""
         return []
 
     def matching(self, word: str) -> list[str]:
@@ -117,7 +117,6 @@ class GoGroup(click.Group):
         return command.name if command else None, command, rest
 
     def describe_unknown(self, ctx: click.Context, word: str, group: "GoGroup") -> str:
-        """Return the error for an unknown command in a group."""
         meant = self.proposals(ctx, word, group)
         hint = f"did you mean {meant[0]}?" if meant else f"see {ctx.command_path} --help"
         return f"No help topic for '{word}'\n{hint}"
@@ -195,7 +194,6 @@ def coroutine_command(
 
 
 def string(*names: str, text: str) -> Callable[[Any], Any]:
-    """Add a flag that takes a string."""
     is_path = names[0].endswith(("cert", "key", "-dir", "snap"))
     return click.option(
         *names, default="", help=text, shell_complete=_proposals if is_path else None
@@ -203,7 +201,6 @@ def string(*names: str, text: str) -> Callable[[Any], Any]:
 
 
 def past_time(*names: str, text: str) -> Callable[[Any], Any]:
-    """Add a flag that takes a time in the past."""
     return click.option(*names, default="", callback=_not_empty, metavar="TIME", help=text)
 
 
@@ -213,12 +210,10 @@ def strings(*names: str, text: str) -> Callable[[Any], Any]:
 
 
 def switch(*names: str, text: str) -> Callable[[Any], Any]:
-    """Add a boolean flag."""
     return click.option(*names, is_flag=True, help=text)
 
 
 def number(*names: str, text: str, default: int = 0) -> Callable[[Any], Any]:
-    """Add a flag that takes an integer."""
     return click.option(
         *names, default=str(default), callback=_to_number, metavar="NUMBER", help=text
     )

@@ -65,7 +65,7 @@ def progress(what: str, path: Path | None = None) -> Iterator[Callable[[int], No
 
 
 class Notes(logging.Handler):
-    """A context manager that prints only the `pyetcd.maintenance` log on stderr."""
+    """A context manager that prints `pyetcd.maintenance` warnings and silences other loggers."""
 
     def __init__(self) -> None:
         super().__init__(logging.WARNING)
@@ -86,7 +86,10 @@ class Notes(logging.Handler):
         click.echo(f"Warning: {record.getMessage()}", err=True)
 
     def check(self) -> None:
-        """Raise Failed if any data was lost. Call this after the remaining data is written."""
+        """Raise Failed if an error was logged, meaning that data was lost.
+
+        Call this last, so that the data that could be recovered is still written.
+        """
         if self._is_incomplete:
             raise Failed(Exit.BAD_ARGUMENTS)
 

@@ -57,7 +57,7 @@ class Root(Program):
         return self._usual(names) if group is self else names
 
     def _usual(self, names: list[str]) -> list[str]:
-        """Leave out the commands that etcdctl 3 does not have, unless there are no others."""
+        """Keep only the names that etcdctl 3 also has, or all names if it has none of them."""
         modules = _COMMANDS.modules
         usual = [it for it in names if it not in _OWN and not modules.get(it, "").startswith("v2.")]
         return usual or names

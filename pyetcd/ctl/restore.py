@@ -1,6 +1,6 @@
 """The `snapshot restore` command.
 
-`pyetcd.maintenance` is imported lazily, so that other commands start faster.
+`pyetcd.maintenance` is imported lazily, because it would slow down the help and completion.
 """
 
 import re
@@ -234,7 +234,7 @@ def _listen_url(url: str) -> str:
 
 
 def _link_former_place(target: "Target") -> None:
-    """Add a symlink for programs that expect the subdirectory used by earlier releases."""
+    """Link NAME.etcd inside the data directory to ".", because earlier releases restored to it."""
     try:
         (target.data_dir / f"{target.name}.etcd").symlink_to(".")
     except OSError:

@@ -1,4 +1,4 @@
-"""What the commands of both APIs share: global flags, exit codes, and input from the terminal."""
+"""Global flags, exit codes and terminal input, shared by the commands of both APIs."""
 
 import enum
 import os
@@ -127,12 +127,10 @@ class Settings(NamedTuple):
         return context
 
 
-# A decorator that passes the global flags to a command
 pass_settings: Final = click.make_pass_decorator(Settings)
 
 
 def is_v2_selected() -> bool:
-    """Return whether the user has selected the commands of etcdctl 2."""
     return os.environ.get("ETCDCTL_API") == "2"
 
 
@@ -164,7 +162,6 @@ def read_line() -> str:
 
 
 def read_value() -> bytes:
-    """Read the value of a key from stdin."""
     if sys.stdin.isatty():
         click.echo("type the value, then press Ctrl-D", err=True)
     return sys.stdin.buffer.read()

@@ -1,6 +1,6 @@
 """The `snapshot` commands, which save, verify and restore backups.
 
-`pyetcd.maintenance` is imported lazily, so that other commands start faster.
+`pyetcd.maintenance` is imported lazily, because it would slow down the help and completion.
 """
 
 import asyncio

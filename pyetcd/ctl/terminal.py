@@ -1,4 +1,4 @@
-"""Output to a terminal."""
+"""Escapes control characters in output that goes to a terminal."""
 
 import io
 import re
@@ -10,7 +10,7 @@ _CONTROL: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
 class TerminalText(io.TextIOWrapper):
-    """Escapes control characters, so that a stored value cannot manipulate what the user sees."""
+    """A stream on which a stored value cannot manipulate what the user sees."""
 
     def write(self, text: str, /) -> int:
         return super().write(_CONTROL.sub(_escape, text))

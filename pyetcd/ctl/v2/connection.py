@@ -25,7 +25,6 @@ from pyetcd.ctl.settings import Exit, Failed, Settings, print_debug
 from pyetcd.errors import EtcdError
 from pyetcd.parsers.urls import UrlError
 
-# The error message for commands that take no arguments
 NO_ARGUMENTS: Final = "No arguments accepted"
 
 Action: TypeAlias = Callable[[Client], Awaitable[None]]

@@ -19,7 +19,7 @@ CHECK_SECONDS: Final = 10
 WAIT_SECONDS: Final = 0.3
 LOOK_SECONDS: Final = 1.0
 
-# Receives the lines of a report.
+# A callback that receives each line of a health report
 Report = Callable[[str], None]
 
 

@@ -34,7 +34,7 @@ TTL_TEXT: Final = "seconds until the key expires"
 
 
 def _write_command(name: str, usage: str) -> Callable[[Callable[..., Awaitable[Event]]], Any]:
-    """Make a command from a coroutine that changes a key. It prints the key, but no directory."""
+    """Make a command that runs a write coroutine and prints the key, unless it is a directory."""
 
     def decorate(write: Callable[..., Awaitable[Event]]) -> Any:
         @raw_arguments(usage)

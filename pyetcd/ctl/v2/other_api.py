@@ -14,7 +14,6 @@ from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.connection import connect_directly
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 
-# Maps each v2 command to its v3 equivalent.
 _V3_COMMANDS: Final = {
     "get": "get {}",
     "ls": "get {} --prefix --keys-only",

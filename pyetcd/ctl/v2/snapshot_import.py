@@ -113,7 +113,6 @@ def read_snapshot(data: bytes, hidden: tuple[str, ...], now: datetime) -> Iterat
 
 
 def store_of(data: bytes) -> dict[str, Any]:
-    """Return the store from a snapshot, which is plain JSON or in etcd 0.4's own format."""
     line, _, rest = data.partition(b"\n")
     if len(line) == 8 and rest.startswith(b"{"):
         if f"{zlib.crc32(rest):08x}".encode() != line.lower():
@@ -136,7 +135,7 @@ def parse_object(data: bytes) -> dict[str, Any]:
 
 
 def keys_of(node: Any, path: str, now: datetime) -> Iterator[Copy]:
-    """Yield the keys below a node in order, without hidden ones."""
+    """Yield the keys below a node in sorted order, skipping hidden keys."""
     if not isinstance(node, dict):
         raise BadSnapshot(f"the snapshot has no node at {path}")
     children, value = node.get("Children"), node.get("Value")

@@ -85,7 +85,6 @@ COMMANDS: Final = (watch, exec_watch)
 
 
 async def start(program: list[str], event: Event) -> asyncio.subprocess.Process:
-    """Start a program with an event in its environment."""
     environment = {
         **os.environ,
         "ETCD_WATCH_ACTION": event.action,

@@ -48,7 +48,7 @@ class Batch:
     conditions: list[rpc.Compare] = field(default_factory=list)
 
     def operations(self, *, with_values: bool = True) -> list[rpc.RequestOp]:
-        """Return the puts, followed by the deletions."""
+        """Return the operations. Without `with_values`, the puts are reduced to their keys."""
         puts = self.puts if with_values else [rpc.PutRequest(it.key) for it in self.puts]
         return [
             *(rpc.RequestOp(request_put=it) for it in puts),

@@ -57,7 +57,7 @@ class Exit(enum.IntEnum):
 
 
 class ClusterClient:
-    """Sends requests to the endpoints."""
+    """A v3 client that runs in an event loop, or without one if it has a blocking `transport`."""
 
     def __init__(
         self,
@@ -85,7 +85,6 @@ class ClusterClient:
             raise bad_arguments(str(error)) from error
         self.endpoints.authorization = settings.auth_jwt_token
         self.gateway = GatewayClient(self.endpoints)
-        # Whether the client runs in an event loop
         self.has_loop = transport is None
         self._connects_until = time.monotonic() + settings.dial_timeout
 
@@ -133,7 +132,7 @@ class ClusterClient:
         return await self._connected(partial(self.gateway.open, path, fields, **options))
 
     async def _connected(self, attempt: Callable[[], Awaitable[Result]]) -> Result:
-        """Retry an attempt until the dial timeout, in case the servers are still starting."""
+        """Retry refused connections until the dial timeout, in case the servers are starting."""
         while True:
             try:
                 return await attempt()
@@ -268,12 +267,11 @@ def failure(reason: Exception | str, code: int = Exit.ERROR, hint: str = "") -> 
 
 
 def hint_for(reason: Exception | str) -> str:
-    """Return what the user can do about a common error, or ""."""
+    """Return the hint for a common error, or ""."""
     return _HINTS.get(type(reason)) or _HINTS.get(str(reason), "")
 
 
 def bad_arguments(text: str, hint: str = "") -> Failed:
-    """Return the exception for a command with invalid arguments."""
     return failure(text, Exit.BAD_ARGUMENTS, hint)
 
 

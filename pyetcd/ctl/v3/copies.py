@@ -20,7 +20,8 @@ from pyetcd.v3.messages.kv import KeyValue
 _OVERWRITE: Final = switch("--overwrite", text="also replace existing keys")
 _LITERAL: Final = switch("--literal", text="use both names exactly as typed, not as folders")
 _WRONG: Final = "{} command needs the old and the new name"
-# The most keys that can each have their own condition, leaving two conditions for the ranges
+# The largest move in which each key gets its own condition. Two more conditions are needed for the
+# source and target ranges.
 _MAX_GUARDED_KEYS: Final = MAX_OPERATIONS - 2
 
 

@@ -276,7 +276,8 @@ def _report(
 ) -> None:
     """Send a request to each endpoint and print the responses. Raises Failed if any fails.
 
-    `purpose` holds each response's JSON field name, and the action as worded in error messages.
+    `purpose` holds the JSON field name for a response, and the words that follow "Failed to" in an
+    error message.
     """
     found: list[tuple[str, Any]] = []
     is_complete = True
@@ -314,7 +315,6 @@ def _ask(settings: Settings, url: str, user: tuple[str, str], action: Action[Any
 
 
 def _endpoint_urls(settings: Settings, is_cluster: bool) -> tuple[Sequence[str], tuple[str, str]]:
-    """Return the endpoints to query and the credentials."""
     urls, user = find_now(settings)
     if not is_cluster:
         return urls, user

@@ -41,7 +41,7 @@ COMMANDS: Final = (health,)
 
 
 def _best_verdict(settings: Settings) -> dict[str, Any]:
-    """Return the verdict of the member that sees the most of the cluster. Raises Failed."""
+    """Return the most credible of the members' verdicts. Raises Failed if there is none."""
     verdicts, errors = ask_members(
         settings,
         "/health/cluster",

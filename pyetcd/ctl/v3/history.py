@@ -191,7 +191,7 @@ async def _collect(
 ) -> int:
     """Append a key's events, up to the revision `last`, to `events`.
 
-    Return the compaction revision if some of them were compacted, or else 0.
+    Return the compaction revision if the watch started before it, or else 0.
     """
     if watched.start_revision > last or last == 1:  # Revision 1 is the empty store.
         return 0

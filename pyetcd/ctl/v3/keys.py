@@ -166,7 +166,6 @@ def range_request(
     min_mod_rev: int,
     max_mod_rev: int,
 ) -> rpc.RangeRequest:
-    """Build the request for `get`. Raises Failed."""
     key, end = key_range("get", args, prefix=prefix, from_key=from_key)
     if keys_only and count_only:
         raise bad_arguments(

@@ -39,7 +39,6 @@ from pyetcd.v3.messages.rpc import (
     LeaseLeasesResponse,
 )
 
-# How many times a lease is renewed within its TTL
 _RENEWALS_PER_TTL: Final = 3
 _RETRY_SECONDS: Final = 1.0
 _ID_TEXT: Final = "<leaseID>"

@@ -13,7 +13,7 @@ from pyetcd.parsers.moment import parse_moment, seconds_ago, show_moment, show_w
 from pyetcd.v3.messages.history import HistoryEvent, MomentRequest, MomentResponse
 
 EXAMPLES: Final = '14:30, "yesterday 14:30", 2026-05-01T12:00, "10 minutes ago" or a revision'
-# The arguments of `not_offered` for diff and revert
+# The problem and the hint that `diff` and `revert` report if the server does not support them
 NO_PAST: Final = ("cannot do this", "it requires a pyetcd cluster whose members all support it")
 _TOLERATED_SKEW_SECONDS: Final = 5
 _REVISION: Final = re.compile(r"(?:rev(?:ision)?\s+)?([1-9]\d{,17})")

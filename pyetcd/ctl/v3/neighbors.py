@@ -17,7 +17,7 @@ _SHOWN_KEYS: Final = 5
 
 
 def neighbor_ranges(prefix: bytes) -> list[tuple[bytes, bytes]]:
-    """Return the ranges that match a prefix, excluding the key and the folder of that name."""
+    """Return the ranges of keys that start with `prefix`, except for `prefix` and `prefix/...`."""
     if as_folder(prefix) == prefix:
         return []
     # "0" is the character after "/".

@@ -42,7 +42,7 @@ class Id(int):
 
 
 class LeaseId(Id):
-    """The ID of a lease."""
+    """A lease ID, which --hex pads to 16 digits."""
 
     __slots__ = ()
     digits = 16
@@ -159,7 +159,7 @@ def show_report(
     titles: Sequence[str],
     rows: Sequence[Sequence[str]],
 ) -> None:
-    """Print output that is not a single message. Raises Failed for an unsupported format."""
+    """Like `show`, but for output that is not a single response message."""
     if settings.output == "json":
         show_json(json)
     elif settings.output == "fields" and fields is not None:

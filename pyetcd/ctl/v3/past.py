@@ -133,7 +133,7 @@ async def _check_neighbors(cluster: ClusterClient, prefix: bytes, request: Rever
 
 
 async def _is_folder(cluster: ClusterClient, key: bytes) -> bool:
-    """Return whether a name ends like a folder's, or the user can see keys below it."""
+    """Return whether `key` ends with a separator, or the user can read keys below it."""
     if (folder := as_folder(key)) == key:
         return True
     request = RangeRequest(*selected(folder, prefix=True), count_only=True)

@@ -12,7 +12,7 @@ from pyetcd.ctl.v3.connection import bad_arguments, describe
 from pyetcd.ctl.v3.output import show_json, unsupported
 from pyetcd.ctl.v3.public_pages import Page, ask_members
 
-# These match the exit codes of the `health` command.
+# The exit codes follow the same convention as those of the `health` command.
 _EXIT_CODES: Final = {"possible": 0, "impossible": 2}
 _UNKNOWN: Final = 3
 _NO_RECORD: Final = (

@@ -6,7 +6,7 @@ from pyetcd.v3.messages import Message, rpc
 
 
 class Route(NamedTuple):
-    """What a client needs to know about the method of a request."""
+    """The gateway path and the response type of a method."""
 
     path: str
     response: type[Message]

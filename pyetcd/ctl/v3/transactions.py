@@ -21,7 +21,7 @@ from pyetcd.v3.messages.rpc import (
 MAX_OPERATIONS: Final = 128
 # The size limit for a batch, safely below the default --max-request-bytes of 1.5 MiB
 MAX_BYTES: Final = 1024**2
-# This many operations fit in one transaction if they are nested.
+# The most keys in a batch. With nested transactions, this many fit within MAX_OPERATIONS.
 _MAX_NESTED: Final = 4000
 # Keys per read request, kept low because each value can exceed 1 MB.
 _PAGE_KEYS: Final[StepSize] = 100
@@ -60,7 +60,7 @@ def parts(kvs: Iterable[KeyValue]) -> Iterator[list[KeyValue]]:
 async def change(
     cluster: ClusterClient, operations: Sequence[RequestOp], conditions: Iterable[Compare] = ()
 ) -> TxnResponse:
-    """Execute operations in one transaction, unless a condition is false."""
+    """Execute `operations` in one transaction if all `conditions` hold."""
     together = nested(operations, MAX_OPERATIONS)
     assert together is not None, "too many operations for one transaction"
     request = TxnRequest(compare=[*conditions], success=together)

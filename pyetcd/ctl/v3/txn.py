@@ -76,7 +76,7 @@ COMMANDS: Final = (txn,)
 
 
 def read_part() -> Iterator[str]:
-    """Return the lines up to the next empty one."""
+    """Yield the lines of stdin up to the next empty line. Raises Failed at EOF."""
     while line := sys.stdin.readline():
         if not line.strip():
             return

@@ -38,7 +38,7 @@ from pyetcd.v3.messages.kv import Event, EventType, KeyValue
 
 # The delay before a watch reconnects
 _RETRY_SECONDS: Final = 0.1
-# How long the interactive `progress` command waits for a watch
+# How long the interactive `progress` command waits for each watch to catch up
 _PROGRESS_SECONDS: Final = 5.0
 _PROGRAM: Final = "program"
 
@@ -272,7 +272,6 @@ def _show(answer: rpc.WatchResponse, settings: Settings) -> None:
 
 
 def event_variables(event: Event, answer: rpc.WatchResponse) -> dict[str, str]:
-    """Return the environment variables that describe an event to a program."""
     kv = event.kv or KeyValue()
     return {
         "ETCD_WATCH_REVISION": str(header_of(answer).revision),

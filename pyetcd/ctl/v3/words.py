@@ -11,7 +11,7 @@ _ESCAPE: Final = re.compile(rb'\\(x[0-9a-fA-F]{2}|[0-7]{3}|u.{4}|U.{8}|[abfnrtv\
 
 
 def split_words(line: str) -> list[str]:
-    """Return the words of a line that etcdctl reads from stdin. Raises ValueError."""
+    """Split a line, removing quotes. Raises ValueError for an invalid escape sequence."""
     return [_without_quotes(word) for word in _WORD.findall(line)]
 
 

@@ -18,7 +18,7 @@ PROGRESS_KEYS: Final = b"pyetcdctl/mirror/"
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """What a mirror has copied."""
+    """How far a mirror has copied. It is stored at the destination, so that it can resume."""
 
     # The source cluster's ID
     cluster_id: int
@@ -55,13 +55,12 @@ class Progress:
             raise ValueError(f"not the progress of a mirror: {data!r}") from error
 
     def is_of(self, cluster_id: int, prefix: bytes) -> bool:
-        """Return whether this progress belongs to a mirror of the given cluster and prefix."""
         return (self.cluster_id, self.prefix) == (cluster_id, prefix)
 
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """Changes that belong together, and the progress after them."""
+    """Changes that must be applied atomically, and the mirror's progress once they are."""
 
     changes: Changes
     progress: Progress

@@ -116,7 +116,7 @@ class Mirror:
         # The destination revision at which the progress was last saved, or 0
         self._saved_at = 0
         self._has_saved = False
-        # The last error reported, or None while the mirror is healthy
+        # The last error reported: "" until the first successful start, and None while healthy
         self._problem: str | None = ""
 
     async def run(self) -> None:
@@ -256,7 +256,7 @@ class Mirror:
         self._has_saved = True
 
     async def _operations(self, step: Step) -> list[rpc.RequestOp]:
-        """Return the operations of a transaction with these changes. Raises Failed."""
+        """Return the operations that apply `step`. Raises Failed if they exceed one transaction."""
         changes, revision = step.changes, step.progress.revision
         operations = nested([*map(self._operation, changes.items())], self._max_operations)
         if operations is None:
@@ -280,7 +280,7 @@ class Mirror:
         return rpc.RequestOp(request_put=rpc.PutRequest(key, value))
 
     async def _deleted_ranges(self, names: list[bytes], revision: int) -> list[rpc.RequestOp]:
-        """Delete `names` with few range deletions, sparing the keys that exist at `revision`."""
+        """Return few range deletions that cover `names` but no key that exists at `revision`."""
         if not names:
             return []
         first, last = names[0], names[-1]

@@ -47,6 +47,7 @@ from pyetcd.server.declarations import NO_ALARM, CommandRow
 from pyetcd.server.membership import Member, Membership, MembershipError
 from pyetcd.server.readers import Interrupt, PastReader
 from pyetcd.server.request_ids import peek_request_id
+from pyetcd.server.sizes import SizedState
 from pyetcd.server.used_feature import UsedFeature
 from pyetcd.server.waiters import PermissionsChanged, Proposal, Result
 from raft import (
@@ -76,7 +77,7 @@ FEATURE_FORMAT = "pyetcd/8"
 _UNICODE = "surrogateescape"
 
 
-class ApiState(Protocol):
+class ApiState(SizedState, Protocol):
     """The replicated keys and users of one version of etcd's API."""
 
     @property
@@ -88,16 +89,8 @@ class ApiState(Protocol):
         """A counter of permission changes; 0 while authentication is disabled."""
 
     @property
-    def size(self) -> int:
-        """The bytes that count towards the quota."""
-
-    @property
     def copied_size(self) -> int:
         """The size of the users and roles, which a snapshot copies all at once."""
-
-    @property
-    def history_size(self) -> int:
-        """The bytes that count towards the history budget."""
 
     def execute(self, command: Command, now: int, user: str = "") -> Result:
         """Execute a command at cluster time `now`, and return its result or error.
@@ -133,8 +126,7 @@ class ApiState(Protocol):
 class Observer(Protocol):
     """Receives the events whose effects reach beyond the replicated state."""
 
-    def on_member_added(self, member: Member) -> None:
-        """A member was added."""
+    def on_member_added(self, member: Member) -> None: ...
 
     def on_member_removed(self, member_id: int) -> None:
         """A member, possibly this one, was removed."""
@@ -145,14 +137,12 @@ class Observer(Protocol):
     def on_cluster_replaced(self) -> None:
         """A snapshot has replaced the state, including the membership."""
 
-    def on_configured(self, configuration: Configuration) -> None:
-        """Raft has a new configuration."""
+    def on_configured(self, configuration: Configuration) -> None: ...
 
     def on_term_began(self, term: int) -> None:
         """The first entry of a leader's term was applied."""
 
-    def on_applied(self) -> None:
-        """Entries were applied."""
+    def on_applied(self) -> None: ...
 
     def on_proposal_rejected(self, rejected: Rejected) -> None:
         """One of this member's proposals was rejected before it reached any log."""

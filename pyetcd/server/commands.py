@@ -34,8 +34,7 @@ from raft import ADD_LEARNER, ADD_VOTER, REMOVE, Change, ConfigChange
 class Binary(Protocol):
     """A command with its own binary encoding. It must not be modified once proposed."""
 
-    def encode(self) -> bytes:
-        """Return the binary encoding."""
+    def encode(self) -> bytes: ...
 
     @staticmethod
     def decode(data: bytes) -> "Binary":

@@ -7,6 +7,7 @@ usual deadline applies.
 
 from collections import deque
 from collections.abc import Callable
+from typing import NamedTuple
 
 from pyetcd.scheduler import Client
 from pyetcd.server.budget import TOO_MANY_REQUESTS, OverBudget, StateBudget
@@ -14,14 +15,11 @@ from pyetcd.server.commands import encode
 from pyetcd.server.waiters import Proposal
 
 
-class _Held:
-    __slots__ = ("charge", "client", "proposal", "size")
-
-    def __init__(self, proposal: Proposal, client: Client, size: int, charge: int) -> None:
-        self.proposal = proposal
-        self.client = client
-        self.size = size
-        self.charge = charge
+class _Held(NamedTuple):
+    proposal: Proposal
+    client: Client
+    size: int
+    charge: int
 
 
 class HeldWrites:
@@ -60,11 +58,10 @@ class HeldWrites:
         # No other event updates the budget when time passes or a reader finishes.
         self._budget.update()
         for held in self._take_all():
-            if held.client.has_left or held.proposal.last_sweep <= sweep:
-                cause = TOO_MANY_REQUESTS
-                if not held.client.has_left:
-                    cause = self._budget.timeout(held.size, held.client)
-                self._end(held, cause)
+            if held.client.has_left:
+                self._end(held, TOO_MANY_REQUESTS)
+            elif held.proposal.last_sweep <= sweep:
+                self._end(held, self._budget.timeout(held.size, held.client))
             elif self._budget.can_start(held.size):
                 self._admit(held)
             else:

@@ -19,12 +19,10 @@ class RaftNode(Protocol):
         """Raft's state, which callers must not modify."""
 
     @property
-    def leadership(self) -> Leadership:
-        """The current term, leader and role."""
+    def leadership(self) -> Leadership: ...
 
     @property
-    def disk_durations(self) -> DiskDurations:
-        """Disk latency measurements."""
+    def disk_durations(self) -> DiskDurations: ...
 
     # The number of heartbeats that were sent a whole interval late
     late_heartbeats: int
@@ -59,8 +57,7 @@ class RaftNode(Protocol):
     def report_unreachable(self, server_id: int) -> None:
         """Report that messages to a server are being lost."""
 
-    def report_reachable(self, server_id: int) -> None:
-        """Report that a server is reachable again."""
+    def report_reachable(self, server_id: int) -> None: ...
 
     def report_receiving(self, server_id: int) -> None:
         """Report that part of a large message from a server has arrived."""
@@ -68,8 +65,7 @@ class RaftNode(Protocol):
     def report_leader_lost(self) -> None:
         """Start an election soon, because the leader has probably stopped."""
 
-    def report_snapshot(self, server_id: int, delivered: bool) -> None:
-        """Report whether a snapshot was delivered to a server."""
+    def report_snapshot(self, server_id: int, delivered: bool) -> None: ...
 
 
 class RaftObserver(Protocol):
@@ -104,8 +100,7 @@ class Peers(Protocol):
     def introduction(self, peer_id: int) -> str:
         """Return the introduction that a peer sent in its most recent handshake."""
 
-    def stats(self, peer_id: int) -> PeerStats | None:
-        """Return the traffic counters for a peer."""
+    def stats(self, peer_id: int) -> PeerStats | None: ...
 
     def add_peer(self, peer_id: int, urls: list[str]) -> None:
         """Connect to a member, or replace its URLs."""

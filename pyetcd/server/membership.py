@@ -248,7 +248,7 @@ class Membership:
 
     def add(self, member: Member) -> None:
         """Add a member. Raises MembershipError."""
-        self._check_is_new(member)
+        self._check_is_new(member.id, member.peer_urls)
         self.members[member.id] = member
         kind = "learner" if member.is_learner else "member"
         log.log(NOTICE, "added %s %x %s to cluster %x", kind, member.id, _go(member), self.id)
@@ -256,7 +256,7 @@ class Membership:
     def add_learner(self, member_id: int, peer_urls: Urls, max_learners: int) -> Member:
         """Add a learner and return it. Raises MembershipError."""
         learner = Member(member_id, "", peer_urls, is_learner=True)
-        self._check_is_new(learner)
+        self._check_is_new(member_id, peer_urls)
         if sum(member.is_learner for member in self.members.values()) >= max_learners:
             raise TooManyLearners(member_id)
         self.add(learner)
@@ -288,10 +288,7 @@ class Membership:
         learner = old._replace(
             id=new_id, client_urls=(), command_version=command_version, is_learner=True
         )
-        if new_id in self.removed:
-            raise IdRemoved(new_id)
-        if new_id in self.members:
-            raise IdExists(new_id)
+        self._check_is_new(new_id, peer_urls=())
         log.log(
             NOTICE,
             "member %x (%s) starts without data: member %x replaces it, and becomes a voter once"
@@ -400,12 +397,12 @@ class Membership:
             log.log(NOTICE, "all members understand commands of version %d", lowest)
             self.command_version = lowest
 
-    def _check_is_new(self, member: Member) -> None:
-        if member.id in self.removed:
-            raise IdRemoved(member.id)
-        if member.id in self.members:
-            raise IdExists(member.id)
-        self._check_urls_are_free(member.id, member.peer_urls)
+    def _check_is_new(self, member: int, peer_urls: Urls) -> None:
+        if member in self.removed:
+            raise IdRemoved(member)
+        if member in self.members:
+            raise IdExists(member)
+        self._check_urls_are_free(member, peer_urls)
 
     def _check_is_member(self, member: int) -> None:
         if member in self.removed:

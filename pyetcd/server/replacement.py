@@ -36,6 +36,7 @@ No acknowledged write is lost in any of these scenarios:
 
 import logging
 from collections.abc import Callable
+from functools import partial
 from typing import Final, NamedTuple, Protocol
 
 from pyetcd.config import Config
@@ -183,25 +184,18 @@ class Replacements:
         self._problem = ""
 
 
-class OwnVote:
-    """Requests this member's promotion from learner to voter once it has caught up."""
+def request_promotion(server: LocalMember) -> None:
+    """Propose this member's promotion to voter, retrying until it has caught up and succeeds."""
+    retry = partial(request_promotion, server)
 
-    def __init__(self, server: LocalMember) -> None:
-        self._server = server
-
-    def ask(self) -> None:
-        """Propose this member's promotion, retrying until it succeeds."""
-        server = self._server
-        if server.is_learner and not server.was_removed:
-            server.promote_member(server.member_id, self._on_answered)
-
-    def _on_answered(self, result: Result) -> None:
-        server = self._server
+    def done(result: Result) -> None:
         if result is None:
             log.info("member %x has caught up and is now a voter", server.member_id)
-            return
-        if isinstance(result, LearnerNotReady):
-            server.call_later(VOTE_SECONDS, self.ask)
+        elif isinstance(result, LearnerNotReady):
+            server.call_later(VOTE_SECONDS, retry)
         else:
             log.warning("member %x cannot be promoted yet: %s", server.member_id, result)
-            server.call_later(RETRY_SECONDS, self.ask)
+            server.call_later(RETRY_SECONDS, retry)
+
+    if server.is_learner and not server.was_removed:
+        server.promote_member(server.member_id, done)

@@ -55,7 +55,7 @@ from pyetcd.server.readiness import Readiness
 from pyetcd.server.reconfiguration import check_change
 from pyetcd.server.refusals import CLUSTER_MISMATCH, name_flags
 from pyetcd.server.removal import REMOVAL_SECONDS, Removal
-from pyetcd.server.replacement import OwnVote, Replacements
+from pyetcd.server.replacement import Replacements, request_promotion
 from pyetcd.server.snapshots import MemberSnapshots
 from pyetcd.server.traffic import Traffic
 from pyetcd.server.waiters import Done, Result
@@ -168,7 +168,6 @@ class MemberServer:
         self._transfers: set[asyncio.Task[None]] = set()
         # Handles requests from members that have lost their data.
         self.replacements = Replacements(self)
-        self._own_vote = OwnVote(self)
         self._removal = Removal(
             self.node, self.transport, self._end_requests, on_removed, self.call_later
         )
@@ -483,7 +482,7 @@ class MemberServer:
         log.info("published local member to cluster through raft")
         self._readiness.open()
         if self.config.initial_cluster_state == AUTO:
-            self._own_vote.ask()
+            request_promotion(self)
 
     def _report_digest(self, version: int, raft_index: int, digest: int) -> None:
         # Deferred, because entries are still being applied.

@@ -11,9 +11,9 @@ from pyetcd.server.replacement import (
     ACCEPTED,
     RETRY_SECONDS,
     VOTE_SECONDS,
-    OwnVote,
     ReplaceRequest,
     hash_token,
+    request_promotion,
 )
 from pyetcd.sim import Load
 from pyetcd.sim.member import SimulatedMember
@@ -213,7 +213,7 @@ class Learner:
 
 def test_learner_asks_for_its_vote_until_it_has_it():
     learner = Learner(LearnerNotReady(NEW_ID), RaftInternal("timed out"), None)
-    OwnVote(learner).ask()
+    request_promotion(learner)
     assert (learner.results, learner.pauses) == ([], [VOTE_SECONDS, RETRY_SECONDS])
 
 
@@ -221,5 +221,5 @@ def test_learner_asks_for_its_vote_until_it_has_it():
 def test_voter_or_removed_member_does_not_ask_for_a_vote(is_learner: bool, was_removed: bool):
     member = Learner(None)
     member.is_learner, member.was_removed = is_learner, was_removed
-    OwnVote(member).ask()
+    request_promotion(member)
     assert member.results == [None]

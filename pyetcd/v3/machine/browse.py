@@ -92,8 +92,6 @@ class Usage:
         # Child names are never empty; see `_children`.
         self._first_slash = len(folder) + 1
         self._child = Child()
-        # The children that were completed in the current step
-        self._children: list[Child] = []
         self.response = UsageResponse()
 
     def step(self, keys: Keys) -> bool:
@@ -123,12 +121,10 @@ class Usage:
 
     def _end_child(self) -> None:
         if self._child.size:
-            self._children.append(self._child)
+            self.response.largest.append(self._child)
 
     def _keep_largest(self) -> None:
-        children, self._children = self._children, []
-        largest = [*self.response.largest, *children]
-        self.response.largest = nlargest(MAX_LARGEST, largest, attrgetter("size"))
+        self.response.largest = nlargest(MAX_LARGEST, self.response.largest, attrgetter("size"))
 
 
 class Search:

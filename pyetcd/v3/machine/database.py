@@ -331,13 +331,11 @@ def read_store_with_history(database: Database, extra: Extra) -> Store:
     history: list[Version] = []
     revision = 1
     for row, value in database.rows(b"key"):
-        revision, is_deletion = _read_revision(row)
+        revision, _ = _read_revision(row)
         kv = KeyValue.decode(value)
         created, previous = kv.create_revision, newest.get(kv.key)
-        if is_deletion:
-            version = Version(kv.key, 0, revision, 0, b"", 0, previous)
-        else:
-            version = Version(kv.key, created, revision, kv.version, kv.value, kv.lease, previous)
+        # The row of a deletion has only a key, which makes this a tombstone.
+        version = Version(kv.key, created, revision, kv.version, kv.value, kv.lease, previous)
         newest[kv.key] = version
         if revision >= compact_revision:
             history.append(version)

@@ -56,11 +56,7 @@ def changed_keys(
             yield [it.key for it in page if is_between(it.key, key, range_end)]
         return
     # Scan live and deleted keys together, as a key may be deleted or recreated between steps.
-    while names := sorted(
-        name
-        for deleted in (False, True)
-        for name in islice(keys.names(key, range_end, deleted=deleted), STEP)
-    )[:STEP]:
+    while names := keys.first_names(key, range_end, STEP):
         versions = [keys.newest(name) for name in names]
         yield [it.key for it in versions if it is not None and it.mod_revision > revision]
         key = names[-1] + b"\0"

@@ -7,6 +7,7 @@ timestamp is unknown if the leaders' clocks contradict each other (see `clocks.p
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
+from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
 import msgpack
@@ -21,6 +22,7 @@ _MAX_CLOCKS: Final = 1000
 # With more users than this, compaction drops those who wrote none of the retained revisions.
 _MAX_USERS: Final = 1000
 _LAST_SECOND: Final = 2**32 - 1
+_revision_of: Final = attrgetter("revision")
 
 
 class UncertainTime(Exception):
@@ -52,10 +54,6 @@ class RevisionTimes:
         self._places: dict[str | None, int] = {}
         self._clocks: list[Clock] = []
         self._trusted: list[bool] = []
-
-    def clear(self) -> None:
-        """Discard all timestamps, authors and clocks."""
-        self.install(RevisionTimes())
 
     def install(self, other: "RevisionTimes") -> None:
         self._seconds, self._writers = other._seconds, other._writers
@@ -93,7 +91,7 @@ class RevisionTimes:
         """
         clocks, offset = self._clocks, clock - now
         if not clocks:
-            self.clear()
+            self.install(RevisionTimes())
             self._set_clocks([Clock(newest, offset, clock // SECOND)])
             self._seconds.add(newest, self._second_of(now))
             return
@@ -244,7 +242,3 @@ def _decode_clock(value: object) -> Clock:
             return Clock(revision, offset, earliest)
         case _:
             raise ValueError("not a clock")
-
-
-def _revision_of(clock: Clock) -> int:
-    return clock.revision

@@ -101,20 +101,22 @@ class Keys:
 
         The store may change between pages, but must add any discarded version in range to `kept`.
         """
-        while names := self._first_names(key, range_end, kept):
+        while names := self.first_names(key, range_end, PAGE_KEYS, kept):
             yield from self._contents_at(names, revision, kept)
             # The smallest possible successor of the last key
             key = names[-1] + b"\0"
 
-    def _first_names(self, key: bytes, range_end: bytes, kept: Kept | None) -> list[bytes]:
-        """Return the first page of keys in a range, including deleted keys."""
+    def first_names(
+        self, key: bytes, range_end: bytes, limit: int, kept: Kept | None = None
+    ) -> list[bytes]:
+        """Return up to `limit` keys from the start of a range, including deleted keys."""
         both = [_irange(keys, key, range_end) for keys in (self._present, self._deleted)]
-        names = [name for keys in both for name in islice(keys, PAGE_KEYS)]
+        names = [name for keys in both for name in islice(keys, limit)]
         if kept is None or not kept.size:
-            return sorted(names)[:PAGE_KEYS]
-        names += islice(kept.names(key, range_end), PAGE_KEYS)
+            return sorted(names)[:limit]
+        names += islice(kept.names(key, range_end), limit)
         # Truncate before deduplicating, or the page could extend past the kept names fetched above.
-        return sorted(set(sorted(names)[:PAGE_KEYS]))
+        return sorted(set(sorted(names)[:limit]))
 
     def _contents_at(
         self, names: list[bytes], revision: int, kept: Kept | None

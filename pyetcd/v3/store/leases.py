@@ -18,8 +18,7 @@ MAX_CHECKED: Final = 16
 class KeySet(Protocol):
     """A set of keys, such as those that a user may write."""
 
-    def contain(self, key: bytes) -> bool:
-        """Return whether a key is in the set."""
+    def contain(self, key: bytes) -> bool: ...
 
     def first_outside(self, keys: set[bytes]) -> bytes | None:
         """Return any one of `keys` that is not in the set, or None if all of them are."""
@@ -114,9 +113,7 @@ class Leases:
         self._order.put(lease.id, lease.expiration)
 
     def attach(self, key: bytes, id: int) -> None:
-        """Attach a key to a lease. ID 0 means no lease."""
-        if id:
-            self._leases[id].attach(key)
+        self._leases[id].attach(key)
 
     def detach(self, key: bytes, id: int) -> None:
         """Detach a key from a lease. ID 0 means no lease."""

@@ -189,7 +189,6 @@ class Applier:
         return 0 if state is None else state.auth_revision
 
     def next_expiration(self) -> int | None:
-        """Return the cluster time of the next expiration, or None if there is none."""
         times = [state.next_expiration() for state in self.states]
         return min((time for time in times if time is not None), default=None)
 
@@ -255,7 +254,7 @@ class Applier:
                     number, text = state.outcome(result)
             else:
                 self._observer.on_term_began(entry.term)
-            # Update the digest after responding, to keep it out of the client's latency.
+            # Update the digest after responding, so that the client does not wait for the hashing.
             if is_alone:
                 check.skip(entry.index)
             else:
@@ -407,7 +406,6 @@ class Applier:
     # -------------------------------------------------------------------------------- snapshots
 
     def capture(self) -> Iterator[bytes]:
-        """Capture the current state, and return an iterator that encodes it lazily."""
         head = encode_head(self.cluster)
         parts: list[Iterable[bytes]] = [state.capture() for state in self.states]
         parts.insert(1, capture_ancestry(self.ancestry))

@@ -109,7 +109,8 @@ class StateBudget:
         # The combined limit on state and history
         self._total = 0
         self._configured_history = 0
-        # The most history that fits beside the state, and the amount kept if no retention is set
+        # `history_allowance` is the most history that fits beside the state. `history_limit` is how
+        # much history is kept if no retention period is set.
         self.history_allowance = 0
         self.history_limit = 0
         self.slack = 0

@@ -119,8 +119,6 @@ class Publish(NamedTuple):
 
 
 class UpdateMember(NamedTuple):
-    """Replace the peer URLs of a member."""
-
     member_id: int
     peer_urls: Urls
 
@@ -214,7 +212,6 @@ def version_of(command: Command, user: str = "") -> int:
 
 
 def encode(request_id: int, command: Command, auth_revision: int = 0, user: str = "") -> bytes:
-    """Encode a command as the payload of a log entry."""
     row = DECLARED[type(command)]
     if user:
         head: Any = (row.number, request_id, version_of(command, user), (auth_revision, user))

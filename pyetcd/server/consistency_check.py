@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 # only compare digests of the same version; otherwise, the first member to be upgraded would exit.
 DIGEST_VERSION: Final = 2
 BLOCK_ENTRIES: Final = 1_000
-# How many blocks are remembered, since reports arrive late if thousands of entries are in flight
+# How many blocks' digests are kept. Reports arrive late if thousands of entries are in flight.
 BLOCKS_KEPT: Final = 16
 # For speed, a digest covers only the two ends of a long entry, and only the start of an outcome's
 # string. A long string is a replaced value, which was already hashed when it was written.
@@ -40,8 +40,6 @@ _MASK: Final = 0x3FFF_FFFF
 
 
 class Diverged(Exception):
-    """This member's state differs from that of the majority."""
-
     def __init__(self, raft_index: int, own: int, others: int) -> None:
         super().__init__(
             f"the state of this member at entry {raft_index} (digest {own:08x}) is not that of the "

@@ -23,7 +23,7 @@ class FirstElection:
         self._node = node
         self._peers = peers
         self._loop = asyncio.get_running_loop()
-        # The number of checks that found a quorum, reduced by a backoff after each campaign
+        # How many checks have found a quorum. Each campaign subtracts from this to delay the next.
         self._checks = 0
         self._stopped = False
         self._timer: asyncio.TimerHandle | None = None

@@ -40,7 +40,7 @@ class HeldWrites:
 
     def add(self, proposal: Proposal, client: Client) -> None:
         """Start a write that needs space, now or as soon as the budget allows it."""
-        # Keep only the size: storing the encoding would double the memory of a waiting write.
+        # Discard the encoding, which would double the memory that a waiting write uses.
         size = len(encode(0, proposal.command))
         # A v3 command is the decoded request itself, which its transport has already charged for.
         charge = size if isinstance(proposal.command, tuple) else 0

@@ -30,7 +30,6 @@ class LeaderChanges:
         wall_clock: Callable[[], int],
         now: Callable[[], float],
     ) -> None:
-        """`is_reachable` returns whether this member is connected to the given member."""
         # Oldest first
         self.latest: deque[LeaderChange] = deque(maxlen=MAX_REMEMBERED)
         self._is_reachable = is_reachable

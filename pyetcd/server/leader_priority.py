@@ -18,8 +18,9 @@ log = logging.getLogger(__name__)
 
 # A member must be healthy for this many election timeouts before it is made the leader.
 WAIT_ELECTION_TIMEOUTS: Final = 5
-# A member's waiting period doubles, up to this limit, whenever the member fails to take over or
-# leads for less than this. Otherwise, each crash in a crash loop would interrupt writes twice.
+# A member's waiting period doubles each time it fails to take over, or leads for less than this
+# many seconds. Otherwise, each crash in a crash loop would interrupt writes twice. The waiting
+# period never exceeds this value.
 STABLE_SECONDS: Final = 600.0
 # How long priorities are suspended after an operator overrides them with `move-leader`.
 SUSPENSION_SECONDS: Final = 600.0

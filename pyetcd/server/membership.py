@@ -55,8 +55,6 @@ class IdNotFound(MembershipError):
 
 
 class PeerUrlExists(MembershipError):
-    """Another member has one of the peer URLs."""
-
     message = "etcdserver: peerURL exists"
 
 
@@ -79,8 +77,6 @@ class TooManyLearners(MembershipError):
 
 
 class NotLearner(MembershipError):
-    """Only a learner can be promoted."""
-
     message = "etcdserver: can only promote a learner member"
 
 
@@ -111,8 +107,6 @@ class BadMembers(ValueError):
 
 
 class Member(NamedTuple):
-    """The replicated attributes of a cluster member."""
-
     id: int
     # Empty until the member starts and publishes its name.
     name: str

@@ -76,7 +76,7 @@ class MemoryGuard:
         self._capacity = UNLIMITED
         # The memory usage at which the capacity will next be lowered
         self._mark = UNLIMITED
-        # The smallest size of data and history since the last measurement
+        # The lowest size of data and history since the process was last measured
         self._measured_at = 0
         # The peak size of data and history since `_recover` last returned memory to the kernel
         self._largest = 0
@@ -165,7 +165,7 @@ class MemoryGuard:
         self._mark = own_memory + plan.margin
         # Take the excess out of the history budget.
         fitting = max(total - (own_memory - plan.ceiling), budget.size + plan.margin)
-        # Overwrites need free quota, so let the data grow slightly even if there is no history.
+        # Overwriting a key needs some free quota, so leave a little even if there is no history.
         held = max(total, budget.size + plan.margin // 4)
         self._set_capacity(max(min(fitting, held, self._capacity), plan.margin))
         if budget.quota < quota:

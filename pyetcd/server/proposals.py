@@ -58,11 +58,11 @@ SWEEP_SECONDS: Final = 0.25
 PATIENCE_SECONDS: Final = 3.0
 # Proposals that never reached a log are retried at this interval until they time out.
 RETRY_SECONDS: Final = 0.05
-# Caps the proposals of disconnected clients, which count towards no memory budget. This much is
-# kept because a client that has only half-closed can still read its result.
+# How many bytes of proposals are kept for disconnected clients, which no memory budget covers. They
+# are kept at all because a client that has only half-closed can still read its result.
 MAX_ABANDONED_BYTES: Final = 16 << 20
 
-# The limit on timed-out reads that Raft still holds. Beyond it, new reads simply time out.
+# How many timed-out reads Raft may still hold. Further reads are not sent to Raft, and time out.
 MAX_ABANDONED_READS: Final = 100_000
 
 # The overhead that a proposal reserves on top of its data: enough for a lease or a key
@@ -317,7 +317,8 @@ class Pending:
     def _drop(self, proposal: Proposal, reason: str) -> None:
         """Retry or fail a proposal that did not reach any log."""
         if reason == NO_ROOM:
-            # If this member's disk is not full, several others are: one would not block writes.
+            # If this member's disk has space, then several other disks are full, because a single
+            # full disk would not block writes.
             is_own = self._node.core.disk_full
             owner = f"member {self._member_id:x}" if is_own else "too many members"
             self._refuse(proposal, RaftInternal(f"etcdserver: {NO_ROOM} of {owner}"))

@@ -80,7 +80,6 @@ class Readiness:
         self._timer = self._loop.call_later(PATIENCE_SECONDS, self._lose_patience)
 
     def open(self) -> None:
-        """Start serving clients."""
         if self.is_ready or self._has_ended:
             return
         self.is_ready = True

@@ -17,8 +17,6 @@ _REMOVED: Final = "the member has been permanently removed from the cluster"
 
 
 class Removal:
-    """Tracks whether this member was removed, and runs its delayed shutdown."""
-
     def __init__(
         self,
         node: RaftNode,

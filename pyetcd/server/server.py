@@ -166,7 +166,6 @@ class MemberServer:
             self.move_leader,
         )
         self._transfers: set[asyncio.Task[None]] = set()
-        # Handles requests from members that have lost their data.
         self.replacements = Replacements(self)
         self._removal = Removal(
             self.node, self.transport, self._end_requests, on_removed, self.call_later
@@ -281,7 +280,6 @@ class MemberServer:
 
     @property
     def was_removed(self) -> bool:
-        """Whether the cluster has removed this member, which is about to shut down."""
         return self._removal.has_begun
 
     @property
@@ -295,7 +293,6 @@ class MemberServer:
         return self._readiness.leader_problem()
 
     def wait_ready(self, done: ReadDone) -> None:
-        """Call `done` once this member is ready, or with an error that explains why it is not."""
         self._readiness.wait(done)
 
     @property

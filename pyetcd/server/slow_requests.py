@@ -39,7 +39,6 @@ class Cause(Enum):
     DISK = "disk"
     # The other members, and their disks
     MAJORITY = "majority"
-    # A leader election
     LEADER = "leader"
     OTHERS = "other requests"
     # Applying the request, which is slow if it changes many keys

@@ -18,8 +18,9 @@ LOG_SHARE: Final = 1 / 3
 # The log size at which a snapshot is due regardless of `--snapshot-count`, because large values
 # could exhaust memory long before the log has that many entries
 MAX_LOG_BYTES: Final = 64 << 20
-# Unless `--snapshot-count` is given, the log must also reach MIN_LOG_BYTES or MAX_COUNTS times the
-# default count. Otherwise, a small state that changes quickly would be written every second.
+# Unless `--snapshot-count` is given, a snapshot also waits until the log has MIN_LOG_BYTES, or
+# MAX_COUNTS times the default number of entries. Otherwise, a small state that changes quickly
+# would be written every second.
 MIN_LOG_BYTES: Final = 16 << 20
 MAX_COUNTS: Final = 10
 # How much of the log stays in memory for followers that briefly disconnect: this size or this

@@ -7,8 +7,6 @@ from pyetcd.server.interfaces import Peers, RaftNode
 
 
 class Timeouts:
-    """Builds etcd's timeout errors."""
-
     def __init__(
         self, member_id: int, node: RaftNode, transport: Peers, timeout_seconds: float
     ) -> None:

@@ -119,7 +119,6 @@ class Latency:
 
     @property
     def standard_deviation(self) -> float:
-        """The standard deviation of all measurements, or 0 if there are none."""
         return math.sqrt(self._spread / self._count) if self._count else 0.0
 
 

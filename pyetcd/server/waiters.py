@@ -71,8 +71,6 @@ class Place(Enum):
 
 
 class Proposal(Waiter):
-    """A proposed command whose request is waiting for it to be applied."""
-
     __slots__ = (
         "auth_revision",
         "budget",

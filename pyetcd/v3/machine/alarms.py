@@ -34,7 +34,6 @@ def check_alarms(alarms: Iterable[Alarm], row: CommandRow, command: Any) -> None
 
 
 def encode_alarms(alarms: Iterable[Alarm]) -> bytes:
-    """Encode the alarms as a snapshot chunk."""
     packed: bytes = msgpack.packb(["alarms", sorted(alarms)])
     return packed
 

@@ -89,7 +89,6 @@ class Usage:
     def __init__(self, readable: KeyRanges, folder: bytes) -> None:
         # A stack of the ranges that are left to measure
         self._ranges = readable.within(folder, end_of_prefix(folder))[::-1]
-        # Child names are never empty; see `_children`.
         self._first_slash = len(folder) + 1
         self._child = Child()
         self.response = UsageResponse()

@@ -78,16 +78,12 @@ class Undo(NamedTuple):
 
 
 class AddUser(NamedTuple):
-    """Create a user."""
-
     name: str
     # None for a passwordless user, who must authenticate with a client certificate
     password_hash: str | None
 
 
 class DeleteUser(NamedTuple):
-    """Remove a user."""
-
     name: str
 
 
@@ -100,15 +96,11 @@ class ChangePassword(NamedTuple):
 
 
 class GrantRole(NamedTuple):
-    """Grant a role to a user."""
-
     user: str
     role: str
 
 
 class RevokeRole(NamedTuple):
-    """Revoke a role from a user."""
-
     user: str
     role: str
 

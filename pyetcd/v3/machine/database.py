@@ -114,8 +114,8 @@ class DatabaseFile:
         sources: dict[bytes, Callable[[], Iterable[Row]]] = {
             name: partial(sorted, rows) for name, rows in buckets.items()
         }
-        # Use functions, because bound methods would form a reference cycle that keeps the captures
-        # alive, and the v2 store retains deleted nodes for as long as they exist.
+        # Use plain functions as sources. Methods of `self` would form a reference cycle that keeps
+        # the v2 captures alive, and the v2 store retains deleted nodes as long as a capture exists.
         sources[b"authUsers"] = Table(auth.users, _user_row).frozen().rows
         sources[b"authRoles"] = Table(auth.roles, _role_row).frozen().rows
         sources[b"key"] = partial(_key_rows, self._contents)

@@ -230,8 +230,8 @@ class Reversion:
             self._left_out.append(Reverted(key, Outcome.CHANGED_SINCE))
             return
         if now is not None and now.lease and (old is None or now.lease != old.lease):
-            # Leave the key on its current lease. An undo may detach it unless it is a lock key,
-            # because no program has written the key since the undone change.
+            # Leave the key on its current lease, which a program is probably using. An undo may
+            # detach any key but a lock key, because nobody has written it since the undone change.
             if not self._undone or key.endswith(b"/%x" % now.lease):
                 self._left_out.append(Reverted(key, Outcome.IN_USE))
                 return
@@ -263,7 +263,6 @@ class Reversion:
         return newest.at(first - 1 if first else newest.mod_revision)
 
     def apply(self) -> None:
-        """Apply all changes as a single revision."""
         self._store.restore_keys(self._puts, self._deleted)
 
     def response(self) -> RevertResponse:

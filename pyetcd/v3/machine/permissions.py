@@ -107,8 +107,6 @@ Rule: TypeAlias = Callable[["Access", Any, Leases], bool]
 
 
 class Access(NamedTuple):
-    """The permissions of one user."""
-
     user: str
     roles: Collection[str]
     is_root: bool
@@ -130,7 +128,6 @@ def any_user(access: Access, request: Message, _: Leases) -> bool:
 
 
 def may_range(access: Access, request: Any, _: Leases) -> bool:
-    """Return whether the user may read the request's range, from `key` to `range_end`."""
     # In a watch, an empty key stands for the smallest possible key.
     return access.readable.contain(request.key or b"\0", request.range_end)
 

@@ -123,7 +123,8 @@ def check_txn(request: TxnRequest, max_operations: int) -> TxnContent:
     Otherwise a single request could stall all others for seconds.
     """
     content = TxnContent()
-    # The cost of a range read, low enough that a flat transaction can consist of range reads only
+    # A range read costs more than other operations, but a transaction without nesting may still
+    # consist entirely of range reads.
     range_cost = max_operations // 8 + 1
     _check_operations(request, max_operations, range_cost, content)
     if content.cost > _max_cost(max_operations):
@@ -269,9 +270,9 @@ class _Deleted:
 def _check_changed_keys(operations: list[RequestOp]) -> tuple[set[bytes], _Deleted]:
     """Reject operations that put a key twice, or that both put and delete it.
 
-    Returns the keys that the operations put and delete. As in etcd, a transaction may delete a key
-    that an earlier nested transaction puts. It may also put a key that it deletes with a
-    `range_end` of one zero byte.
+    Returns the keys that the operations put and delete. As in etcd, there are two exceptions:
+    deleting a key that an earlier nested transaction puts, and putting a key that is deleted by an
+    unbounded range.
     """
     put: set[bytes] = set()
     deleted = _Deleted()

@@ -19,7 +19,7 @@ from pyetcd.v3.machine.runs import Runs
 MAX_OLD_TIMES: Final = 10_000
 # How many clocks are kept (each leader adds one). Revisions before the oldest have no timestamp.
 _MAX_CLOCKS: Final = 1000
-# With more users than this, compaction drops those who wrote none of the retained revisions.
+# Once more authors than this are recorded, compaction drops those without a retained revision.
 _MAX_USERS: Final = 1000
 _LAST_SECOND: Final = 2**32 - 1
 _revision_of: Final = attrgetter("revision")
@@ -30,8 +30,6 @@ class UncertainTime(Exception):
 
 
 class Origin(NamedTuple):
-    """When a revision was written, and by whom."""
-
     # Unix time in seconds, or 0 if unknown
     time: int
     # "" if the user is unknown or auth was disabled, and None if the change was a lease expiration
@@ -143,7 +141,6 @@ class RevisionTimes:
         return self._clocks[position].unix_time(second)
 
     def origin_of(self, revision: int) -> Origin:
-        """Return the timestamp and author of a revision, as far as they are known."""
         writer = self._writers.at(revision)
         return Origin(self.time_of(revision), "" if writer is None else self._users[writer])
 

@@ -89,7 +89,6 @@ class Runs:
         return old
 
     def capture(self) -> Iterator[Page]:
-        """Capture the current runs as a sequence of pages."""
         return _pages(self._first, self._revisions, self._numbers, len(self._revisions))
 
     def restore(self, page: Sequence[Sequence[int]]) -> int:

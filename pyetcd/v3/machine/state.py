@@ -61,17 +61,14 @@ class V3State:
 
     @property
     def auth_revision(self) -> int:
-        """The revision of users and roles, or 0 while auth is disabled."""
         return self.auth.revision_in_force
 
     @property
     def size(self) -> int:
-        """The bytes that count towards the quota."""
         return self.store.size + LEASE_BYTES * len(self.store.leases) + self.auth.size
 
     @property
     def copied_size(self) -> int:
-        """The size of the users and roles, which a snapshot copies in a single step."""
         return self.auth.size
 
     @property
@@ -115,7 +112,6 @@ class V3State:
             self.compaction_times.add_step(began_at, is_last=not self.store.is_discarding)
 
     def alarm_names(self) -> list[str]:
-        """Return the names of the active alarms, such as "NOSPACE"."""
         return sorted({alarm.kind.name for alarm in self.alarms})
 
     def owned_alarms(self) -> list[tuple[str, int]]:
@@ -135,11 +131,9 @@ class V3State:
         return revisions + (crc32(replaced) << 32), ""
 
     def on_membership_changed(self, hidden_keys: int) -> None:
-        """Notify the membership listener. Membership changes do not advance the revision."""
         self.on_members()
 
     def next_expiration(self) -> int | None:
-        """Return the cluster time of the next lease or token expiration, or None."""
         times = (self.store.next_expiration(), self.auth.next_expiration())
         return min((time for time in times if time is not None), default=None)
 

@@ -40,8 +40,8 @@ MAX_TOKENS: Final = 10_000
 MAX_NAME_BYTES: Final = 4096
 # The memory overhead of a user, role, role grant or permission, excluding its strings
 _ITEM_BYTES: Final = 300
-# The size limit of the `_ranges` cache, which copies a role's permissions into every combination of
-# roles that includes the role
+# The size limit of the `_ranges` cache, which holds another copy of a role's permissions for each
+# combination of roles that includes it
 _MAX_MERGED_BYTES: Final = 64 << 20
 
 
@@ -65,8 +65,6 @@ class Permission(NamedTuple):
 
 
 class Token(NamedTuple):
-    """The owner and lifetime of an auth token."""
-
     user: str
     ttl: int  # seconds
     expiration: int  # cluster time in nanoseconds
@@ -147,7 +145,6 @@ class V3Auth:
         self._accesses, self._ranges, self._merged_bytes = {}, {}, 0
 
     def _merge(self, roles: tuple[str, ...]) -> tuple[KeyRanges, KeyRanges]:
-        """Return the combined readable and writable ranges of the given roles."""
         granted = [it for role in roles for it in self.roles.get(role, ())]
 
         def ranges(kind: Type) -> KeyRanges:
@@ -353,7 +350,6 @@ class V3Auth:
         return users + sum(starmap(_role_size, self.roles.items()))
 
     def check(self) -> None:
-        """Assert the invariants."""
         in_force = self.revision if self.enabled else 0
         assert self.revision_in_force == in_force, f"{self.revision_in_force} is not {in_force}"
         owners = {token.user for token in self.tokens.values()}

@@ -22,7 +22,6 @@ class FrozenStore:
         history: History,
         readers: Readers,
     ) -> None:
-        """Register as a reader, so that the store retains the old versions."""
         self.revision = revision
         self.compact_revision = compact_revision
         # Expiration in cluster time, by lease ID
@@ -56,7 +55,7 @@ class FrozenStore:
         return self._history.between(self.compact_revision, self.revision)
 
     def on_interrupt(self, callback: Interrupt) -> None:
-        """Register a callback for memory pressure. Nothing may be read once it calls `release`."""
+        """Register a callback for memory pressure. After `release`, the view must not be read."""
         self._reader.on_interrupt(callback)
 
     def release(self) -> None:

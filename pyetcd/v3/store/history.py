@@ -11,8 +11,8 @@ from pyetcd.v3.store.version import Version
 from pyetcd.v3.store.watch import RangeWatcher
 
 _mod_revision: Final = attrgetter("mod_revision")
-# The size limit for one batch of past changes sent to a watcher, including the previous values. A
-# response of this size can always be sent in one piece.
+# The size limit for one batch of past changes sent to a watcher, including the previous values. It
+# is small enough that the response never has to be split.
 _NOTIFIED_BYTES: Final[StepSize] = 64 << 10
 # The number of changes that an iterator copies from the list at a time
 _COPIED_CHANGES: Final[StepSize] = 100
@@ -130,7 +130,6 @@ class History:
         return taken
 
     def check(self) -> None:
-        """Assert the invariants."""
         revisions = [version.mod_revision for version in self._versions]
         assert revisions == sorted(revisions), "the history is not in order"
 

@@ -24,7 +24,7 @@ PAGE_VERSIONS: Final[StepSize] = 20_000
 _TAKEN_KEYS: Final[StepSize] = 2000
 # The approximate size of the buckets that `_sort` uses
 _GROUP: Final[StepSize] = 500
-# If a set holds more than 1 / `_REBUILT` of all keys, filtering the index is faster than sorting.
+# `in_order` filters the index instead of sorting if it is given more than 1/8 of all keys.
 _REBUILT: Final = 8
 
 
@@ -63,7 +63,7 @@ class Keys:
         return keys
 
     def __len__(self) -> int:
-        """Return the number of keys that exist."""
+        """Return the number of keys, excluding deleted ones."""
         return len(self._present)
 
     @property
@@ -84,7 +84,6 @@ class Keys:
         return None if version is None else version.at(revision)
 
     def count(self, key: bytes, range_end: bytes) -> int:
-        """Return the number of keys in a range."""
         present = self._present
         end = len(present) if range_end == b"\0" else present.bisect_left(range_end)
         return max(0, end - int(present.bisect_left(key)))
@@ -202,7 +201,6 @@ class Keys:
         return True
 
     def check(self) -> None:
-        """Assert the invariants."""
         for keys, are_deleted in ((self._present, False), (self._deleted, True)):
             expected = sorted(
                 key for key, version in self._newest.items() if version.is_deletion == are_deleted
@@ -248,7 +246,6 @@ def _sort(keys: list[bytes], result: SortedKeys) -> Steps[None]:
 
 
 def _irange(keys: SortedKeys, key: bytes, range_end: bytes) -> Iterator[bytes]:
-    """Return the keys in a range. As in etcd, a `range_end` of one zero byte is unbounded."""
     if range_end == b"\0":
         return iter(keys.irange(key))
     return iter(keys.irange(key, range_end, (True, False)))

@@ -39,14 +39,14 @@ class LargeRange:
         history: History,
         pin: Pin,
     ) -> None:
-        """Prepare to read the requested range at `revision`, which `pin` must cover."""
+        """Prepare to read the requested range at `revision`. `pin` must retain that range."""
         self._request = request
         self._keys = keys
         self._range_end = request.range_end or request.key + b"\0"
         self._revision = revision
         self._history = history
-        # The history positions of the changes after `revision`. `_count_keys` subtracts the keys
-        # that these changes added from `_count`.
+        # The history positions of the changes after `revision`. `_count` starts as the current
+        # number of keys, and `_count_keys` corrects it by undoing these changes.
         self._start, self._end = history.positions_since(revision + 1)
         self.pin = pin
         # Whether the next pass is the last one, and whether the last pass has started. The last

@@ -36,8 +36,8 @@ class Lease:
         # Cluster time in nanoseconds
         self.expiration = expiration
         self.keys: set[bytes] = set()
-        # Cached results of `is_within`: each set, with an attached key outside it or None. Without
-        # the cache, every put with this lease would examine all attached keys.
+        # Cached results of `is_within`: each key set, paired with an attached key that it lacks, or
+        # with None if it has them all. Otherwise, every put would examine all attached keys.
         self._checked: list[tuple[KeySet, bytes | None]] = []
 
     def is_within(self, keys: KeySet) -> bool:
@@ -81,7 +81,6 @@ class Leases:
         return (self._leases[id] for id in self._order)
 
     def are_within(self, keys: KeySet) -> bool:
-        """Return whether the keys of every lease are all in a set."""
         return all(lease.is_within(keys) for lease in self._leases.values())
 
     def by_id(self) -> dict[int, Lease]:
@@ -132,7 +131,6 @@ class Leases:
                 lease.keys = lease.keys - detached
 
     def check(self) -> None:
-        """Assert the invariants."""
         expected = sorted((lease.expiration, lease.id) for lease in self._leases.values())
         assert list(self._order) == [id for _, id in expected], "the order of the leases is wrong"
         self._order.check()

@@ -28,7 +28,8 @@ class _Claim:
         self.key = key
         self.range_end = range_end
         self.revision = revision
-        # The claim also covers the revisions from `since` to `revision`, if any, and their changes.
+        # A download also needs all keys and changes from this revision on. A range needs no
+        # changes, so its `since` is greater than `revision`.
         self.since = since
         self.interrupt: Interrupt | None = None
         # The kept versions charged to this claim, as a heap ordered by key, and their total size
@@ -159,7 +160,6 @@ class Pins:
                 claim.reader.on_interrupt(claim.interrupt)
 
     def check(self) -> None:
-        """Assert the invariants."""
         claims = [*self.active, *self.ended]
         size = sum(it[-1].size for claim in claims for it in claim.versions)
         assert self.kept.size == size == sum(it.size for it in claims), "the kept size is wrong"

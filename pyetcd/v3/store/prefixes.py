@@ -116,7 +116,6 @@ class Prefixes:
         return found
 
     def check(self) -> None:
-        """Assert the invariants."""
         found = {self._root.prefix}
         nodes = [*self._root.children.values()]
         while nodes:

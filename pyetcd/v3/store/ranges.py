@@ -102,7 +102,6 @@ def _passes(request: RangeRequest, version: Version) -> bool:
 
 
 def _is_sorted(request: RangeRequest) -> bool:
-    """Return whether the request asks for anything other than ascending key order."""
     return request.sort_order == _DESCEND or request.sort_target != _BY_KEY
 
 
@@ -121,7 +120,7 @@ def _sort(request: RangeRequest, versions: list[Version]) -> list[Version]:
 def count_created(request: RangeRequest, changes: Iterable[Version]) -> int:
     """Return the net number of keys that these changes added to the requested range.
 
-    At a recent revision, the usual case, adjusting the current count is much faster than counting.
+    Subtracting this from the current count is much faster than counting at a recent revision.
     """
     count = 0
     for version in changes:
@@ -132,7 +131,7 @@ def count_created(request: RangeRequest, changes: Iterable[Version]) -> int:
 
 
 def _keeps_few(request: RangeRequest) -> bool:
-    """Return whether the limit is small enough to make a full sort unnecessary."""
+    """Return whether the limit is so small that matches beyond it can be dropped while scanning."""
     return 0 < request.limit <= PAGE_KEYS
 
 

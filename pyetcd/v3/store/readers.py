@@ -10,8 +10,6 @@ from pyetcd.server.readers import KEEPS_HISTORY, KEEPS_REPLACED_KEYS, Interrupt
 
 
 class Readers:
-    """The readers of one store."""
-
     def __init__(self) -> None:
         self.count = 0
         # The number of readers, by the oldest revision that they need

@@ -16,7 +16,7 @@ from pyetcd.v3.store.ranges import count_created, is_plain, read_key, read_range
 from pyetcd.v3.store.readers import Readers, RevisionPin
 from pyetcd.v3.store.version import OVERHEAD_BYTES, Version
 
-# How much a transaction may read beyond one full scan: at most a tenth of a second of work
+# How much a transaction may read in addition to reading every key once (at most 0.1 s of work)
 _READ_AGAIN_BYTES: Final = 32 << 20
 
 
@@ -27,9 +27,8 @@ class ReadableStore:
         self.revision = 1
         # The oldest readable revision, or -1 before the first compaction
         self.compact_revision = -1
-        # The size of all versions that were replaced or are deletions
+        # Both sizes are defined by the invariants of `Store`.
         self.history_size = 0
-        # The part of `history_size` taken up by deletions and the versions that they replaced
         self.deleted_size = 0
         self._keys = Keys()
         self._history = History([])
@@ -68,7 +67,6 @@ class ReadableStore:
 
     @property
     def key_count(self) -> int:
-        """The number of keys."""
         return self._dropped_count if self.is_dropped else len(self._keys)
 
     @property
@@ -86,7 +84,7 @@ class ReadableStore:
         return Pin(self._pins, key, range_end, revision, since=revision + 1)
 
     def pin_all(self) -> Pin:
-        """Account for all readable versions, to which the caller is going to hold references."""
+        """Pin all readable versions, so that those a download holds count towards the budget."""
         return Pin(self._pins, b"", b"\0", self.revision, since=self.compact_revision)
 
     def pin_result(self, kvs: list[KeyValue], since: int) -> list[Pin]:
@@ -107,7 +105,6 @@ class ReadableStore:
         return pins
 
     def interrupt_pins(self, allowed: int, seconds: float) -> None:
-        """Interrupt responses if they retain more than `allowed` bytes; see `Interrupt`."""
         self._pins.interrupt_largest(allowed, seconds)
 
     def keep_history(self, first: int = -1) -> RevisionPin:
@@ -121,11 +118,9 @@ class ReadableStore:
         return reader
 
     def interrupt_readers(self, seconds: float) -> None:
-        """Interrupt the readers that retain the oldest compacted versions; see `Interrupt`."""
         self._readers.interrupt_oldest(self.compact_revision, seconds)
 
     def header(self) -> ResponseHeader:
-        """Return a response header with the current revision."""
         return ResponseHeader(0, 0, self.revision)
 
     def check_revision(self, revision: int) -> None:
@@ -145,7 +140,6 @@ class ReadableStore:
         return [*self._history.between(first, self.revision)]
 
     def count_changes(self, revision: int) -> int:
-        """Return the number of changes in one revision."""
         return self._history.count_since(revision) - self._history.count_since(revision + 1)
 
     def range(self, request: RangeRequest) -> RangeResponse:

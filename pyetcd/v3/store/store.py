@@ -45,7 +45,7 @@ from raft import Durations
 
 # The number of leases or keys that a new store processes per step
 _ADDED_AT_ONCE: Final[StepSize] = 1000
-# The number of overdue watchers that are told to catch up per step
+# The number of overdue watchers per step that are unregistered and told to catch up
 _DISMISSED_AT_ONCE: Final[StepSize] = 200
 # Histogram buckets for lease TTLs, from a second to three months, as in etcd's metric
 _TTL_BOUNDS: Final = tuple(float(2**step) for step in range(24))
@@ -371,7 +371,6 @@ class Store(ReadableStore):
         return ttls
 
     def next_expiration(self) -> int | None:
-        """Return the cluster time of the next lease expiration, or None without leases."""
         lease = self.leases.first()
         return None if lease is None else lease.expiration
 
@@ -585,7 +584,6 @@ class Store(ReadableStore):
         return size, deleted
 
     def check(self) -> None:
-        """Assert the invariants."""
         self._history.check()
         self.leases.check()
         self._watchers.check()

@@ -90,7 +90,6 @@ class RangeWatcher:
         is_ready: Callable[[], bool] = _always,
         on_error: Callable[[Exception], None] = _raise,
     ) -> None:
-        """Create a watcher; `Store.watch` registers it."""
         self.key = key
         self.range_end = range_end
         # The watcher has received all changes before this revision.
@@ -119,7 +118,6 @@ class RangeWatcher:
         self.is_ready = _always
 
     def matches(self, key: bytes) -> bool:
-        """Return whether a key is in the watched range."""
         if not self.range_end:
             return key == self.key
         return is_between(key, self.key, self.range_end)

@@ -15,8 +15,8 @@ from pyetcd.v3.store.prefixes import Prefixes
 from pyetcd.v3.store.version import Version
 from pyetcd.v3.store.watch import KeyChange, RangeWatcher
 
-# The byte budget for notifying watchers during a write: a few milliseconds of work. The remaining
-# watchers have to catch up later.
+# How much event data a write delivers immediately (a few milliseconds of work). Watchers beyond
+# this budget have to catch up later.
 AT_ONCE_BYTES: Final[StepSize] = 2 << 20
 # The cost charged to that budget per watcher, and per change delivered to it
 WATCHER_BYTES: Final = 1536
@@ -177,7 +177,6 @@ class Watchers:
         return [*self._of_key.values(), *self._of_prefix.values(), *self._of_range.values()]
 
     def find(self, key: bytes) -> list[RangeWatcher]:
-        """Return the watchers of a key."""
         found = list(self._of_key.get(key, ()))
         for prefix in self._prefixes.find(key):
             found += self._of_prefix.get(prefix, ())
@@ -207,7 +206,6 @@ class Watchers:
         return found
 
     def check(self) -> None:
-        """Assert the invariants."""
         assert all(self._groups()), "an empty group was left behind"
         for prefix in (*self._of_prefix, *self._of_range):
             assert prefix in self._prefixes, "the prefix of a group is missing"

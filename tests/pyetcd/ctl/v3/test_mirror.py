@@ -4,12 +4,15 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from unittest.mock import patch
 
 import pytest
 
 from pyetcd.client import Put
 from pyetcd.ctl.main import run
+from pyetcd.ctl.v3.connection import ClusterClient
 from pyetcd.testing import Server
+from pyetcd.testing.gateway import call
 
 pytestmark = pytest.mark.slow
 
@@ -236,6 +239,26 @@ def test_mirror_logs_in_to_both_clusters(source, destination) -> None:
         assert run([*admin, "role", "revoke-permission", *permission]) == 0
         fill(source, "b")
         assert "permission denied" in wait_for_end(process)
+
+
+@pytest.mark.parametrize("login", [[], ["--dest-user=root:1"]])
+def test_token_stays_with_the_source_if_the_destination_has_a_login(
+    source, destination, login
+) -> None:
+    source.enable_auth("2")
+    destination.enable_auth("1")
+    token = call(source.url, "auth/authenticate", name="root", password="2")["token"]
+    sent = []
+
+    def record(self, *args, **options):
+        init(self, *args, **options)
+        sent.append(self.endpoints.authorization)
+
+    init = ClusterClient.__init__
+    with patch.object(ClusterClient, "__init__", record):
+        words = ["--auth-jwt-token", token, "mirror", "--once", "--max-txn-ops=8", *login]
+        code = run(["--endpoints", source.url, *words, destination.url])
+    assert (code == 0, sent) == ((True, [token, ""]) if login else (False, [token, token]))
 
 
 def test_refused_login_names_the_destination(destination, mirror) -> None:

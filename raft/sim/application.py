@@ -36,7 +36,7 @@ class Application(Protocol):
         """Create the state machine of a new process."""
 
     def start(self, cluster: SimulatedCluster) -> None:
-        """Start the clients."""
+        """Start the simulated clients that send requests to `cluster`."""
 
     def change(self, process: Process, rng: random.Random) -> None:
         """Ask a process to make a random membership change."""
@@ -48,13 +48,13 @@ class Application(Protocol):
         """Clear any faults that the application has injected."""
 
     def stop(self) -> None:
-        """Stop sending requests."""
+        """Stop the clients from sending new requests."""
 
     def unrest(self, leader: Process) -> str:
         """Describe what has not converged yet, or return "" if everything has."""
 
     def probe(self, process: Process) -> Probe:
-        """Send a request that the process can complete only if the cluster is healthy."""
+        """Send `process` a request that it can complete only if the cluster is healthy."""
 
     def verify(self, leader: Process) -> None:
-        """Verify all responses at the end of the run. Raises Unsafe."""
+        """Check all responses at the end of the run. Raises Unsafe if any was wrong."""

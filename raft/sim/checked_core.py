@@ -26,7 +26,7 @@ from raft.types import EntryID
 
 
 class CheckedCore(Core):
-    """Wraps the real core and reports each step to `Facts`, without changing its behaviour."""
+    """The real core, extended to report each step to `Facts`. Its behaviour is unchanged."""
 
     __slots__ = ("_election_ticks", "_facts", "_max_uncommitted_bytes", "_moment", "_silent_ticks")
 
@@ -42,7 +42,7 @@ class CheckedCore(Core):
         super().__init__(config, recovered, rng, clock, log)
         self._facts = facts
         self._moment = observe(self)
-        # How long a follower must ignore vote requests after hearing from its leader. Without
+        # How many ticks a follower must ignore vote requests after hearing from its leader. Without
         # check_quorum this is 0, because a vote request can depose a leader at any time.
         self._election_ticks = config.election_ticks if config.check_quorum else 0
         self._max_uncommitted_bytes = config.max_uncommitted_bytes
@@ -87,7 +87,10 @@ class CheckedCore(Core):
         return self.log.matches(message.prev_index, message.prev_term)
 
     def _find_term_fault(self, envelope: Envelope, term: int, vote: int, leader: int) -> str:
-        """Return the term or voting rule that the core has violated, or ""."""
+        """Describe the term or voting rule that the core broke on `envelope`, or return "".
+
+        `term`, `vote` and `leader` are the core's values from before it handled the message.
+        """
         message = envelope.message
         match message:
             case AppendResponse() | HeartbeatResponse():
@@ -117,7 +120,10 @@ class CheckedCore(Core):
         return ""
 
     def _find_commit_fault(self, message: Append, commit_index: int) -> str:
-        """Return the violation if the core committed entries that it has not matched, or ""."""
+        """Describe the violation if the core committed past the end of `message`, or return "".
+
+        `commit_index` is the core's commit index from before it handled the message.
+        """
         last_new_index = message.prev_index + len(message.entries)
         if self.log.commit_index > max(commit_index, last_new_index):
             return f"{self.log.commit_index} may differ from the leader (thesis figure 3.1)"

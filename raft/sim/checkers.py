@@ -49,20 +49,20 @@ class Facts:
     """The history of the run so far, against which each new event is checked."""
 
     def __init__(self, clock: Callable[[], int]) -> None:
-        """Start with an empty history. `clock` returns the real time in nanoseconds."""
+        """Start with an empty history. `clock` returns the simulation's time in nanoseconds."""
         self._clock = clock
-        # The cluster time of each entry, and the real time when a leader appended it.
+        # For each entry, its cluster time and the simulation's time when a leader appended it.
         self._times: dict[EntryID, tuple[int, int]] = {}
-        # Election Safety: the leader of each term, and the votes by voter and term.
+        # For Election Safety: the leader of each term, and the vote cast by each (voter, term).
         self.leaders: dict[int, int] = {}
         self.votes: dict[tuple[int, int], int] = {}
-        # Log Matching: each entry, and the term of the one before it.
+        # For Log Matching: every entry written so far, with the term of the preceding entry.
         self.entries: dict[EntryID, tuple[Entry, int]] = {}
-        # State Machine Safety: the term of each committed entry by index. Index 0 has no entry.
+        # For State Machine Safety: the term of each committed entry, by index. Index 0 is unused.
         self.committed: list[int] = [0]
-        # The term of the leader that committed each entry.
+        # The term of the leader that committed each entry, by index.
         self.committed_in: list[int] = [0]
-        # The checksum of the state after each entry.
+        # The checksum of the state machine, by applied index.
         self.fingerprints: dict[int, int] = {}
         self.durable: dict[int, Durable] = {}
         # The newest configuration that any server has applied, and its index.
@@ -78,7 +78,7 @@ class Facts:
     # -------------------------------------------------------------------------------- one step
 
     def after_step(self, before: Moment, core: Core) -> Moment:
-        """Check one server after one input, and return the `before` for the next call."""
+        """Check a server after an input, and return the `Moment` to pass as `before` next time."""
         self.steps += 1
         try:
             after = check(before, core)
@@ -109,7 +109,7 @@ class Facts:
         self._see_commit(log.base.index, core)
 
     def _see_candidate(self, core: Core) -> None:
-        """Check that a candidate is a voter and has applied all committed changes."""
+        """Check that a candidate is a voter and has applied all committed membership changes."""
         own, log, configuration = core.server_id, core.log, core.configuration
         if own not in (*configuration.voters, *configuration.voters_outgoing):
             raise Unsafe(f"{own:x} is a candidate, but not a voter of {configuration}")
@@ -140,7 +140,7 @@ class Facts:
                 )
 
     def _see_times(self, first_index: int, core: Core) -> None:
-        """Check the cluster time of a leader's new entries against real time."""
+        """Check that cluster time keeps pace with real time in a leader's new entries."""
         log, now = core.log, self._clock()
         for raft_index in range(first_index, log.last_index + 1):
             before = EntryID(raft_index - 1, log.term(raft_index - 1))
@@ -153,9 +153,9 @@ class Facts:
             self._times[EntryID(raft_index, core.term)] = time, now
 
     def _see_commit(self, known_index: int, core: Core) -> None:
-        """Check that all servers commit the same entries, and only those that are on a quorum."""
+        """Check that all servers commit the same entries, and only once a quorum stores them."""
         log, committed = core.log, self.committed
-        # Compacted entries were checked earlier, or arrived in a snapshot from another server.
+        # Skip compacted entries, which were checked earlier or arrived in a snapshot.
         first_index = max(known_index, log.base.index) + 1
         if first_index > len(committed):
             raise Unsafe(f"{core.server_id:x} has a snapshot with entries that are not committed")
@@ -189,7 +189,7 @@ class Facts:
     # --------------------------------------------------------------------------------- the disk
 
     def begin_write(self, core: Core, write: Write) -> None:
-        """Check Log Matching when a server begins a write."""
+        """Record that a server has begun a write, and check its entries for Log Matching."""
         self.durable[core.server_id].writing = write
         if not write.entries:
             return
@@ -219,7 +219,7 @@ class Facts:
         durable.writing = None
 
     def promised(self, envelope: Envelope, core: Core) -> None:
-        """Check that the state a message reports is durable before the message is sent."""
+        """Check, before a message is sent, that the state it refers to is durable."""
         message, sender = envelope.message, envelope.sender
         if not isinstance(message, _PROMISES):
             return
@@ -244,7 +244,7 @@ class Facts:
                 if term and not self.durable[envelope.recipient].holds(commit, term):
                     raise Unsafe(f"{envelope} leaves, and the recipient has no {commit}@{term}")
             case TimeoutNow():
-                # Check only a transfer still in progress, since the log may grow after an abort.
+                # Skip aborted transfers, because the leader may have appended more entries since.
                 status, last = core.status(), core.log.last_id
                 is_current = (status.term, status.transferee) == (envelope.term, envelope.recipient)
                 if is_current and not self.durable[envelope.recipient].holds(*last):
@@ -253,11 +253,11 @@ class Facts:
                 pass
 
     def started(self, server_id: int, recovered: Recovered) -> None:
-        """Check that a server recovers its durable state when it starts."""
+        """Check that a starting server has recovered everything that was durable."""
         durable = self.durable.get(server_id)
         problem = ""
         if durable is None:
-            durable = self.durable[server_id] = Durable()  # its first start
+            durable = self.durable[server_id] = Durable()  # The server's first start.
         else:
             problem = _missing(durable.image, recovered)
         if problem and durable.writing is not None:
@@ -270,8 +270,8 @@ class Facts:
         base = recovered.snapshot.id if recovered.snapshot else NO_ENTRY
         hard_state = recovered.hard_state
         if hard_state.commit <= base.index:
-            # This commit index may come from the snapshot alone. If the snapshot is corrupted
-            # later, the server will recover a lower commit index from its log.
+            # Don't count a commit index as durable if it may come from the snapshot alone: should
+            # the snapshot be corrupted later, the server would recover a lower one from its log.
             known = min(hard_state.commit, durable.image.hard_state.commit)
             hard_state = hard_state._replace(commit=known)
         durable.image = LogImage(
@@ -325,7 +325,8 @@ def _missing(image: LogImage, recovered: Recovered) -> str:
     if base.index < image.marker.index:
         return f"the snapshot {image.marker}, found {base}"
     kept = [entry for entry in image.entries if entry.index > base.index]
-    # If the newest snapshot is corrupt, the server starts from an older one.
+    # Compare only the range that both logs cover, since they can start at different indexes. For
+    # example, a server falls back to an older snapshot if the newest one is corrupt.
     if kept == [entry for entry in recovered.entries if entry.index > image.base_index]:
         return ""
     if _replaced(image, base) and not recovered.entries:

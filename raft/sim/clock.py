@@ -7,7 +7,7 @@ Action = Callable[[], None]
 
 SECOND = 1_000_000
 MILLISECOND = 1_000
-# Nanoseconds per microsecond, which is the unit of virtual time.
+# The number of nanoseconds in one unit of virtual time (a microsecond).
 NANOSECONDS = 1_000
 
 

@@ -19,7 +19,10 @@ class SimulatedCluster:
         machine: Callable[[Process], Machine],
         first_entries: Callable[[tuple[int, ...]], list[Entry]],
     ) -> None:
-        """Create the initial servers. `Application` describes `machine` and `first_entries`."""
+        """Create the initial servers, without starting them.
+
+        `machine` and `first_entries` are the `Application`'s `make_machine` and `first_entries`.
+        """
         self._world = world
         self._machine = machine
         self.network = Network(world, self.find)
@@ -42,7 +45,6 @@ class SimulatedCluster:
         return max(leaders, key=lambda process: process.core.term, default=None)
 
     def start_all(self) -> None:
-        """Start all servers that are not running."""
         for server in list(self.servers.values()):
             server.start()
 
@@ -65,7 +67,7 @@ class SimulatedCluster:
         self.start_all()
 
     def has_quorum_left(self, configuration: Configuration, *, besides: int = 0) -> bool:
-        """Return whether a quorum of voters has intact disks, not counting server `besides`."""
+        """Return whether a quorum of voters would have intact disks if `besides` lost its disk."""
         for voters in (configuration.voters, configuration.voters_outgoing):
             lost = sum(self._is_lost(voter) or voter == besides for voter in voters)
             if voters and 2 * lost >= len(voters):

@@ -11,13 +11,13 @@ from typing import Generic, TypeVar
 from raft.sim.simulation import Outcome, Verdict
 from raft.sim.world import Say
 
-# The type of a run's options. Their string form is enough to reproduce the run.
+# The type of a run's options, whose string form must be enough to reproduce the run.
 W = TypeVar("W")
 
 
 @dataclass(frozen=True, slots=True)
 class Program(Generic[W]):
-    """A simulation, and the strings that its command-line interface shows."""
+    """Describes a simulator to the command-line interface: how to run it and what to call it."""
 
     name: str
     description: str

@@ -34,7 +34,8 @@ class _File:
 class _Directory:
     names: dict[str, _File] = field(default_factory=dict)
     durable: dict[str, _File] = field(default_factory=dict)
-    # The unflushed operations, in order. A rename changes two names atomically.
+    # The unflushed operations, in order. Each is a list of (name, file) updates that take effect
+    # atomically, such as the two halves of a rename. A file of None removes the name.
     dirty: list[list[tuple[str, _File | None]]] = field(default_factory=list)
 
     def change(self, *names: tuple[str, _File | None]) -> None:
@@ -52,11 +53,11 @@ class SimulatedDisk:
         self._open: dict[int, _File] = {}
         self._locks: dict[int, Path] = {}
         self._next_descriptor = 3
-        # The number of operations before the next power loss, or None.
+        # How many more modifying operations succeed before power is lost, or None for no limit.
         self.operations_left: int | None = None
         # Whether the next write or flush fails with EIO.
         self.is_broken = False
-        # Whether files cannot grow (ENOSPC).
+        # Whether creating or growing a file fails with ENOSPC.
         self.is_full = False
         # The capacity of the disk, or 0 for unlimited.
         self.size_bytes = 0
@@ -64,7 +65,7 @@ class SimulatedDisk:
     # --------------------------------------------------------------------------------- faults
 
     def lose_power(self) -> None:
-        """Lose a random part of the unflushed data."""
+        """Simulate a power loss, which discards a random part of the unflushed changes."""
         kept = self._random.choice((0.0, 0.5, 0.9, 1.0))
         for directory in self._directories.values():
             changes = directory.dirty
@@ -82,7 +83,7 @@ class SimulatedDisk:
         self.kill()
 
     def kill(self) -> None:
-        """Close all files of a killed process."""
+        """Release a killed process's files and locks, and cancel any pending power loss or EIO."""
         self._open.clear()
         self._locks.clear()
         self.operations_left = None
@@ -118,7 +119,7 @@ class SimulatedDisk:
             at = stop
 
     def _operate(self, *, grows: bool = False, new_bytes: int = 0) -> None:
-        """Account for an operation that modifies the disk, raising any injected fault."""
+        """Count an operation that modifies the disk, and raise PowerLoss or ENOSPC if due."""
         if self.operations_left is not None:
             if self.operations_left == 0:
                 raise PowerLoss
@@ -195,7 +196,7 @@ class SimulatedDisk:
     def write_durably(self, descriptor: int, data: bytes, offset: int) -> None:
         file = self._open[descriptor]
         if self.operations_left == 0:
-            self._write(file, data, offset)  # A power loss may still persist some sectors.
+            self._write(file, data, offset)  # Some sectors may survive the coming power loss.
         self._operate(new_bytes=offset + len(data) - len(file.content))
         if self.is_broken:
             self._write(file, data, offset)
@@ -228,7 +229,8 @@ class SimulatedDisk:
 
     def make_directory(self, path: Path) -> None:
         self._operate(grows=True)
-        # New directories are durable immediately, since servers create them before writing data.
+        # For simplicity, a new directory is durable at once. Servers create their directories
+        # before they write any data.
         self._directories[path] = _Directory()
 
     def flush_directory(self, path: Path) -> None:

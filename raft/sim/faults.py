@@ -117,7 +117,7 @@ class FaultInjector:
             self._until_later(partial(setattr, storage, "hangs", False), most_seconds=10)
 
     def _break_disk(self) -> None:
-        """Make a server's next write or flush fail, which stops the server."""
+        """Make a server's next write or flush fail with EIO, and restart the server later."""
         if server := self._any_running():
             server.disk.is_broken = True
             self._start_later(server)

@@ -28,7 +28,8 @@ class Operation:
     """One operation on one register."""
 
     kind: int
-    # Timestamps from a single clock. `answered` is NEVER if there was no response.
+    # When the request was sent and when its response arrived, by a clock that all clients share.
+    # `answered` is NEVER if there was no response.
     asked: int
     answered: int = NEVER
     # The value that a READ or SWAP observed. None for a PUT, or if there was no response.
@@ -49,9 +50,9 @@ def is_linearizable(history: list[Operation], initial: int = 0, budget: int = 50
     operations.sort(key=lambda operation: operation.asked)
     count = len(operations)
     answered_count = sum(operation.answered != NEVER for operation in operations)
-    # A search state has four parts: the first operation not yet linearized, a bit mask of the later
-    # operations that are, the register's value, and the number of linearized operations that had a
-    # response.
+    # A search state has four parts: the index of the first operation not yet linearized, a bit mask
+    # marking which later operations have been linearized, the register's value, and the number of
+    # linearized operations that had a response.
     state = (0, 0, initial, 0)
     stack = [state]
     tried = {state[:3]}
@@ -62,7 +63,7 @@ def is_linearizable(history: list[Operation], initial: int = 0, budget: int = 50
         budget -= 1
         if budget == 0:
             raise Undecided(f"{count} operations")
-        # An operation can go next only if it began before every other remaining one ended.
+        # An operation can be linearized next only if no remaining one finished before it began.
         candidates, latest = [], NEVER
         for i in range(first, count):
             operation = operations[i]
@@ -91,7 +92,10 @@ def is_linearizable(history: list[Operation], initial: int = 0, budget: int = 50
 def require_linearizable(
     histories: Mapping[K, list[Operation]], on_undecided: Callable[[], None]
 ) -> None:
-    """Check the history of every register. Raises Unsafe."""
+    """Raise Unsafe unless every register's history is linearizable.
+
+    Calls `on_undecided` for each history whose search exceeds its budget.
+    """
     for key, history in histories.items():
         try:
             if not is_linearizable(history):
@@ -101,7 +105,7 @@ def require_linearizable(
 
 
 def _result(operation: Operation, value: int) -> int | None:
-    """Return the value after an operation, or None if its response contradicts `value`."""
+    """Return the register's new value, or None if `operation` cannot have observed `value`."""
     if operation.found is not None and operation.found != value:
         return None
     if operation.kind == PUT:
@@ -112,9 +116,9 @@ def _result(operation: Operation, value: int) -> int | None:
 
 
 def _without_unseen(history: list[Operation]) -> list[Operation]:
-    """Drop the operations that got no response and whose value was never observed.
+    """Drop the operations that got no response, unless they wrote a value that was observed.
 
-    All values are unique, so no response depends on whether such an operation took effect.
+    Every write uses a unique value, so no response depends on whether the dropped ones took effect.
     """
     found = {operation.found for operation in history if operation.found is not None}
     kept = [operation for operation in history if operation.answered != NEVER]

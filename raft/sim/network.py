@@ -1,7 +1,8 @@
 """A network that delays, loses, duplicates and reorders messages, and can be partitioned.
 
-Servers never share objects, because each message is encoded. `Propose` and `ProposeReject` are not
-duplicated, because a duplicate would be a second proposal. The real transport duplicates nothing.
+Every message is encoded and decoded, so servers never share objects. `Propose` and `ProposeReject`
+are never duplicated, because a copy would count as a second proposal. The protocol need not
+tolerate that, since the real transport does not duplicate messages.
 """
 
 from collections.abc import Callable, Iterator
@@ -34,11 +35,10 @@ class Network:
         self.blocked: set[tuple[int, int]] = set()
         # Maps each clogged link to the time until which it holds back messages.
         self.clogged: dict[tuple[int, int], int] = {}
-        # The servers that are receiving a snapshot. Each receives one at a time.
+        # The IDs of the servers that are receiving a snapshot. A server accepts only one at a time.
         self._receiving: set[int] = set()
 
     def transmit(self, envelopes: list[Envelope]) -> None:
-        """Send a process's outgoing messages."""
         for envelope in envelopes:
             if isinstance(envelope.message, InstallSnapshot):
                 self._begin_transfer(envelope)
@@ -151,7 +151,7 @@ class Network:
         else:
             file = None
             receiver.receive(encode_envelopes([envelope]))
-            # The response may be lost.
+            # The sender sees a failure if the acknowledgement is lost.
             delivered, delay = not self._is_lost((link[1], link[0])), MILLISECOND
         if file is not None and not receiver.ended:
             try:

@@ -19,7 +19,7 @@ class Operators:
         self._world = world
         self._cluster = cluster
         last_id = max(cluster.servers)
-        # The IDs of servers that do not exist yet.
+        # The IDs reserved for servers that may be added later.
         self._spares = [last_id + 1 + i for i in range(world.options.spares)]
 
     def change(self, process: Process, rng: random.Random) -> None:

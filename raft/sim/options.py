@@ -42,7 +42,7 @@ class Options:
     max_inflight_messages: int = 256
     max_apply_bytes: int = 1 << 20
     max_uncommitted_bytes: int = 64 << 20
-    # The number of entries between two snapshots; 0 leaves this to the state machine.
+    # The number of entries between snapshots. With 0, the application decides when to take them.
     snapshot_entries: int = 100
     # The number of entries that stay in the log after a snapshot.
     catch_up_entries: int = 50
@@ -51,13 +51,14 @@ class Options:
     drift: float = 0.0
     # The maximum duration of one event-loop iteration.
     loop_us: int = 0
-    # Whether steps, pages and batches have at most three items. See `small_steps.py`.
+    # Whether to shrink all `StepSize` constants to at most 3. See `small_steps.py`.
     small_steps: bool = False
     # The clients.
     clients: int = 5
     keys: int = 5
     think_us: int = 100 * MILLISECOND
-    # The minimum fraction of writes that are padded, possibly to more than a sector.
+    # The fraction of writes that are padded with up to 3,000 bytes, so that they can span sectors.
+    # Runs that flip bits raise it to at least 0.3.
     large_share: float = 0.1
     # The network.
     delay_us: int = 2 * MILLISECOND
@@ -93,7 +94,7 @@ class Options:
 
     @property
     def election_us(self) -> int:
-        """The longest election timeout, in microseconds."""
+        """The upper bound of the randomized election timeout, in microseconds."""
         return 2 * self.election_ticks * self.tick_us
 
     @property
@@ -105,7 +106,7 @@ class Options:
 
 
 def show(options: "DataclassInstance") -> str:
-    """Return the fields that differ from their defaults, as `name=value` words."""
+    """Format the fields that differ from their defaults as space-separated `name=value` pairs."""
     changed = [
         f"{field.name}={getattr(options, field.name)}"
         for field in fields(options)
@@ -115,9 +116,9 @@ def show(options: "DataclassInstance") -> str:
 
 
 def read(kind: "type[DataclassInstance]", words: list[str]) -> dict[str, Any]:
-    """Remove the fields of `kind` from `words`, and return their parsed values.
+    """Parse the `name=value` pairs in `words` that name fields of `kind`, removing them from it.
 
-    `words` is the split output of `show`. Raises ValueError.
+    `words` is the output of `show`, split at spaces. Raises ValueError if a value is invalid.
     """
     values: dict[str, Any] = {}
     defaults = {it.name: it.default for it in fields(kind)}
@@ -184,7 +185,7 @@ def draw_flipped(seed: int) -> Options:
     choice = random.Random(f"flipped {seed}").choice
     return Options(
         seed,
-        # Five servers keep a quorum even if two have corrupt disks.
+        # Use five servers, so that a quorum survives two corrupt disks.
         servers=5,
         fault_seconds=8,
         segment_bytes=choice((4096, 16384)),
@@ -209,7 +210,7 @@ def draw_full(seed: int) -> Options:
         snapshot_entries=choice((5, 20, 200)),
         catch_up_entries=choice((0, 5, 50, 5000)),
         think_us=choice((10, 20)) * MILLISECOND,
-        # Produce batches that do not fit in the rest of a log file.
+        # Pad many writes, so that batches often overflow the current log file.
         large_share=choice((0.1, 0.5)),
         flip_seconds=0.0,
     )
@@ -221,10 +222,10 @@ def draw_small_steps(seed: int) -> Options:
 
 
 def draw(seed: int) -> Options:
-    """Return a run with random options and faults."""
+    """Generate the options for a run, including its mix of faults, from `seed`."""
     rng = random.Random(f"options {seed}")
     choice = rng.choice
-    # Some runs have few faults, because some bugs only appear after a quiet period.
+    # Scale the time between faults, because some bugs only appear after a quiet period.
     fewer = choice((0.5, 1.0, 1.0, 4.0))
 
     def rate(likelihood: float, *seconds: float) -> float:
@@ -281,7 +282,7 @@ def draw(seed: int) -> Options:
         options.snapshot_entries, options.catch_up_entries = 5, 0
         options.think_us = 20 * MILLISECOND
     elif choice((True, *[False] * 9)):
-        # Delay responses, so that requests are retried and both attempts get a response.
+        # Delay responses until requests are retried, so that both attempts receive a response.
         options.reorder, options.loop_us = 0.2, 20 * MILLISECOND
         options.clients, options.think_us = 8, 10 * MILLISECOND
         options.election_ticks, options.delay_us = 4, 10 * MILLISECOND

@@ -1,6 +1,6 @@
 """Runs a server from startup until it crashes, as `raft.runtime.node` does in a real process.
 
-It connects the production core, driver and storage to virtual time. Only the disk survives a crash.
+The production core, driver and storage all run in virtual time. Only the disk survives a crash.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -71,15 +71,16 @@ class Process:
         self._drift = self._random.uniform(1 - drift, 1 + drift)
         self._armed = False
         self._ticks = 0
-        # The tick of the last message from each server.
+        # The tick at which the last message from each server arrived.
         self._heard: dict[int, int] = {}
-        # The last term in which this server led, and the tick at which it started leading.
+        # The last term in which this server was leader, and the tick at which it was elected or its
+        # configuration last changed.
         self._led = (0, 0)
         self._led_configuration = Configuration()
         # Called after each driver step, which is when `raft.runtime.node` checks for a new leader.
         self.on_step: Action = _do_nothing
         self.on_end: Action = _do_nothing
-        # Returns whether the process knows a server's address, which a real transport may not.
+        # Returns whether the process knows a server's address. Messages to others are dropped.
         self.knows: Callable[[int], bool] = _knows_all
         self.later(0, self.pump)
         self.storage = TimedStorage(disk, self)
@@ -135,7 +136,7 @@ class Process:
         self.later(0, partial(self._receive, decode_envelopes(frame)))
 
     def arm(self) -> None:
-        """Run `pump` at the end of this event-loop iteration."""
+        """Schedule `pump` for the end of this event-loop iteration, unless already scheduled."""
         if not self._armed:
             self._armed = True
             self.later(self._random.randrange(self._world.options.loop_us + 1), self.pump)
@@ -182,7 +183,7 @@ class Process:
         self._server.transmit(envelopes)
 
     def hears(self, server_id: int) -> bool:
-        """Return whether this process has ever received a message from a server."""
+        """Return whether this process has ever received a message from `server_id`."""
         return server_id in self._heard
 
     def draw_write_us(self) -> int:
@@ -320,7 +321,7 @@ class CheckedMachine:
         self._trace(f"{self._server_id:x} restored {meta.id}")
 
     def restore_in_steps(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> Iterator[None]:
-        """Restore after a random number of steps, as if the state were large."""
+        """Yield a random number of times before restoring, as if the snapshot were large."""
         for _ in range(self._random.randrange(_MOST_STEPS)):
             yield
         self.restore(meta, chunks)

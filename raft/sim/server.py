@@ -40,7 +40,7 @@ class SimulatedServer:
         self.process: Process | None = None
         # Whether a bit on the disk has been flipped.
         self.is_spoiled = False
-        # Whether the corruption has been detected at startup.
+        # Whether the server has detected the corruption at startup and refused to run.
         self.is_damaged = False
         self._is_retired = False
         self.transmit = transmit
@@ -63,7 +63,7 @@ class SimulatedServer:
             return
         world, disk = self._world, self.disk
         if world.clock.now > 0 and not world.is_healed and self._random.random() < 0.1:
-            # The server can lose power again during recovery.
+            # Sometimes cut the power during recovery, after a few disk operations.
             disk.operations_left = self._random.randrange(8)
         try:
             storage, recovered = self._open()
@@ -90,7 +90,10 @@ class SimulatedServer:
         self.process = Process(world, self._config(), storage, recovered, self._machine, self)
 
     def stop(self, *, power: bool) -> None:
-        """Kill the process, or cut the power, often in the middle of a write."""
+        """Kill the process, and with `power` also cut the power.
+
+        A write in flight is often carried out in part.
+        """
         process, disk = self.process, self.disk
         if process is None:
             return
@@ -133,7 +136,7 @@ class SimulatedServer:
             entries = self._first_entries
             if not entries:
                 return storage, Recovered()
-            # These entries are committed from the start, because all servers have them.
+            # Mark the bootstrap entries as committed, because every initial server has them.
             hard_state = HardState(term=1, vote=0, commit=len(entries))
             storage.write_blocking(Write(hard_state, entries, None, []))
             storage.close()

@@ -21,8 +21,8 @@ from raft.sim.world import Say, World
 
 _LOOK_US = SECOND // 2
 _PROBE_US = 3 * SECOND
-# The garbage collector's threshold during a run, which creates about 100,000 objects and keeps
-# nearly all of them alive.
+# The garbage collector's threshold during a run. It is high because a run creates about 100,000
+# objects and keeps nearly all of them alive.
 _OBJECTS_BEFORE_COLLECTION = 50_000
 
 
@@ -46,7 +46,7 @@ class Outcome:
     verdict: Verdict
     # The reason for the failure, or "" if the run passed.
     problem: str
-    # A hash of the trace, which is equal for two runs with the same events.
+    # A hash of the trace. Two runs with the same events have the same hash.
     trace_hash: str
     simulated_seconds: float
     counts: Counter[str]
@@ -121,9 +121,9 @@ class Simulation:
             assert self.cluster.find(transferee) is not None, f"{transferee:x} is not running"
             self.cluster.transfer(leader, transferee)
             self.world.clock.run_until(self.world.clock.now + self.world.options.election_us)
-            # Look at all later leaders, because the transferee may already have been removed.
+            # Accept any later term, because the transferee may have led and been removed since.
             later = [who for led, who in self.world.facts.leaders.items() if led > term]
-            # A removed server can disrupt the election before the transferee wins it.
+            # Without pre-vote, a removed server can disrupt the transferee's election.
             is_undisturbed = self.world.options.pre_vote or not self._has_outsiders()
             if transferee not in later and is_undisturbed and self._is_protected():
                 raise Stuck(f"{transferee:x} did not take over the leadership")
@@ -182,7 +182,7 @@ class Simulation:
         return self.application.unrest(leader)
 
     def _unanswered(self, probes: dict[int, tuple[Probe, int]]) -> str:
-        """Probe each server, and describe one that has not responded, or return ""."""
+        """Probe every server, and describe one that has not responded, or return "" if all have."""
         leader = self._leader()
         silent = ""
         for server_id in leader.core.configuration.servers:

@@ -22,7 +22,7 @@ _MARKS: Final[tuple[object, ...]] = (StepSize, Final[StepSize])
 
 
 def _step_sizes() -> list[tuple[ModuleType, str, int]]:
-    """Return the step sizes in all loaded modules, including copies made by `from ... import`."""
+    """Return (module, name, value) for each loaded step size, including imported copies."""
     modules = [
         (module, vars(module), get_annotations(module))
         for path, module in list(sys.modules.items())
@@ -53,7 +53,7 @@ def shrink_steps(seed: int) -> list[tuple[ModuleType, str, int]]:
 
 @contextmanager
 def limits_of(options: Options) -> Iterator[None]:
-    """Shrink the step sizes for the duration of a run, if it enables `small_steps`."""
+    """Shrink the step sizes inside the `with` block if `options.small_steps` is set."""
     sizes = shrink_steps(options.seed) if options.small_steps else []
     try:
         yield

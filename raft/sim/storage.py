@@ -18,9 +18,9 @@ if TYPE_CHECKING:
 
 Done = Callable[[], None]
 
-# The interval between retries on a full disk.
+# How long to wait before checking again whether a full disk has space.
 ROOM_US: Final = 1 * SECOND
-# How often a write checks whether its disk is still hung.
+# How often a stalled write checks whether the disk is still hung.
 _HANG_US: Final = SECOND // 10
 
 

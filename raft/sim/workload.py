@@ -118,7 +118,7 @@ class Workload:
     def _read(self, client: int, process: Process, key: int) -> None:
         facts = self._world.facts
         operation = Operation(READ, next(self._moments))
-        # The read must reflect all currently committed entries (thesis 6.4).
+        # The read must reflect every entry that is committed by now (thesis 6.4).
         least_index = facts.last_committed
         is_open = [True]
 
@@ -156,7 +156,7 @@ class Workload:
         if rng.random() < 0.3:
             kind = SWAP
             expected = history[-1].value or history[-1].found or 0 if history else 0
-        # Pad some requests beyond a sector, sometimes with zeros that resemble a torn write.
+        # Pad some requests so that they span sectors, sometimes with zeros to mimic a torn write.
         filling = b""
         options = self._world.options
         if rng.random() < max(options.large_share, 0.3 if options.flip_seconds else 0.0):
@@ -217,7 +217,7 @@ class _Waiting(NamedTuple):
     process: Process
     operation: Operation
     key: int
-    asker: "int | Probe"  # an int is a client number
+    asker: "int | Probe"  # The client number or probe that awaits the response.
 
 
 class Probe:

@@ -1,7 +1,8 @@
 """The state that a whole simulation shares: its clock, random numbers, checkers and trace.
 
-Each component has its own random number generator, so that one component does not affect another's
-numbers. The trace has one line per event, and is identical on every machine.
+Each component has its own random number generator, so that changing one component does not alter
+the random choices of the others. The trace has one line per event, and for a given seed it is
+identical on every machine.
 """
 
 import hashlib
@@ -27,7 +28,7 @@ class World:
         self.facts = Facts(lambda: self.clock.now * NANOSECONDS)
         # Whether all faults have been cleared.
         self.is_healed = False
-        # The number of events by kind.
+        # How many times each kind of event has occurred.
         self.counts: Counter[str] = Counter()
         self._hash = hashlib.blake2b(digest_size=8)
         self._say = say
@@ -53,7 +54,7 @@ class World:
                 self.show(describe_envelope(envelope, complete=True))
 
     def show(self, line: str) -> None:
-        """Show a line without adding it to the trace."""
+        """Pass a timestamped line to `say`, without including it in the trace hash."""
         if self._say is not None:
             self._say(f"{self.clock.now / SECOND:10.6f} {line}")
 
@@ -66,7 +67,7 @@ class World:
 
 
 class _Lines(logging.Handler):
-    """Shows the log messages of `raft`, which are not part of the trace."""
+    """Forwards the log messages of `raft` to `say`. They do not affect the trace hash."""
 
     def __init__(self, say: Say) -> None:
         super().__init__()

@@ -13,15 +13,15 @@ them, and check everything that they decode.
     clients.py, watchers.py, auth_admin.py        send requests to the v2 API
     requests.py, wire.py                          requests, responses and their encoding
     request_checker.py, history.py, rights.py,
-    ttl_checker.py                                check the responses
+    ttl_checker.py                                check the v2 responses
     v3_load.py, v3_process.py                     start the v3 clients, stall and disconnect them
     v3_clients.py, v3_watchers.py, v3_users.py,
     v3_writer.py, v3_downloads.py                 send requests to the v3 API
     v3_bystanders.py                              a greedy client and well-behaved ones
-    v3_channel.py, v3_member_channel.py           their calls, retries and watch streams
+    v3_channel.py, v3_member_channel.py           v3 calls, retries and watch streams
     v3_protocols.py, http2_client.py              the gRPC and JSON wire formats
-    v3_history.py, v3_rights.py                   check the responses
-    verdicts.py                                   checks the health verdict against the truth
+    v3_history.py, v3_rights.py                   check the v3 responses
+    verdicts.py                                   checks the health verdict under known faults
     link.py                                       TCP with delay, bandwidth and buffers
 """
 

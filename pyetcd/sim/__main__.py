@@ -1,4 +1,4 @@
-"""`python -m pyetcd.sim`: run worlds, one seed after another, until one fails."""
+"""`python -m pyetcd.sim`: simulates one seed after another until a run fails."""
 
 import sys
 

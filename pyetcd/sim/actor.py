@@ -4,7 +4,10 @@ from raft.sim import World
 
 
 class Actor:
-    """Acts repeatedly until it is stopped. `_act` must call `_rest` to schedule the next action."""
+    """A client that acts repeatedly until it is stopped.
+
+    Subclasses implement `_act`, which must eventually call `_rest` to schedule the next action.
+    """
 
     def __init__(self, world: World, name: str, mean_us: float) -> None:
         """Schedule the first action. `mean_us` is the mean pause between two actions."""

@@ -55,14 +55,14 @@ from raft.sim import World as RaftWorld
 
 _MAX_MEMBERS: Final = 5
 _NANOSECONDS: Final = 1_000_000_000
-# The largest jump of a wall clock.
+# The maximum amount by which a wall clock jumps, forward or backward.
 _JUMP_SECONDS: Final = 20.0
-# How long an outage lasts. It must exceed the request timeout.
+# How long an outage pauses all followers. It must exceed the request timeout.
 _OUTAGE_US: Final = 9 * SECOND
 
 
 class Etcd:
-    """Implements `raft.sim.Application`."""
+    """Runs pyetcd members and their clients in `raft.sim`. Implements its `Application`."""
 
     def __init__(self, load: Load, world: RaftWorld) -> None:
         self.checker = RequestChecker(world)
@@ -122,7 +122,7 @@ class Etcd:
             LostDisks(world, cluster, self.members).plan(self.load.disk_loss_seconds)
 
     def heal(self) -> None:
-        """Stop injecting faults into wall clocks, members and clients."""
+        """Stop injecting clock jumps, follower outages and client faults."""
         self._v3_load.heal()
         self._is_calm = True
 
@@ -144,7 +144,7 @@ class Etcd:
         if overdue := self.v3_history.find_overdue(lease.id for lease in leases):
             return f"{overdue} has not expired"
         for server_id in leader.core.configuration.servers:
-            # Wait for proposals with an unknown outcome, which remain until they time out.
+            # Proposals with an unknown outcome stay pending until they time out, so wait for them.
             server = self.members[server_id].server
             if server.pending.count:
                 return f"{server_id:x} still has proposals"
@@ -169,7 +169,7 @@ class Etcd:
             member.state.auth.check()
             if list(member.capture()) != state:
                 raise Unsafe(f"the snapshots of {server_id:x} and {leader.server_id:x} differ")
-            # `V3History` keeps one v3 watcher of its own.
+            # Allow for the one v3 watcher that `V3History` keeps on each member.
             if member.state.store.watcher_count or member.v3_state.store.watcher_count > 1:
                 raise Unsafe(f"{server_id:x} still has watchers, but all clients have left")
             if member.server.pending.count:
@@ -195,10 +195,10 @@ class Etcd:
     # ------------------------------------------------------------------------------ operators
 
     def change(self, process: Process, rng: Random) -> None:
-        """Add a member, remove one, or change its URL."""
+        """Make a random membership change: add, promote or remove a member, or change its URL."""
         members = self.members[process.server_id].server.cluster.in_order()
         if not members:
-            return  # The member has just joined and does not know any members yet.
+            return  # This member has just joined and has no member list yet.
         if self.load.learners and rng.random() < 0.5:
             self._change_learners(process, members)
             return
@@ -259,7 +259,7 @@ class Etcd:
         self.members[process.server_id].open(call, json_request(method, target, body, ROOT))
 
     def added(self, member: Member) -> None:
-        """Start a member that was added."""
+        """Start a newly added member after a random delay. Repeated calls are ignored."""
         if member.id not in self.known:
             self.known[member.id] = member
             delay = self._random.randrange(SECOND)

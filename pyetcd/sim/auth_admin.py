@@ -13,10 +13,10 @@ from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
 ROOT: Final[Credential] = ("root", "toor")
 USERS: Final = ("alice", "bob")
-# Each user has one of these passwords, and clients try both.
+# Each user's password is one of these at any time. Clients try both, so some logins fail.
 PASSWORDS: Final = ("p1", "p2")
 
-# The key patterns that guests may access at first: everything except the private keys
+# The key patterns that guests may access initially: everything except the private keys
 _OPEN: Final = ("/r/*", "/t/*", "/c/*", "/q*", "/d/*", "/h/*", "/p/*")
 _TIMEOUT_US: Final = 10 * SECOND
 
@@ -27,7 +27,10 @@ class AuthAdmin(Actor):
     def __init__(
         self, world: World, checker: RequestChecker, find: Find, mean_seconds: float
     ) -> None:
-        """Start making changes, `mean_seconds` apart on average, on members that `find` picks."""
+        """Start making changes, with a mean interval of `mean_seconds`.
+
+        `find` picks the member that receives each request.
+        """
         super().__init__(world, "accountant", mean_seconds * SECOND)
         self._checker = checker
         self._find = find

@@ -13,10 +13,10 @@ from pyetcd.sim.requests import KeyRequest
 from pyetcd.sim.wire import Answer, Call, Credential
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
-# The grace period for a response beyond the request timeout
+# How much longer than the member's request timeout a client waits for a response
 _PATIENCE_US: Final = 1 * SECOND
 
-# The paths of the different kinds of keys; see `Client.draw`.
+# Key prefixes. Each is used for a different mix of requests; see `Client.draw`.
 TTL_KEYS: Final = "/t/"
 FILES: Final = "/c/"
 QUEUE: Final = "/q"
@@ -38,7 +38,10 @@ class Client(Actor):
         find: Find,
         credentials: tuple[Credential | None, ...],
     ) -> None:
-        """Start a client that picks members with `find` and uses `credentials` for private keys."""
+        """Start a client that picks members with `find`.
+
+        Each request for a private key uses one of `credentials`, chosen at random.
+        """
         super().__init__(world, f"client {number}", world.options.think_us)
         self._checker = checker
         self._number = number
@@ -102,10 +105,10 @@ class Client(Actor):
     def _give_up(
         self, call: Call, session: Session, attempt: int, asked: int, rights_index: int
     ) -> None:
-        """Move on after a timeout. Raises Unsafe if the member was running the whole time.
+        """Abandon a request that timed out. Raises Unsafe if the member should have responded.
 
-        A timeout is also excused if permissions have changed, because the member then checks them
-        again, which delays the response.
+        The timeout is excused if the member was paused or has exited, or if permissions have
+        changed, since the member then has to check them again.
         """
         if attempt != self._attempt or call.is_over:
             return
@@ -220,7 +223,7 @@ class Client(Actor):
         return KeyRequest("PUT", HIDDEN + name, {"value": value})
 
     def _guess(self, key: str, rng: Random) -> str:
-        """Return the current value of a key, or a random one."""
+        """Return a value for `prevValue`: usually the key's current value, else a random one."""
         version = self._checker.history.present.get(key)
         if version is not None and rng.random() < 0.7:
             return version.value

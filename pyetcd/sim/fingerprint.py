@@ -1,6 +1,7 @@
 """Hashes a member's entire state, so that members can be compared at the same index.
 
-The event history is hashed incrementally, so that this can run after every batch of entries.
+The event history is hashed incrementally, which makes hashing cheap enough to do after every batch
+of entries.
 """
 
 from collections import deque
@@ -49,7 +50,7 @@ class Fingerprint:
         return hash((store.index, nodes, self._sum, store.next_expiration(), rest, v3))
 
     def _take_v3(self) -> int:
-        """Return the hash of the v3 store without its history, which `V3History` compares."""
+        """Hash the v3 state, except for past revisions, which `V3History` checks separately."""
         store = self._v3_state.store
         leases = tuple((lease.id, lease.expiration) for lease in store.leases)
         contents = store.range(RangeRequest(b"\0", b"\0")).encode()

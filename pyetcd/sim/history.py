@@ -26,10 +26,10 @@ class Version(NamedTuple):
 
 
 class History:
-    """The committed events.
+    """The committed events of the v2 store.
 
-    Invariants:
-      1. `events[i]` has index i, or is None for an invisible change. There is no index 0.
+    `events[i]` is the event at store index i, or None if the change at that index produced no
+    event. `events[0]` is a placeholder.
     """
 
     def __init__(self, on_event: Callable[[Event], None]) -> None:
@@ -46,7 +46,7 @@ class History:
 
     @property
     def rights_index(self) -> int:
-        """The index of the last change of permissions."""
+        """The store index at which the permissions last changed."""
         return self._rights[-1][0]
 
     @property
@@ -54,7 +54,7 @@ class History:
         return self._present
 
     def learn(self, store: Store, rights: Rights | None) -> None:
-        """Add a member's new events. Pass `rights` if its last entry changed the permissions."""
+        """Record new events from `store`. Pass `rights` if its last entry changed permissions."""
         if store.index <= self.last_index:
             return
         for event in store.history(self.last_index + 1):

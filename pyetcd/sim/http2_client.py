@@ -1,6 +1,6 @@
 """The client's end of an HTTP/2 connection. It checks that the member respects flow control.
 
-The client does not track the member's windows, because its requests are too small to fill them.
+The client ignores the member's receive windows, because its requests are too small to fill them.
 """
 
 from collections.abc import Callable
@@ -15,7 +15,7 @@ from pyetcd.sim.link import Capacity, Link
 from raft.sim import Unsafe, World
 
 CANCEL: Final = 8
-# Used instead of an RST_STREAM code when the connection is lost
+# The code that `on_reset` receives, in place of an RST_STREAM code, if the connection is lost
 LOST: Final = -1
 
 Headers: TypeAlias = dict[bytes, bytes]
@@ -26,7 +26,7 @@ class _Stream:
     on_data: Callable[[bytes], None]
     on_end: Callable[[Headers], None]
     on_reset: Callable[[int], None]
-    # Headers and trailers
+    # The response headers and trailers received so far
     headers: Headers = field(default_factory=dict)
     # Bytes received since the last WINDOW_UPDATE
     used_bytes: int = 0
@@ -50,7 +50,7 @@ class Http2Client(Link):
         self._input = b""
 
     def greet(self) -> None:
-        """Send the preface."""
+        """Send the connection preface and the initial SETTINGS frame."""
         settings = frames.INITIAL_WINDOW_SIZE.to_bytes(2, "big") + number(self._window)
         self.send(frames.PREFACE + frame(frames.SETTINGS, 0, CONNECTION, settings))
 
@@ -83,7 +83,7 @@ class Http2Client(Link):
             self.send(frame(frames.DATA, flags, stream_id, data[start:end]))
 
     def stop_reading(self, stream_id: bytes) -> None:
-        """Let one stream stall, while the others on this connection continue."""
+        """Stop consuming a stream's data, so that it stalls while other streams continue."""
         self._streams[stream_id].is_read = False
 
     def cancel(self, stream_id: bytes) -> None:
@@ -113,7 +113,7 @@ class Http2Client(Link):
     def _on_frame(self, kind: int, flags: int, stream_id: bytes, payload: bytes) -> None:
         stream = self._streams.get(stream_id)
         if kind == frames.HEADERS:
-            # Decode even for cancelled streams, because the block may change the dynamic table.
+            # Decode headers even for cancelled streams, to keep the HPACK dynamic table in sync.
             headers = self._decoder.decode(payload)
             if stream is not None:
                 stream.headers |= headers
@@ -140,7 +140,10 @@ class Http2Client(Link):
             raise Unsafe(f"a member rejects a valid connection: {payload[8:]!r}")
 
     def _replenish(self, stream_id: bytes, used: int, window: int) -> int:
-        """Like Go, send WINDOW_UPDATE once a quarter of `window` is used. Return the new `used`."""
+        """Send WINDOW_UPDATE once a quarter of `window` is used, as Go's client does.
+
+        Returns the number of bytes of the window that remain in use.
+        """
         if used > window:
             raise Unsafe(f"a member sends {used} bytes into a window of {window}")
         if 4 * used < window:

@@ -20,7 +20,8 @@ class Capacity(NamedTuple):
     bytes_per_second: int = 1 << 40
     # The maximum number of bytes that one read returns.
     segment_bytes: int = 1 << 30
-    # How much unread data the kernels buffer; also the high-water mark of the member's transport
+    # How much unread data the kernel buffers can hold. This is also the high-water mark at which
+    # the member's transport pauses writing.
     buffer_bytes: int = 1 << 30
 
 
@@ -81,7 +82,8 @@ class _Pipe:
 class Link(asyncio.Transport):
     """A connection that the member sees as an asyncio transport. Subclasses implement the client.
 
-    Bytes that the kernel has accepted are delivered even if the member's process has exited since.
+    As with a real socket, bytes that the kernel has accepted are delivered even if the member exits
+    in the meantime.
     """
 
     # Set by `connect`.
@@ -131,12 +133,12 @@ class Link(asyncio.Transport):
             self._up.write(data)
 
     def stall(self, *, is_stalled: bool) -> None:
-        """Pause or resume reading."""
+        """Pause or resume the client's reading from the connection."""
         self._is_stalled = is_stalled
         self._read_as_client()
 
     def hang_up(self, *, reset: bool = True) -> None:
-        """Close the connection with RST or FIN, discarding what the kernel has not accepted."""
+        """Close the client's end and discard its unsent data. Sends RST if `reset`, else FIN."""
         if not self.is_over:
             self.is_over = True
             self._sends_reset = reset
@@ -158,7 +160,7 @@ class Link(asyncio.Transport):
             elif not self.is_over:
                 self.on_data(data)
             elif not self._sends_reset:
-                # The kernel responds with RST to data for a closed socket.
+                # Data has arrived for a closed socket, so the client's kernel responds with RST.
                 self._sends_reset = True
                 self._up.end()
         if (self._is_writing_paused or self._is_closing) and not down.unsent:

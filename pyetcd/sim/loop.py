@@ -1,6 +1,7 @@
 """The event loop of a simulated process, in virtual time.
 
-It implements the timers and callbacks that the server uses. All else raises NotImplementedError.
+Only the timer and callback methods that the server uses are implemented. The other methods raise
+NotImplementedError.
 """
 
 import asyncio
@@ -63,7 +64,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
 
 @contextmanager
 def running(loop: ProcessLoop) -> Iterator[None]:
-    """Make `asyncio.get_running_loop()` return this loop inside the block."""
+    """Make `asyncio.get_running_loop()` return `loop` inside the `with` block."""
     before = asyncio._get_running_loop()
     asyncio._set_running_loop(loop)
     try:

@@ -9,9 +9,9 @@ from pyetcd.server.replacement import ReplaceRequest
 from pyetcd.sim.member import SimulatedMember
 from raft.sim import MILLISECOND, SECOND, SimulatedCluster, World
 
-# The interval at which a member without data asks to replace its previous member ID
+# How often a member that has lost its disk repeats its request for a new member ID
 _ASK_US: Final = 100 * MILLISECOND
-# The first ID for replacement members, which is higher than those of all other members
+# The first ID given to replacement members. It is high enough not to collide with other IDs.
 _FIRST_ID: Final = 0xD000
 
 
@@ -57,14 +57,14 @@ class LostDisks:
     def _has_published(self, member: int) -> bool:
         """Return whether a running member knows which command version `member` supports.
 
-        Two members that lost their disks before publishing their versions would wait for each other
-        until an operator removed one.
+        Only such members may lose their disks. If two members lost them before publishing their
+        versions, each would wait for the other until an operator removed one.
         """
         known = (self._members[it.server_id].server.cluster for it in self._cluster.running())
         return any(member in it.members and it.members[member].command_version for it in known)
 
     def _come_back(self, lost: int, new_id: int) -> None:
-        """Keep asking random members to replace the lost one until the new one has been added."""
+        """Keep asking random members to replace `lost` with `new_id`, until one has done so."""
         if new_id in self._cluster.servers:
             return
         if running := self._cluster.running():

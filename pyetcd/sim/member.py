@@ -40,7 +40,7 @@ CLUSTER_ID: Final = 0xC1
 _EPOCH: Final = 1_453_748_462_000_000_000
 _NANOSECONDS: Final = 1_000_000_000
 _HASHING_US: Final = 3 * MILLISECOND
-# The mean time that it takes to send a response or apply a change
+# The mean simulated duration of a unit of work, such as sending a response
 _WORK_SECONDS: Final = 0.001
 # The name suffixes of the commands that change users and roles, in both APIs
 _AUTH_NAMES: Final = ("Auth", "Password", "Permission", "Role", "Token", "User")
@@ -48,10 +48,10 @@ _AUTH_NAMES: Final = ("Auth", "Password", "Permission", "Role", "Token", "User")
 
 @dataclass(slots=True)
 class WallClock:
-    """The wall clock of one machine: virtual time plus an error."""
+    """The wall clock of one machine: virtual time plus an offset that models skew and jumps."""
 
     world: World
-    # The clock's error in nanoseconds.
+    # How far this clock is ahead of the true time, in nanoseconds.
     offset: int = 0
 
     def now(self) -> int:
@@ -71,11 +71,11 @@ class SimulatedMember:
         self._etcd = etcd
         world = etcd.world
         self._crash: BaseException | None = None
-        # The commit index when this member started. Clients must not see an older state.
+        # The cluster's commit index when this member started. It must not serve any older state.
         self._first_answer_index = world.facts.last_committed
-        # Open connections, oldest first.
+        # The open connections, oldest first. The dict serves as an ordered set.
         self._links: dict[Link, None] = {}
-        # ProcessLoop is abstract because it implements only the methods that the server needs.
+        # mypy considers ProcessLoop abstract, since it implements only what the server needs.
         loop = ProcessLoop(world, process)  # type: ignore[abstract]
 
         def connect(server: MemberServer) -> tuple[Peers, RaftNode]:
@@ -104,7 +104,8 @@ class SimulatedMember:
             passwords = SlowPasswords(process)
             v2 = V2Api(self.server, self.state, passwords, self.v3_state.auth)
             v3 = V3Api(self.server, self.v3_state, self.server.config, passwords)
-            # Don't call `v3.start`, because the simulated clients compact the history themselves.
+            # Start only the v3 clock. `v3.start` would also start automatic compaction, but the
+            # simulated clients compact the history themselves.
             v3.clock.start()
             self._listener = Listener(
                 Router([*v2.routes, *v3.routes]),
@@ -114,12 +115,12 @@ class SimulatedMember:
             )
             if etcd.load.connection_bytes:
                 self._listener.budget.limit = etcd.load.connection_bytes
-            # Run `start` synchronously: without sockets, it only starts the listener's timers.
+            # Run the coroutine by hand. Without sockets, it only starts timers and never suspends.
             with suppress(StopIteration):
                 self._listener.start().send(None)
         self.applier = self.server.applier
-        # Simulate the duration of work with a seeded clock. With a real clock, the order of
-        # responses would differ between runs with the same seed.
+        # Measure the duration of work with a fake clock that advances by seeded random steps. With
+        # a real clock, the order of responses would differ between runs with the same seed.
         random = world.stream(f"work {process.server_id} {world.clock.now}")
         times = accumulate(random.expovariate(1 / _WORK_SECONDS) for _ in count())
         self.applier.clock = self.server.scheduler.clock = partial(next, times)
@@ -142,7 +143,7 @@ class SimulatedMember:
             link.abort()
 
     def open(self, call: Call, data: bytes) -> None:
-        """Accept a connection with an HTTP/1.1 request."""
+        """Accept `call` as a new connection, and send the HTTP/1.1 request `data` over it."""
         call.on_success = self._check_caught_up
         self.accept(call)
         call.send(data)
@@ -170,7 +171,7 @@ class SimulatedMember:
     # ------------------------------------------------------------------ raft's state machine
 
     def apply(self, entries: list[Entry]) -> None:
-        """Apply entries, splitting them so that the histories see every permission change."""
+        """Apply entries, ending a batch at each auth command so the checkers see its effect."""
         first = 0
         for position, entry in enumerate(entries, start=1):
             if _changes_auth(entry):
@@ -218,7 +219,7 @@ class SimulatedMember:
 
 
 class SlowPasswords:
-    """Replaces bcrypt with readable hashes that still take virtual time to compute."""
+    """Replaces bcrypt with a cheap fake hash that takes a few milliseconds of virtual time."""
 
     def __init__(self, process: Process) -> None:
         self._process = process

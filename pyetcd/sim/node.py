@@ -1,4 +1,4 @@
-"""The raft node and the peers of a simulated server, on top of `raft.sim`."""
+"""Adapters that run a member's Raft node and peer transport on top of `raft.sim`."""
 
 from collections.abc import Callable, Iterable
 from functools import partial
@@ -10,10 +10,11 @@ from raft import ConfigChange, Core, DiskDurations, Leadership, Stopped
 from raft.sim import SECOND, Process, Unsafe
 from raft.transport import MemberRemoved, PeerStats
 
-# How often a member redials a peer that rejects it
+# How often a member dials its peers, so that an idle member also learns that it was removed
 _DIAL_US: Final = SECOND
-# The number of sweeps for which a request may still be proposed after its client has left, which
-# happens if the client disconnects during its password check.
+# How long after its arrival a request may be proposed although its client has disconnected, in
+# timeout sweeps (see `pyetcd.server.proposals`). This allows for a client that disconnects while
+# its password is being checked.
 _SWEEPS_OF_PASSWORDS: Final = 1
 
 
@@ -83,11 +84,11 @@ class SimulatedPeers:
     """Implements `pyetcd.server.interfaces.Peers`.
 
     As with the real transport, messages only reach peers that the server has added or has already
-    heard from. A removed member is rejected and told why.
+    heard from. Peers reject a removed member with `MemberRemoved`.
     """
 
     def __init__(self, process: Process, directory: "Directory", server: MemberServer) -> None:
-        """Create the peers of `server`, which is notified when one of them rejects it."""
+        """Create the transport for `server`, which is notified when a peer rejects it."""
         self.removed: set[int] = set()
         self._process = process
         self._directory = directory
@@ -158,7 +159,7 @@ class Directory:
     """The running members, and the connections between them."""
 
     def __init__(self) -> None:
-        # The peers and the start time of each running member
+        # Maps the ID of each running member to its transport and the time at which it started
         self.running: dict[int, tuple[SimulatedPeers, float]] = {}
         self.blocked: set[tuple[int, int]] = set()
 

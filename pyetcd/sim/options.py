@@ -6,30 +6,30 @@ from typing import Final
 
 from raft.sim import MILLISECOND, Options, draw, read, show
 
-# The minimum for `max_uncommitted_bytes`, so that even the largest request is eventually accepted
+# A lower bound on `max_uncommitted_bytes`, so that even the largest request is eventually accepted
 _LEAST_UNCOMMITTED_BYTES: Final = 20_000
-# The longest client stall, which exceeds the time that a member waits for a stalled download
+# The length of the longest client stall, chosen to exceed a member's timeout for stalled downloads
 _LONGEST_STALL_SECONDS: Final = 1_000
 
 
 @dataclass(slots=True)
 class Load:
-    """The parameters of clients and members.
+    """The parameters of the pyetcd clients and members, in addition to Raft's `Options`.
 
-    A rate is given as the mean interval between two events in seconds, or 0 for never.
+    A field for a recurring event holds the mean interval in seconds, and 0 disables the event.
     """
 
-    # The number of watching clients. `Options.clients` is the number that read and write.
+    # The number of v2 watchers. `Options.clients` is the number of v2 clients that read and write.
     watchers: int = 4
-    # Entries between two snapshots.
+    # The members' --snapshot-count: the number of entries between snapshots
     snapshot_count: int = 50
-    # The rate of changes to users and roles. The first few changes enable auth.
+    # The mean interval between changes to users and roles. The first few changes enable auth.
     auth_seconds: float = 0.0
-    # The largest initial wall clock skew, and the rate of clock jumps
+    # The maximum initial skew of a wall clock, and the mean interval between clock jumps
     skew_seconds: float = 0.0
     jump_seconds: float = 0.0
     strict_reconfig_check: bool = False
-    # The number of v3 clients. The same number of v3 watchers is added.
+    # The number of v3 clients. Every other client also brings two watchers and a downloader.
     v3_clients: int = 0
     # The minimum size of the values that v3 clients write
     value_bytes: int = 0
@@ -37,34 +37,35 @@ class Load:
     bad_clients: bool = False
     # The length of the longest client stall. `Options.heal_seconds` must allow for it.
     stall_seconds: float = 0.0
-    # The number of large responses that a greedy client leaves unread while bystanders work
+    # The number of large responses that a greedy client leaves unread. See `v3_bystanders.py`.
     greedy_streams: int = 0
     # The value of --quota-connection-bytes, or 0 for the default
     connection_bytes: int = 0
-    # The rate of outages in which all followers pause for longer than the request timeout
+    # The mean interval between outages, in which all followers pause until requests time out
     outage_seconds: float = 0.0
     # Whether operators also add and promote learners
     learners: bool = False
-    # The rate of disk losses. Affected members replace themselves and are promoted automatically.
+    # The mean interval between disk losses. An affected member rejoins as a learner and is promoted
+    # automatically.
     disk_loss_seconds: float = 0.0
-    # Whether the run ends with lasting faults, which the health verdict must describe correctly.
+    # Whether to check the health verdict under lasting faults at the end. See `verdicts.py`.
     checks_verdict: bool = False
 
 
 @dataclass(frozen=True, slots=True)
 class World:
-    """The parameters of one run. `parse` is the inverse of `str`."""
+    """The parameters of one run. `parse(str(world))` recreates them."""
 
     options: Options
     load: Load
 
     def __str__(self) -> str:
-        """Return the values that differ from the defaults."""
+        """List the parameters that differ from their defaults."""
         return f"{self.options} {show(self.load)}".rstrip()
 
 
 def parse(text: str) -> World:
-    """Parse the string form of a world. Raises ValueError."""
+    """Parse the string form of a `World`. Raises ValueError if it is invalid."""
     words = text.split()
     options, load = read(Options, words), read(Load, words)
     if words:
@@ -85,7 +86,7 @@ def draw_bad_clients(seed: int) -> World:
 
     It has either tiny steps or large values, so that responses have to wait for their clients.
     """
-    # Use arithmetic instead of random draws, so that a few consecutive seeds cover all cases.
+    # Derive choices from the seed arithmetically, so that consecutive seeds cover every case.
     stall_seconds = 40 if seed % 25 else _LONGEST_STALL_SECONDS
     options = Options(
         seed,
@@ -147,7 +148,8 @@ def draw_world(seed: int) -> World:
         auth_seconds=choice((0.0, 0.0, 0.2, 1.0)),
         skew_seconds=choice((0.0, 0.0, 0.5, 5.0)),
         jump_seconds=choice((0.0, 0.0, 3.0)),
-        # Members with damaged disks must be removed, even if too few others have started.
+        # Skip the strict check when bits are flipped, because it could block the removal of a
+        # member with a corrupt disk.
         strict_reconfig_check=not options.flip_seconds and rng.random() < 0.5,
         v3_clients=choice((0, 2, 4)),
         learners=choice((True, False)),
@@ -158,7 +160,7 @@ def draw_world(seed: int) -> World:
         checks_verdict=seed % 2 == 0,
     )
     if load.v3_clients and load.bad_clients:
-        # The longest stall is rare, because it takes as much CPU time as several runs.
+        # Choose the longest stall rarely, because it takes as much CPU time as several runs.
         stall_seconds = choice((0, 0, 0, 0, 0, 40, 40, 40, 40, 40, 40, _LONGEST_STALL_SECONDS))
         load.stall_seconds = float(stall_seconds)
         options = replace(options, heal_seconds=options.heal_seconds + stall_seconds)

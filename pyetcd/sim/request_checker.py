@@ -46,7 +46,8 @@ class Entry:
 
     request: KeyRequest
     session: Session
-    # The highest index in any response, and the member's store index, when the request was sent
+    # The highest index in any earlier response and the member's store index, both as of the moment
+    # when the request was sent
     answered_index: int
     member_index: int
     operation: Operation | None = None
@@ -55,7 +56,7 @@ class Entry:
 class RequestChecker:
     def __init__(self, world: World) -> None:
         self.history = History(self._happened)
-        # The highest index of all responses, except those of local reads.
+        # The highest index in any response so far, not counting local reads.
         self.answered_index = 0
         self._world = world
         self._ttls = TtlChecker(world)
@@ -64,12 +65,12 @@ class RequestChecker:
         self._by_value: dict[str, KeyRequest] = {}
         self._happened_values: set[str] = set()
         self._refused_values: set[str] = set()
-        # Maps each index to the write request whose response carried it
+        # Maps each index to the write that was acknowledged with it, to detect duplicates
         self._owners: dict[int, KeyRequest] = {}
         self._histories: dict[str, list[Operation]] = {}
 
     def new_value(self) -> str:
-        """Return a unique value."""
+        """Return a unique value for a write, so that its event can be traced back to it."""
         return str(next(self._values))
 
     def ask(self, request: KeyRequest, session: Session) -> Entry:
@@ -115,7 +116,7 @@ class RequestChecker:
     # ---------------------------------------------------------------------------------- events
 
     def _happened(self, event: Event) -> None:
-        """Find the request that caused a new event, and check the two against each other."""
+        """Find the request that caused a new event, and check that the event matches it."""
         node = event.node
         if event.action == "expire":
             self._ttls.check(event)
@@ -205,7 +206,7 @@ class RequestChecker:
     def _check_order(self, entry: Entry, index: int, *, least: int = 0) -> None:
         """Check that the request took effect after every request that completed before it.
 
-        `least` is the number of indexes that the request itself must have consumed.
+        `least` is 1 for a successful write, which must also advance the index.
         """
         if index < entry.answered_index + least:
             raise Unsafe(
@@ -220,7 +221,7 @@ class RequestChecker:
             raise Unsafe(f"{request} by {request.credential} was not allowed at {index}")
 
     def _check_refusal(self, entry: Entry) -> None:
-        """Check that the client lacked permission at some point since it sent the request."""
+        """Check that the client lacked permission at some point while its request was in flight."""
         request, last = entry.request, entry.session.member.etcd_index
         write, recursive = request.is_write, request.is_recursive
         for rights in self.history.rights_between(entry.member_index, last):

@@ -27,17 +27,17 @@ _STORE_ERRORS: Final = (KEY_NOT_FOUND, COMPARE_FAILED, NOT_FILE, KEY_EXISTS)
 class KeyRequest:
     method: str
     key: str
-    # The fields of the form or of the query.
+    # The request's parameters, sent as a form for PUT and POST and in the query string otherwise.
     fields: dict[str, str] = field(default_factory=dict)
     credential: Credential | None = None
-    # Whether the member responds without consulting a quorum
+    # Whether this is a local read, which the member serves without consulting a quorum
     is_local: bool = False
     # When the request was sent, in virtual time
     asked_at: int = 0
 
     @property
     def value(self) -> str:
-        """The written value, or ""."""
+        """The value that the request writes, or "" for a read, delete or refresh."""
         return "" if "refresh" in self.fields else self.fields.get("value", "")
 
     @property

@@ -15,7 +15,7 @@ def hash_of(password: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Rights:
-    """The users and roles at one index."""
+    """An immutable copy of the v2 users and roles, as of one store index."""
 
     enabled: bool = False
     # Each user's password hash and roles, and each role's read and write patterns

@@ -10,7 +10,8 @@ from pyetcd.sim.requests import KeyRequest
 from pyetcd.v2.store import Event
 from raft.sim import SECOND, Unsafe, World
 
-# How late a key may expire: the leader checks four times a second, and must commit the removal.
+# How late a key may expire. The leader looks for expired keys four times a second, and then has to
+# commit their removal.
 _MOST_LATE_US: Final = 1 * SECOND
 
 
@@ -20,14 +21,15 @@ class TtlChecker:
     def __init__(self, world: World) -> None:
         self._world = world
         self._until: dict[int, int] = {}
-        # The expiry times, by index, of keys that expired before their last refresh got a response
+        # When each key expired, by the index of its last write, if that write's TTL is not known
+        # yet. This happens if a key expires before the response to its refresh arrives.
         self._ends: dict[int, int] = {}
 
     def asked(self, request: KeyRequest) -> None:
         request.asked_at = self._world.clock.now
 
     def began(self, request: KeyRequest, etcd_index: int) -> None:
-        """Record that `request` took effect at `etcd_index`."""
+        """Record the earliest allowed expiry for `request`, which took effect at `etcd_index`."""
         ttl = request.fields.get("ttl")
         if ttl is None or etcd_index in self._until:
             return
@@ -37,12 +39,12 @@ class TtlChecker:
             self._check_end(request.key, until, end)
 
     def is_overdue(self, etcd_index: int) -> bool:
-        """Return whether the key that was written at this index should have expired."""
+        """Return whether the key written at `etcd_index` should have expired by now."""
         until = self._until.get(etcd_index)
         return until is not None and until + _MOST_LATE_US < self._world.clock.now
 
     def check(self, event: Event) -> None:
-        """Check an expiration event. Raises Unsafe."""
+        """Raise Unsafe if the key in this "expire" event expired too early."""
         assert event.prev_node is not None, "nothing expires"
         index, now = event.prev_node.modified_index, self._world.clock.now
         until = self._until.get(index)

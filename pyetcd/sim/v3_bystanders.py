@@ -29,7 +29,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
-# The key range that clients list. It exceeds both one page and one flow-control window.
+# The key range that clients list. Its contents exceed both a page and a flow-control window.
 _LIST: Final = (b"list/", b"list0")
 _VALUE_SIZES: Final = ([300_000, *[30_000] * 15], [10] * 128, [10] * 128)
 _KEY_COUNT: Final = sum(map(len, _VALUE_SIZES))
@@ -49,12 +49,12 @@ _START_US: Final = 3 * SECOND
 _PRESSURE_US: Final = 10 * SECOND
 _RELIEF_US: Final = 2 * SECOND
 _PATIENCE_US: Final = 2 * SECOND
-# The deadline for a list that may be queued behind the greedy client's responses
+# The deadline for a range request that may be queued behind the greedy client's responses
 _TURN_US: Final = _PRESSURE_US + _PATIENCE_US
 
 
 class Bystanders:
-    """Starts the greedy client and the bystanders once the cluster has a leader."""
+    """Starts the greedy client and the bystanders, after allowing time for the first election."""
 
     def __init__(
         self,
@@ -75,13 +75,12 @@ class Bystanders:
         world.clock.after(_START_US, self._connect)
 
     def stop(self) -> None:
-        """Send no new requests."""
         self._is_over = True
         for actor in self._actors:
             actor.stop()
 
     def unrest(self) -> str:
-        """Return what the bystanders still await. Once they are idle, disconnect all clients."""
+        """Describe what is still pending. If nothing is, disconnect all clients and return ""."""
         if any(actor.is_busy for actor in self._actors):
             return "a bystander still waits"
         for channel in self._channels:
@@ -145,7 +144,7 @@ class _Bystander(Actor):
 
 
 class _WatchingWriter(_Bystander):
-    """Writes a key, and waits for both the response and the event."""
+    """A bystander that writes a key, and waits for both the response and the watch event."""
 
     def __init__(self, world: World, channel: MemberChannel, number: int) -> None:
         super().__init__(world, channel, f"bystander {number} writes", SECOND)
@@ -183,7 +182,7 @@ class _WatchingWriter(_Bystander):
 
 
 class _Lister(_Bystander):
-    """Reads the large list, and compares it with the history."""
+    """A bystander that lists a large key range and compares the result with the history."""
 
     def __init__(
         self, world: World, channel: MemberChannel, number: int, history: V3History

@@ -1,4 +1,4 @@
-"""What the v3 clients need from a member, and the retry rules of etcd's Go client."""
+"""The interface through which v3 clients call a member, and etcd's Go client's retry rules."""
 
 from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeAlias
@@ -21,7 +21,7 @@ class Channel(Protocol):
     """The v3 API of one member, simulated or real."""
 
     def ask(self, name: str, request: Message, on_answer: OnAnswer) -> None:
-        """Call a method such as "KV.Put". Calls `on_answer` exactly once, and not immediately."""
+        """Call a method such as "KV.Put". `on_answer` is called exactly once, asynchronously."""
 
     def watch(
         self,
@@ -39,9 +39,10 @@ Find: TypeAlias = Callable[[], Channel | None]
 
 
 def is_retried(name: str, response: object) -> bool:
-    """Return whether Go's client would retry a request whose deadline has not passed.
+    """Return whether etcd's Go client would retry a call to `name` after this response.
 
-    Unlike Go, we don't retry lease requests, or we could no longer tell when a lease must exist.
+    Unlike that client, we don't retry lease requests, because the checker could then no longer tell
+    how long a lease must live.
     """
     if not isinstance(response, V3Error):
         return False

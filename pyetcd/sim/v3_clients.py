@@ -56,7 +56,8 @@ _LEASES: Final = 3
 class V3Client(Actor):
     """Sends one request at a time, and switches members periodically and after failures.
 
-    Every third client only reads, so that reads continue on an isolated member, where writes block.
+    Every third client is read-only. A client that also writes would soon block on an isolated
+    member, and so would rarely test reads there.
     """
 
     def __init__(
@@ -183,7 +184,7 @@ class V3Client(Actor):
         self._history.when(revision, partial(self._require_change, revision, operations))
 
     def _require_change(self, revision: int, operations: list[RequestOp]) -> None:
-        """Check that a revision has the changes of a request, and no others. Raises Unsafe."""
+        """Raise Unsafe unless `revision` contains exactly the changes made by `operations`."""
         changes = len(self._history.changes[revision])
         contents = self._history.contents[revision]
         for operation in operations:
@@ -204,7 +205,7 @@ class V3Client(Actor):
     # --------------------------------------------------------------------------------- the reads
 
     def _see(self, response: RangeResponse | TxnResponse, least: int) -> int:
-        """Check and return the revision of a linearizable response. Raises Unsafe.
+        """Return the revision of a linearizable response. Raises Unsafe if it is below `least`.
 
         `least` is the highest revision returned before the request was sent, plus one for a write.
         """
@@ -259,7 +260,7 @@ class V3Client(Actor):
     # -------------------------------------------------------------------------------- the leases
 
     def _with_lease(self, action: Callable[[Random, int], None]) -> Callable[[Random], None]:
-        """Return an action that runs on one of the newest leases whose grant was acknowledged."""
+        """Wrap `action` to run on a recently granted lease, or to grant one if none exists."""
 
         def act(rng: Random) -> None:
             leases = self._history.leases.items()
@@ -272,7 +273,7 @@ class V3Client(Actor):
         return act
 
     def _grant(self, rng: Random) -> None:
-        # The ID is unique across clients, and is never 1, which stands for a missing lease.
+        # Make the ID unique across clients. Skip ID 1, which `_put_two` uses as a missing lease.
         lease_id, ttl = self._number << 32 | len(self._history.leases) + 2, rng.randint(1, 4)
         now = self._world.clock.now
         lease = self._history.leases[lease_id] = V3Lease(ttl, now)
@@ -320,7 +321,7 @@ class V3Client(Actor):
         self._ask("Lease.LeaseRevoke", LeaseRevokeRequest(lease_id), revoked)
 
     def _check_unknown_lease(self, lease_id: int, error: V3Error) -> None:
-        """Check that a lease that was not found could have expired by now. Raises Unsafe."""
+        """Check that `error` is "lease not found", and that the lease may be gone by now."""
         if error.args != LEASE_NOT_FOUND:
             raise Unsafe(f"a request with lease {lease_id} is answered {error}")
         self._history.require_expired(lease_id)

@@ -43,7 +43,7 @@ class V3Downloader(Actor):
             self._list(channel)
 
     def _add(self, parts: list[T], part: T) -> None:
-        """Store a message. After the first one, often inject a fault into the client."""
+        """Append `part` to `parts`. After the first part, often schedule a stall or disconnect."""
         if not parts and self._random.random() < 0.5:
             self._process.disturb_within(2 * MILLISECOND)
         parts.append(part)
@@ -82,7 +82,7 @@ class V3Downloader(Actor):
 
 
 def require_snapshot(parts: list[SnapshotResponse], *, is_complete: bool) -> None:
-    """Check the messages of a snapshot: the file, and then its digest. Raises Unsafe."""
+    """Raise Unsafe if a snapshot stream has a gap, or is complete but fails its checksum."""
     for before, part in pairwise(parts):
         if part.remaining_bytes != max(0, before.remaining_bytes - len(part.blob)):
             raise Unsafe(f"a snapshot has a gap where {before.remaining_bytes} bytes remain")
@@ -94,7 +94,10 @@ def require_snapshot(parts: list[SnapshotResponse], *, is_complete: bool) -> Non
 def require_list(
     history: V3History, request: RangeRequest, parts: list[RangeResponse], *, is_complete: bool
 ) -> None:
-    """Check the messages in response to a read of all keys. Raises Unsafe."""
+    """Raise Unsafe unless `parts` is a correct response to `request`, a read of all keys.
+
+    If the stream did not complete, `parts` only has to be a prefix of the correct response.
+    """
     last = parts[-1] if parts else RangeResponse()
     revision = request.revision or (last.header.revision if last.header else 0)
     if is_complete and last.header is None:
@@ -107,7 +110,8 @@ def require_list(
     if found != (expected if is_complete else expected[: len(found)]):
         raise Unsafe(f"a list of revision {revision} has other keys")
     if is_complete:
-        # Kubernetes stops reading at its limit, so the revision must arrive with the last keys.
+        # The revision must arrive with the last keys, because Kubernetes stops reading the stream
+        # once it has as many keys as it asked for.
         if found and not last.kvs:
             raise Unsafe("the revision of a list comes after its last key")
         if (last.count, last.more) != (len(every), len(every) > len(found)):

@@ -28,10 +28,10 @@ class V3Lease:
     """What the clients know about a lease. Times are in microseconds."""
 
     def __init__(self, ttl: int, asked_at: int) -> None:
-        # In seconds, unlike the other times
+        # The TTL, in seconds rather than microseconds
         self.ttl = ttl
-        # When the most recent grant or renewal was sent, and when the most recent acknowledged one
-        # was sent. The lease might not exist before the first acknowledgement.
+        # The send times of the latest grant or renewal, and of the latest one that was
+        # acknowledged. Until one is acknowledged, the lease might not exist.
         self.asked = asked_at
         self.acknowledged: int | None = None
         self.is_revoked = False
@@ -42,17 +42,17 @@ class V3Lease:
         self.acknowledged = max(self.acknowledged or 0, asked_at)
 
     def left(self, now: int) -> int:
-        """Return how much longer the lease must exist, or 0 or less if it may be gone."""
+        """Return how many more microseconds the lease must live, or 0 or less if it may be gone."""
         if self.acknowledged is None or self.is_revoked:
             return 0
         return self.acknowledged + self.ttl * SECOND - now
 
 
 class V3History:
-    """The committed revisions, from `first_revision` onward.
+    """The committed revisions of the v3 store.
 
-    Invariants:
-      1. `changes[r]` and `contents[r]` belong to revision r, from `first_revision` to `revision`.
+    For each revision r from `first_revision` to `revision`, `changes[r]` holds its events and
+    `contents[r]` the key-value pairs that exist after it.
     """
 
     def __init__(self, world: World, revision: int = 1, contents: Iterable[KeyValue] = ()) -> None:
@@ -62,13 +62,13 @@ class V3History:
         # The key and the encoded event of each change, by revision
         self.changes: dict[int, list[tuple[bytes, bytes]]] = {revision: []}
         self.contents = {revision: {kv.key: kv for kv in contents}}
-        # The highest revision in a response. Later requests must see it.
+        # The highest revision in any linearizable response so far. Later requests must observe it.
         self.answered_revision = revision
         # The highest revision that any client has asked to compact
         self.compact_revision = 0
         self.leases: dict[int, V3Lease] = {}
         self.rights = V3Rights()
-        # The (key, value) pairs of rejected and of applied puts
+        # The (key, value) pairs of the puts that were rejected, and of those that were applied
         self._refused: set[tuple[bytes, bytes]] = set()
         self._written: set[tuple[bytes, bytes]] = set()
         # Deferred checks, keyed by the revision that they are waiting for
@@ -76,7 +76,7 @@ class V3History:
         self._world = world
 
     def observe(self, store: Store) -> None:
-        """Check all changes of a member's store from now on, and those in its history."""
+        """Watch a member's store, passing both its retained and its future changes to `take`."""
 
         def take(revision: int, changes: list[KeyChange]) -> None:
             self.take([change.event(with_prev_kv=False) for change in changes])
@@ -90,7 +90,7 @@ class V3History:
             pass
 
     def take(self, events: list[Event]) -> None:
-        """Record a member's changes, or compare them with the recorded ones. Raises Unsafe."""
+        """Record the events of new revisions, and check that known revisions match the record."""
         for revision, group in groupby(events, key=lambda event: kv_of(event).mod_revision):
             changes = list(group)
             encoded = [(kv_of(event).key, encode(event)) for event in changes]
@@ -107,7 +107,7 @@ class V3History:
                 raise Unsafe(f"revision {revision} follows {self.revision}")
 
     def _append(self, revision: int, changes: list[Event]) -> None:
-        """Check the changes of a new revision, and add its contents. Raises Unsafe."""
+        """Check the changes of a new revision, and record the resulting contents of the store."""
         contents = self.contents[revision] = dict(self.contents[self.revision])
         ended = set()
         for event in changes:
@@ -125,20 +125,21 @@ class V3History:
     def _check_value(self, kv: KeyValue) -> None:
         """Check that a put was permitted and not refused, and is applied for the first time."""
         if kv.key.startswith(PRIVATE[0]):
-            # Start from the permissions before this revision, because they may have changed since.
+            # Permissions may have changed since the put, so start from those in effect before it.
             first = self.rights.change_before(kv.mod_revision)
             self.rights.require(first, write=True, permitted=True)
         if (kv.key, kv.value) in self._refused:
             raise Unsafe(f"the put of {kv.value!r} was refused and applied")
         if kv.key.startswith(ONCE) and kv.version != 1:
             raise Unsafe(f"{kv.key!r} was written once, but has version {kv.version}")
-        # Exempt empty values: locks use them, and can be acquired again with the same lease.
+        # Check that no put is applied twice. Empty values are exempt, because a lock writes the
+        # same key and empty value each time it is acquired with the same lease.
         if kv.value and (kv.key, kv.value) in self._written:
             raise Unsafe(f"the put of {kv.value!r} was applied twice")
         self._written.add((kv.key, kv.value))
 
     def _check_end(self, lease_id: int, contents: dict[bytes, KeyValue]) -> None:
-        """Check that a lease whose keys were deleted may have ended, and has no keys left."""
+        """Check that a lease whose keys were deleted was allowed to end, and has no keys left."""
         self.require_expired(lease_id)
         self._world.count("v3 leases ended")
         left = [kv.key for kv in contents.values() if kv.lease == lease_id]
@@ -158,24 +159,24 @@ class V3History:
             check()
 
     def refuse(self, key: bytes, value: bytes) -> None:
-        """Check that a refused put was not applied, and never will be. Raises Unsafe."""
+        """Record a rejected put, which must never be applied. Raises Unsafe if it already was."""
         if (key, value) in self._written:
             raise Unsafe(f"the put of {value!r} was applied and refused")
         self._refused.add((key, value))
 
     def require_complete(self) -> None:
-        """Check that all revisions in responses exist. Raises Unsafe."""
+        """Raise Unsafe if a response reported a revision that never appeared in the history."""
         if self._waiting:
             raise Unsafe(f"revision {min(self._waiting)} was answered, but is on no member")
 
     def require_expired(self, lease_id: int) -> None:
-        """Check that a lease may have expired or been revoked by now. Raises Unsafe."""
+        """Raise Unsafe if the lease must still be alive, given its TTL and last renewal."""
         left = self.leases[lease_id].left(self._world.clock.now)
         if left > 0:
             raise Unsafe(f"lease {lease_id} expires {left / SECOND:.3f} s early")
 
     def find_overdue(self, lease_ids: Iterable[int]) -> str:
-        """Return an existing lease that should have expired, or ""."""
+        """Describe the first of `lease_ids` that should have expired by now, or return ""."""
         for lease_id in lease_ids:
             lease = self.leases.get(lease_id)
             if lease is not None:
@@ -184,7 +185,7 @@ class V3History:
         return ""
 
     def require_contents(self, kvs: Iterable[KeyValue], revision: int) -> None:
-        """Check that a response contains exactly the keys of a revision. Raises Unsafe."""
+        """Raise Unsafe unless `kvs` is exactly the store's contents at `revision`."""
         found = [kv.encode() for kv in kvs]
         if found != [kv.encode() for _, kv in sorted(self.contents[revision].items())]:
             raise Unsafe(f"a read of revision {revision} returned other keys")
@@ -192,7 +193,10 @@ class V3History:
     def require_events(
         self, events: list[Event], key_range: tuple[bytes, bytes], first: int, last: int
     ) -> None:
-        """Check that a watch received every event from `first` to `last`. Raises Unsafe."""
+        """Raise Unsafe unless a watch of `key_range` received exactly the right `events`.
+
+        These are the events of revisions `first` to `last`, inclusive.
+        """
         expected = [
             change
             for revision in range(first, last + 1)

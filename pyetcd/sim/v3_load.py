@@ -25,7 +25,7 @@ _KEPT_REVISIONS: Final = 30
 
 
 class V3Load:
-    """The v3 workload. Only read-only processes stall for long, so that writes continue."""
+    """The v3 workload. Long stalls are limited to read-only processes, so that writes continue."""
 
     def __init__(
         self,
@@ -96,7 +96,10 @@ class V3Load:
             self._bystanders.stop()
 
     def unrest(self, members: tuple[int, ...]) -> str:
-        """Return what the clients still await from `members`, or disconnect them if nothing."""
+        """Describe what the clients still wait for. If nothing, disconnect them and return "".
+
+        Connections to members that are not in `members` are cut first.
+        """
         if any(process.is_stalled for process in self._processes):
             return "a client is stalled"
         for process in self._processes:

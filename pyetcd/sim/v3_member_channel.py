@@ -24,7 +24,8 @@ from pyetcd.v3.messages.rpc import (
 )
 from raft.sim import Clock, Unsafe, World
 
-# One in this many partially received watch responses is interrupted by a request.
+# One in this many reads that end in the middle of a watch response makes the client send a request,
+# to test that the member does not interleave its responses.
 _INTERRUPTED: Final = 10
 
 
@@ -39,7 +40,7 @@ class Dialect(Enum):
 class Profile(NamedTuple):
     """A client's settings and network conditions."""
 
-    # The name in its certificate
+    # The common name in the client's certificate
     user: str
     dialect: Dialect
     delay_us: int
@@ -86,7 +87,8 @@ class MemberChannel:
     ) -> Callable[[], None]:
         """Send a request once, without a deadline, and return a function that cancels it.
 
-        If `reads` is false, an HTTP/2 client lets this one stream stall.
+        If `reads` is false, an HTTP/2 client never reads the response, which stalls only this
+        stream.
         """
         profile = self._profile
         self._world.count(f"v3 calls with {profile.dialect.value}")
@@ -113,7 +115,7 @@ class MemberChannel:
         return call.hang_up
 
     def ask_once(self, name: str, request: Message, on_answer: OnAnswer, wait_us: int = 0) -> None:
-        """Like `ask`, but without retries. `wait_us` replaces the client's deadline."""
+        """Like `ask`, but without retries. A nonzero `wait_us` overrides the client's timeout."""
         messages: list[Message] = []
         is_answered = False
 
@@ -182,7 +184,7 @@ class _Watch:
 
 
 class _WatchStream:
-    """The watches that share a gRPC stream. As in Go's client, they are created one at a time."""
+    """A gRPC stream shared by several watches. Like Go's client, it creates them one at a time."""
 
     def __init__(self, connection: Http2Client) -> None:
         self.is_over = False

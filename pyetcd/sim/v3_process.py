@@ -22,7 +22,7 @@ class _StallingClock(Clock):
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
-        # The sum of all stalls, including the rest of the current one
+        # The total duration of all stalls so far, counting the current one in full
         self._stalled_us = 0
 
     @property
@@ -43,7 +43,10 @@ class _StallingClock(Clock):
 
 
 class ClientProcess:
-    """A process whose clients share connections and use `world` for their timers."""
+    """A client process, whose clients share connections.
+
+    Clients must set their timers through `self.world`, so that a stall suspends those timers too.
+    """
 
     def __init__(
         self,
@@ -76,7 +79,7 @@ class ClientProcess:
         choice = self._random.choice
         capacity, window = UNLIMITED, DEFAULT_WINDOW
         if load.bad_clients:
-            # Smaller than most responses, but large enough to keep runs fast
+            # Pick a size that most responses exceed, but that is large enough to keep runs fast.
             small = 100 + load.value_bytes
             capacity = Capacity(
                 bytes_per_second=small * choice((500, 4_000, 1_000_000)),
@@ -95,7 +98,10 @@ class ClientProcess:
         )
 
     def find(self) -> MemberChannel | None:
-        """Return a channel to a member, often the previous one so that calls share it."""
+        """Return a channel to a running member, often the same one as last time, or None.
+
+        Reusing the member makes concurrent calls share a connection.
+        """
         member = self._current
         if member is None or member.process.ended or self._random.random() < 0.5:
             member = self._current = self._find()
@@ -108,7 +114,7 @@ class ClientProcess:
         return self._channels[member]
 
     def disconnect(self, kept: tuple[int, ...] = ()) -> None:
-        """Break the connections to all members whose IDs are not `kept`."""
+        """Break the connections to all members except those whose IDs are in `kept`."""
         for member, channel in list(self._channels.items()):
             if member.process.server_id not in kept:
                 for link in channel.links():
@@ -119,7 +125,7 @@ class ClientProcess:
         self._has_faults = False
 
     def disturb_within(self, delay_us: int) -> None:
-        """Schedule a fault soon, for example in the middle of a download."""
+        """Schedule a fault within `delay_us`, for example to interrupt a download."""
         self._clock.after(self._random.randrange(delay_us), self._disturb)
 
     def _plan_fault(self) -> None:

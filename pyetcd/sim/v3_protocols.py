@@ -1,7 +1,7 @@
 """The wire formats of v3 calls: gRPC, and the JSON gateway over HTTP/1.1 or HTTP/2.
 
-Whatever arrives must be a sequence of whole, valid messages. Only a reset or a lost connection may
-cut a message short.
+The decoders check that each response is a sequence of complete, valid messages. Only a reset or a
+lost connection may cut a message short.
 """
 
 import json
@@ -20,7 +20,8 @@ METHODS: Final = {method.name: method for method in SERVICES.values()}
 _GRPC_PATHS: Final = {method.name: path for path, method in SERVICES.items()}
 _PREFIX_BYTES: Final = 5
 NO_RESPONSE: Final = (UNAVAILABLE, "no response")
-# The errors to which gRPC maps these RST_STREAM codes. It retries a refused stream transparently.
+# The errors that a gRPC client reports for these RST_STREAM codes. A refused stream counts as never
+# sent, because gRPC retries it transparently.
 _RESETS: Final = {REFUSED_STREAM: NOT_SENT, CANCEL: (CANCELED, "the stream was reset")}
 
 OnMessage: TypeAlias = Callable[[Any], None]
@@ -52,11 +53,11 @@ class Rpc:
         raise NotImplementedError
 
     def on_data(self, data: bytes) -> None:
-        """Handle the next part of the body. Raises Unsafe."""
+        """Decode the next part of the response body. Raises Unsafe if it is malformed."""
         raise NotImplementedError
 
     def on_end(self, headers: Headers) -> None:
-        """Handle the regular end of the response. Raises Unsafe."""
+        """Handle the normal end of the response. Raises Unsafe if it is truncated or malformed."""
         raise NotImplementedError
 
     def on_reset(self, code: int) -> None:
@@ -115,7 +116,7 @@ class GrpcRpc(Rpc):
 
 
 class JsonRpc(Rpc):
-    """A call through the JSON gateway. A stream has one message on each line."""
+    """A call through the JSON gateway. A streaming response has one message per line."""
 
     content_type = b"application/json"
     _error: V3Error | None = None
@@ -145,7 +146,7 @@ class JsonRpc(Rpc):
         try:
             fields = json.loads(text)
             if "error" in fields:
-                # In a stream, the error is an object of its own.
+                # Streams nest the code and message under "error"; unary calls do not.
                 error = fields["error"] if isinstance(fields["error"], dict) else fields
                 self._error = V3Error(error["code"], error["message"])
                 return

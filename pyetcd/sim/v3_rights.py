@@ -32,15 +32,15 @@ class Access(NamedTuple):
 
 
 class V3Rights:
-    """The permissions of `USER` after each change."""
+    """The history of `USER`'s permissions. Changes are numbered consecutively from 0."""
 
     def __init__(self) -> None:
-        # Pairs of the store's revision at the time of a change and the resulting access.
+        # For each change, the store's revision at that time and the resulting access.
         self._changes = [(0, Access())]
         self._raft_index = 0
 
     def learn(self, raft_index: int, revision: int, auth: V3Auth) -> None:
-        """Add the permissions of a member that has applied the entries up to `raft_index`."""
+        """Record the permissions in `auth` as of `raft_index`, unless that index is not new."""
         if raft_index > self._raft_index:
             self._raft_index = raft_index
             access = Access.of(auth)
@@ -53,14 +53,14 @@ class V3Rights:
         return len(self._changes) - 1
 
     def change_before(self, revision: int) -> int:
-        """Return the number of the last permission change before a store revision."""
+        """Return the number of the last permission change made before `revision` was written."""
         numbers = range(len(self._changes))
         return max(number for number in numbers if self._changes[number][0] < revision)
 
     def require(self, first: int, *, write: bool = False, permitted: bool) -> None:
-        """Check that the permissions at or after change `first` justify a request's result.
+        """Raise Unsafe unless the permissions at some point since change `first` explain a result.
 
-        Raises Unsafe.
+        `permitted` says whether the request was allowed, and `write` whether it was a write.
         """
         accesses = [access for _, access in self._changes[first:]]
         if all((it.write if write else it.read) != permitted for it in accesses):

@@ -32,9 +32,10 @@ class V3Admin(Actor):
     """Enables auth, and then changes what `USER` may do."""
 
     def __init__(self, world: World, find: Find, root: Credential, mean_seconds: float) -> None:
-        """Start making changes, `mean_seconds` apart on average.
+        """Start making changes, with a mean interval of `mean_seconds`.
 
-        `find` must return a channel for the user `root`, whom the first step creates.
+        `find` must return a channel that is authenticated as `root`. The first request creates that
+        user.
         """
         super().__init__(world, "v3 admin", mean_seconds * SECOND)
         self._find = find
@@ -51,7 +52,7 @@ class V3Admin(Actor):
         if channel is None:
             self._rest()
         elif self._first_steps:
-            # Later steps depend on this one, so repeat it until it succeeds or is a duplicate.
+            # Repeat each setup step until it succeeds, or fails because it was already applied.
             channel.ask(*self._first_steps[0], self._prepared)
         else:
             channel.ask(*self._draw(self._random), lambda _: self._rest())
@@ -80,7 +81,7 @@ class V3Admin(Actor):
 
 
 class V3User(Actor):
-    """Reads and writes private keys as `USER`, and checks whether that was permitted."""
+    """Reads and writes private keys as `USER`, and checks that permissions are enforced."""
 
     def __init__(self, world: World, history: V3History, find: Find) -> None:
         """Start the user. `find` must return a channel that is authenticated as `USER`."""
@@ -103,7 +104,7 @@ class V3User(Actor):
             channel.ask("KV.Put", put, partial(done, put))
 
     def _answered(self, first: int, put: PutRequest | None, response: object) -> None:
-        """Check a response. `first` is the last change of permissions before the request."""
+        """Check a response against the permissions in effect since change number `first`."""
         is_refused = isinstance(response, V3Error) and response.args == PERMISSION_REFUSED
         if is_refused or not isinstance(response, V3Error):
             self._world.count("v3 requests refused" if is_refused else "v3 requests permitted")

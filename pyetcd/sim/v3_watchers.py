@@ -20,7 +20,8 @@ RANGES: Final = (EVERYTHING, (b"register/", b"register0"), (b"twin/1", b""), (b"
 class V3Watcher:
     """A client that watches one member after another, resuming where it left off.
 
-    Watchers of all keys also feed the history. Watchers of private keys may be denied permission.
+    A watcher of all keys also records its events in the history. A watcher of the private keys
+    expects to be denied permission at times.
     """
 
     def __init__(
@@ -47,13 +48,13 @@ class V3Watcher:
         self._range = key_range
         # The client has received all changes before this revision.
         self.next_revision = history.revision + 1
-        # The number of the current watch; responses to older ones are ignored.
+        # The sequence number of the current watch, used to ignore responses to earlier watches.
         self._watch_number = 0
         self._is_over = False
         self._cancel: Callable[[], None] = do_nothing
-        # Whether the current watch starts from now rather than from a given revision
+        # Whether the current watch starts at the member's current revision, not at `next_revision`
         self._begins_now = False
-        # The last change of permissions before the current watch
+        # The number of the last permission change before the current watch was created
         self._last_change = 0
         self._connect(0)
 
@@ -70,7 +71,7 @@ class V3Watcher:
             self._connect(number)
 
     def _connect(self, number: int) -> None:
-        """Replace watch `number` with a new one on a random member, unless already replaced."""
+        """Replace watch `number`, if it is still current, with a new one on a random member."""
         if self._is_over or number != self._watch_number:
             return
         self._cancel()
@@ -96,9 +97,13 @@ class V3Watcher:
             self._cancel = channel.watch(request, on_response, on_end)
 
     def _choose_start(self) -> None:
-        """Resume the last watch, or sometimes start afresh from now or the oldest revision."""
+        """Choose where the next watch starts.
+
+        It usually resumes the previous watch, but sometimes starts at the current or the oldest
+        revision.
+        """
         choice = self._random.random()
-        # A watcher that feeds the history must not skip revisions.
+        # A watcher of all keys records the history, so it must not skip revisions.
         self._begins_now = choice < 0.1 and self._range != EVERYTHING
         if choice > 0.9:
             history = self._history
@@ -124,7 +129,7 @@ class V3Watcher:
                 self.next_revision = response.header.revision + 1
             return
         events = response.events
-        # A response implies that there are no other events up to the revision in its header.
+        # A response promises that all events up to the revision in its header have been sent.
         last = response.header.revision
         if events:
             newest = kv_of(events[-1]).mod_revision
@@ -141,14 +146,14 @@ class V3Watcher:
         self.next_revision = max(self.next_revision, last + 1)
 
     def _require_permission(self, first_change: int, *, permitted: bool, reason: str = "") -> None:
-        """Check that the permissions since `first_change` justify a watch being allowed or not."""
+        """Check that permissions since `first_change` explain why a watch was allowed or denied."""
         if self._range == PRIVATE:
             self._history.rights.require(first_change, permitted=permitted)
         elif not permitted:
             raise Unsafe(f"a watch of {self._range} was refused: {reason}")
 
     def _skip(self, response: WatchResponse) -> None:
-        """Continue with the first revision that is not compacted."""
+        """Check that the watch was canceled by a compaction, and skip to the compact revision."""
         first = response.compact_revision
         if not self.next_revision < first <= self._history.compact_revision:
             raise Unsafe(f"a watch from revision {self.next_revision} is canceled: {response}")

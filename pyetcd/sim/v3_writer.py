@@ -11,7 +11,7 @@ from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, Tx
 from raft.sim import MILLISECOND, SECOND
 
 _MEAN_US: Final = 400 * MILLISECOND
-# The request deadline. It exceeds the member's timeout, so that the client sees that timeout error.
+# The request deadline. It exceeds the member's timeout, so that the member's error arrives first.
 _PATIENCE_US: Final = 10 * SECOND
 _KEPT_KEYS: Final = 3
 
@@ -32,7 +32,8 @@ class V3Writer(Actor):
     def _act(self) -> None:
         self._keys += 1
         self._write(self._keys, attempt=1)
-        # Don't await the response, so that a write is in flight if the leader loses its followers.
+        # Schedule the next write without waiting for the response, so that a write is likely to be
+        # in flight whenever the leader loses its followers.
         self._rest()
 
     def _key(self, number: int) -> bytes:

@@ -22,7 +22,7 @@ from raft.sim import MILLISECOND, SECOND, SimulatedCluster, Unsafe
 if TYPE_CHECKING:
     from pyetcd.sim.application import Etcd
 
-# Each fault, and the checks that may report it
+# Maps each fault to the names of the health checks that may report it
 FAULTS: Final = {
     "hung disk": ("disk_stalled",),
     "slow disk": ("slow_disk",),
@@ -33,7 +33,7 @@ FAULTS: Final = {
     "mute": ("member_down",),
     "cut from one": ("member_down", "disconnected"),
 }
-# How long a verdict may take to notice a change
+# How long the health verdict may take to reflect a change in the cluster
 _NOTICE_US: Final = 10 * SECOND
 # How long to keep trying test writes: longer than the request timeout, to allow for an election
 _WRITE_US: Final = 15 * SECOND
@@ -43,7 +43,7 @@ _FOREVER_US: Final = 1_000 * SECOND
 
 
 class VerdictCheck:
-    """Injects lasting faults into a cluster that has recovered, and whose clients have stopped."""
+    """Checks the health verdicts under lasting faults. The cluster must be healthy and idle."""
 
     def __init__(self, etcd: "Etcd", cluster: SimulatedCluster, slow_us: int = _SLOW_US) -> None:
         self._etcd = etcd
@@ -54,19 +54,23 @@ class VerdictCheck:
         self._configuration = etcd.world.facts.configuration
 
     def run_random(self, rng: Random) -> None:
-        """Check up to two random faults. Raises Unsafe."""
+        """Call `run` with random faults on one or two random members."""
         members = self._configuration.servers
         victims = rng.sample(members, min(rng.randint(1, 2), len(members)))
         self.run({it: rng.choice(list(FAULTS)) for it in victims}, rng.choice(members))
 
     def run(self, faults: dict[int, str], next_victim: int) -> None:
-        """Inject `faults`, check the verdicts, and then kill `next_victim`. Raises Unsafe."""
+        """Inject `faults`, keyed by member ID, and raise Unsafe if a health verdict is wrong.
+
+        If a verdict claims that the cluster can tolerate another failure, `next_victim` is killed
+        to test the claim.
+        """
         self._etcd.world.trace(f"lasting faults: {faults}")
         # Inject full disks first, because filling them requires writes.
         in_order = sorted(faults.items(), key=lambda it: it[1] != "full disk")
         faults = {victim: fault for victim, fault in in_order if self._inject(victim, fault)}
         if self._etcd.world.options.mixed_versions:
-            # Older heartbeats don't report disk state, so some faults only show after a write.
+            # Older heartbeats don't report disk state, so write once to expose disk faults.
             self._is_writable()
         self._wait(_NOTICE_US)
         verdicts = self._verdicts()
@@ -112,7 +116,10 @@ class VerdictCheck:
         return True
 
     def _fill(self, victim: int) -> bool:
-        """Use up the space that a member has reserved, unless that takes too many writes."""
+        """Fill a member's disk, and write until it has used up its reserved space.
+
+        Returns False, and undoes the fault, if that takes too many writes.
+        """
         disk, core = self._cluster.servers[victim].disk, self._etcd.members[victim].process.core
         disk.is_full = True
         for _ in range(20):
@@ -128,7 +135,7 @@ class VerdictCheck:
         is_partitioned = bool(self._cluster.network.blocked)
         for victim, fault in faults.items():
             name = self._etcd.members[victim].server.name
-            # A second fault can cut the member off, which hides the state of its disk.
+            # A partition can hide the member's actual fault, so also accept these generic checks.
             checks = FAULTS[fault] + (("member_down", "no_report") if is_partitioned else ())
             if not any(it.check in checks and name in it.text for it in verdict.issues):
                 # If two members cannot reach each other, the verdict may name either one.
@@ -138,7 +145,7 @@ class VerdictCheck:
     def _check_recovery(self) -> None:
         self._cluster.heal()
         if any(it.is_spoiled for it in self._cluster.servers.values()):
-            return  # A restart may have exposed an earlier bit flip, so recovery is not required.
+            return  # Restarting may have exposed a flipped bit, which can prevent recovery.
         deadline = self._clock.now + 2 * _NOTICE_US
         while unhealthy := [it for it in self._verdicts() if it.status != HEALTHY]:
             if self._clock.now > deadline:
@@ -189,7 +196,7 @@ class VerdictCheck:
         return False
 
     def _write(self, member_id: int, succeeded: Callable[[], None]) -> None:
-        """Propose a no-op, because the histories would reject a write that no client made."""
+        """Propose a no-op as a test write. The checkers would flag a change made by no client."""
         member = self._etcd.members[member_id]
 
         def done(result: object) -> None:

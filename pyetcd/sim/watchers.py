@@ -19,10 +19,10 @@ from pyetcd.sim.wire import Answer, Call, form_request, in_lines
 from pyetcd.v2.store import Event
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
-# The number of events in a member's history.
+# The number of events that the v2 store keeps in its history.
 _HISTORY: Final = 1000
 _PATHS: Final = (REGISTERS, "/t/", FILES, DIRECTORIES)
-# The longest delay of the network.
+# An upper bound on the network delay between a member and a client.
 _ON_THE_WAY_US: Final = 5 * MILLISECOND
 _TREES: Final = ("/", "/q", "/h", "/d", "/t")
 
@@ -61,7 +61,10 @@ class Wanted(NamedTuple):
         return (1, 1) if self.recursive and is_below else (0, 0)
 
     def is_in_history(self, event: Event | None) -> bool:
-        """Return whether a history lookup finds the event. Live watches match differently."""
+        """Return whether the event matches when `wait_index` is looked up in the store's history.
+
+        The rules differ from those for live events, which `copies` implements.
+        """
         if event is None or event.refresh:
             return False
         key, path = event.key, self.path
@@ -77,12 +80,12 @@ class Watch:
     def __init__(self, wanted: Wanted, member: SimulatedMember, history: History) -> None:
         self.wanted = wanted
         self.member = member
-        # The index of the store when the watch began; -1 until the response begins.
+        # The store's index when the watch was created, or -1 until the response headers arrive.
         self.start_index = -1
         self.last: Event | None = None
         self._history = history
         self._copies = 0
-        # The lowest index of the next event.
+        # The lowest index that the next event may have.
         self._next_index = 0
 
     def begin(self, start_index: int) -> None:
@@ -90,7 +93,7 @@ class Watch:
         self._next_index = max(start_index + 1, self.wanted.wait_index)
 
     def tell(self, body: bytes) -> None:
-        """Check the next event. Raises Unsafe."""
+        """Check an event that the watch has received. Raises Unsafe if it is unexpected."""
         event = self._find(body)
         if event.etcd_index <= self.start_index:
             self._check_from_history(event)
@@ -109,7 +112,7 @@ class Watch:
         self._next_index = event.etcd_index + 1
 
     def require_told(self, last_index: int) -> None:
-        """Check that no event is missing up to this index. Raises Unsafe."""
+        """Raise Unsafe if the watch has missed an event up to `last_index`."""
         if self.start_index < 0 or self._is_done:
             return
         if self.last is None:
@@ -121,7 +124,10 @@ class Watch:
 
     @property
     def _is_done(self) -> bool:
-        """Whether the last event closed the watch. As in etcd, one from the history always does."""
+        """Whether the watch has received its final event.
+
+        As in etcd, even a streaming watch ends after an event that was served from the history.
+        """
         if self.last is None:
             return False
         return not self.wanted.stream or self.last.etcd_index <= self.start_index
@@ -133,7 +139,7 @@ class Watch:
             raise Unsafe(f"{self.wanted} is told of {event.etcd_index} first")
 
     def _require_nothing_in_history(self) -> None:
-        """Check that the history held no event that the watch should have got. Raises Unsafe."""
+        """Raise Unsafe if the watch should have been served a past event when it was created."""
         missed = next(self._found_in_history(), None) if self.wanted.wait_index else None
         if missed is not None:
             raise Unsafe(f"{self.wanted} was not told of {missed.etcd_index}, which was there")
@@ -199,13 +205,13 @@ class V2Watcher:
             self._world.clock.after(after, partial(self._leave, call, watch))
 
     def _leave(self, call: Call | None, watch: Watch | None) -> None:
-        """Close a watch after a delay, checking that all events up to now were delivered."""
+        """Move on to a new watch, and close `watch` after its pending events are due to arrive."""
         if call is None or watch is None or watch is not self._watch:
             return
         self._watch = None
         if not call.is_over:
             close = partial(self._close, call, watch, watch.member.etcd_index)
-            # With small steps, the member needs many more polls to deliver the events.
+            # With `small_steps`, the member takes much longer to deliver the events.
             waits = SECOND if self._world.options.small_steps else _ON_THE_WAY_US
             self._world.clock.after(waits, close)
         self._next(self._draw(self._random))
@@ -233,7 +239,8 @@ class V2Watcher:
         elif watch.last is not None and not wanted.stream:
             self._next(wanted._replace(wait_index=watch.last.etcd_index + 1))
         else:
-            # A watch may end without an event only if a snapshot made the member skip events.
+            # A member may close a watch without an event only if it restored a snapshot that
+            # skipped more events than the history holds.
             missed = watch.member.etcd_index - watch.start_index
             if missed < _HISTORY:
                 raise Unsafe(f"{wanted} ends without an event, and only {missed} were missed")
@@ -251,7 +258,8 @@ class V2Watcher:
         if watch is not self._watch:
             return
         if not watch.member.process.ended:
-            # Skip members that have exited, which may have applied a change without sending it.
+            # Check only a running member. One that exited may have applied a change without sending
+            # the event.
             watch.require_told(watch.member.etcd_index)
         self._world.count("watches cut off")
         last = watch.last
@@ -259,7 +267,7 @@ class V2Watcher:
         if last is not None and not wanted.stream:
             wanted = wanted._replace(wait_index=last.etcd_index + 1)
         elif wanted.wait_index == 0 and watch.start_index >= 0 and not wanted.stream:
-            # Continue on another member from the beginning of this watch.
+            # Resume from the index at which this watch began, so that no event is missed.
             wanted = wanted._replace(wait_index=watch.start_index + 1)
         self._next(wanted)
 

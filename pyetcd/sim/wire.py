@@ -12,8 +12,8 @@ Credential = tuple[str, str]
 
 _FORM: Final = "application/x-www-form-urlencoded"
 _JSON: Final = "application/json"
-# How long a slow client pauses, and how much data it appears to leave unread meanwhile: enough to
-# make a member hold back events, but not enough to make it disconnect the client.
+# How long a client with `hiccups` pauses, and how much data it appears to leave unread meanwhile.
+# The amount is enough to make a member hold back events, but not to disconnect the client.
 _PAUSE_US: Final = 100 * MILLISECOND
 _UNREAD_BYTES: Final = 3 << 20
 

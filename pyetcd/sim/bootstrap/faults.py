@@ -1,6 +1,7 @@
 """A random sequence of faults, after which every machine must be a voter with all the data.
 
-Disks are only damaged while a quorum keeps its data, because no cluster can survive more than that.
+A disk is damaged only if a quorum of machines keeps its data, since no cluster could recover
+otherwise.
 """
 
 import asyncio
@@ -22,7 +23,10 @@ _FAULTS: Final = 12
 
 @virtual_time
 async def simulate(seed: int, directory: Path) -> Counter[str]:
-    """Run one seed in an empty directory and count what happened. Raises AssertionError."""
+    """Simulate one seed in an empty directory, and return the number of events of each kind.
+
+    Raises AssertionError if a check fails.
+    """
     async with Site(directory, 5 if seed % 3 == 0 else 3, seed) as site:
         await (site.grow() if seed % 2 else site.settle())
         await Faults(site).run()
@@ -35,9 +39,9 @@ class Faults:
     def __init__(self, site: Site) -> None:
         self._site = site
         self._rng = site.rng
-        # The member ID that each machine had when its disk was damaged, kept until it has recovered
+        # The machines that have not yet recovered from a disk fault, each with its old member ID
         self._harmed: dict[Machine, int] = {}
-        # Disks of members that were replaced, or will be.
+        # Saved copies of unmounted disks, which `_return_disk` may mount again later.
         self._old_disks: list[tuple[Machine, Path]] = []
 
     async def run(self) -> None:
@@ -49,7 +53,8 @@ class Faults:
         others = [self._crash, self._partition, self._heal, self._jump_clocks]
         for _ in range(_FAULTS):
             self._note_recovered()
-            # Favor the first machine, the riskiest case: in a grown cluster it lists only itself.
+            # Favor the first machine. It is the most likely to bootstrap a second cluster, because
+            # after `Site.grow` its --initial-cluster lists only itself.
             machine = rng.choice([site.machines[0], *site.machines])
             fault = rng.choice(on_disks + others if self._can_harm(machine) else others)
             name = fault.__name__.strip("_").replace("_", " ")
@@ -79,7 +84,7 @@ class Faults:
                 del self._harmed[machine]
 
     async def _resolve_conflicts(self) -> None:
-        """Wipe the members of a second cluster that stopped with an error, as an operator would."""
+        """If a second cluster has reported a conflict, wipe its members, as an operator would."""
         site = self._site
         if not any((it.directory / "member" / CONFLICT).exists() for it in site.machines):
             return
@@ -122,7 +127,7 @@ class Faults:
             await self._lose(machine)
 
     async def _return_disk(self, machine: Machine) -> None:
-        """Mount a machine's old disk over the data of the member that has since replaced it."""
+        """Remount an old disk on its machine, replacing the data of the machine's new member."""
         for owner, disk in self._old_disks:
             if owner not in self._harmed and self._can_harm(owner):
                 self._old_disks.remove((owner, disk))
@@ -132,7 +137,7 @@ class Faults:
                 return
 
     async def _roll_back(self, machine: Machine) -> None:
-        """Restore an earlier copy of the disk, under a leader that is able to detect the rollback.
+        """Restore an earlier copy of the disk, while there is a leader to detect the rollback.
 
         Raft cannot survive a stale copy that goes undetected; see docs/recovery.md.
         """
@@ -172,6 +177,6 @@ class Faults:
         machine.monotonic_offset += self._rng.uniform(0, 3600)
         loop = asyncio.get_running_loop()
         assert isinstance(loop, VirtualLoop), f"{loop} has real time"
-        # Simulate a suspension of all machines, after which every timer is overdue at once.
+        # Simulate suspending and resuming all machines, which makes many timers fire at once.
         loop.jump(self._rng.uniform(0, 20))
         self._site.note_restart()

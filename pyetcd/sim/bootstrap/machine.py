@@ -42,10 +42,10 @@ class Machine:
         # The machines listed in --initial-cluster, and any additional flags
         self.listed: list[Machine] = [self]
         self.flags: list[str] = []
-        # How far the clocks are ahead, in seconds. `monotonic_offset` must never decrease.
+        # Seconds added to this machine's two clocks. `monotonic_offset` must never decrease.
         self.wall_offset = 0.0
         self.monotonic_offset = 0.0
-        # The errors with which its processes have exited
+        # The errors with which this machine's processes have exited
         self.errors: list[BaseException] = []
         # Whether the current process has told its supervisor that it is ready.
         self.has_notified = False
@@ -62,13 +62,13 @@ class Machine:
 
     @property
     def server(self) -> MemberServer | None:
-        """The running member's server, unless it has failed."""
+        """The running member's server, or None if no member is running or it has failed."""
         member = self.member
         return member.server if member is not None and not member.server.failure else None
 
     @property
     def is_voter(self) -> bool:
-        """Whether the member serves clients and has a vote."""
+        """Whether the member is ready to serve clients and is not a learner."""
         return self.server is not None and self.server.is_ready and not self.server.is_learner
 
     def start(self) -> None:
@@ -118,7 +118,7 @@ class Machine:
             await asyncio.sleep(_RESTART_SECONDS)
 
     async def _run(self) -> BaseException | None:
-        """Run one process; return its error, or None if the member was removed."""
+        """Run the member until it exits, and return its error, or None if it was removed."""
         ends: asyncio.Queue[BaseException | None] = asyncio.Queue()
         flags = [
             f"--name={self.name}",

@@ -38,16 +38,16 @@ class Site:
     """
 
     def __init__(self, root: Path, size: int, seed: int = 0) -> None:
-        """Create stopped machines, each of which lists all of them in `--initial-cluster`."""
+        """Create `size` stopped machines, each listing all machines in `--initial-cluster`."""
         self.rng = Random(f"bootstrap {seed}")
         self.network = MemoryNetwork(seed)
         self.machines = [Machine(number, root, self.network, self.rng) for number in range(size)]
         for machine in self.machines:
             machine.listed = self.machines
         self.is_writing = True
-        # The acknowledged keys by cluster ID. The first entry is the original cluster's.
+        # The keys whose writes were acknowledged, by cluster ID. The original cluster comes first.
         self.acknowledged: defaultdict[int, set[bytes]] = defaultdict(set)
-        # The machines whose current disk has acknowledged writes for a second cluster.
+        # The machines that have acknowledged writes for a second cluster and not been wiped since.
         self.split_off: set[Machine] = set()
         self.counts: Counter[str] = Counter()
         self._loop = asyncio.get_running_loop()
@@ -77,7 +77,7 @@ class Site:
 
     @property
     def leader(self) -> Machine | None:
-        """The original cluster's leader. If several members claim to lead, the latest term wins."""
+        """The original cluster's leader with the highest term, or None if it has no leader."""
         terms = {
             machine: server.term
             for machine in self.machines
@@ -100,11 +100,11 @@ class Site:
         self._connected_since = min(self._connected_since, self._loop.time())
 
     def note_restart(self) -> None:
-        """Give a restarted machine another `SPLIT_SECONDS` to discover the other cluster."""
+        """Reset the `SPLIT_SECONDS` grace period, since a restarted machine must reconnect."""
         self._connected_since = max(self._connected_since, self._loop.time())
 
     async def wait(self, is_true: Callable[[], object], seconds: float = 60) -> bool:
-        """Wait for a condition; return whether it became true in time."""
+        """Poll `is_true` for up to `seconds`, and return whether it became true."""
         deadline = self._loop.time() + seconds
         while not is_true():
             if self._loop.time() > deadline:
@@ -113,7 +113,7 @@ class Site:
         return True
 
     async def settle(self, *machines: Machine) -> None:
-        """Start these machines, or all, and require that they become voters with all the data."""
+        """Start `machines` (by default all), and assert that they become up-to-date voters."""
         machines = machines or tuple(self.machines)
         for machine in machines:
             machine.start()
@@ -128,7 +128,10 @@ class Site:
         assert is_kept, "acknowledged writes are lost"
 
     async def grow(self) -> None:
-        """Start one machine and add the others, without ever updating `--initial-cluster`."""
+        """Bootstrap a cluster on one machine, and then add the others one at a time.
+
+        Each machine's `--initial-cluster` lists only itself and the machines added before it.
+        """
         for number, machine in enumerate(self.machines):
             machine.listed = self.machines[: number + 1]
             if number:

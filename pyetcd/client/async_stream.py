@@ -29,7 +29,7 @@ class AsyncStream(asyncio.Protocol):
     _transport: asyncio.Transport
 
     def __init__(self, sock: socket.socket | None = None) -> None:
-        """Create a stream. Without `sock`, `is_idle` is false, so it is never reused."""
+        """Create a stream. Without `sock`, it never counts as idle, so the pool won't reuse it."""
         self._socket = sock
         self._loop = asyncio.get_running_loop()
         self._pieces: deque[bytes] = deque()
@@ -62,7 +62,7 @@ class AsyncStream(asyncio.Protocol):
         self._has_changed.set()
 
     async def start_tls(self, tls: ssl.SSLContext, address: Address) -> None:
-        """Encrypt the stream from here on, as in a proxy's tunnel. Raises OSError."""
+        """Upgrade the stream to TLS, for example inside a proxy tunnel. Raises OSError."""
         if self._is_lost:
             raise ConnectionResetError
         if self._pieces:
@@ -136,7 +136,7 @@ class Resolver:
     def _forget(self, address: Address, lookup: asyncio.Future[list[Any]]) -> None:
         del self._lookups[address]
         if not lookup.cancelled():
-            lookup.exception()  # Mark it as retrieved, or asyncio logs it if no caller is left.
+            lookup.exception()  # Retrieve the error, or asyncio logs it when no caller is left.
 
 
 async def open_stream(

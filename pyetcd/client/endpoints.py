@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 # A callback that receives each request, formatted as a curl command
 Trace: TypeAlias = Callable[[str], None]
 
-# The port for an endpoint that has no scheme, such as localhost.
+# The port of an endpoint that has neither a scheme nor a port, such as "localhost"
 DEFAULT_PORT: Final = 2379
 MAX_REDIRECTS: Final = 10
 _NO_USER: Final = "there is a password without a user name"
@@ -143,7 +143,7 @@ class Endpoints:
     def replace(self, urls: Iterable[str]) -> None:
         """Replace the endpoints, unless the new ones are the same in another order.
 
-        Raises BadSetting and NoEndpoints.
+        Raises BadSetting if a URL is invalid, and NoEndpoints if there are none.
         """
         parsed = [self._parse(url) for url in urls]
         if not parsed:
@@ -159,10 +159,10 @@ class Endpoints:
             self._urls, self._pinned = tuple(parsed), 0
 
     def _encrypted(self, urls: list[str], *, is_found: bool) -> list[str]:
-        """Return the URLs, minus those that would expose a password meant to travel over TLS.
+        """Filter out the URLs that would expose a password that is meant to travel over TLS.
 
-        An http URL is dropped if it was discovered (`is_found`) and an https URL remains. In any
-        other case where the password would be exposed, this raises BadSetting.
+        Discovered http URLs (`is_found`) are dropped, provided that an https URL remains. Any other
+        URL that would expose the password raises BadSetting.
         """
         secure = [url for url in urls if url.startswith("https:")]
         needs_tls = self._tls is not None or (
@@ -221,7 +221,7 @@ class Endpoints:
                 if is_careful and not has_begun:
                     refusing.append(url)
             if not request.repeatable and not attempts[url].unsent:
-                # Start the next request at another endpoint, so that it doesn't fail too.
+                # This endpoint may be failing, so start the next request at another one.
                 if urls is self._urls:
                     self._pinned = (urls.index(url) + 1) % len(urls)
                 raise Unavailable(tuple(attempts.values()), maybe_done=True)
@@ -249,8 +249,8 @@ class Endpoints:
     ) -> Answer:
         """Return one endpoint's response, following redirects. Raises NoAnswer.
 
-        `is_careful` adds checks that keep a hung or leaderless member from starting the request, so
-        that it can safely be sent to another member.
+        With `is_careful`, a hung or leaderless member is prevented from starting the request, so
+        that the request can safely be sent to another member.
         """
         if is_careful and not request.body and not request.repeatable:
             await self._check(endpoint)
@@ -409,7 +409,7 @@ def _parse_socket(url: str) -> str:
 
 
 def _server_error(endpoint: str, answer: Answer, *, unsent: bool) -> Attempt:
-    """Describe an error response, using the server's reason or else etcd's client's wording."""
+    """Describe an error response with the server's reason, or else as etcd's client would."""
     try:
         cause = reason_in(answer)
     except NotEtcd:

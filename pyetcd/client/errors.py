@@ -20,7 +20,7 @@ _QUORUM_SYMPTOMS: Final = (
     "etcdserver: request timed out",
     "context deadline exceeded",
     "exceeded header timeout",
-    "responded: Internal Server Error",  # how the v2 auth API reports it
+    "responded: Internal Server Error",  # the v2 auth API's response without a quorum
 )
 
 
@@ -104,7 +104,7 @@ class Unavailable(ClientError):
 
     @property
     def lines(self) -> list[str]:
-        """The lines of the message: etcd's usual summary, then each endpoint's error and advice."""
+        """The lines of the message: etcd's usual summary, each endpoint's error, and any advice."""
         lines = ["client: etcd cluster is unavailable or misconfigured"]
         lines += (f"error #{number}: {it.reason}" for number, it in enumerate(self.attempts))
         if any(text in it.reason for it in self.attempts for text in _QUORUM_SYMPTOMS):

@@ -79,7 +79,7 @@ class BlockingTransport(Pool[_SocketStream]):
         total_seconds: float,
         answer_seconds: float = 0,
     ) -> None:
-        """Create a transport whose requests may take `total_seconds` in total; see `limit`."""
+        """Create a transport. All requests must finish within `total_seconds`, unless it is 0."""
         super().__init__(connect_seconds, answer_seconds)
         self._create_tls = create_tls
         self.limit(total_seconds)

@@ -52,7 +52,8 @@ async def fetch(
     """Send a request, follow redirects and provide the final response. Raises FetchError.
 
     `url` and the URL of the HTTP `proxy` may contain a user and password. `tls` replaces the
-    system's CAs, `seconds` limits each wait for the server, and `max_bytes` each response.
+    default context, which trusts the system's CAs. `seconds` limits each wait for the server, and
+    `max_bytes` limits the size of each response.
     """
     sent = {**_USER_AGENT, **headers}
     previous = None

@@ -30,7 +30,8 @@ class BadAnswer(Exception):
 class ByteStream(Protocol):
     """The byte stream of a connection. In the blocking transport, its methods never suspend."""
 
-    # Returns how long the next wait may take, or raises TimeoutError. Each request sets its own.
+    # Returns the timeout for the next wait, or raises TimeoutError if the deadline has passed. Each
+    # request installs its own function.
     remaining: Callable[[], float | None]
 
     async def send(self, data: bytes) -> None:
@@ -99,7 +100,7 @@ class Connection(Generic[S]):
         return time.monotonic() - self._used_at > _MAX_IDLE_SECONDS
 
     def is_usable(self) -> bool:
-        """Return whether the server has kept the connection open since the last response."""
+        """Return whether the connection is open, has not expired and has no unread data."""
         return self.is_open and not (self.is_expired or self._received) and self.stream.is_idle()
 
     async def request(
@@ -202,7 +203,8 @@ class Connection(Generic[S]):
         raise BadAnswer("the HTTP response has too many headers")
 
     def _begin_body(self, status: int, fields: Mapping[str, str]) -> None:
-        # Don't reuse the connection, or the server would take the next request for a withheld body.
+        # If the request body was withheld, don't reuse the connection: the server would mistake the
+        # next request for that body.
         self._is_last |= not self.has_sent
         codings = [it for it in _tokens(fields, "transfer-encoding") if it != "identity"]
         if status in (204, 304):

@@ -6,8 +6,8 @@ from typing import Final
 
 from pyetcd.system.socket_options import try_options
 
-# A watch may be idle for hours, so TCP keepalive checks its connection. The kernel closes the
-# connection after three unacknowledged probes.
+# A watch may be idle for hours, so we rely on TCP keepalive to detect a dead connection. The kernel
+# closes the connection after three unacknowledged probes.
 _KEEPALIVE_OPTIONS: Final = {
     "SO_KEEPALIVE": 1,
     "TCP_KEEPIDLE": 10,

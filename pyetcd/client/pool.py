@@ -48,9 +48,9 @@ class Pool(ABC, Generic[S]):
     """A `pyetcd.client.transport.Transport` whose subclasses only have to open streams."""
 
     def __init__(self, connect_seconds: float, answer_seconds: float) -> None:
-        """Create a pool in which each wait for the server may take `answer_seconds` (0: no limit).
+        """Create a pool. `answer_seconds` limits each wait for the server; 0 means no limit.
 
-        Opening a connection may take `connect_seconds`, or as long as any other wait if that is 0.
+        `connect_seconds` limits opening a connection. If it is 0, the request's timeout applies.
         """
         self._connect_seconds = connect_seconds
         self._answer_seconds = answer_seconds
@@ -92,7 +92,8 @@ class Pool(ABC, Generic[S]):
     ) -> tuple[Answer, str]:
         """Send one request to a URL, and return the response and its Location header.
 
-        Raises NoAnswer if the request fails, Closed after `close`, and TimeoutError past `limit`.
+        Raises NoAnswer if the request fails, Closed if the pool has been closed, and TimeoutError
+        once the total time set with `limit` has run out.
         """
         address, target = split_url(endpoint, url)
         limit = 0 if request.waits else request.timeout_seconds or self._answer_seconds
@@ -189,7 +190,7 @@ class Pool(ABC, Generic[S]):
             return kind(Attempt(endpoint, reason, unsent, unreachable=False))
         if connection is None and isinstance(error, OSError):
             return address.failure(endpoint, error)
-        # An error without an errno means that the server closed the connection cleanly.
+        # An error without an errno is a clean close by the server, which was therefore reachable.
         unreachable = isinstance(error, OSError) and bool(error.errno) and not is_tls_error(error)
         return NoAnswer(Attempt(endpoint, reason_of(error, endpoint), unsent, unreachable))
 

@@ -50,7 +50,7 @@ class EndpointRequest(NamedTuple):
         line = f"curl -X {self.method} {socket}{url}"
         if self.body:
             text = HIDDEN if self.secret else self.body.decode(errors="replace")
-            # Use double quotes as etcdctl does, unless a shell would expand the body inside them.
+            # Use double quotes as etcdctl does, unless the shell would expand part of the body.
             expands = any(sign in text for sign in "$`!")
             line += f" -d {shlex.quote(text) if expands else json.dumps(text, ensure_ascii=False)}"
         return line
@@ -70,7 +70,7 @@ class ProxyRefusal(Refused, NotEtcd):
 
 
 def reason_in(answer: Answer) -> str:
-    """Return the server's error message, or "" if it gives none. Raises NotEtcd."""
+    """Return the server's error message, or "". Raises NotEtcd for an unrecognized body."""
     if reason := plain_reason(answer):
         return reason
     fields = error_object(answer)

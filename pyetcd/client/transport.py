@@ -39,7 +39,7 @@ class NoSignOfLife(NoAnswer):
 
 
 class Transport(Protocol):
-    """Sends requests over HTTP."""
+    """Sends HTTP requests on behalf of `Endpoints`, and owns the connections."""
 
     async def exchange(
         self,
@@ -119,11 +119,11 @@ def split_url(endpoint: str, url: str) -> tuple[Address, str]:
 
 
 def base_url(endpoint: str) -> str:
-    """Return the base URL for requests to an endpoint."""
+    """Return the base URL for an endpoint's requests, which is a placeholder for a unix socket."""
     return _URL_OF_SOCKETS if endpoint.startswith(UNIX) else endpoint
 
 
 def socket_path(endpoint: str, url: str) -> str:
-    """Return the unix socket path through which an endpoint serves a URL, or ""."""
+    """Return the unix socket to connect to for `url`, or "" if the request goes over TCP."""
     is_behind = endpoint.startswith(UNIX) and url.startswith(f"{_URL_OF_SOCKETS}/")
     return endpoint.removeprefix(UNIX) if is_behind else ""

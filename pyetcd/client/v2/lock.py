@@ -54,7 +54,7 @@ class Lock:
         self._client = client
         self._value = value
         self._ttl_seconds = ttl_seconds
-        # The unique name lets us check whether the key was created if the response is lost.
+        # The name is unique, so that after a lost response we can check whether the key exists.
         self._key = f"{self.directory}/{uuid.uuid4().hex}"
         self._keeper: asyncio.Task[None] | None = None
         self._first = False
@@ -95,10 +95,10 @@ class Lock:
         try:
             await self._client.delete(self._key)
         except KeyNotFound:
-            pass  # The lock was already lost.
+            pass  # The key has already expired or been deleted.
 
     async def _create(self) -> int:
-        """Create the key and return its index."""
+        """Create the key and return its index, retrying once if the outcome is unknown."""
         try:
             node = await self._set()
         except Unavailable as error:

@@ -48,7 +48,7 @@ class Members:
 
 
 def member_refusal(answer: Answer) -> Refused:
-    """Build the error for a response. As in etcd's client, only 404 and 409 keep their message."""
+    """Build the error for a response. Like etcd's client, use the message only for 404 and 409."""
     message = ""
     if answer.status in (404, 409):
         text = json_object(answer.body).get("message")

@@ -61,10 +61,10 @@ class Watcher:
         return await anext(self)
 
     def _note_index(self, etcd_index: int) -> None:
-        """Check a response header's index, and start after it if `_wait_index` is not set yet.
+        """Record the index of a response header. Raises _Behind if the index has gone backwards.
 
-        A later header must not replace `_wait_index`, because it may be ahead of an event that is
-        still to be delivered from the history.
+        If `_wait_index` is not set yet, the watch starts after this index. Later headers must not
+        move `_wait_index`, because they may be ahead of events that are still to be delivered.
         """
         if etcd_index:
             if etcd_index < self._reached:

@@ -33,7 +33,7 @@ class Node:
     """A key or a directory."""
 
     key: str
-    # "" for a directory and for a deleted key.
+    # The value, or "" for a directory or a deleted key.
     value: str = ""
     is_dir: bool = False
     # The children of a directory, sorted by key if the request asked for that.
@@ -63,7 +63,7 @@ class Member:
 
     # The member ID in hexadecimal, as etcd prints it.
     id: str
-    # "" until the member has started.
+    # The member's name, or "" until it has started.
     name: str = ""
     peer_urls: tuple[str, ...] = ()
     client_urls: tuple[str, ...] = ()

@@ -390,8 +390,8 @@ class Client(BlockingAdmin):
         return self._iterate(self._client.observe(name, wait_seconds=wait_seconds))
 
     if not TYPE_CHECKING:  # Type checkers would accept any name if they saw `__getattr__`.
-        # These methods explain the change to programs written for release 0.1, in which
-        # `pyetcd.client.Client` was an asyncio client of the v2 API.
+        # In release 0.1, `pyetcd.client.Client` was an asyncio client of the v2 API. These methods
+        # raise errors that tell programs written for that release what to use instead.
 
         def __getattr__(self, name):
             hint = f"; {_V2_CLIENT} has it" if name in _V2_NAMES else ""

@@ -423,7 +423,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         wait_seconds = check_wait(wait_seconds)
         async with self.lease(ttl_seconds) as lease:
             try:
-                # Treat 0 as no timeout, or it would cancel the check of whether the lock is free.
+                # With `wait_seconds=0` we try once, and a timeout of 0 would cancel that attempt.
                 async with asyncio.timeout(wait_seconds or None):
                     can_wait = wait_seconds != 0
                     lock = await acquire(self._gateway, name, value, lease, can_wait=can_wait)

@@ -146,7 +146,7 @@ class GatewayClient:
         return lines
 
     async def answers(self, endpoint: str) -> bool:
-        """Return whether a server still responds. A client's streams all share one probe."""
+        """Return whether a server still responds. All streams to that endpoint share one probe."""
         async with self._check:
             checked_at, is_alive = self._checks.get(endpoint, (0.0, False))
             if not checked_at or time.monotonic() - checked_at > CHECK_SECONDS / 2:

@@ -48,7 +48,7 @@ class Lease:
         # The client chooses the ID so that the grant can be retried. It must not use `random`,
         # because programs with the same seed would share their leases and locks.
         self.id = secrets.randbits(62) + 1
-        # `grant` may increase this, because the server enforces a minimum TTL.
+        # The requested TTL. `grant` may increase it, because the server enforces a minimum.
         self.ttl_seconds = int(counted("ttl_seconds", ttl_seconds))
         # A comparison that each renewal checks, such as that a lock's key still exists. If it
         # fails, the lease counts as lost.
@@ -90,14 +90,14 @@ class Lease:
                 async with asyncio.timeout(self._ends_at - asked_at):
                     seconds = await self._renew_once()
             except (ClientError, TimeoutError):
-                continue  # Another attempt may succeed in time.
+                continue  # The next renewal may still succeed before the lease expires.
             self._ends_at = asked_at + seconds
 
     async def _renew_once(self) -> int:
         """Renew the lease and return its TTL, or 0 if it is gone or `condition` has failed."""
         limit = self.ttl_seconds / RENEWALS_PER_TTL
         if self.condition is not None:
-            with suppress(Refused):  # The user may have write-only access to the key.
+            with suppress(Refused):  # The user may lack permission to read the key.
                 txn = Txn([self.condition], [])
                 result = await execute(self._gateway, txn, timeout_seconds=limit)
                 # Recheck `condition`: releasing the lock during the request clears it.
@@ -159,7 +159,8 @@ async def hold(gateway: GatewayClient, ttl_seconds: int) -> AsyncIterator[Lease]
         yield lease
     except BaseException as error:
         is_canceled = isinstance(error, asyncio.CancelledError)
-        # As in `asyncio.timeout`, check whether something else cancelled the task too.
+        # Turn the cancellation into LeaseLost only if it came from the renewal task alone.
+        # `asyncio.timeout` makes the same check.
         if renewal.done() and user.uncancel() <= cancellations and is_canceled:
             raise LeaseLost(lease.id) from None
         raise
@@ -195,7 +196,7 @@ async def stay_registered(
                     registered.set_result(None)
                 await asyncio.Event().wait()
         except Exception as error:
-            # Pass on any error, even a TypeError, because `register` is waiting for the result.
+            # `register` is waiting for the first attempt, so pass it any error, even a TypeError.
             if not registered.done():
                 registered.set_exception(error)
                 return

@@ -97,7 +97,7 @@ class LoopThread:
             call.close()
             raise
         if not self._finalizer.alive:
-            # Another thread is closing the client, so the loop may stop before the call starts.
+            # Another thread is closing the client, so the loop may stop without running the call.
             self._thread.join()
             if future.cancel():
                 call.close()
@@ -112,7 +112,7 @@ class LoopThread:
     ) -> T:
         """Make one request and return its result, bypassing the event loop if possible.
 
-        A round trip to the loop's thread takes as long as the request itself.
+        Handing the call to the loop's thread and back would take as long as the request itself.
         """
         if self._direct is None:
             return self._run(method(self._client, *args, **options))
@@ -176,7 +176,7 @@ class LoopThread:
         try:
             yield value
         finally:
-            # After a fork, the loop's thread no longer exists to finish `hold`.
+            # A forked child has no loop thread, so it would wait for `hold` forever.
             if os.getpid() == self._process:
                 with suppress(RuntimeError):  # The loop is closed if the block closed the client.
                     self._loop.call_soon_threadsafe(left.set)
@@ -238,17 +238,17 @@ class LoopThread:
         return Block(hold())
 
     def _pull(self, pop: Callable[[], T], fill: Callable[[], None]) -> Iterator[T]:
-        """Return an iterator over a buffer. When `pop` raises IndexError, `fill` is called.
+        """Return an iterator that takes items from a buffer with `pop`, and refills it with `fill`.
 
-        `fill` adds items to the buffer instead of returning them, so that an exception such as
-        KeyboardInterrupt cannot lose any. It adds as many as it can, because each call to the
-        loop's thread is expensive.
+        `pop` raises IndexError if the buffer is empty. `fill` adds items to the buffer instead of
+        returning them, so that an exception such as KeyboardInterrupt cannot lose any. It adds as
+        many as it can, because each call to the loop's thread is expensive.
         """
 
         def next_item() -> T:
             while True:
                 self._check_open()
-                with suppress(IndexError):  # Another thread may have taken the last item.
+                with suppress(IndexError):  # The buffer may be empty even after `fill`.
                     return pop()
                 fill()
 
@@ -262,9 +262,10 @@ def _run_loop(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def _direct_client(endpoints: Endpoints) -> AsyncClient | None:
-    """Return a client for the same endpoints that needs no event loop, or None.
+    """Return a client for the same endpoints that needs no event loop, if that is possible.
 
-    TLS and credentials rule this out, because all calls must then share connections and a login.
+    Returns None if an endpoint needs a DNS lookup, and also with TLS or credentials, because all
+    calls must then share the same connections and login.
     """
     if endpoints.has_tls or endpoints.credentials is not None:
         return None
@@ -287,13 +288,13 @@ def _close(
     direct: AsyncClient | None,
 ) -> None:
     """Close a client. This also runs on garbage collection and at interpreter exit."""
-    # The thread does not survive a fork.
+    # In a forked child, the thread no longer exists and there is nothing to close.
     if thread.is_alive():
         if direct is not None:
             complete(direct._endpoints.close())
         asyncio.run_coroutine_threadsafe(_end(client), loop)
-        # Limit the wait, because garbage collection may have interrupted a thread that holds a lock
-        # that the loop needs.
+        # Limit the wait to avoid a deadlock: garbage collection can run this function while the
+        # current thread holds a lock that the loop needs.
         if thread is not threading.current_thread():
             thread.join(_CLOSE_SECONDS)
 

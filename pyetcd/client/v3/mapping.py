@@ -31,9 +31,9 @@ class LiveMapping(Mapping[str, bytes]):
         self.client: object = None
         self._mirror = mirror
         self._on_change = on_change
-        # Replaced by a copy on every change, so that iterations in progress are not disturbed.
+        # The current contents. Each change replaces the dict, so that iterators stay valid.
         self._values = {key: kv.value for key, kv in mirror.kvs.items()}
-        # The latest change to each key that has not been passed to `on_change` yet
+        # For each key, the latest change that `on_change` has not received yet
         self._pending: dict[str, Event] = {}
         self._has_pending = asyncio.Event()
         self._loop = asyncio.get_running_loop()

@@ -17,7 +17,7 @@ class Mirror:
         self._watcher = EventStream(gateway, self._key_range)
 
     async def __aenter__(self) -> Self:
-        """Read all keys, and start to watch them. Raises Refused and Unavailable."""
+        """Read all keys and start watching them. Raises Refused or Unavailable."""
         self._load(await self._gateway.call("kv/range", self._key_range, idempotent=True))
         await self._watcher.__aenter__()
         return self
@@ -47,7 +47,7 @@ class Mirror:
         return events
 
     def _load(self, answer: Json) -> list[Event]:
-        """Replace all keys, and return the changes."""
+        """Replace the local copy with a range response, and return the differences as events."""
         old, revision = self.kvs, revision_of(answer)
         self.kvs = {kv.key: kv for kv in kvs_from(answer)}
         self._watcher = EventStream(self._gateway, self._key_range, after=revision)

@@ -40,13 +40,13 @@ class Reverted:
     """The result of a revert.
 
     Attributes:
-        revision: The revision of the revert. Reverting to the revision before it undoes the
+        revision: The revision that the revert created. Reverting to `revision - 1` undoes the
             revert, along with any later changes.
         put: The number of keys that were written.
         deleted: The number of keys that were deleted.
         left_out: The number of keys that were skipped because they belong to expired leases,
-            locks or running programs, or because they hold a renamed value whose old name could
-            not be restored.
+            locks or running programs, or because they were renamed and their old name could not
+            be restored.
         left_out_keys: The names of the first 10,000 of those keys.
     """
 

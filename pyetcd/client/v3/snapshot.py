@@ -16,7 +16,7 @@ from pyetcd.client.request import json_object, text_of
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.wire import bytes_of
 
-# How long the server may send nothing. It is generous, because a large snapshot is slow to prepare.
+# How long to wait for more data. This is generous, because a large snapshot is slow to prepare.
 _STALL_SECONDS: Final = 60.0
 _CHECKSUM_BYTES: Final = 32
 
@@ -65,7 +65,7 @@ async def _verified(lines: Lines) -> AsyncIterator[bytes]:
 
 
 def _create(path: str | os.PathLike[str]) -> tuple[Path, IO[bytes]]:
-    """Return the real target, and a temporary file beside it that only its owner can read."""
+    """Return the resolved path, and a temporary file beside it that only its owner can read."""
     target = Path(path).resolve()
     if target.exists() and not target.is_file():
         raise FileExistsError(f"cannot save a snapshot as {target}, which is not a regular file")

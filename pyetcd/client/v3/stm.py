@@ -83,7 +83,7 @@ class AsyncStm:
         self._writes[self._checked(key)] = None
 
     def _checked(self, key: str) -> str:
-        """Return a key in the form that the server uses, so that it has only one spelling."""
+        """Normalize a key to its server form. Raises RuntimeError once the transaction is over."""
         if self._has_returned:
             raise RuntimeError("this transaction is over; use it only inside its function")
         return a2b_base64(encoded(key)).decode(errors="surrogateescape")
@@ -97,7 +97,8 @@ class AsyncStm:
                 self._is_compacted |= error.message == _COMPACTED
                 raise
             self._revision = self._revision or result.revision
-            # Concurrent first reads race to set `_revision`; repeat any that saw a different one.
+            # Concurrent first reads may see different revisions. The first response sets
+            # `_revision`, and any read that saw another revision is repeated.
             if revision or result.revision == self._revision:
                 return result.found[0]
 
@@ -107,7 +108,7 @@ class AsyncStm:
         if self._is_compacted:
             return retry
         if not self._writes:
-            return None  # Nothing to verify: all reads saw one revision, current at the time.
+            return None  # Reads alone need no check: they all saw the same revision.
         unchanged = [
             Compare(key, "mod_revision", "==", 0 if kv is None else kv.mod_revision)
             for key, kv in self._reads.items()

@@ -142,7 +142,7 @@ class EventStream(AsyncWatch):
         self._heard_at = time.monotonic()
 
     async def __aenter__(self) -> Self:
-        """Start the watch. Raises Refused and Unavailable."""
+        """Start the watch. Raises Refused or Unavailable."""
         await self._connect()
         if not self._next_revision:
             await self._reconnect()
@@ -177,7 +177,7 @@ class EventStream(AsyncWatch):
         return Batch(revision, tuple(events))
 
     async def fill(self, progress: bool = False) -> None:
-        """Wait as `wait` does, and then also handle all other messages that have arrived."""
+        """Like `wait`, but also process every further message that has already arrived."""
         await self.wait(progress)
         try:
             while self._lines is not None and self._lines.has_next:
@@ -186,7 +186,7 @@ class EventStream(AsyncWatch):
             self._error = error
 
     async def take(self) -> list[Event]:
-        """Wait for the next events, and return all that have arrived; see `__anext__`."""
+        """Wait for an event, and return all buffered events. Raises Refused or Compacted."""
         await self.fill()
         events = [*self._events]
         self._events.clear()
@@ -218,7 +218,8 @@ class EventStream(AsyncWatch):
         request = {
             **self._key_range,
             "start_revision": str(self._next_revision),
-            # Notifications keep an idle watch from resuming at an old, possibly compacted revision.
+            # Progress notifications advance an idle watch, which would otherwise resume at an old
+            # and possibly compacted revision.
             "progress_notify": True,
             "prev_kv": self._with_previous,
         }

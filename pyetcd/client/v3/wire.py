@@ -97,8 +97,9 @@ class Compare(_Ranged):
 
     A missing key has version 0 and create revision 0, and every comparison of its value is false.
 
-    With `prefix=True`, the condition must hold for every key that starts with `key`, and with `end`
-    for every key from `key` up to but excluding `end`. An empty range counts as one missing key.
+    With `prefix=True`, the condition must hold for every key that starts with `key`. With `end`, it
+    must hold for every key from `key` up to but excluding `end`. An empty range counts as one
+    missing key.
     """
 
     target: Target
@@ -275,7 +276,7 @@ class TxnResult:
         revision: The revision of the store after the transaction.
         found: For each executed `Get` of a single key, the key, or None if it does not exist.
         listings: The result of each executed `Get` of a prefix or range.
-        previous: The keys that operations `with_previous` replaced or deleted, as they were before.
+        previous: The prior state of the keys that were replaced or deleted using `with_previous`.
         deleted: The number of keys that `Delete` operations deleted.
         nested: The result of each executed `Txn`, whose operations are reported only there.
     """
@@ -303,11 +304,11 @@ class TxnResult:
 class Listing:
     """The result of a range read: a consistent view of several keys.
 
-    Iterate over and test `kvs`. Used as a boolean, an empty listing is false and issues a
-    RuntimeWarning.
+    Use `kvs` to iterate over the keys or to check for an empty result. Used as a boolean, an empty
+    listing is false and issues a RuntimeWarning.
 
     Attributes:
-        revision: The revision that was read. A watch from the next one misses no change.
+        revision: The revision that was read. A watch that starts at `revision + 1` misses nothing.
         kvs: The keys, in ascending order unless another order was requested.
         more: Whether `limit` has cut off further keys.
     """
@@ -328,13 +329,13 @@ class Listing:
     if not TYPE_CHECKING:  # Type checkers should still reject `for kv in listing`.
 
         def __getitem__(self, index):
-            # `for` falls back to this method. Defining `__iter__` would make a Listing look like an
-            # Iterable.
+            # A `for` loop falls back to this method, so it raises this error too. We avoid
+            # `__iter__`, which would make a Listing look like an Iterable.
             raise TypeError("a Listing is not a sequence; its keys are in `.kvs`")
 
 
 def encoded(text: str | bytes) -> str:
-    """Return a key or a value in base64."""
+    """Encode a key or a value in base64. Raises TypeError unless it is str or bytes."""
     data = text.encode(errors="surrogateescape") if isinstance(text, str) else text
     try:
         return binascii.b2a_base64(data, newline=False).decode()
@@ -346,7 +347,7 @@ def counted(name: str, number: Any, least: int | None = None) -> str:
     """Format an integer for the API. Raises ValueError if `number` is not a whole number.
 
     Numbers below `least` are rejected. Without `least`, a negative number means 0, as in etcd.
-    Whole floats such as 60 / 2 and numeric strings are accepted, because programs pass those too.
+    Whole floats, such as 30.0, and numeric strings are accepted too.
     """
     try:
         whole = int(number)
@@ -388,7 +389,7 @@ def put_request(key: str, value: str | bytes, lease: AnyLease | None) -> Json:
 
 
 def id_of(lease: AnyLease) -> int:
-    """Return the ID of a lease. Raises TypeError."""
+    """Return the ID of a lease, given either the lease or its ID. Raises TypeError otherwise."""
     lease_id = getattr(lease, "id", lease)
     if not isinstance(lease_id, int):
         raise TypeError(f"lease must be a Lease or its ID, not {lease!r}")
@@ -408,7 +409,7 @@ def listing_from(answer: Json, read: Get) -> Listing:
 
 
 def txn_result(answer: Json, txn: Txn, revision: int) -> TxnResult:
-    """Parse the response to a transaction. Only the outermost response has the `revision`."""
+    """Parse a transaction's response. `revision` is passed in because nested responses lack it."""
     succeeded = answer.get("succeeded") is True
     operations = [*(txn.then if succeeded else txn.otherwise)]
     responses = messages_of(answer, "responses")

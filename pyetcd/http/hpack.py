@@ -16,8 +16,8 @@ Field: TypeAlias = tuple[bytes, bytes]
 # because mypyc would copy a fixed-length tuple, losing its identity.
 _Entry: TypeAlias = tuple[bytes, ...]
 
-# The deadline of a gRPC call. Its value differs in every request, so the decoder returns it apart
-# from the other headers, which consecutive requests can then share.
+# The header that carries a gRPC call's deadline. Its value differs in every request, so the decoder
+# keeps it separate, which lets consecutive requests share all their other headers.
 TIMEOUT: Final = b"grpc-timeout"
 # The size of the dynamic tables. A client may choose a smaller one for the fields that it receives.
 TABLE_BYTES: Final = 4096
@@ -26,10 +26,10 @@ TABLE_BYTES: Final = 4096
 HEADER_BYTES: Final = 64 << 10
 # The overhead that is added to the size of each field (RFC 7541 4.1)
 _FIELD_OVERHEAD: Final = 32
-# Limits on the fields that an encoder indexes, chosen so that none is ever evicted
+# Limits on the fields that the encoder adds to its table, low enough that none is ever evicted
 _MAX_INDEXED_FIELDS: Final = 16
 _MAX_INDEXED_BYTES: Final = 128
-# Limits the continuation bytes of an integer, each of which carries seven bits.
+# The limit on the bits in an integer's continuation bytes, each of which carries seven
 _MAX_SHIFT: Final = 28
 
 _STATIC_TABLE: Final[tuple[_Entry, ...]] = (
@@ -63,7 +63,7 @@ _STATIC_TABLE: Final[tuple[_Entry, ...]] = (
     ),
 )
 _STATIC_COUNT: Final = len(_STATIC_TABLE)
-# The byte that refers to the newest field of the dynamic table: index 62, after the static table
+# The byte that encodes a reference to the newest dynamic table entry, whose index is 62
 _NEWEST: Final = 0x80 + 62
 # Connection-specific HTTP/1 headers, which HTTP/2 forbids
 _FORBIDDEN: Final = frozenset(
@@ -119,7 +119,10 @@ _TOO_LONG: Final = 1 << max(_HUFFMAN)
 
 
 class _HuffmanState:
-    """An incomplete code, and what each next byte makes of it; computed on first use."""
+    """A state of the Huffman decoder, identified by the bits of an incomplete code.
+
+    For each possible next byte, it caches the decoded characters and the next state on first use.
+    """
 
     __slots__ = ("bits", "characters", "successors")
 
@@ -129,7 +132,7 @@ class _HuffmanState:
         self.successors: list[_HuffmanState | None] = [None] * 256
 
 
-# By their bits. There are 256 incomplete codes, which bounds the memory.
+# The states reached so far, keyed by their bits. There can be at most 256.
 _STATES: Final = {1: _HuffmanState(1)}
 
 
@@ -145,14 +148,15 @@ class Decoder:
     """
 
     def __init__(self) -> None:
-        # Whether the client has ever sent a forbidden name; if not, `is_request` skips a slow check
+        # Whether the client has ever sent a forbidden header name. Until it does, `is_request` can
+        # skip a slow check.
         self.has_forbidden_names = False
         # Whether the last block exceeded HEADER_BYTES, in which case its headers were dropped
         self.is_too_large = False
         # The number of pseudo-headers, such as `:path`, in the last block, or -1 if one was
         # repeated or followed a regular field
         self.pseudo_fields = 0
-        # The value of TIMEOUT in the last block, if it had one
+        # The value of the `grpc-timeout` header in the last block, or None
         self.timeout: bytes | None = None
         # The memory allocated for the last block, not counting what it shares with the previous one
         self.new_bytes = 0
@@ -190,7 +194,8 @@ class Decoder:
             self.new_bytes = 0 if self.timeout is None else len(self.timeout)
         else:
             self.new_bytes = 2 * total + (HEADER_FIELD_BYTES - 2 * _FIELD_OVERHEAD) * count
-        # Don't cache a large block: an idle connection would hold that memory uncharged.
+        # Don't cache a large block, or an idle connection would hold memory that is not accounted
+        # for.
         if total <= TABLE_BYTES and len(block) <= TABLE_BYTES and count == len(fields):
             self._last_fields, self._last_headers = fields, headers
             self._last_block = b"" if self._has_table_changed else block
@@ -199,7 +204,11 @@ class Decoder:
         return headers
 
     def _update_last(self, fields: list[_Entry]) -> dict[bytes, bytes] | None:
-        """Return the last headers, copied if a value differs, or None if a name differs."""
+        """Derive the headers from the cached request, copying them only if a value has changed.
+
+        Returns None if the field names differ from the cached ones, or if the headers are too
+        large.
+        """
         last = self._last_fields
         if not last or len(fields) != len(last):
             return None
@@ -273,7 +282,7 @@ class Decoder:
         return fields
 
     def is_request(self, headers: dict[bytes, bytes]) -> bool:
-        """Return whether the last headers form a valid request (RFC 9113 8.2 and 8.3)."""
+        """Return whether the headers just decoded form a valid request (RFC 9113 8.2 and 8.3)."""
         if headers is self._valid_headers:
             return True
         is_valid = (
@@ -331,12 +340,12 @@ class Encoder:
         self._prefix = b""
 
     def limit_table(self, size: int) -> None:
-        """Apply the client's table size limit. A small limit disables the table."""
+        """Apply the client's table size limit. Any limit below TABLE_BYTES disables the table."""
         if size < TABLE_BYTES:
             self._max_fields = 0
             self._table.clear()
             self._blocks.clear()
-            self._prefix = b"\x20"  # a table of size 0
+            self._prefix = b"\x20"  # a dynamic table size update to 0
 
     def encode(self, fields: tuple[Field, ...]) -> bytes:
         block = self._blocks.get(fields)
@@ -446,7 +455,7 @@ def decode_huffman(data: bytes) -> bytes:
 
 
 def _huffman_step(pending: int, byte: int) -> tuple[bytes, int]:
-    """Feed a byte to an incomplete code; return the characters and the leftover bits."""
+    """Append a byte to the `pending` bits; return the decoded characters and the leftover bits."""
     characters: list[int] = []
     for shift in range(7, -1, -1):
         pending = pending << 1 | byte >> shift & 1

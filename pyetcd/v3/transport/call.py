@@ -46,18 +46,21 @@ class Call(Protocol):
 
     @property
     def is_backlogged(self) -> bool:
-        """Whether the client should read earlier messages before more are sent."""
+        """Whether the client has so much left to read that further messages should wait."""
 
     @property
     def has_room(self) -> bool:
-        """Whether more of a large response may be sent. If not, the stall timer is running."""
+        """Whether more of a large response may be sent now, or the client must read first."""
 
     @property
     def is_stalled(self) -> bool:
         """Whether the client has stopped reading the response."""
 
     def give_up(self, reason: str) -> None:
-        """Fail a response that is read too slowly. `reason` continues "the client ..."."""
+        """Fail the call because its client reads too slowly.
+
+        `reason` completes the sentence "the client ...", as in "has fallen too far behind".
+        """
 
     def hold(self, size: int) -> bool:
         """Charge memory to the client until `release` is called or the call finishes.
@@ -100,7 +103,7 @@ class Call(Protocol):
     def on_cancel(self, callback: Callable[[], None]) -> None:
         """Register a callback for when the client cancels the call or disconnects.
 
-        Writes must not use this, because they are executed regardless.
+        Write methods must not register one, because a write is executed even if its client leaves.
         """
 
 
@@ -122,7 +125,7 @@ StreamMethod: TypeAlias = Callable[[Call], Receiver]
 # The methods that a server offers, by their names in `METHODS`, such as "KV.Range"
 Methods: TypeAlias = dict[str, UnaryMethod | StreamMethod]
 
-# The charge per item for copying a list whose items are already in memory
+# The memory charged per item for copying a list whose items already exist
 REFERENCE_BYTES: Final = 16
 
 
@@ -133,7 +136,7 @@ def charge(call: Call, size: int) -> None:
 
 
 def charge_work(call: Call, size: int) -> None:
-    """Like `charge`, but leave part of the budget free. Used for searches and similar work."""
+    """Like `charge`, but refuse earlier if memory is scarce. For expensive work like searches."""
     if not call.account.can_spare(size):
         raise V3Error(*TOO_MANY_REQUESTS)
     charge(call, size)

@@ -28,7 +28,7 @@ class CallCounts:
         self.received_bytes = 0
         self.sent = 0
         self.sent_bytes = 0
-        # Only a sample of calls is timed, because reading the clock is expensive.
+        # The durations of a sample of calls. Timing all of them would be too expensive.
         self.durations = Durations()
         # All methods of a member share one sampler.
         self.sampler = _NO_SAMPLER

@@ -1,4 +1,4 @@
-"""The time limit that a client can set for a call, with the header `grpc-timeout`."""
+"""Parses the `grpc-timeout` header, with which a client sets a time limit for its call."""
 
 import re
 from typing import Final

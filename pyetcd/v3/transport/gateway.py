@@ -36,7 +36,7 @@ from pyetcd.v3.transport.http_call import HttpCall, respond_with_error
 
 log = logging.getLogger(__name__)
 
-# Larger requests are decoded through the scheduler, because many may arrive at once.
+# Requests above this size are decoded through the scheduler, because many may arrive at once.
 _SMALL_BYTES: Final[StepSize] = 4 << 10
 _BLANKS: Final = re.compile(r"[ \t\r\n]*")
 # Numbers are left unparsed, because converting one with many digits is slow.
@@ -62,8 +62,9 @@ class Gateway:
         self._scheduler = scheduler
         # Base64 turns 3 bytes into 4 characters.
         self.max_body_bytes = max_message_bytes * 4 // 3
-        # The limit on commas and opening brackets in a body. Each operation counts as two fields
-        # and needs up to eight of these characters; base64 keys and values contain none.
+        # The limit on commas and opening brackets in a body, as a cheap estimate of its fields. A
+        # transaction operation counts as two fields and has up to eight of these characters. Keys
+        # and values contain none, because they are in base64.
         self._max_signs = 4 * max_fields
         self._refusals = ThrottledLog(log, scheduler.clock)
         self._counts = counts
@@ -78,8 +79,9 @@ class Gateway:
     def _handler(self, row: Row, function: UnaryMethod | StreamMethod) -> Handler:
         method = row.method
         counts = self._counts.setdefault(method.name, CallCounts())
-        # Streams and searches run to completion even if the client half-closes the connection.
-        # Logins do not, because anyone can request one and checking a password is expensive.
+        # Streaming responses and pyetcd's own JSON methods, such as searches, run to completion
+        # even if the client half-closes the connection. Logins do not, because anyone can request
+        # one and checking a password is expensive.
         is_completed = method.server_streams or isinstance(row.messages, Json)
         is_finite = is_completed and row.lifetime is Lifetime.FINITE
 
@@ -127,7 +129,7 @@ class Gateway:
                 )
                 raise V3Error(INVALID_ARGUMENT, text)
         try:
-            # Windows editors may start a file with a byte order mark.
+            # Accept a byte order mark, which Windows editors may add to a request file.
             text = body.decode("utf-8-sig")
             for value in _json_values(text):
                 yield method.request.from_json(value)

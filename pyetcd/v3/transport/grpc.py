@@ -37,15 +37,16 @@ from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
 from pyetcd.v3.transport.pacing import send_paced, write_paced
 
-# The maximum number of reminders per connection. Most connections use one token and need only one.
+# The limit on callbacks that `Call.remind` keeps per connection. There is one for each auth token,
+# and most connections use a single token.
 _MAX_REMINDERS: Final = 16
 # Messages up to this size are covered by the fixed charge for each request.
 _SMALL_BYTES: Final = 512
-# The overhead charged for each fragment of a request
+# The memory charged for each fragment of a request, in addition to its data
 _PIECE_BYTES: Final = 50
-# The fixed cost of handling a message, as the number of bytes that take as long to read
+# The fixed cost of handling a message, expressed in bytes for `Streams.read_bytes`
 _MESSAGE_BYTES: Final = 250
-# The charge per field of a large message
+# The cost in bytes, for both memory and work, of each field of a large message
 _FIELD_BYTES: Final = 100
 
 # The largest size that a message's length prefix can express
@@ -183,7 +184,8 @@ class GrpcCall(Http2Stream):
         size, counts = len(data), self._counts
         counts.sent += 1
         counts.add_sent_bytes(self, self._request, size - PREFIX_BYTES)
-        # Count the response as work too: one connection can request hundreds of ranges at once.
+        # Count the response against this iteration's work limit too, because one connection can
+        # request hundreds of ranges at once.
         self.streams.read_bytes += size
         self.write_data(data)
 
@@ -237,7 +239,7 @@ class GrpcCall(Http2Stream):
         self.finish(status if self._has_sent_headers else _HEADERS + status)
 
     def on_too_slow(self) -> None:
-        # Use UNAVAILABLE, as the client can continue with a new call, such as a resumed watch.
+        # UNAVAILABLE tells the client that it can retry, for example by resuming its watch.
         _stop(self, V3Error(UNAVAILABLE, "the client reads too slowly"))
 
     def on_refused(self) -> None:
@@ -306,7 +308,7 @@ class GrpcCall(Http2Stream):
         return body
 
     def on_reset(self) -> bool:
-        """Notify the method that the call was cancelled."""
+        """Notify the method that the call was cancelled. Return whether it will still respond."""
         if self.state == ABORTED:
             self._count_end(CANCELED)
         cancel, self._cancel = self._cancel, None
@@ -315,7 +317,7 @@ class GrpcCall(Http2Stream):
         return False
 
     def on_shutdown(self) -> None:
-        """Do nothing, because the response will be complete soon."""
+        """Let the call finish, because its response will be complete soon."""
 
     def _count_end(self, code: int) -> None:
         if not self._has_ended:
@@ -339,7 +341,7 @@ class UnaryCall(GrpcCall):
         # The fragments of the message, including its prefix. Most messages arrive in one piece.
         self._received: list[bytes] = []
         self._received_bytes = 0
-        # The memory charged to the client for these pieces
+        # The memory charged to the client for the fragments in `_received`
         self._pieces_bytes = 0
         self._is_running = False
 
@@ -400,7 +402,7 @@ class UnaryCall(GrpcCall):
             self.end()
 
     def on_reset(self) -> bool:
-        """Notify the method of the cancellation. Most methods still run to completion."""
+        """Notify the method of a cancellation. Return True if it still runs to completion."""
         will_answer = (
             self._is_running
             and not self._has_ended
@@ -442,7 +444,7 @@ class StreamCall(GrpcCall):
         super().finish(trailers)
 
     def on_data(self, data: bytes) -> None:
-        """Pass all complete messages to the receiver."""
+        """Pass complete messages to the receiver, and buffer an incomplete one."""
         self._counts.received_bytes += len(data)
         received = self._received
         try:

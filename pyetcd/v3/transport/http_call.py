@@ -48,7 +48,7 @@ _STATUSES: Final = {
     UNAVAILABLE: 503,
     UNAUTHENTICATED: 401,
 }
-# The number of a request's messages that are handled per step
+# How many messages of a client-streaming request are handled in one scheduler step
 _MESSAGES_PER_STEP: Final[StepSize] = 20
 
 
@@ -229,7 +229,7 @@ class HttpCall:
             return
         status = _status_of(error.code)
         if self._method.server_streams:
-            # Clients for etcd 3.5 and older read these codes.
+            # Include the status codes in the error, where clients for etcd 3.5 and older read them.
             codes = {"grpc_code": error.code, "http_code": status}
             self._start_lines(status).end(b'{"error":%b}\n' % _error_json(error, codes))
         elif self._stream is None:
@@ -248,7 +248,7 @@ class HttpCall:
         self._notify_disconnect()
 
     def end_if_left(self) -> None:
-        """Cancel a call that waits for an event if its client has already disconnected."""
+        """If the call is waiting for an event but its client has already left, cancel it."""
         if self._cancel is not None and self._request.has_left and not self._request.is_finite:
             self._on_disconnect()
 
@@ -284,15 +284,16 @@ class HttpCall:
         return self._lines
 
     def _notify_disconnect(self) -> None:
-        # A streamed response already reports disconnects. Other calls set `on_disconnect` only when
-        # necessary, because a graceful shutdown does not wait for requests that have set it.
+        # Ask the request to report a disconnect, unless a streamed response already does. This is
+        # not done for every call, because a graceful shutdown does not wait for requests that have
+        # an `on_disconnect` callback.
         if not self._request.answered:
             self._request.on_disconnect = self._on_disconnect
 
     def _on_disconnect(self) -> None:
         """Cancel the call, because the client disconnected or the server is shutting down."""
         if self._request.has_left:
-            # Count it as cancelled, because a server error could trigger an alert.
+            # Report CANCELED, because counting this as a server error could trigger an alert.
             self._stop(V3Error(CANCELED, "context canceled"))
         else:
             self._stop(V3Error(UNAVAILABLE, "etcdserver: server stopped"))

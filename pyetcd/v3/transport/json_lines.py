@@ -18,7 +18,7 @@ from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.pacing import STEP_BYTES, send_paced, write_paced
 
 _MESSAGES_PER_STEP: Final[StepSize] = 20
-# The charge for a message that is waiting to be encoded, excluding its events
+# The memory charged for each message that is waiting to be encoded, in addition to its payload
 _MESSAGE_BYTES: Final = 200
 
 
@@ -89,7 +89,8 @@ class JsonLines:
         """Finish the response after the pending messages and `last_line`, which may be empty."""
         self._last_line = last_line
         if self._stream.break_off():
-            # Drop the pending messages, because they would follow a gap.
+            # A large message was abandoned. Drop the pending ones too, or the client would see a
+            # gap.
             self._take(len(self._pending))
         if not self._pending:
             self._send_some()

@@ -1,4 +1,4 @@
-"""Writes large responses at the client's pace, so that each buffers at most one window."""
+"""Writes large responses at the client's pace, buffering at most one flow-control window each."""
 
 from collections.abc import Callable, Iterator
 from typing import Final
@@ -46,7 +46,10 @@ def send_paced(
 def write_paced(
     outbox: Outbox, pieces: Iterator[bytes], write: Callable[[list[bytes]], None]
 ) -> Work:
-    """Write a batch of pieces per step, or a single piece while the budget is congested."""
+    """Write `pieces` in batches, one batch per step.
+
+    While the memory budget is congested, each batch is a single piece.
+    """
     batch: list[bytes] = []
     size = 0
     limit = _step_bytes(outbox)

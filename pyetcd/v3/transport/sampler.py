@@ -1,11 +1,12 @@
 """Picks a bounded sample of the messages that a member exchanges with its clients.
 
-A quiet member samples every message. A busy one samples about `_SAMPLES_PER_SECOND`, each with a
-weight that makes up for the skipped ones, and a skipped message costs only a subtraction. A
-message's chance of being picked grows with each kibibyte, so rare large responses are not missed.
+A quiet member samples every message. A busy one samples about `_SAMPLES_PER_SECOND`, and weights
+each sample to make up for the skipped messages, which cost only a subtraction. Larger messages are
+more likely to be picked, so rare large responses are not missed.
 
-Counting every request by user, address and prefix instead would make reads much more expensive, and
-would need a table that clients can grow. A sample also lets the prefix depth be chosen afterwards.
+The alternative, counting every request by user, address and prefix, would make reads much more
+expensive, and clients could grow its table without limit. Sampling also lets the prefix depth be
+chosen afterwards.
 """
 
 import math
@@ -20,12 +21,13 @@ _BURST_FACTOR: Final = 8
 _UNIT_BITS: Final = 10
 _NEVER: Final = 1 << 60
 
-# Receives a call, its request or None, and the estimated requests, received bytes and sent bytes.
+# A callback for each sample. It receives the call, its request (or None), and the number of
+# requests, received bytes and sent bytes that the sample stands for.
 Record: TypeAlias = Callable[[Any, Any, float, float, float], None]
 
 
 class Sampler:
-    """Picks messages at random, beginning with the first call of `next_second`."""
+    """Picks messages at random. Sampling starts with the first call to `next_second`."""
 
     def __init__(self, record: Record | None = None) -> None:
         self._record = record
@@ -38,7 +40,7 @@ class Sampler:
         self._estimated_units = 0
 
     def count(self, call: object, request: object, size: int, is_request: bool) -> None:
-        """Count a request, or a message or piece of the response to it."""
+        """Count `size` bytes of a request or of its response, and take a sample if one is due."""
         self._units_left -= 1 + (size >> _UNIT_BITS)
         if self._units_left <= 0:
             self._sample(call, request, size, is_request)

@@ -1,8 +1,8 @@
 """pytest fixtures that provide etcd servers. docs/testing.md shows how to use them.
 
 The rest of pyetcd is imported only if a test uses a fixture, so other suites are not slowed down.
-Fixtures are annotated with `Generator`, because editors understand no other type. The module must
-load under pytest 6, because it is also installed in projects whose tests do not need etcd.
+Fixtures are annotated with `Generator`, the only type from which editors infer a fixture's value.
+The module must load under pytest 6, because pytest also loads it in projects that don't use it.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _with_programs: Final[WeakSet[pytest.Session]] = WeakSet()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the options that select a different server."""
+    """Add the options that replace the in-process server with an external one."""
     group = parser.getgroup("etcd")
     group.addoption(
         "--etcd-url", metavar="URL", help="use this running server, and delete all of its keys"
@@ -81,7 +81,6 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Register the `etcd_faults` marker."""
     config.addinivalue_line(
         "markers", "etcd_faults(seed): delay or drop etcd's responses, and change leaders"
     )
@@ -97,7 +96,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 def pytest_fixture_setup(
     fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest
 ) -> None:
-    """Let fixtures reach etcd, and record sessions in which a program may outlive a test."""
+    """Allow fixtures to connect to etcd, and note any whose etcd clients may outlive a test."""
     _allow_loopback(request.config, [fixturedef.argname, *request.fixturenames])
     if fixturedef.scope != "function" and "etcd_server" in fixturedef.argnames:
         _with_programs.add(request.session)
@@ -105,7 +104,7 @@ def pytest_fixture_setup(
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_call(item: pytest.Item) -> None:
-    """Let the test reach etcd, even if all its fixtures were set up for earlier tests."""
+    """Allow the test to connect to etcd, even if its fixtures were all set up by earlier tests."""
     _allow_loopback(item.config, getattr(item, "fixturenames", ()))
 
 
@@ -239,7 +238,7 @@ def etcd_cluster_factory(
 
 @contextmanager
 def _faults(request: pytest.FixtureRequest, etcd: Server | Cluster) -> Iterator[None]:
-    """Inject faults if the test has the mark, and report a planned fault that never fired."""
+    """Inject faults if the test is marked `etcd_faults`, and warn if a planned one never fired."""
     mark = request.node.get_closest_marker("etcd_faults")
     if mark is not None:
         etcd.inject_faults(*mark.args, **mark.kwargs)
@@ -252,7 +251,7 @@ def _faults(request: pytest.FixtureRequest, etcd: Server | Cluster) -> Iterator[
 
 
 def _announce(config: pytest.Config) -> None:
-    """Bypass output capture to explain immediately why a test with a real server is sleeping."""
+    """Make `advance` bypass output capture when it reports that it sleeps for a real server."""
     from pyetcd.testing.other_process import OtherProcess
 
     capture = config.pluginmanager.getplugin("capturemanager")

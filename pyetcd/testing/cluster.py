@@ -18,7 +18,7 @@ from pyetcd.testing.server import Backend, Server
 from pyetcd.testing.startable import Startable
 from pyetcd.testing.thread import sleep
 
-# Short enough for quick failover tests, but with slack for heartbeats that are delayed under load
+# Raft timeouts: short enough for quick failover tests, but tolerant of late heartbeats under load
 _HEARTBEAT_MILLISECONDS: Final = 50
 _ELECTION_MILLISECONDS: Final = 500
 _POLL_SECONDS: Final = 0.002
@@ -83,7 +83,7 @@ class Cluster(Startable):
         for member in self.members:
             if not member.is_running:
                 member.start()
-        # The first pass waits for each member to publish its URLs, the second for all to see them.
+        # Catch up twice: first each member publishes its URLs, then it sees everyone else's.
         self._catch_up()
         self._catch_up()
         self._first_memberships = self._first_memberships or self._memberships()
@@ -150,7 +150,7 @@ class Cluster(Startable):
     def _answering(self) -> list[Server]:
         return [member for member in self.members if member.is_running and not member.is_paused]
 
-    # ------------------------------------------------------------------------------------- tests
+    # ------------------------------------------------------------------------------ test controls
 
     def partition(self, *groups: Iterable[int]) -> None:
         """Partition the network into groups of members, as in `partition([0], [1, 2])`.

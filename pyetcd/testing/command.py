@@ -72,7 +72,7 @@ def _run(command: Sequence[str], environment: dict[str, str]) -> int:
     for signum in _FORWARDED:
         signal.signal(signum, forward)
     if sys.platform == "win32":
-        # Windows only looks for .exe files by default, and would miss scripts such as npm.
+        # Resolve the command first: Windows only looks for .exe files, and would miss npm.cmd.
         command = [shutil.which(command[0]) or command[0], *command[1:]]
     try:
         process = subprocess.Popen(command, env=environment)

@@ -39,7 +39,7 @@ class Executable(OtherProcess):
         if url.startswith("http:"):
             self.next_write = NextWrite()
             self._own_url = f"http://{self._ports[2].address}"
-            # Move etcd to a private port behind the relay. Of repeated flags, the last one wins.
+            # Move etcd to a private port behind the relay. This overrides the earlier flag.
             flags.append(f"--listen-client-urls={self._own_url}")
         self._directory = Path(mkdtemp(prefix="etcd-"))
         self._log_path = self._directory / "log"
@@ -57,8 +57,8 @@ class Executable(OtherProcess):
                 f"--initial-advertise-peer-urls={peer_url}",
                 f"--initial-cluster={name}={peer_url}",
             ]
-        # Restarts use the original directory and environment, which tests may change later. etcd
-        # also reads its flags from environment variables.
+        # Save the directory and environment for restarts, because tests may change them later and
+        # etcd also reads its flags from environment variables.
         self._working_directory = Path.cwd()
         self._variables = dict(os.environ)
         self._process: subprocess.Popen[bytes] | None = None

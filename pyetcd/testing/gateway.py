@@ -164,7 +164,7 @@ def member_and_leader(url: str, password: str = "") -> tuple[int, int]:
 
 
 def has_published(url: str, password: str = "") -> bool:
-    """Return whether all members have published their URLs, which some requests require.
+    """Return whether all members have published their client URLs; some requests fail until then.
 
     The read is linearizable, so the member first applies all earlier writes.
     """

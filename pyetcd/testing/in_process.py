@@ -62,16 +62,16 @@ class InProcess:
         self._network = network or Network()
         self.holders = holders or LeaseHolders()
         self._watch_streams = WatchStreams()
-        # Parsed only at the first start, because tests may change the working directory later
+        # Parsed once, at the first start, because tests may change the working directory later
         self._config: Config | None = None
         self._files = MemoryFiles()
         self.next_write = NextWrite()
         # None while the server is not running.
         self._thread: LoopThread | None = None
-        # The error that crashed the member, which `close` raises even after a reset
+        # The error that crashed the member. It is kept across resets, so that `close` can raise it.
         self._failure: BaseException | None = None
         self._has_failed = False
-        # The membership at the first start of a standalone server. A cluster tracks its own.
+        # The initial membership of a standalone server. For cluster members, `Cluster` tracks this.
         self._first_membership: object = None
 
     # ------------------------------------------------------------------------------- start, stop
@@ -192,7 +192,8 @@ class InProcess:
             self.erase()
             self.start()
             return
-        # Two hidden keys per member (added and published), plus one for the cluster version.
+        # A new cluster has written two hidden v2 keys per member (when it was added and when it
+        # published its URLs), and one for the cluster version.
         hidden_keys = 2 * len(self._member.server.cluster.members) + 1
         self._running.call(self._reset(hidden_keys))
 
@@ -237,12 +238,14 @@ class InProcess:
     async def _advance(self, nanoseconds: int, keep_alive: bool) -> None:
         server, clock = self._member.server, self._clock
         config = server.config
-        # A leader never advances cluster time by more than this between two entries.
+        # A leader limits how far cluster time advances between two entries, so we move the clock in
+        # steps of at most that size.
         longest_step = config.election_ticks * config.heartbeat_milliseconds * 1_000_000
         steps, rest = divmod(nanoseconds, longest_step)
         sync = encode(0, Sync(SYNC_LIMIT))
         renew = self._renew_connected if keep_alive else lambda: math.inf
-        # Renew at most once per step, which suffices because every TTL is longer than a step.
+        # The time until the next renewal. One renewal per step is enough, because every TTL is
+        # longer than a step.
         due_in = renew()
         for number in range(1, steps + 1):
             clock.ahead += longest_step
@@ -261,7 +264,10 @@ class InProcess:
             await self._propose(Sync(SYNC_LIMIT))
 
     def _renew_connected(self) -> float:
-        """Renew the leases of connected links. Return half their shortest TTL in nanoseconds."""
+        """Renew the leases held through connected links.
+
+        Returns the time until the next renewal is due: half the shortest TTL, in nanoseconds.
+        """
         server, connected = self._member.server, self.holders.connected()
         renewal = RenewLeases(connected)
         server.node.propose(encode(0, renewal, server.applier.auth_revision(renewal)))

@@ -31,11 +31,14 @@ class LeakCheck:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._before: list[Resource] = []
-        # The first test after which each resource was found
+        # Possible leaks, each with the first test after which it was found
         self._suspects: dict[Resource, str] = {}
 
     def begin_test(self) -> None:
-        """Record what exists now. Call this before the reset, which makes clients watch again."""
+        """Record the existing watches and threads.
+
+        Call this before resetting the server, because a reset makes clients restart their watches.
+        """
         self._before = self._find(self._server.watched)
 
     def end_test(self, test: str, *, has_program: bool) -> list[str]:

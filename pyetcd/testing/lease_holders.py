@@ -1,4 +1,4 @@
-"""Records through which `ClientLink` each lease was last granted or renewed."""
+"""Records the `ClientLink` through which each lease was last granted or renewed."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -15,7 +15,7 @@ class LeaseHolders:
     """Maps leases to links. A cluster's members share one instance, because clients fail over."""
 
     def __init__(self) -> None:
-        # Keyed by member name and the connection's source port
+        # The link of each connection, keyed by member name and source port
         self._connections: dict[tuple[str, str], ClientLink] = {}
         self._holders: dict[int, ClientLink] = {}
 
@@ -36,7 +36,7 @@ class LeaseHolders:
         self._holders.clear()
 
     def wrap(self, member: str, methods: Methods) -> Methods:
-        """Return the methods of a member, wrapped so that they record the holders."""
+        """Wrap a member's methods so that each grant or renewal records its link."""
         grant_lease = cast("UnaryMethod", methods["Lease.LeaseGrant"])
 
         def link_of(call: Call) -> "ClientLink | None":

@@ -11,7 +11,7 @@ from raft.transport.addresses import address_text
 
 # A private generator, so that servers don't affect tests that seed `random`.
 _random: Final = SystemRandom()
-# How many ports to try. If all of them fail, the cause is not a port collision.
+# How many random ports to try. If this many fail, the cause is something other than a collision.
 _ATTEMPTS: Final = 100
 
 
@@ -66,7 +66,7 @@ def client_flags(port: Port, flags: Iterable[str]) -> tuple[str, list[str]]:
 
 
 def _value_of(name: str, flags: list[str]) -> str:
-    """Return the value of a flag, written as `--name=value` or as two words; "" if it is absent."""
+    """Return the value of `--name=value` or `--name value`, or "" if the flag is absent."""
     found = ""
     for flag, following in zip(flags, [*flags[1:], ""], strict=False):
         word, equals, value = flag.lstrip("-").partition("=")
@@ -104,7 +104,6 @@ class Network:
         }
 
     def connects(self, member: int, other: int) -> bool:
-        """Return whether messages between two members arrive."""
         return self._groups.get(member) == self._groups.get(other)
 
     def wrap(self, transport: Transport) -> Transport:

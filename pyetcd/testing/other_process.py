@@ -24,13 +24,13 @@ class OtherProcess:
 
     # Tells the user why a test is waiting. Replaceable, because pytest captures stderr.
     announce: Callable[[str], None] = staticmethod(_print_to_stderr)
-    # Injects faults into writes, or None if the clients' requests cannot be inspected
+    # The write fault injector, or None if the clients' requests cannot be intercepted
     next_write: NextWrite | None = None
 
     def __init__(self, url: str) -> None:
         self.url = url
         self.member_id = 0
-        # No holders are recorded, because clients renew their own leases while `advance` sleeps.
+        # Always empty, because clients renew their own leases while `advance` sleeps.
         self.holders = LeaseHolders()
         # The root password, or "" if authentication is disabled
         self._password = ""
@@ -48,7 +48,11 @@ class OtherProcess:
         self._password = password
 
     def advance(self, seconds: float, *, keep_alive: bool) -> None:
-        """Sleep. Unless `keep_alive` is set, then revoke leases that survived only by renewal."""
+        """Sleep in real time, because the clock of an external server cannot be advanced.
+
+        Clients keep renewing their leases meanwhile. Unless `keep_alive` is set, the leases that
+        would otherwise have expired are therefore revoked afterwards.
+        """
         try:
             leases = (
                 [] if keep_alive else gateway.expiring_leases(self.url, seconds, self._password)

@@ -16,7 +16,7 @@ from pyetcd.v3.machine.state import V3State
 class Reset(NamedTuple):
     """The command that restores the state of a new cluster and cancels all watches."""
 
-    # The number of membership writes in a new cluster, which count toward the v2 index.
+    # The number of hidden membership keys that a new cluster writes. Each advances the v2 index.
     hidden_keys: int
 
 
@@ -85,7 +85,7 @@ class Resetting:
         pass
 
     def capture(self) -> Iterator[bytes]:
-        # Add nothing, so that the snapshots stay readable by ordinary members.
+        # Capture no state, so that ordinary members can still read the snapshots.
         return iter(())
 
     def restore_in_steps(self, chunks: Iterator[bytes]) -> Steps[Callable[[], None]]:

@@ -141,14 +141,14 @@ class Server(Startable):
         """
         try:
             self._warn_of_unused_fault()
-        finally:  # Warnings can be configured to raise.
+        finally:  # The warning raises if a filter turns warnings into errors.
             self._close_links()
             self.end_faults()
             self._set_password("")
             self.is_running = self.is_paused = False
             self._backend.close()
 
-    # ------------------------------------------------------------------------------------- tests
+    # ------------------------------------------------------------------------------ test controls
 
     def reset(self) -> None:
         """Delete all keys, leases, users and added members, cancel all watches, and heal all links.

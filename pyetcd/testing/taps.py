@@ -7,7 +7,7 @@ from pyetcd.v3.transport.call import Call, Methods, Receiver, StreamMethod
 
 
 def tap_stream(methods: Methods, name: str, observe: Callable[[Any, Call], None]) -> Methods:
-    """Return methods that also pass each request of the streaming method `name` to `observe`."""
+    """Wrap the streaming method `name` so that `observe` sees each of its requests."""
     method = cast("StreamMethod", methods[name])
     return methods | {name: lambda call: _TappedStream(method(call), call, observe)}
 

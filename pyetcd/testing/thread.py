@@ -63,7 +63,7 @@ class LoopThread:
         if self._had_gevent:
             _native("start_new_thread")(self._run, (name, started))
         else:
-            # A daemon, so that a test that forgets the server does not keep the process alive.
+            # Use a daemon thread, so that a server that is never closed does not block exit.
             self._thread = threading.Thread(
                 target=self._run, args=[name, started], name=name, daemon=True
             )
@@ -72,7 +72,7 @@ class LoopThread:
 
     @property
     def predates_gevent(self) -> bool:
-        """Whether gevent was activated after this thread started, breaking its thread pools."""
+        """Whether gevent was activated after this thread started, which breaks its thread pools."""
         return _has_gevent() and not self._had_gevent
 
     def call(self, coroutine: Coroutine[Any, Any, T]) -> T:

@@ -1,4 +1,4 @@
-"""Records the keys of open watch streams, which outlast their watches when a server is reset."""
+"""Records the keys of open watch streams. A reset cancels watches but leaves their streams open."""
 
 from typing import Any
 

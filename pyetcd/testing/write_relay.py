@@ -139,7 +139,10 @@ class _Http2:
                 self._plans[stream] = plan
 
     async def _refuse(self, stream: bytes, size: int) -> None:
-        """Reset a stream before the server has the whole request, causing RESOURCE_EXHAUSTED."""
+        """Reset a stream before the server has the whole request.
+
+        gRPC clients report the ENHANCE_YOUR_CALM error code as RESOURCE_EXHAUSTED.
+        """
         reset = partial(frames.frame, frames.RST_STREAM, 0, stream)
         await write(self._link.server, reset(frames.number(frames.ENHANCE_YOUR_CALM)))
         # The server never sees the last frame, so return its flow-control credit ourselves.

@@ -14,8 +14,8 @@ The servers run the production code; only their clocks, disks, network and threa
 Idle time is skipped, so a minute takes a fraction of a second. See docs/raft-library.md.
 
 - `virtual_time` runs a test in `VirtualLoop`.
-- `cluster` has the servers and the faults. `network` connects the servers in memory. The disks are
-  those of `raft.sim`.
+- `cluster` starts the servers and injects faults.
+- `network` connects the servers in memory. The simulated disks come from `raft.sim`.
 """
 
 from raft.testing.cluster import Cluster

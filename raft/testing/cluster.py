@@ -105,7 +105,7 @@ class Cluster(Generic[A]):
             )
 
     def _slow_down_threads(self) -> None:
-        """Keep snapshot threads slower than the disks, so that commands run mid-snapshot."""
+        """Keep snapshot threads slower than the disks, so that commands run during snapshots."""
         loop = asyncio.get_running_loop()
         if isinstance(loop, VirtualLoop):
             loop.thread_seconds = 5 * max(it.write_seconds for it in self._computers.values())
@@ -119,9 +119,10 @@ class Cluster(Generic[A]):
     ) -> Server[Any]:
         """Start a server with a new application instance and its existing disk.
 
-        A server that is not one of the initial servers waits to be added with `await
+        A server that is not one of the initial servers waits until it is added, as in `await
         leader.add_server(4, cluster.url(4))`. To test an upgrade, stop a server and start it with
-        another `make_application` and `version=2`. Later starts of that server reuse both.
+        another `make_application` and `version=2`. That server keeps the new factory and options
+        when it is started again.
         """
         assert server_id not in self.servers, f"server {server_id} is running"
         computer = self._find_computer(server_id)

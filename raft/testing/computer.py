@@ -22,7 +22,7 @@ class Computer:
       1. Once a process has been killed, nothing that it does reaches the disk.
     """
 
-    # How long one write takes.
+    # How long one disk write takes
     write_seconds = 0.001
 
     def __init__(self, network: MemoryNetwork, server_id: int, seed: int) -> None:
@@ -81,7 +81,7 @@ class _Process:
         return self._worker
 
     def end(self, rng: random.Random) -> None:
-        """Perform part of the write in flight, then block all further operations."""
+        """Simulate a kill: perform part of the write in flight, then fail all later operations."""
         if self._worker is not None and self._worker.jobs:
             self.computer.disk.operations_left = rng.choice((0, 0, 1, 2, 3))
             try:

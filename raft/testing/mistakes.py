@@ -30,7 +30,7 @@ class Disturbed(Runner[Any]):
         make_application: Callable[[], Any],
         mistakes: list[str],
     ) -> None:
-        """Wrap `application`. If the chunks of a `Frozen` change, add a message to `mistakes`."""
+        """Wrap `application`. Snapshots that later commands modify are reported in `mistakes`."""
         super().__init__(application)
         self._mistakes = mistakes
         self._server_id = server_id
@@ -48,7 +48,7 @@ class Disturbed(Runner[Any]):
             time.time = clock
 
     def capture(self) -> tuple[Iterator[bytes], bool]:
-        """Capture the state, checking that the chunks of a `Frozen` do not change afterwards."""
+        """Capture the state, and check that later commands do not alter a `Frozen` snapshot."""
         chunks, can_change = super().capture()
         if can_change:
             return chunks, can_change

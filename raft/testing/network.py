@@ -67,7 +67,6 @@ class MemoryNetwork:
             del self._ports[port.getsockname()]
 
     def find(self, host: str, port: int) -> "_Port | None":
-        """Return the port that is listening at an address, or None."""
         return self._ports.get((host, port))
 
     def add(self, end: "_End") -> None:
@@ -164,7 +163,7 @@ class _End(asyncio.Transport):
         self._network = network
         self._loop = asyncio.get_running_loop()
         self._protocol = cast(asyncio.Protocol, protocol)
-        # (arrival time, data) for everything that the other end has not received yet.
+        # The data in flight to the other end, as (arrival time, data) pairs
         self._sent: list[tuple[float, bytes]] = []
         self._is_closing = False
         self._is_lost = False

@@ -11,12 +11,13 @@ P = ParamSpec("P")
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
-# A test counts as stuck after this much virtual time. Three servers reach it in about 20 s.
+# The virtual time after which a test fails as stuck. With three servers, reaching this limit takes
+# about 20 seconds of real time.
 LIMIT_SECONDS: Final = 3600.0
 
 
 class VirtualLoop(asyncio.SelectorEventLoop):
-    """An event loop whose clock jumps to the next timer instead of waiting."""
+    """An event loop in virtual time, which skips ahead instead of waiting for a timer."""
 
     # How long a thread takes to write one snapshot chunk. Servers keep applying commands meanwhile.
     thread_seconds = 0.005

@@ -4,8 +4,6 @@ As in etcd, a restarted process keeps its role even if its flags have changed. T
 a member, remove the `proxy` subdirectory from its data directory.
 """
 
-import os
-import sys
 from enum import Enum
 from pathlib import Path
 from typing import Final
@@ -58,17 +56,6 @@ def first_bytes(path: Path) -> bytes:
     """Return the magic bytes that identify the format of a log file or snapshot."""
     with path.open("rb") as file:
         return file.read(len(_OLD_LOG))
-
-
-def flush(directory: Path) -> None:
-    """Fsync a directory to make its entries durable. Raises OSError."""
-    if sys.platform == "win32":
-        return  # Windows cannot fsync a directory.
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def find_other_log(config: Config) -> str:

@@ -8,9 +8,9 @@ directory can bring it back, so `auto.py` checks that a saved ID has never been 
 from random import Random
 from typing import Final
 
-from pyetcd.bootstrap.data_dir import flush
 from pyetcd.config import Config
 from pyetcd.server.membership import MAX_EXACT_ID
+from pyetcd.system.files import flush_directory
 
 NAME: Final = "new-member-id"
 
@@ -40,4 +40,4 @@ def forget_id(config: Config) -> None:
     if config.is_in_memory or not (config.data_dir / NAME).exists():
         return
     (config.data_dir / NAME).unlink()
-    flush(config.data_dir)
+    flush_directory(config.data_dir)

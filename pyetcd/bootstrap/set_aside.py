@@ -12,8 +12,9 @@ from pathlib import Path
 from typing import Final
 
 import raft
-from pyetcd.bootstrap.data_dir import SET_ASIDE, flush
+from pyetcd.bootstrap.data_dir import SET_ASIDE
 from pyetcd.bootstrap.identity import BootstrapError
+from pyetcd.system.files import flush_directory
 
 log = logging.getLogger(__name__)
 
@@ -88,8 +89,8 @@ def _move_files(source: Path, target: Path) -> None:
     for path in files:
         path.rename(target / path.name)
     if files:
-        flush(target)
-        flush(source)
+        flush_directory(target)
+        flush_directory(source)
 
 
 def _make_directory(path: Path) -> None:
@@ -97,4 +98,4 @@ def _make_directory(path: Path) -> None:
     if not path.is_dir():
         _make_directory(path.parent)
         path.mkdir(mode=0o700)
-        flush(path.parent)
+        flush_directory(path.parent)

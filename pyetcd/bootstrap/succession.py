@@ -11,11 +11,11 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from pyetcd.bootstrap.data_dir import flush
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.remote import Network, RemoteCluster, look, same_urls
 from pyetcd.config import Config
 from pyetcd.server.membership import MAX_EXACT_ID, Member, Membership
+from pyetcd.system.files import flush_directory
 from raft.transport.handshake import Hello
 
 # The name of the marker file that keeps a member from starting after it has found a rival.
@@ -86,7 +86,7 @@ def record_conflict(config: Config, rival: str) -> BootstrapError:
     path = config.member_dir / CONFLICT
     try:
         path.write_text(rival)
-        flush(path.parent)
+        flush_directory(path.parent)
     except OSError as error:
         return BootstrapError(f"{rival}; do not restart it, since {path} is missing: {error}")
     return _conflict(path, rival)

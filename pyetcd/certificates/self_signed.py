@@ -3,11 +3,12 @@
 They provide encryption but no authentication, because anyone can generate such a certificate.
 """
 
-import os
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
+
+from pyetcd.system.files import private_opener
 
 if TYPE_CHECKING:
     from cryptography import x509
@@ -53,7 +54,7 @@ def create_if_needed(wanted: SelfSigned, cert_file: Path, key_file: Path) -> Non
     )
     cert_file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
     content = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
-    with open(os.open(key_file, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+    with open(key_file, "wb", opener=private_opener) as file:
         file.write(content)
     cert_file.write_bytes(certificate.public_bytes(Encoding.PEM))
 

@@ -9,7 +9,6 @@ Created data directories have new IDs, so their members cannot join the old clus
 
 import asyncio
 import hashlib
-import os
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import asynccontextmanager
@@ -20,10 +19,9 @@ from typing import Final
 
 import raft
 from pyetcd.bootstrap import Identity
-from pyetcd.bootstrap.data_dir import UNFINISHED, flush
+from pyetcd.bootstrap.data_dir import UNFINISHED
 from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.config.flags import FLAGS
-from pyetcd.maintenance.archive.directory import private
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS, Target, create, require_empty
 from pyetcd.maintenance.errors import BackupError, NotServed
 from pyetcd.maintenance.etcd import Data, ignore, open_snapshot_file
@@ -39,6 +37,7 @@ from pyetcd.parsers.urls import UrlsMap
 from pyetcd.server.ancestry import Ancestry
 from pyetcd.server.apply import Applier, decode_head
 from pyetcd.server.membership import IdExists, Membership
+from pyetcd.system.files import create_private, flush_directory, flush_file
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.database import EXTRA
 from pyetcd.v3.machine.state import V3State
@@ -148,7 +147,7 @@ async def _unfinished(
     """Write `pieces` to a temporary file next to `path`, and delete it when the context exits."""
     unfinished = _unfinished_name(path)
     try:
-        target = private(unfinished)
+        target = create_private(unfinished)
     except OSError as error:
         error.filename = str(path)  # Report the name that the user gave.
         raise
@@ -157,8 +156,7 @@ async def _unfinished(
             async for piece in pieces:
                 file.write(piece)
                 progress(len(piece))
-            file.flush()
-            await asyncio.to_thread(os.fsync, file.fileno())
+            await asyncio.to_thread(flush_file, file)
         yield unfinished
     finally:
         unfinished.unlink(missing_ok=True)
@@ -174,7 +172,7 @@ def _unfinished_name(path: Path) -> Path:
 
 def _publish(unfinished: Path, path: Path) -> None:
     unfinished.replace(path)
-    flush(path.parent)
+    flush_directory(path.parent)
 
 
 def check(path: Path) -> Content:

@@ -12,10 +12,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
-from pyetcd.bootstrap.data_dir import SET_ASIDE, UNFINISHED, flush
+from pyetcd.bootstrap.data_dir import SET_ASIDE, UNFINISHED
 from pyetcd.bootstrap.new_id import NAME as NEW_MEMBER_ID
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.step_size import StepSize
+from pyetcd.system.files import flush_directory
 from raft import DiskStorage, Entry, HardState, Recovered, StorageConfig, Write
 
 # How many revisions a restore skips, to get past any that were written after the backup. This
@@ -135,7 +136,7 @@ def _publish(staged: Path) -> None:
     """Durably move the staged files into place."""
     move_content(staged, staged.parent)
     staged.rmdir()
-    flush(staged.parent.parent)
+    flush_directory(staged.parent.parent)
 
 
 def move_content(source: Path, target: Path) -> None:
@@ -149,4 +150,4 @@ def move_content(source: Path, target: Path) -> None:
                 raise
             move_content(path, target / path.name)
             path.rmdir()
-    flush(target)
+    flush_directory(target)

@@ -13,9 +13,10 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from pyetcd.bootstrap.data_dir import CONVERTED, first_bytes, flush
+from pyetcd.bootstrap.data_dir import CONVERTED, first_bytes
 from pyetcd.maintenance.creating import move_content, stage, write_files
 from pyetcd.maintenance.release_0_1 import read_member
+from pyetcd.system.files import flush_directory
 from raft import StorageConfig, UnknownFormat, lock_storage
 
 log = logging.getLogger(__name__)
@@ -51,7 +52,7 @@ def _prepare(storage: StorageConfig) -> None:
         for directory in filter(None, (wal, data)):
             shutil.rmtree(directory.with_name(CONVERTED), ignore_errors=True)
             directory.rename(directory.with_name(CONVERTED))
-            flush(directory.parent)
+            flush_directory(directory.parent)
 
 
 def _replace_old_files(storage: StorageConfig) -> None:
@@ -63,7 +64,7 @@ def _replace_old_files(storage: StorageConfig) -> None:
         if converted.exists():
             move_content(converted, directory)
             converted.rmdir()
-            flush(directory)
+            flush_directory(directory)
     log.warning(
         "converted %s from pyetcd 0.1; the old files are in %s and %s, remove them once you are"
         " sure that you will not roll back",
@@ -77,5 +78,5 @@ def _move_old_files(aside: Path) -> None:
     for path in aside.parent.iterdir():
         if path.is_file() and path.name != "LOCK" and first_bytes(path) not in _CURRENT:
             path.rename(aside / path.name)
-    flush(aside)
-    flush(aside.parent)
+    flush_directory(aside)
+    flush_directory(aside.parent)

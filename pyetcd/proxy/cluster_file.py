@@ -7,12 +7,12 @@ replaced. After a crash, the file has either the old or the new content.
 """
 
 import json
-import os
 from pathlib import Path
 from typing import Final
 
 from pyetcd.bootstrap import BootstrapError
 from pyetcd.parsers.urls import Urls, parse_urls
+from pyetcd.system.files import create_private, flush_file
 
 DIRECTORY: Final = "proxy"
 _FILE: Final = "cluster"
@@ -43,9 +43,7 @@ class ClusterFile:
         self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         unfinished = self.path.with_suffix(".bak")
         text = json.dumps({_FIELD: list(peer_urls)}, separators=(",", ":"))
-        descriptor = os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
-        with open(descriptor, "w", encoding="utf-8") as file:
-            file.write(text)
-            file.flush()
-            os.fsync(file.fileno())
-        os.replace(unfinished, self.path)
+        with create_private(unfinished) as file:
+            file.write(text.encode())
+            flush_file(file)
+        unfinished.replace(self.path)

@@ -1,1 +1,1 @@
-"""Operating system interfaces: signals, limits, logs, sockets and installation checks."""
+"""Operating system interfaces: signals, limits, files, logs, sockets and installation checks."""

@@ -33,7 +33,7 @@ def copy_newest_snapshot(files: Files, directory: Path, target: Path) -> None:
             while piece := source.read(_PIECE_BYTES):
                 copy.write(piece)
             copy.flush()
-            os.fsync(copy.fileno())
+            DiskFiles().flush(copy.fileno())
         incomplete.replace(target)
     except OSError:
         incomplete.unlink(missing_ok=True)  # Free the space, in case the disk is full.

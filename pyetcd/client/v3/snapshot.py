@@ -3,7 +3,6 @@
 import asyncio
 import hashlib
 import os
-import sys
 import tempfile
 from collections.abc import AsyncIterator
 from contextlib import closing
@@ -15,6 +14,7 @@ from pyetcd.client.lines import Lines
 from pyetcd.client.request import json_object, text_of
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.wire import bytes_of
+from pyetcd.system.files import flush_directory, flush_file
 
 # How long to wait for more data. This is generous, because a large snapshot is slow to prepare.
 _STALL_SECONDS: Final = 60.0
@@ -76,13 +76,7 @@ def _create(path: str | os.PathLike[str]) -> tuple[Path, IO[bytes]]:
 
 def _publish(file: IO[bytes], target: Path) -> None:
     """Durably rename a temporary file."""
-    file.flush()
-    os.fsync(file.fileno())
+    flush_file(file)
     file.close()  # Windows cannot rename an open file.
     os.replace(file.name, target)
-    if sys.platform != "win32":
-        directory = os.open(target.parent, os.O_RDONLY)
-        try:
-            os.fsync(directory)
-        finally:
-            os.close(directory)
+    flush_directory(target.parent)

@@ -1,6 +1,5 @@
 """The `export` command, which etcdctl does not have."""
 
-import os
 import tempfile
 from pathlib import Path
 from typing import Final
@@ -14,6 +13,7 @@ from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
 from pyetcd.ctl.v3.keys import PREFIX
 from pyetcd.ctl.v3.neighbors import warn_about_neighbors
 from pyetcd.ctl.v3.transactions import read_keys
+from pyetcd.system.files import flush_file, private_opener
 from pyetcd.v3.key_files.writing import to_text
 
 
@@ -53,7 +53,7 @@ def _write(name: str, content: str) -> None:
     # Write in place to symlinks and special files. For example, /dev/stdout is a symlink that may
     # refer to a file that the shell is appending to.
     if path.is_symlink() or (path.exists() and not path.is_file()):
-        with open(name, "w", encoding="utf-8", opener=_open_private) as file:
+        with open(name, "w", encoding="utf-8", opener=private_opener) as file:
             file.write(content)
         return
     descriptor, temporary = tempfile.mkstemp(".tmp", "pyetcdctl-export-", path.parent)
@@ -61,17 +61,12 @@ def _write(name: str, content: str) -> None:
     try:
         with open(descriptor, "w", encoding="utf-8") as file:
             file.write(content)
-            file.flush()
-            os.fsync(descriptor)
+            flush_file(file)
         if path.exists():
             unfinished.chmod(path.stat().st_mode & 0o777)
         unfinished.replace(path)
     finally:
         unfinished.unlink(missing_ok=True)
-
-
-def _open_private(name: str, flags: int) -> int:
-    return os.open(name, flags, 0o600)
 
 
 COMMANDS: Final = (export,)

@@ -5,10 +5,11 @@ import shutil
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, nullcontext, suppress
 from pathlib import Path
-from typing import BinaryIO, Final
+from typing import Final
 
-from pyetcd.bootstrap.data_dir import UNFINISHED, flush
+from pyetcd.bootstrap.data_dir import UNFINISHED
 from pyetcd.maintenance.errors import BackupError
+from pyetcd.system.files import create_private, flush_directory, flush_file
 
 # A file is fsynced after this many bytes, because one large fsync at the end would delay writes to
 # the Raft log.
@@ -54,7 +55,7 @@ class Directory:
         for folder in reversed(Path(name).parents[:-1]):
             with suppress(FileExistsError):
                 (self._path / folder).mkdir(mode=0o700)
-                flush((self._path / folder).parent)
+                flush_directory((self._path / folder).parent)
         path = self._path / name
         # The temporary name is fixed, so the next upload overwrites anything left by a crash.
         return _Upload(path.with_name(self._writer + UNFINISHED), path)
@@ -85,7 +86,7 @@ class _Upload:
     def __init__(self, unfinished: Path, path: Path) -> None:
         self._unfinished = unfinished
         self._path = path
-        self._file = private(unfinished)
+        self._file = create_private(unfinished)  # A backup contains password hashes.
         self._unflushed = 0
 
     def write(self, data: bytes) -> None:
@@ -98,7 +99,7 @@ class _Upload:
         self._flush()
         self._file.close()
         self._unfinished.replace(self._path)
-        flush(self._path.parent)
+        flush_directory(self._path.parent)
 
     def abort(self) -> None:
         with suppress(OSError):  # Closing flushes the buffer, which fails on a full disk.
@@ -106,16 +107,5 @@ class _Upload:
         self._unfinished.unlink(missing_ok=True)
 
     def _flush(self) -> None:
-        self._file.flush()
-        os.fsync(self._file.fileno())
+        flush_file(self._file)
         self._unflushed = 0
-
-
-def private(path: Path) -> BinaryIO:
-    """Create a file that only this user can read, because a backup contains password hashes.
-
-    The file is created and opened in one call, because another user with write access to the
-    directory could replace it between two calls.
-    """
-    path.unlink(missing_ok=True)
-    return open(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb")

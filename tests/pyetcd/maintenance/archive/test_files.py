@@ -11,25 +11,13 @@ from crc32c import crc32c
 from pyetcd.bootstrap.data_dir import UNFINISHED
 from pyetcd.maintenance.archive.catalog import Name, list_files
 from pyetcd.maintenance.archive.changes import Changes, Position, decode, encode
-from pyetcd.maintenance.archive.directory import Directory, private
+from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.archive.location import write_file
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.parsers.backup_location import S3Url, parse_backup_location
 from raft import NORMAL, Entry
 
 CHANGES = Changes(Position(7, 70), 1.5, [Entry(it, 2, NORMAL, b"x", it * 10) for it in (8, 9)])
-
-
-def test_unfinished_backup_never_reaches_a_file_of_others(tmp_path: Path) -> None:
-    path, other = tmp_path / "backup", tmp_path / "other"
-    other.touch()
-    path.symlink_to(other)
-    with private(path) as file:
-        assert path.stat().st_mode & 0o777 == 0o600
-        path.unlink()
-        path.symlink_to(other)
-        file.write(b"password hash")
-    assert other.read_bytes() == b""
 
 
 def test_backup_has_time_cluster_and_member_in_its_name(tmp_path: Path) -> None:

@@ -1,0 +1,61 @@
+"""Creates private files, and makes files and directories durable. All functions raise OSError.
+
+`raft.storage.filesystem` has its own flushes, because raft and the client are packaged separately.
+"""
+
+import errno
+import os
+import sys
+from pathlib import Path
+from typing import IO, Any, BinaryIO, Final
+
+# Errors with which file systems on macOS, such as network shares, refuse F_FULLFSYNC
+_UNSUPPORTED: Final = frozenset(
+    (errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOTTY, errno.ENOSYS, errno.EINVAL, errno.EPERM)
+)
+
+
+def private_opener(name: str, flags: int) -> int:
+    """An `opener` for `open` that makes a new file accessible only to this user."""
+    return os.open(name, flags, 0o600)
+
+
+def create_private(path: Path) -> BinaryIO:
+    """Replace `path` with an empty file that only this user can read, and open it for writing.
+
+    The file is created and opened in one call, because another user with write access to the
+    directory could replace it between two calls.
+    """
+    path.unlink(missing_ok=True)
+    return open(path, "xb", opener=private_opener)
+
+
+def flush_file(file: IO[Any]) -> None:
+    """Make everything that was written to an open file durable."""
+    file.flush()
+    _flush(file.fileno())
+
+
+def flush_directory(path: Path) -> None:
+    """Make the creation, renaming and removal of a directory's entries durable."""
+    if sys.platform == "win32":
+        return  # Windows cannot flush a directory.
+    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        _flush(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def _flush(descriptor: int) -> None:
+    if sys.platform == "darwin":
+        import fcntl  # Windows has no fcntl.
+
+        try:
+            # On macOS, fsync leaves the data in the drive's cache, which a power failure wipes.
+            fcntl.fcntl(descriptor, fcntl.F_FULLFSYNC)
+            return
+        except OSError as error:
+            if error.errno not in _UNSUPPORTED:
+                raise
+    os.fsync(descriptor)

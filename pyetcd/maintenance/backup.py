@@ -1,8 +1,8 @@
 """Saves, copies and restores the state of a cluster.
 
-    save      writes the state of a running member to a backup file
-    backup    copies a data directory, even while a member uses it
-    restore   creates the data directories of a new cluster from a backup file or a data directory
+    save             writes the state of a running member to a backup file
+    backup           copies a data directory, even while a member uses it
+    create_members   creates the data directories of a new cluster from the data of a backup
 
 Created data directories have new IDs, so their members cannot join the old cluster.
 """
@@ -47,7 +47,6 @@ __all__ = [
     "save_database",
     "check",
     "backup",
-    "restore",
     "read",
     "summarize",
     "Content",
@@ -213,35 +212,6 @@ def backup(
     return identity
 
 
-def restore(
-    path: Path,
-    targets: Iterable[Target],
-    *,
-    initial_cluster: UrlsMap,
-    token: str = DEFAULT_TOKEN,
-    progress: Progress = ignore,
-    reading: Progress = ignore,
-    skip_hash_check: bool = False,
-    skipped_revisions: int = SKIPPED_REVISIONS,
-    on_read: Callable[[Summary], None] = lambda summary: None,
-) -> list[Identity]:
-    """Create data directories for the given members of a new cluster.
-
-    The source can be anything that `read` accepts. The IDs depend only on the data and the
-    arguments, so each machine can create its own directory. `reading` and `progress` are called
-    with the number of bytes read and written, and `on_read` with a summary of the data. On failure,
-    this removes incomplete directories and raises BackupError or OSError.
-    """
-    path.stat()  # Report a missing backup before any other error.
-    targets = list(targets)
-    check_targets(targets, initial_cluster)
-    data = read(path, skip_hash_check=skip_hash_check, progress=reading)
-    identities = new_identities(initial_cluster, token, digest_of(path))
-    members = [(target, identities[target.name]) for target in targets]
-    on_read(create_members(data, members, skipped_revisions, progress))
-    return [identity for _, identity in members]
-
-
 def check_targets(targets: Iterable[Target], initial_cluster: UrlsMap) -> None:
     """Raise BackupError if the members cannot be created. Call this before a long restore."""
     for target in targets:
@@ -295,7 +265,10 @@ def summarize(v2: V2State, v3: V3State) -> Summary:
 
 
 def new_identities(urls_map: UrlsMap, token: str, salt: str) -> dict[str, Identity]:
-    """Return the identities of the members of a new cluster, by name. Raises BackupError."""
+    """Return the identities of the members of a new cluster, by name. Raises BackupError.
+
+    The IDs depend only on the arguments, so each machine can restore its own member.
+    """
     try:
         # The salt keeps the IDs from matching the old cluster's.
         cluster = Membership.initial(urls_map, f"{token}/{salt}")

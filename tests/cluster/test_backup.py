@@ -6,10 +6,11 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.maintenance.backup import BackupError, Target, backup, check, restore, save
+from pyetcd.maintenance.backup import BackupError, Target, backup, check, save
 from pyetcd.parsers.urls import parse_urls
 from tests.cluster.load import Load
 from tests.cluster.processes import OTHER_SERVER, Cluster, Member, wait_for
+from tests.pyetcd.maintenance.restoring import restore
 
 pytestmark = [
     pytest.mark.slow,

@@ -8,8 +8,9 @@ from typing import Any
 import pytest
 from pyetcd.urls import parse_urls
 
-from pyetcd.maintenance.backup import Target, read, restore
+from pyetcd.maintenance.backup import Target, read
 from tests.cluster.processes import OTHER_SERVER, Cluster
+from tests.pyetcd.maintenance.restoring import restore
 from tests.releases.members import ARCHIVES, check_ends, contents, place
 
 MEMBERS = sorted(path.name.removesuffix(".tar.xz") for path in ARCHIVES.glob("*.tar.xz"))

@@ -19,7 +19,6 @@ from pyetcd.maintenance.backup import (
     Target,
     backup,
     check,
-    restore,
 )
 from pyetcd.maintenance.status import Status, read_status
 from pyetcd.server.apply import Applier
@@ -47,7 +46,7 @@ from raft import (
     encode_change,
     encode_snapshot,
 )
-from tests.patching import patch_new_instances
+from tests.pyetcd.maintenance.restoring import restore
 
 URLS = ("http://a:1",)
 ME = Member(member_id(URLS, "t"), "infra0", URLS)

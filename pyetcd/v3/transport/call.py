@@ -11,12 +11,17 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeAlias
 
 from pyetcd.http.budget import Account
+from pyetcd.scheduler import Client, Recipient
 from pyetcd.v3.errors import TOO_MANY_REQUESTS, V3Error
 from pyetcd.v3.messages import Message
 
 
-class Call(Protocol):
-    """One RPC from a client. Responses and errors are ignored once the call has finished."""
+class Call(Client, Recipient, Protocol):
+    """One RPC from a client.
+
+    Once the call has finished, responses and errors are ignored, and its memory is released. The
+    stall timer runs while `has_room` is false.
+    """
 
     # How long the client may stall while reading a large response. Set it before the first message.
     patience_seconds: int
@@ -26,31 +31,12 @@ class Call(Protocol):
         """The memory account of the client's connection."""
 
     @property
-    def remote_address(self) -> str:
-        """The client's `host:port`, for the log."""
-
-    @property
     def common_name(self) -> str:
         """The common name of the client's verified certificate, or "" if there is none."""
 
     @property
-    def has_left(self) -> bool:
-        """Whether the client has stopped waiting for the response."""
-
-    def crash(self, error: Exception) -> None:
-        """Report a bug that prevents a response, and abort the call."""
-
-    @property
-    def is_closed(self) -> bool:
-        """Whether the call has finished or its response can no longer reach the client."""
-
-    @property
     def is_backlogged(self) -> bool:
         """Whether the client has so much left to read that further messages should wait."""
-
-    @property
-    def has_room(self) -> bool:
-        """Whether more of a large response may be sent now, or the client must read first."""
 
     @property
     def is_stalled(self) -> bool:
@@ -61,15 +47,6 @@ class Call(Protocol):
 
         `reason` completes the sentence "the client ...", as in "has fallen too far behind".
         """
-
-    def hold(self, size: int) -> bool:
-        """Charge memory to the client until `release` is called or the call finishes.
-
-        Returns False if that would exceed the client's budget. Most methods use `charge` instead.
-        """
-
-    def release(self, size: int) -> None:
-        """Release memory that was charged by `hold`."""
 
     def metadata(self, name: str) -> str:
         """Return a request header such as "token", or "" if it is missing."""

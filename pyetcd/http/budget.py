@@ -53,8 +53,7 @@ class Owner(Protocol):
     """The connection that an account belongs to."""
 
     @property
-    def remote_address(self) -> str:
-        """The client's `host:port`; empty for a unix socket."""
+    def remote_address(self) -> str: ...
 
     def abort(self) -> None:
         """Drop the connection. Its requests are notified in a later event-loop iteration."""

@@ -71,7 +71,6 @@ class Connection:
     # --- called by the listener ---
 
     def check_timeout(self) -> None:
-        """Advance the timers by one second, and drop the connection if one has expired."""
         pipeline = self._pipeline
         pipeline.stalled_seconds += 1
         self._incomplete_seconds += 1
@@ -103,7 +102,6 @@ class Connection:
             self.abort()
 
     def shut_down(self) -> None:
-        """Close the connection gracefully, after responding to the requests in progress."""
         if self._request is not None and self._pipeline.is_idle:
             # Let the body arrive, because the client could not safely retry the request elsewhere.
             self._request.close_after_answer()

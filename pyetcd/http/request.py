@@ -20,12 +20,10 @@ class RequestConnection(Protocol):
     account: Account
 
     @property
-    def remote_address(self) -> str:
-        """The client's `host:port`; empty for a unix socket."""
+    def remote_address(self) -> str: ...
 
     @property
-    def common_name(self) -> str:
-        """The common name of the client's certificate; empty without a verified one."""
+    def common_name(self) -> str: ...
 
     @property
     def is_secure(self) -> bool:

@@ -1,7 +1,6 @@
 """The interfaces through which a server uses Raft and its peer connections.
 
-They are implemented by `raft.Node` and `raft.transport.Transport`, and by `pyetcd/sim/node.py` in
-the simulation.
+`pyetcd/sim/node.py` implements them for the simulation.
 """
 
 from collections.abc import Callable, Iterable
@@ -12,11 +11,10 @@ from raft.transport import PeerStats
 
 
 class RaftNode(Protocol):
-    """The replicated log of this member."""
+    """The replicated log of this member. `raft.Node` documents the methods."""
 
     @property
-    def core(self) -> Core:
-        """Raft's state, which callers must not modify."""
+    def core(self) -> Core: ...
 
     @property
     def leadership(self) -> Leadership: ...
@@ -27,43 +25,29 @@ class RaftNode(Protocol):
     # The number of heartbeats that were sent a whole interval late
     late_heartbeats: int
 
-    def propose(self, data: bytes) -> None:
-        """Propose an entry. Raises ProposalDropped or Stopped."""
+    def propose(self, data: bytes) -> None: ...
 
-    def propose_config(self, change: ConfigChange) -> None:
-        """Propose a membership change. Raises ProposalDropped or Stopped."""
+    def propose_config(self, change: ConfigChange) -> None: ...
 
-    def read_index(self, done: Callable[[], None]) -> None:
-        """Call `done` once all entries committed so far are applied. Raises Stopped."""
+    def read_index(self, done: Callable[[], None]) -> None: ...
 
-    def save_snapshot(self, given_up: Callable[[], None]) -> bool:
-        """Start a snapshot. Return False if one is in progress or nothing has changed.
+    def save_snapshot(self, given_up: Callable[[], None]) -> bool: ...
 
-        `given_up` is called if the snapshot is abandoned because the disk is full.
-        """
+    def limit_log(self, max_bytes: int) -> None: ...
 
-    def limit_log(self, max_bytes: int) -> None:
-        """Evict entries beyond `max_bytes` from memory, even if no snapshot covers them yet."""
+    async def transfer_leadership(self, transferee: int, timeout_seconds: float) -> None: ...
 
-    async def transfer_leadership(self, transferee: int, timeout_seconds: float) -> None:
-        """Transfer leadership to `transferee`. Raises RaftError or TimeoutError."""
+    def campaign(self) -> None: ...
 
-    def campaign(self) -> None:
-        """Start an election now."""
+    def receive(self, envelopes: list[Envelope]) -> None: ...
 
-    def receive(self, envelopes: list[Envelope]) -> None:
-        """Process messages from other members."""
-
-    def report_unreachable(self, server_id: int) -> None:
-        """Report that messages to a server are being lost."""
+    def report_unreachable(self, server_id: int) -> None: ...
 
     def report_reachable(self, server_id: int) -> None: ...
 
-    def report_receiving(self, server_id: int) -> None:
-        """Report that part of a large message from a server has arrived."""
+    def report_receiving(self, server_id: int) -> None: ...
 
-    def report_leader_lost(self) -> None:
-        """Start an election soon, because the leader has probably stopped."""
+    def report_leader_lost(self) -> None: ...
 
     def report_snapshot(self, server_id: int, delivered: bool) -> None: ...
 
@@ -82,34 +66,25 @@ class RaftObserver(Protocol):
 
 
 class Peers(Protocol):
-    """The connections to the other members."""
+    """The connections to the other members. `raft.transport.Transport` documents the methods."""
 
     @property
-    def peer_ids(self) -> list[int]:
-        """The sorted IDs of the members that are connected or being dialed."""
+    def peer_ids(self) -> list[int]: ...
 
-    def active_since(self, peer_id: int) -> float | None:
-        """Return the loop time at which the connection to a peer was established, or None."""
+    def active_since(self, peer_id: int) -> float | None: ...
 
-    def hears(self, peer_id: int) -> bool:
-        """Return whether a peer has an inbound connection to this member."""
+    def hears(self, peer_id: int) -> bool: ...
 
-    def is_connected(self, peer_id: int) -> bool:
-        """Return whether messages can be exchanged in both directions."""
+    def is_connected(self, peer_id: int) -> bool: ...
 
-    def introduction(self, peer_id: int) -> str:
-        """Return the introduction that a peer sent in its most recent handshake."""
+    def introduction(self, peer_id: int) -> str: ...
 
     def stats(self, peer_id: int) -> PeerStats | None: ...
 
-    def add_peer(self, peer_id: int, urls: list[str]) -> None:
-        """Connect to a member, or replace its URLs."""
+    def add_peer(self, peer_id: int, urls: list[str]) -> None: ...
 
-    def update_peer(self, peer_id: int, urls: list[str]) -> None:
-        """Replace a peer's URLs, ignoring unknown peers."""
+    def update_peer(self, peer_id: int, urls: list[str]) -> None: ...
 
-    def remove_peer(self, peer_id: int) -> None:
-        """Close the connections to a member."""
+    def remove_peer(self, peer_id: int) -> None: ...
 
-    def mark_removed(self, member_ids: Iterable[int]) -> None:
-        """Permanently reject connections from these members."""
+    def mark_removed(self, member_ids: Iterable[int]) -> None: ...

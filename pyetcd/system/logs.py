@@ -64,14 +64,11 @@ class LevelsError(ValueError):
 class LogOutput(Protocol):
     """A stream or file to which a handler writes log lines."""
 
-    def write(self, text: str, /) -> int:
-        """Write one or more lines."""
+    def write(self, text: str, /) -> int: ...
 
-    def flush(self) -> None:
-        """Flush any buffered output."""
+    def flush(self) -> None: ...
 
-    def close(self) -> None:
-        """Close the output."""
+    def close(self) -> None: ...
 
 
 class LineHandler(logging.Handler):

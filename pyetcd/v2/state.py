@@ -31,17 +31,14 @@ class V2State:
 
     @property
     def auth_revision(self) -> int:
-        """The revision of users and roles, or 0 while auth is disabled."""
         return self.auth.revision_in_force
 
     @property
     def size(self) -> int:
-        """The bytes that count towards the quota."""
         return self.store.size + self.auth.size
 
     @property
     def copied_size(self) -> int:
-        """The size of the users and roles, which a snapshot copies in a single step."""
         return self.auth.size
 
     @property
@@ -93,7 +90,6 @@ class V2State:
         return chain(self.auth.capture(), self.store.capture().encode())
 
     def restore_in_steps(self, chunks: Iterator[bytes]) -> Steps[Callable[[], None]]:
-        """Decode a capture, and return a function that installs it. Raises ValueError."""
         try:
             chunk = next(filter(None, chunks), b"")
             value = msgpack.unpackb(chunk, unicode_errors="surrogateescape")

@@ -89,8 +89,7 @@ ALL_KEYS: Final = KeyRanges([(b"", b"\0")])
 class Lease(Protocol):
     """The part of a lease that the permission rules use."""
 
-    def is_within(self, keys: KeyRanges) -> bool:
-        """Return whether all keys attached to the lease are in `keys`."""
+    def is_within(self, keys: KeyRanges) -> bool: ...
 
 
 class Leases(Protocol):

@@ -153,7 +153,6 @@ class V3State:
         return chain(times, self.auth.capture(), alarms, self.store.capture())
 
     def restore_in_steps(self, chunks: Iterator[bytes]) -> Steps[Callable[[], None]]:
-        """Decode a capture, and return a function that installs it. Raises ValueError."""
         times = RevisionTimes()
         try:
             while times.take(value := _unpack(next(filter(None, chunks), b""))):

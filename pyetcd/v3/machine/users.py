@@ -103,7 +103,6 @@ class V3Auth:
     # -------------------------------------------------------------------------------- queries
 
     def password_hash(self, user: str) -> str | None:
-        """Return a user's password hash, or None if the user is unknown or has no password."""
         found = self.users.get(user)
         return None if found is None else found.password_hash
 

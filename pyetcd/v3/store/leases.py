@@ -20,8 +20,7 @@ class KeySet(Protocol):
 
     def contain(self, key: bytes) -> bool: ...
 
-    def first_outside(self, keys: set[bytes]) -> bytes | None:
-        """Return any one of `keys` that is not in the set, or None if all of them are."""
+    def first_outside(self, keys: set[bytes]) -> bytes | None: ...
 
 
 class Lease:

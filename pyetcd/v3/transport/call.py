@@ -19,8 +19,7 @@ from pyetcd.v3.messages import Message
 class Call(Client, Recipient, Protocol):
     """One RPC from a client.
 
-    Once the call has finished, responses and errors are ignored, and its memory is released. The
-    stall timer runs while `has_room` is false.
+    Once the call has finished, responses and errors are ignored, and its memory is released.
     """
 
     # How long the client may stall while reading a large response. Set it before the first message.

@@ -26,7 +26,7 @@ from urllib.parse import urlsplit
 import grpc
 
 from pyetcd.testing.certificates import certificates
-from pyetcd.v3.messages import SERVICES, Message
+from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.auth import Permission, Type
 from pyetcd.v3.messages.election import LeaderRequest
 from pyetcd.v3.messages.maintenance import SnapshotRequest
@@ -44,6 +44,7 @@ from pyetcd.v3.messages.rpc import (
     WatchProgressRequest,
     WatchRequest,
 )
+from pyetcd.v3.messages.services import SERVICES
 from scripts.bench.options import etcd_program, is_chosen, parse, positive, require_rows
 from tests.cluster.processes import COMMAND, Cluster, Member, free_port
 

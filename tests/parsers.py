@@ -13,8 +13,9 @@ from pyetcd.server.commands import BadCommand, check_command, decode, encode
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.commands import GrantLease
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages import SERVICES, DecodeError, Message
+from pyetcd.v3.messages import DecodeError, Message
 from pyetcd.v3.messages.rpc import Compare, PutRequest, RangeRequest, RequestOp, TxnRequest
+from pyetcd.v3.messages.services import SERVICES
 from pyetcd.v3.transport.grpc import GrpcServer
 from raft import RaftError
 from raft.codec import Batch, decode_envelopes, encode_batch, encode_envelopes

@@ -15,7 +15,6 @@ This package relies on the flags (`pyetcd.config`) and the member list (`pyetcd.
 """
 
 from pyetcd.bootstrap.data_dir import Use, needs_conversion, used_as
-from pyetcd.bootstrap.force_new_cluster import require_stopped, stand_alone
 from pyetcd.bootstrap.founding import Backups, Hooks
 from pyetcd.bootstrap.identity import BadIdentity, BootstrapError, ClusterFull, Identity
 from pyetcd.bootstrap.open_log import FIRST_TIME, first_entries, open_log
@@ -34,8 +33,6 @@ __all__ = [
     "Start",
     "Identity",
     "find_peer_urls",
-    "require_stopped",
-    "stand_alone",
     "Use",
     "used_as",
     "needs_conversion",

@@ -22,9 +22,10 @@ from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.archive.overview import describe_branches
 from pyetcd.maintenance.archive.replay import Restored, read_archive
 from pyetcd.maintenance.archive.verification import rehearse_restore, verify_changes
-from pyetcd.maintenance.backup import Progress, digest_of, new_identities, read, skip_past
+from pyetcd.maintenance.backup import digest_of, new_identities, skip_past
 from pyetcd.maintenance.errors import Archived, BackupError
-from pyetcd.maintenance.etcd import Data
+from pyetcd.maintenance.etcd.files import Data
+from pyetcd.maintenance.reading import Progress, read
 from pyetcd.maintenance.status import Status, read_status
 from pyetcd.parsers.backup_location import S3Url, parse_backup_location
 from pyetcd.parsers.moment import parse_moment, show_moment, show_with_offset

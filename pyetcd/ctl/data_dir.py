@@ -26,8 +26,8 @@ def backup(data_dir: str, wal_dir: str, backup_dir: str, backup_wal_dir: str) ->
 
     Starting a member with the copy as its --data-dir creates a new single-member cluster.
     """
-    from pyetcd.maintenance.backup import BackupError
     from pyetcd.maintenance.backup import backup as back_up
+    from pyetcd.maintenance.errors import BackupError
 
     if not data_dir or not backup_dir:
         raise refuse("Provide --data-dir and --backup-dir")

@@ -30,7 +30,8 @@ from pyetcd.parsers.urls import (
 from pyetcd.system.process import interrupted_by_signals
 
 if TYPE_CHECKING:
-    from pyetcd.maintenance.backup import Summary, Target
+    from pyetcd.maintenance.backup import Summary
+    from pyetcd.maintenance.creating import Target
 
 # A member's default name and peer URLs
 DEFAULT_NAME: Final = "default"
@@ -79,13 +80,8 @@ def restore(
     The new cluster has the same keys, TTLs and users, but new IDs and higher revisions.
     """
     from pyetcd.ctl.archive import later_revisions, parse_source, read_source
-    from pyetcd.maintenance.backup import (
-        BackupError,
-        check_targets,
-        create_members,
-        new_identities,
-        skip_past,
-    )
+    from pyetcd.maintenance.backup import check_targets, create_members, new_identities, skip_past
+    from pyetcd.maintenance.errors import BackupError
 
     step = _skipped_revisions(bump_revision, mark_compacted)
     source = parse_source(location)
@@ -120,7 +116,7 @@ def restore(
 
 def _skipped_revisions(bump: str, mark_compacted: bool) -> int:
     """Return how many revisions to skip. Raises Failed if the flags conflict."""
-    from pyetcd.maintenance.backup import SKIPPED_REVISIONS
+    from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 
     if not re.fullmatch("[0-9]*", bump):
         raise bad_arguments(f'invalid argument "{bump}" for --bump-revision: expected an integer')
@@ -132,7 +128,7 @@ def _skipped_revisions(bump: str, mark_compacted: bool) -> int:
 
 def _targets(urls_map: UrlsMap, name: str, data_dir: str, wal_dir: str) -> list["Target"]:
     """Return the directories of the named member, or of all members if `name` is empty."""
-    from pyetcd.maintenance.backup import Target
+    from pyetcd.maintenance.creating import Target
 
     if name:
         log_dir = Path(wal_dir) if wal_dir else None

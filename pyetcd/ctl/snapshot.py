@@ -75,7 +75,7 @@ def status(settings: Settings, location: str) -> None:
     restored. Exits with status 1 if a file is damaged or missing, or if a restore would fail.
     """
     from pyetcd.ctl import archive
-    from pyetcd.maintenance.backup import BackupError
+    from pyetcd.maintenance.errors import BackupError
 
     source = archive.parse_source(location)
     try:
@@ -128,6 +128,7 @@ async def _save(settings: Settings, path: Path) -> tuple[str, bool]:
     Returns the version of the server, and whether the cluster has a leader.
     """
     from pyetcd.maintenance import backup
+    from pyetcd.maintenance.errors import BackupError
 
     version, has_leader = "", True
     try:
@@ -161,6 +162,6 @@ async def _save(settings: Settings, path: Path) -> tuple[str, bool]:
             with suppress(ClientError):
                 status = await cluster.call(StatusRequest(), StatusResponse)
                 has_leader = status.leader != 0
-    except (ClientError, TimeoutError, backup.BackupError, OSError) as error:
+    except (ClientError, TimeoutError, BackupError, OSError) as error:
         raise failure(text_of(error), Exit3.INTERRUPTED) from error
     return version, has_leader

@@ -71,7 +71,7 @@ def hash_kv(settings: Settings, file: str, rev: int) -> None:
 
     Equal hashes mean equal keys. pyetcd members compute a different hash for "endpoint hashkv".
     """
-    from pyetcd.maintenance.backup import BackupError
+    from pyetcd.maintenance.errors import BackupError
     from pyetcd.maintenance.status import read_history_hash
 
     path = Path(file)

@@ -24,11 +24,10 @@ from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.config.flags import FLAGS
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS, Target, create, require_empty
 from pyetcd.maintenance.errors import BackupError, NotServed
-from pyetcd.maintenance.etcd import Data, ignore, open_snapshot_file
+from pyetcd.maintenance.etcd.files import Data, ignore, open_snapshot_file
 from pyetcd.maintenance.reading import (
     NoObserver,
     Progress,
-    read,
     read_member,
     unreadable,
     with_progress,
@@ -41,24 +40,6 @@ from pyetcd.system.files import create_private, flush_directory, flush_file
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.database import EXTRA
 from pyetcd.v3.machine.state import V3State
-
-__all__ = [
-    "save",
-    "save_database",
-    "check",
-    "backup",
-    "read",
-    "summarize",
-    "Content",
-    "Summary",
-    "Target",
-    "BackupError",
-    "NotServed",
-    "NoObserver",
-    "Progress",
-    "SKIPPED_REVISIONS",
-    "UNFINISHED",
-]
 
 DEFAULT_TOKEN: Final = FLAGS["initial-cluster-token"].default
 # Timeout for connecting to a member and for each chunk of its response.

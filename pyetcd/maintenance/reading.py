@@ -15,7 +15,7 @@ from pyetcd.bootstrap import BadIdentity, Identity
 from pyetcd.bootstrap.data_dir import first_bytes
 from pyetcd.maintenance import release_0_1
 from pyetcd.maintenance.errors import BackupError
-from pyetcd.maintenance.etcd import (
+from pyetcd.maintenance.etcd.files import (
     Data,
     ignore,
     is_snapshot_file,

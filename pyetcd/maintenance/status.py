@@ -9,7 +9,7 @@ from crc32c import crc32c
 
 from pyetcd.bbolt import Database
 from pyetcd.maintenance.errors import BackupError
-from pyetcd.maintenance.etcd import ignore, is_snapshot_file, open_snapshot_file
+from pyetcd.maintenance.etcd.files import ignore, is_snapshot_file, open_snapshot_file
 from pyetcd.maintenance.reading import Progress, read, unreadable
 from pyetcd.v3.machine.database import key_of_row, read_compact_revision, read_storage_version
 

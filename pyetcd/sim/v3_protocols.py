@@ -13,7 +13,8 @@ from pyetcd.http.frames import REFUSED_STREAM
 from pyetcd.sim.http2_client import CANCEL, Headers, Http2Client
 from pyetcd.sim.link import do_nothing
 from pyetcd.v3.errors import CANCELED, NOT_SENT, UNAVAILABLE, V3Error
-from pyetcd.v3.messages import SERVICES, Message
+from pyetcd.v3.messages import Message
+from pyetcd.v3.messages.services import SERVICES
 from raft.sim import Unsafe
 
 METHODS: Final = {method.name: method for method in SERVICES.values()}

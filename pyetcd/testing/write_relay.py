@@ -14,8 +14,9 @@ from pyetcd.http.hpack import Decoder
 from pyetcd.http.request_head import Headers, read_header
 from pyetcd.testing.next_write import WRITES, NextWrite, Plan
 from pyetcd.testing.relay import Link, Relay, read, write
-from pyetcd.v3.messages import SERVICES, Message
+from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.message import PREFIX_BYTES
+from pyetcd.v3.messages.services import SERVICES
 
 _HEAD_END: Final = b"\r\n\r\n"
 _REFUSAL: Final = (

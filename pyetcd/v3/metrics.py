@@ -23,7 +23,8 @@ from pyetcd.v3.errors import OK
 from pyetcd.v3.machine import commands
 from pyetcd.v3.machine.compaction_times import CompactionTimes
 from pyetcd.v3.machine.state import V3State
-from pyetcd.v3.messages import SERVICES, Method
+from pyetcd.v3.messages import Method
+from pyetcd.v3.messages.services import SERVICES
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.counts import CallCounts

@@ -11,7 +11,7 @@ import grpc
 
 from pyetcd.sim.v3_channel import OnAnswer
 from pyetcd.v3.errors import V3Error
-from pyetcd.v3.messages import SERVICES, Message
+from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.auth_service import AuthenticateRequest
 from pyetcd.v3.messages.rpc import (
     WatchCreateRequest,
@@ -19,6 +19,7 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
+from pyetcd.v3.messages.services import SERVICES
 from raft.sim import SECOND
 from raft.sim.clock import Clock
 from scripts.soak.members import RECOVERY_SECONDS, Unhealthy

@@ -6,7 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.maintenance.backup import BackupError, Target, backup, check, save
+from pyetcd.maintenance.backup import backup, check, save
+from pyetcd.maintenance.creating import Target
+from pyetcd.maintenance.errors import BackupError
 from pyetcd.parsers.urls import parse_urls
 from tests.cluster.load import Load
 from tests.cluster.processes import OTHER_SERVER, Cluster, Member, wait_for

@@ -16,7 +16,7 @@ from typing import Final
 
 from pyetcd.bootstrap import Identity
 from pyetcd.errors import EtcdError
-from pyetcd.maintenance.backup import NoObserver
+from pyetcd.maintenance.reading import NoObserver
 from pyetcd.member import first_entries
 from pyetcd.server.apply import Applier
 from pyetcd.server.commands import (

@@ -13,8 +13,7 @@ import raft
 from pyetcd.ctl.main import run
 from pyetcd.maintenance.archive.catalog import list_files
 from pyetcd.maintenance.archive.directory import Directory
-from pyetcd.maintenance.backup import read
-from pyetcd.maintenance.reading import read_member
+from pyetcd.maintenance.reading import read, read_member
 from tests.cluster.processes import OTHER_SERVER, Cluster, wait_for
 from tests.releases.sources import RELEASES, extract
 

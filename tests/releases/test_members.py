@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from pyetcd.urls import parse_urls
 
-from pyetcd.maintenance.backup import Target, read
+from pyetcd.maintenance.creating import Target
+from pyetcd.maintenance.reading import read
 from tests.cluster.processes import OTHER_SERVER, Cluster
 from tests.pyetcd.maintenance.restoring import restore
 from tests.releases.members import ARCHIVES, check_ends, contents, place

@@ -14,7 +14,7 @@ import pytest
 
 from pyetcd.client import Client
 from pyetcd.ctl.main import run
-from pyetcd.maintenance.backup import read
+from pyetcd.maintenance.reading import read
 from pyetcd.version import PREVIOUS_RELEASE, VERSION
 from tests.cluster.clients import COUNTER, Clients
 from tests.cluster.processes import (

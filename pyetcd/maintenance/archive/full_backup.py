@@ -18,7 +18,7 @@ import msgpack
 import raft
 from pyetcd.bbolt import Database
 from pyetcd.maintenance.archive.changes import Position
-from pyetcd.maintenance.etcd import open_snapshot_file
+from pyetcd.maintenance.etcd.files import open_snapshot_file
 from pyetcd.maintenance.reading import NoObserver, Progress, read, unreadable
 from pyetcd.scheduler import finish
 from pyetcd.server.ancestry import Ancestry

@@ -33,7 +33,7 @@ from pyetcd.maintenance.archive.choice import Ambiguous, choose
 from pyetcd.maintenance.archive.full_backup import State, count_keys, read_state
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.errors import BackupError
-from pyetcd.maintenance.etcd import Data, ignore
+from pyetcd.maintenance.etcd.files import Data, ignore
 from pyetcd.maintenance.reading import Progress, apply_entry
 from pyetcd.parsers.moment import show_moment
 from pyetcd.server.membership import Member

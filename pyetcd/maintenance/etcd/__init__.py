@@ -6,21 +6,3 @@
 
 The etcd 3 database format is described in `pyetcd/v3/machine/database.py`.
 """
-
-from pyetcd.maintenance.etcd.files import (
-    Data,
-    ignore,
-    is_snapshot_file,
-    open_snapshot_file,
-    read_data_dir,
-    read_snapshot_file,
-)
-
-__all__ = [
-    "Data",
-    "ignore",
-    "is_snapshot_file",
-    "open_snapshot_file",
-    "read_data_dir",
-    "read_snapshot_file",
-]

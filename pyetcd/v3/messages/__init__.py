@@ -21,23 +21,9 @@
 The files above the empty line are generated: change `pyetcd/v3/proto` and run `make messages`.
 """
 
-from typing import TYPE_CHECKING
-
 from pyetcd.v3.messages.message import Encoded, Message
 from pyetcd.v3.messages.method import Method
 from pyetcd.v3.messages.parts import Outer, Parts
 from pyetcd.v3.messages.wire import DecodeError
 
-if TYPE_CHECKING:
-    from pyetcd.v3.messages.services import SERVICES
-
-__all__ = ["SERVICES", "DecodeError", "Encoded", "Message", "Method", "Outer", "Parts"]
-
-
-def __getattr__(name: str) -> object:
-    """Import `SERVICES` on first use, because pyetcdctl starts faster without it."""
-    if name != "SERVICES":
-        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from pyetcd.v3.messages.services import SERVICES
-
-    return SERVICES
+__all__ = ["DecodeError", "Encoded", "Message", "Method", "Outer", "Parts"]

@@ -29,9 +29,10 @@ from pyetcd.v3.errors import (
     V3Error,
 )
 from pyetcd.v3.machine.requests import check_fields
-from pyetcd.v3.messages import SERVICES, DecodeError, Encoded, Message, Method, Parts
+from pyetcd.v3.messages import DecodeError, Encoded, Message, Method, Parts
 from pyetcd.v3.messages.message import PREFIX_BYTES, prefixed
 from pyetcd.v3.messages.parts import binary_pieces, measure, messages_in
+from pyetcd.v3.messages.services import SERVICES
 from pyetcd.v3.transport.call import Methods, Receiver, StreamMethod, UnaryMethod, charge
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds

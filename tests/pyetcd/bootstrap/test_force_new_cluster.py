@@ -2,7 +2,8 @@
 
 import pytest
 
-from pyetcd.bootstrap import BootstrapError, require_stopped, stand_alone
+from pyetcd.bootstrap import BootstrapError
+from pyetcd.bootstrap.force_new_cluster import require_stopped, stand_alone
 from pyetcd.server.ancestry import FORCED
 from pyetcd.server.commands import (
     AddLearner,

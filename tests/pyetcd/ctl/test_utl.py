@@ -8,7 +8,7 @@ import pytest
 from pyetcd.ctl.main import execute
 from pyetcd.ctl.main import run as ctl
 from pyetcd.ctl.utl import etcdutl
-from pyetcd.maintenance.backup import read
+from pyetcd.maintenance.reading import read
 from pyetcd.testing import Server
 from pyetcd.version import ETCD_VERSION
 

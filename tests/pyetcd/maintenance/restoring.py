@@ -6,15 +6,14 @@ from pathlib import Path
 from pyetcd.bootstrap import Identity
 from pyetcd.maintenance.backup import (
     DEFAULT_TOKEN,
-    Progress,
-    Target,
     check_targets,
     create_members,
     digest_of,
     new_identities,
-    read,
 )
-from pyetcd.maintenance.etcd import ignore
+from pyetcd.maintenance.creating import Target
+from pyetcd.maintenance.etcd.files import ignore
+from pyetcd.maintenance.reading import Progress, read
 from pyetcd.parsers.urls import UrlsMap
 
 

@@ -11,15 +11,11 @@ from zlib import crc32
 import pytest
 
 from pyetcd.bootstrap import Identity
-from pyetcd.maintenance.backup import (
-    SKIPPED_REVISIONS,
-    UNFINISHED,
-    BackupError,
-    NoObserver,
-    Target,
-    backup,
-    check,
-)
+from pyetcd.bootstrap.data_dir import UNFINISHED
+from pyetcd.maintenance.backup import backup, check
+from pyetcd.maintenance.creating import SKIPPED_REVISIONS, Target
+from pyetcd.maintenance.errors import BackupError
+from pyetcd.maintenance.reading import NoObserver
 from pyetcd.maintenance.status import Status, read_status
 from pyetcd.server.apply import Applier
 from pyetcd.server.commands import AddMember, config_change, encode

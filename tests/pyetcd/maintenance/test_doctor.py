@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.bootstrap import Identity
-from pyetcd.maintenance.backup import BackupError, backup
+from pyetcd.maintenance.backup import backup
 from pyetcd.maintenance.doctor import (
     CannotRepair,
     Finding,
@@ -17,6 +17,7 @@ from pyetcd.maintenance.doctor import (
     examine,
     repair,
 )
+from pyetcd.maintenance.errors import BackupError
 from pyetcd.server.commands import encode
 from pyetcd.server.membership import Member
 from pyetcd.v2.commands import Set

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from crc32c import crc32c
 
-from pyetcd.maintenance.etcd import read_data_dir
+from pyetcd.maintenance.etcd.files import read_data_dir
 from pyetcd.v2.state import V2State
 from pyetcd.v3.messages.auth import Permission, Type, UserAddOptions
 from pyetcd.v3.messages.auth_service import (

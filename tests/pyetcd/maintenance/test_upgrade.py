@@ -6,7 +6,8 @@ from pathlib import Path
 import pytest
 
 from pyetcd.bootstrap import needs_conversion
-from pyetcd.maintenance.backup import read, summarize
+from pyetcd.maintenance.backup import summarize
+from pyetcd.maintenance.reading import read
 from pyetcd.maintenance.upgrade import convert_old_files
 from raft import DirectoryInUse, DiskStorage, StorageConfig, lock_storage
 from tests.releases.members import ARCHIVES

@@ -3,7 +3,7 @@
 import pytest
 
 from pyetcd.errors import KeyExists, KeyNotFound
-from pyetcd.maintenance.backup import NoObserver
+from pyetcd.maintenance.reading import NoObserver
 from pyetcd.server.apply import Applier
 from pyetcd.server.commands import Command, RemoveMember, ReportDigest, config_change, encode
 from pyetcd.server.consistency_check import (

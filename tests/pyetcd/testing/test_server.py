@@ -18,7 +18,7 @@ import pytest
 
 from pyetcd.client import AsyncClient, KeyValue, Unavailable
 from pyetcd.config import ConfigError
-from pyetcd.maintenance.backup import read
+from pyetcd.maintenance.reading import read
 from pyetcd.testing import Server, network
 from pyetcd.testing.certificates import Authority
 from pyetcd.testing.gateway import call

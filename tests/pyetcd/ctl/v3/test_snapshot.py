@@ -15,7 +15,9 @@ import pytest
 
 from pyetcd.config import parse
 from pyetcd.ctl.main import run
-from pyetcd.maintenance.backup import SKIPPED_REVISIONS, read, summarize
+from pyetcd.maintenance.backup import summarize
+from pyetcd.maintenance.creating import SKIPPED_REVISIONS
+from pyetcd.maintenance.reading import read
 from pyetcd.testing import Cluster, Server
 from tests.real_etcd import ETCDUTL, needs_etcd
 

@@ -21,7 +21,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from random import Random
 
-from pyetcd.maintenance.backup import read
+from pyetcd.maintenance.reading import read
 from pyetcd.parsers.moment import parse_moment
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
 from raft.testing import VirtualLoop

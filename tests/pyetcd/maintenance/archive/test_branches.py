@@ -12,7 +12,9 @@ import pytest
 from pyetcd.bootstrap.restored_peers import _explain
 from pyetcd.maintenance.archive.catalog import Catalog
 from pyetcd.maintenance.archive.directory import Directory
-from pyetcd.maintenance.backup import SKIPPED_REVISIONS, read, skip_past
+from pyetcd.maintenance.backup import skip_past
+from pyetcd.maintenance.creating import SKIPPED_REVISIONS
+from pyetcd.maintenance.reading import read
 from pyetcd.server.ancestry import Ancestry
 from pyetcd.sim.bootstrap.machine import Machine
 from pyetcd.v3.messages.rpc import PutRequest

@@ -14,11 +14,11 @@ import pytest
 from pyetcd.ctl.main import run
 from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.archive.replay import read_archive
-from pyetcd.maintenance.backup import new_identities, read
+from pyetcd.maintenance.backup import new_identities
 from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.newest import restore_newest
-from pyetcd.maintenance.reading import read_member
+from pyetcd.maintenance.reading import read, read_member
 from pyetcd.system.logs import NOTICE
 from pyetcd.testing import Server
 from raft import StorageConfig

@@ -12,7 +12,7 @@ from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_n
 from pyetcd.maintenance.archive.choice import Ambiguous, choose, current_histories
 from pyetcd.maintenance.archive.full_backup import Beginning, End, Summary
 from pyetcd.maintenance.archive.retention import describe_retention, most_scheduled, prune, retained
-from pyetcd.maintenance.backup import SKIPPED_REVISIONS
+from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 from pyetcd.server.ancestry import Ancestry
 from raft import NORMAL, Entry
 from tests.pyetcd.maintenance.archive.simulated import Storage

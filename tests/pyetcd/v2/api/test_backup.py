@@ -10,7 +10,7 @@ import pytest
 from pyetcd.errors import RaftInternal
 from pyetcd.http import Route, Router
 from pyetcd.http.budget import WINDOW_BYTES
-from pyetcd.maintenance.backup import NoObserver
+from pyetcd.maintenance.reading import NoObserver
 from pyetcd.scheduler import SLICE_SECONDS, Scheduler
 from pyetcd.server.apply import Applier
 from pyetcd.server.membership import Membership

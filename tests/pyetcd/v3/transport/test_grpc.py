@@ -24,7 +24,7 @@ from pyetcd.http.outbox import FOREVER, MAX_BACKLOG_BYTES, UNREAD_SECONDS
 from pyetcd.scheduler import SLICE_SECONDS, Scheduler
 from pyetcd.testing.certificates import Authority
 from pyetcd.v3.errors import CANCELED, OK, OUT_OF_RANGE
-from pyetcd.v3.messages import SERVICES, Message, Parts
+from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.health import HealthCheckRequest
 from pyetcd.v3.messages.kv import Event, KeyValue
 from pyetcd.v3.messages.rpc import (
@@ -39,6 +39,7 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
+from pyetcd.v3.messages.services import SERVICES
 from pyetcd.v3.transport.call import Methods
 from pyetcd.v3.transport.grpc import GrpcServer
 from tests.http import never, read_responses

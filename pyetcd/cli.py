@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Final, NoReturn, Protocol, TypeVar
 from pyetcd.bootstrap import BootstrapError, ClusterFull, Use, used_as
 from pyetcd.certificates.tls import TlsError
 from pyetcd.config import Config, ConfigError, Note, ShowAndExit, parse
-from pyetcd.http import ListenError, bind_unix
+from pyetcd.http import ListenError, bind
 from pyetcd.member import Environment, RunningMember
 from pyetcd.repairing_member import RepairingMember
 from pyetcd.server.commands import BadCommand
@@ -247,7 +247,7 @@ async def start_discovery(options: "Options", on_end: Callable[[], None]) -> Run
         directory = started.enter_context(TemporaryDirectory(prefix="pyetcd-discovery-"))
         path = f"{directory}/store"
         store = await RunningMember.start(
-            store_config(options), die=die, on_removed=on_end, sockets=[bind_unix(path)]
+            store_config(options), die=die, on_removed=on_end, sockets=[bind(path)]
         )
         started.push_async_callback(store.stop)
         service = await DiscoveryService.start(options, "http://store", path)

@@ -14,8 +14,8 @@ from pyetcd.bootstrap.remote import Get
 from pyetcd.bootstrap.restored_peers import RestoredPeers
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import Config
-from pyetcd.http import Handler, Limits, Listener, Router, cors, not_found
-from pyetcd.http.ports import Port, bind, bind_urls, serve
+from pyetcd.http import Handler, Limits, Listener, Router, bind, cors, not_found
+from pyetcd.http.ports import Port, bind_urls, serve
 from pyetcd.monitoring.cluster_health import ClusterHealth
 from pyetcd.monitoring.health_checks import HealthChecks
 from pyetcd.monitoring.metric import Collect

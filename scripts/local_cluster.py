@@ -19,7 +19,7 @@ from typing import Final
 
 from local_network import Network
 
-from pyetcd.http import Listener, Request, Route, Router, bind_tcp, bind_unix, cors, error
+from pyetcd.http import Listener, Request, Route, Router, bind, cors, error
 from pyetcd.pages import Ports, routes
 from pyetcd.ui import Files, greet
 
@@ -102,7 +102,7 @@ class LocalCluster:
             cors.allow_options([members, *buttons, *routes(Ports.CLIENT, files=files)], greet)
         )
         listener = Listener(cors.wrap(router, frozenset(), frozenset()), clock=time.time)
-        await listener.start(bind_tcp("127.0.0.1", self.page_port), bind_unix(str(CONTROL)))
+        await listener.start(bind("127.0.0.1", self.page_port), bind(str(CONTROL)))
 
     async def launch(self, name: str) -> None:
         """Start the process of a member, which appends to its log."""

@@ -15,7 +15,7 @@ from typing import BinaryIO, NamedTuple, Self, TypeVar
 
 import uvloop
 
-from pyetcd.http import TEXT_PLAIN, Limits, Listener, Request, bind_tcp
+from pyetcd.http import TEXT_PLAIN, Limits, Listener, Request, bind
 from pyetcd.http import frames as f
 from pyetcd.http.flushes import Flushes
 from pyetcd.http.http2 import Http2Connection, OpenStream
@@ -147,7 +147,7 @@ class ServerThread:
             limits=limits,
             open_stream=open_stream,
         )
-        bound = bind_tcp("127.0.0.1", 0)
+        bound = bind("127.0.0.1", 0)
         await self.listener.start(bound, ssl=tls)
         self._started.set_result(bound.getsockname()[1])
         await asyncio.wrap_future(self._stop)

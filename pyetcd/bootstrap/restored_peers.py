@@ -10,8 +10,7 @@ import logging
 from typing import Final
 
 from pyetcd.bootstrap.remote import Get, Unreachable
-from pyetcd.http import Request
-from pyetcd.http.json_body import JSON_HEAD
+from pyetcd.http import JSON_HEAD, Request
 from pyetcd.server.ancestry import Ancestry
 from pyetcd.server.membership import Member
 from pyetcd.server.readiness import COMPLAINT_SECONDS

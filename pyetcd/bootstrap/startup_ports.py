@@ -14,8 +14,7 @@ from typing import Any, Final, NoReturn, Self, cast
 from pyetcd.bootstrap.without_data import NO_DATA, Dialer, Waiting
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import Config
-from pyetcd.http import TEXT_PLAIN, Limits, Listener, Request, Route, Router
-from pyetcd.http.json_body import JSON_HEAD
+from pyetcd.http import JSON_HEAD, TEXT_PLAIN, Limits, Listener, Request, Route, Router
 from pyetcd.http.ports import Port, serve
 from pyetcd.http.tls_port import PeerNetwork
 from pyetcd.parsers.urls import address, is_secure

@@ -4,17 +4,10 @@ import socket
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from pyetcd.system.socket_options import try_options
+from pyetcd.system.socket_options import detect_lost_peer
 
-# A watch may be idle for hours, so we rely on TCP keepalive to detect a dead connection. The kernel
-# closes the connection after three unacknowledged probes.
-_KEEPALIVE_OPTIONS: Final = {
-    "SO_KEEPALIVE": 1,
-    "TCP_KEEPIDLE": 10,
-    "TCP_KEEPALIVE": 10,  # the name of TCP_KEEPIDLE on macOS
-    "TCP_KEEPINTVL": 10,
-    "TCP_KEEPCNT": 3,
-}
+# How long a stream may be idle before TCP keepalive starts to check its connection
+_IDLE_SECONDS: Final = 10
 
 
 class Lines:
@@ -50,4 +43,4 @@ class Lines:
 
 def keep_alive(connection: socket.socket) -> None:
     """Enable TCP keepalive, so that the kernel detects a dead peer."""
-    try_options(connection, _KEEPALIVE_OPTIONS)
+    detect_lost_peer(connection, _IDLE_SECONDS)

@@ -9,7 +9,7 @@ from typing import Final
 from pyetcd.certificates.tls import Certificates
 from pyetcd.discovery.options import Options
 from pyetcd.discovery.registry import Registry
-from pyetcd.http import Listener, bind_tcp
+from pyetcd.http import Listener, bind
 from pyetcd.parsers.urls import address, is_secure
 from pyetcd.proxy.forwarding import Relay, TimeLimits
 
@@ -37,7 +37,7 @@ class DiscoveryService:
         Raises TlsError or ListenError.
         """
         certificates = Certificates(options.tls)
-        bound = bind_tcp(*address(options.listen))
+        bound = bind(*address(options.listen))
         relay = Relay(_LIMITS, unix_socket=store_socket)
         registry = Registry(options, store_url, relay, clock=asyncio.get_running_loop().time)
         listener = Listener(registry.handle, clock=time.time)

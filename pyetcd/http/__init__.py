@@ -4,7 +4,7 @@
         request.respond(200, TEXT_PLAIN, b"hello\\n")
 
     listener = Listener(Router([Route(b"/", {b"GET": hello})]), clock=time.time)
-    await listener.start(bind_tcp("127.0.0.1", 0))
+    await listener.start(bind("127.0.0.1", 0))
 
 A handler is a plain function that responds either before it returns or later, so no task is needed
 per request. `listener.py` accepts connections, `protocol.py` reads requests from one of them, and
@@ -22,19 +22,17 @@ memory that clients can hold, and `uploads.py` queues large requests.
 """
 
 from pyetcd.http.form import Fields, FormError, read_form
-from pyetcd.http.listener import Listener, ListenError, bind_tcp, bind_unix, detect_lost_peer
+from pyetcd.http.listener import Listener, ListenError, bind
 from pyetcd.http.pipeline import SAFE_METHODS, Handler, Limits
 from pyetcd.http.request import PROXY_HEADER, Request
-from pyetcd.http.response import LAST_CHUNK, TEXT_PLAIN, StreamedResponse, chunk
+from pyetcd.http.response import JSON_HEAD, LAST_CHUNK, TEXT_PLAIN, StreamedResponse, chunk
 from pyetcd.http.router import Route, Router, error, method_not_allowed, not_found, redirect
 
 __all__ = [
     "Listener",
     "ListenError",
     "Limits",
-    "bind_tcp",
-    "bind_unix",
-    "detect_lost_peer",
+    "bind",
     "Handler",
     "SAFE_METHODS",
     "Request",
@@ -52,4 +50,5 @@ __all__ = [
     "redirect",
     "LAST_CHUNK",
     "TEXT_PLAIN",
+    "JSON_HEAD",
 ]

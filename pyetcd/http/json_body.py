@@ -9,8 +9,7 @@ from typing import Final, NoReturn
 
 from pyetcd.errors import go_json
 from pyetcd.http.request import Request
-
-JSON_HEAD: Final = b"Content-Type: application/json\r\n"
+from pyetcd.http.response import JSON_HEAD
 
 # The limit on a JSON body. It is low because parsing can multiply the size by a hundred.
 MAX_BYTES: Final = 64 << 10

@@ -21,7 +21,7 @@ from pyetcd.http.pipeline import Handler, Limits, Shared
 from pyetcd.http.protocol import Connection, Connections
 from pyetcd.http.response import date_line
 from pyetcd.http.tls_port import TlsPort
-from pyetcd.system.socket_options import try_options
+from pyetcd.system.socket_options import detect_lost_peer, try_options
 from raft.transport import addresses
 
 # The accept queue length. A thousand watchers may reconnect at once after a restart.
@@ -33,15 +33,6 @@ SHUTDOWN_SECONDS = 2.0
 # The limit on unsent data in the kernel's buffer. With megabytes buffered there, small responses
 # would queue behind a large one, and a slow client would appear stalled while it drained them.
 UNSENT_BYTES = 128 << 10
-# These options make the kernel detect an unreachable client after about a minute. TCP_USER_TIMEOUT
-# is left out, because Linux also applies it to a client that is alive but reads nothing.
-KEEPALIVE_OPTIONS = {
-    "SO_KEEPALIVE": 1,
-    "TCP_KEEPIDLE": 30,
-    "TCP_KEEPALIVE": 30,  # the name of TCP_KEEPIDLE on macOS
-    "TCP_KEEPINTVL": 10,
-    "TCP_KEEPCNT": 3,
-}
 
 log = logging.getLogger(__name__)
 
@@ -210,9 +201,14 @@ def _report(error: BaseException) -> None:
     asyncio.get_running_loop().call_exception_handler(context)
 
 
-def bind_tcp(host: str, port: int) -> socket.socket:
-    """Bind a TCP socket. Port 0 lets the kernel choose. Raises ListenError."""
+def bind(host: str, port: int = 0) -> socket.socket:
+    """Bind a TCP port, or a unix socket if `host` is a path. Raises ListenError.
+
+    Port 0 lets the kernel choose. A stale socket file is replaced.
+    """
     try:
+        if addresses.is_path(host):
+            return addresses.bind_unix(host)
         bound = addresses.bind_tcp(host, port)
     except OSError as error:
         raise ListenError(str(error)) from error
@@ -228,16 +224,3 @@ def _listen(bound: socket.socket) -> None:
         name = bound.getsockname()
         where = name if isinstance(name, str) else addresses.address_text(*name[:2])
         raise ListenError(str(addresses.describe(error, f"listen {where}"))) from error
-
-
-def bind_unix(path: str) -> socket.socket:
-    """Bind a unix socket, replacing a stale socket file. Raises ListenError."""
-    try:
-        return addresses.bind_unix(path)
-    except OSError as error:
-        raise ListenError(str(error)) from error
-
-
-def detect_lost_peer(bound: socket.socket) -> None:
-    """Enable TCP keepalive probes. Accepted sockets inherit the options."""
-    try_options(bound, KEEPALIVE_OPTIONS)

@@ -6,7 +6,7 @@ from socket import socket
 from typing import NamedTuple
 
 from pyetcd.certificates.tls import Certificates
-from pyetcd.http.listener import Listener, bind_tcp, bind_unix
+from pyetcd.http.listener import Listener, bind
 from pyetcd.parsers.urls import Urls, address, is_secure
 from raft.transport.addresses import is_path
 
@@ -17,11 +17,6 @@ class Port(NamedTuple):
     socket: socket
     accepts_tls: bool
     accepts_plain: bool
-
-
-def bind(host: str, port: int) -> socket:
-    """Bind an address from `pyetcd.parsers.urls.address`. Raises ListenError."""
-    return bind_unix(host) if is_path(host) else bind_tcp(host, port)
 
 
 def bind_urls(urls: Urls, closing: ExitStack) -> list[Port]:

@@ -54,6 +54,7 @@ BODYLESS: Final = frozenset((204, 304))
 CONTINUE: Final = b"HTTP/1.1 100 Continue\r\n\r\n"
 LAST_CHUNK: Final = b"0\r\n\r\n"
 TEXT_PLAIN: Final = b"Content-Type: text/plain; charset=utf-8\r\n"
+JSON_HEAD: Final = b"Content-Type: application/json\r\n"
 # etcd's error message, used for requests that exceed their client's budget
 TOO_MANY_REQUESTS: Final = b"etcdserver: too many requests"
 # The header lines of Go's http.Error.

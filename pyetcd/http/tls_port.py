@@ -18,12 +18,10 @@ from typing import Final, cast
 
 from pyetcd.certificates.checks import remote_address
 from raft.transport.addresses import address_text
-from raft.transport.network import Tcp
+from raft.transport.network import BACKLOG, Tcp
 
 log = logging.getLogger(__name__)
 
-# The length of the peer accept queue. All members dial at once when a large cluster starts.
-_PEER_BACKLOG: Final = 1024
 # The most connections that one event-loop iteration accepts, and the most handshakes it starts.
 _ACCEPTS_PER_ITERATION: Final = 16
 _HANDSHAKES_PER_ITERATION: Final = 4
@@ -147,7 +145,7 @@ class PeerNetwork(Tcp):
             make_protocol,
             tls,
             requires_tls=True,
-            backlog=_PEER_BACKLOG,
+            backlog=BACKLOG,
             handshake_seconds=handshake_seconds,
             shutdown_seconds=handshake_seconds,
         )

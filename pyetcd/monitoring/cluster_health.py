@@ -9,8 +9,7 @@ import json
 from typing import Final
 
 from pyetcd.bootstrap.remote import Get, Unreachable, probe_seconds
-from pyetcd.http import Request
-from pyetcd.http.json_body import JSON_HEAD
+from pyetcd.http import JSON_HEAD, Request
 from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Report, Reporter
 from pyetcd.monitoring.verdict import judge

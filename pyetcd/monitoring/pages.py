@@ -9,8 +9,8 @@ import sys
 from datetime import UTC, datetime
 
 from pyetcd.errors import go_escapes
-from pyetcd.http import TEXT_PLAIN, Request
-from pyetcd.http.json_body import JSON_HEAD, BadBody, answer_message, read_field, to_text
+from pyetcd.http import JSON_HEAD, TEXT_PLAIN, Request
+from pyetcd.http.json_body import BadBody, answer_message, read_field, to_text
 from pyetcd.parsers.redaction import redacted_command_line
 from pyetcd.server.server import MemberServer
 from pyetcd.system.logs import NOTICE, PACKAGES, LevelsError, parse_level

@@ -10,8 +10,7 @@ from functools import partial
 from typing import Final
 
 from pyetcd.errors import EtcdError, RaftInternal
-from pyetcd.http import Request
-from pyetcd.http.json_body import JSON_HEAD
+from pyetcd.http import JSON_HEAD, Request
 from pyetcd.server.server import MemberServer
 from pyetcd.version import PREVIOUS_COMMAND_VERSION, PREVIOUS_RELEASE, VERSION, major_minor
 

@@ -12,7 +12,7 @@ from pyetcd.client import AsyncClient, ClientError
 from pyetcd.client.errors import BadSetting
 from pyetcd.client.v2 import discover
 from pyetcd.config.proxies import Discovery, GatewayConfig, GrpcProxyConfig
-from pyetcd.http import ListenError, bind_tcp
+from pyetcd.http import ListenError, bind
 from pyetcd.http.ports import bind_urls
 from pyetcd.parsers.urls import Urls, address, is_secure
 from pyetcd.proxy.endpoints import Endpoint, ListedEndpoints
@@ -43,7 +43,7 @@ class TcpGateway:
             refresh_seconds=0,
         )
         tunnels = Tunnels(endpoints, _connect, connect_seconds=CONNECT_SECONDS)
-        bound = bind_tcp(*address(config.listen))
+        bound = bind(*address(config.listen))
         server = await asyncio.start_server(tunnels.start, sock=bound)
         log.info("ready to proxy client requests on %s", config.listen.partition("//")[2])
         return cls(server, tunnels)

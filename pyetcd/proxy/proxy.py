@@ -21,8 +21,9 @@ from pyetcd.bootstrap import find_peer_urls, real_network
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import Config
 from pyetcd.http import PROXY_HEADER, SAFE_METHODS, Listener, Request, Route, Router, cors
-from pyetcd.http.json_body import JSON_HEAD, answer_message
+from pyetcd.http.json_body import answer_message
 from pyetcd.http.ports import Port, bind_urls, serve
+from pyetcd.http.response import JSON_HEAD
 from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.monitoring.prometheus import MetricsPage
 from pyetcd.parsers.urls import Urls, address, is_secure

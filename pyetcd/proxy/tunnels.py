@@ -12,9 +12,9 @@ from contextlib import closing
 from typing import Final, TypeAlias
 
 from pyetcd.certificates.tls import TlsError
-from pyetcd.http import detect_lost_peer
 from pyetcd.proxy.endpoints import Endpoint, Endpoints
 from pyetcd.step_size import StepSize
+from pyetcd.system.socket_options import detect_lost_peer
 
 log = logging.getLogger(__name__)
 

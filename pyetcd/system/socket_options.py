@@ -20,3 +20,19 @@ def try_options(connection: socket.socket, options: Mapping[str, int]) -> None:
                 connection.setsockopt(level, number, value)
             except OSError:
                 pass
+
+
+def detect_lost_peer(connection: socket.socket, idle_seconds: int = 30) -> None:
+    """Make the kernel probe an idle connection, and close it after 30 s without a response.
+
+    Sockets that are accepted on `connection` inherit the options.
+    """
+    # TCP_USER_TIMEOUT is left out, because Linux also applies it to a live peer that reads nothing.
+    options = {
+        "SO_KEEPALIVE": 1,
+        "TCP_KEEPIDLE": idle_seconds,
+        "TCP_KEEPALIVE": idle_seconds,  # the name of TCP_KEEPIDLE on macOS
+        "TCP_KEEPINTVL": 10,
+        "TCP_KEEPCNT": 3,
+    }
+    try_options(connection, options)

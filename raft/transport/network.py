@@ -13,7 +13,7 @@ from raft.transport.addresses import bind_tcp, bind_unix, is_path
 from raft.transport.dialing import open_protocol
 
 # The listen backlog, which is large because all members dial at once when a cluster starts.
-_BACKLOG: Final = 1024
+BACKLOG: Final = 1024
 # The host name expected in the certificate of a server that listens on a Unix socket.
 HOST_OF_SOCKETS: Final = "localhost"
 
@@ -49,7 +49,7 @@ class Tcp:
         bound = bind_unix(host) if is_path(host) else bind_tcp(host, port)
         try:
             # A port conflict may not be detected until `listen`.
-            bound.listen(_BACKLOG)
+            bound.listen(BACKLOG)
         except OSError:
             bound.close()
             raise
@@ -67,7 +67,7 @@ class Tcp:
             make_protocol,
             sock=bound,
             ssl=tls,
-            backlog=_BACKLOG,
+            backlog=BACKLOG,
             ssl_handshake_timeout=None if tls is None else handshake_seconds,
             start_serving=False,
         )

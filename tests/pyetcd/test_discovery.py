@@ -25,7 +25,7 @@ from pyetcd.discovery.registry import (
     Registry,
 )
 from pyetcd.discovery.service import DiscoveryService
-from pyetcd.http import Listener, bind_tcp
+from pyetcd.http import Listener, bind
 from pyetcd.proxy.forwarding import Relay, TimeLimits
 from tests.http import read_responses, request
 from tests.upstream import Upstream
@@ -101,7 +101,7 @@ async def service_on(
         clock=asyncio.get_running_loop().time,
     )
     listener = Listener(registry.handle, clock=lambda: 0.0, on_crash=crashes.append)
-    bound = bind_tcp("127.0.0.1", 0)
+    bound = bind("127.0.0.1", 0)
     await listener.start(bound)
     try:
         yield bound.getsockname()[1]

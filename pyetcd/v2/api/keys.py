@@ -12,9 +12,8 @@ from functools import partial
 from typing import Final, Protocol
 
 from pyetcd.errors import EtcdError, Unauthorized
-from pyetcd.http import Handler, Request
+from pyetcd.http import JSON_HEAD, Handler, Request
 from pyetcd.http import error as respond_with_error
-from pyetcd.http.json_body import JSON_HEAD
 from pyetcd.http.long_form import decode_first, is_long
 from pyetcd.http.response import TOO_MANY_REQUESTS
 from pyetcd.scheduler import Client, Scheduler

@@ -10,8 +10,8 @@ import re
 from functools import partial
 from typing import Final
 
-from pyetcd.http import Request, error
-from pyetcd.http.json_body import JSON_HEAD, BadBody, answer_message, read_field, to_texts
+from pyetcd.http import JSON_HEAD, Request, error
+from pyetcd.http.json_body import BadBody, answer_message, read_field, to_texts
 from pyetcd.parsers.urls import UrlError, Urls, parse_urls
 from pyetcd.server.membership import (
     IdExists,

@@ -8,8 +8,7 @@ from typing import Final
 from pyetcd.authentication.open_access import GUESTS_ARE_ADMITTED, V2_IS_OPEN
 from pyetcd.authentication.passwords import Passwords
 from pyetcd.errors import EtcdError, RaftInternal
-from pyetcd.http import Handler, Request, Route
-from pyetcd.http.json_body import JSON_HEAD
+from pyetcd.http import JSON_HEAD, Handler, Request, Route
 from pyetcd.monitoring.activity import Activity
 from pyetcd.monitoring.metric import Metric
 from pyetcd.server.server import MemberServer

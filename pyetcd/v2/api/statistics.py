@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from pyetcd.http import TEXT_PLAIN, Request
-from pyetcd.http.json_body import JSON_HEAD, answer_message
+from pyetcd.http import JSON_HEAD, TEXT_PLAIN, Request
+from pyetcd.http.json_body import answer_message
 from pyetcd.server.server import MemberServer
 from pyetcd.v2.stats import leader_document, self_document
 from pyetcd.v2.store import Store

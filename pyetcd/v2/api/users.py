@@ -13,16 +13,8 @@ from typing import Any, Final
 
 from pyetcd.authentication.open_access import GUESTS_ARE_ADMITTED, V3_IS_OPEN
 from pyetcd.errors import go_json
-from pyetcd.http import FormError, Handler, Request, method_not_allowed, read_form
-from pyetcd.http.json_body import (
-    JSON_HEAD,
-    BadBody,
-    answer_message,
-    fields_of,
-    read_value,
-    to_text,
-    to_texts,
-)
+from pyetcd.http import JSON_HEAD, FormError, Handler, Request, method_not_allowed, read_form
+from pyetcd.http.json_body import BadBody, answer_message, fields_of, read_value, to_text, to_texts
 from pyetcd.server.budget import OverBudget
 from pyetcd.server.permission_changes import PermissionChanges
 from pyetcd.server.server import MemberServer

@@ -6,7 +6,7 @@ from itertools import islice
 from types import MappingProxyType
 from typing import Final
 
-from pyetcd.http import Request, StreamedResponse
+from pyetcd.http import JSON_HEAD, Request, StreamedResponse
 from pyetcd.http.budget import Account
 from pyetcd.http.outbox import UNREAD_SECONDS
 from pyetcd.scheduler import Scheduler, Timer, Work
@@ -34,7 +34,6 @@ from pyetcd.v3.transport.deadline import timeout_seconds
 from pyetcd.v3.transport.json_lines import JsonLines
 from pyetcd.v3.transport.pacing import STEP_BYTES, send_paced, write_paced
 
-_JSON_HEAD: Final = b"Content-Type: application/json\r\n"
 # The HTTP status for each gRPC code. All other codes map to 500.
 _STATUSES: Final = {
     INVALID_ARGUMENT: 400,
@@ -199,7 +198,7 @@ class HttpCall:
             else:
                 self._count_sent(size)
                 self._end(OK)
-                self._request.respond(200, _JSON_HEAD, b"".join(first))
+                self._request.respond(200, JSON_HEAD, b"".join(first))
                 return
         self._request.is_finite = True
         stream = self._start_stream(200)
@@ -270,7 +269,7 @@ class HttpCall:
 
     def _start_stream(self, status: int) -> StreamedResponse:
         if self._stream is None:
-            self._stream = self._request.start_stream(status, _JSON_HEAD, self._on_disconnect)
+            self._stream = self._request.start_stream(status, JSON_HEAD, self._on_disconnect)
             self._stream.is_finite = self._request.is_finite
             self._stream.patience_seconds = self.patience_seconds
         return self._stream
@@ -312,7 +311,7 @@ class HttpCall:
 
 def respond_with_error(request: Request, error: V3Error) -> None:
     """Send an error as the whole response."""
-    request.respond(_status_of(error.code), _JSON_HEAD, _error_json(error))
+    request.respond(_status_of(error.code), JSON_HEAD, _error_json(error))
 
 
 def _status_of(code: int) -> int:

@@ -21,8 +21,7 @@ from pyetcd.http import (
     ListenError,
     Request,
     StreamedResponse,
-    bind_tcp,
-    bind_unix,
+    bind,
 )
 from pyetcd.http.outbox import MAX_BACKLOG_BYTES
 from pyetcd.testing.certificates import Authority
@@ -86,11 +85,11 @@ def test_listener_serves_several_sockets(
             seen.append(got.remote_address)
             got.respond(200, b"", b"hi")
 
-        first, second = bind_tcp("127.0.0.1", 0), bind_tcp("127.0.0.1", 0)
+        first, second = bind("127.0.0.1", 0), bind("127.0.0.1", 0)
         path = str(tmp_path / "sock")
         ports = [bound.getsockname()[1] for bound in (first, second)]
         async with serving(handler, first, second) as listener:
-            await listener.start(bind_unix(path))
+            await listener.start(bind(path))
             for port in ports:
                 assert (await ask(port, CLOSING))[0].body == b"hi"
             reader, writer = await asyncio.open_unix_connection(path)
@@ -110,7 +109,7 @@ def test_connection_above_limit_is_closed_at_once(
     run: Callable[[Awaitable[None]], None], caplog: pytest.LogCaptureFixture
 ) -> None:
     async def main() -> None:
-        bound = bind_tcp("127.0.0.1", 0)
+        bound = bind("127.0.0.1", 0)
         port = bound.getsockname()[1]
         limits = Limits(connections=1)
         listener = Listener(answer_with(200), clock=lambda: 0.0, limits=limits)
@@ -134,7 +133,7 @@ def test_client_can_read_refusal_after_pipelined_answers(
     run: Callable[[Awaitable[None]], None],
 ) -> None:
     async def main() -> None:
-        bound = bind_tcp("", 0)
+        bound = bind("", 0)
         async with serving(answer_with(200, b"hi"), bound) as listener:
             port = bound.getsockname()[1]
             responses = await ask(port, request() * 50 + b"nonsense\r\n\r\n" + b"x" * 300_000)
@@ -161,7 +160,7 @@ def test_close_ends_streams_and_waits_for_answers(
             if kept and streams:
                 started.set()
 
-        bound = bind_tcp("127.0.0.1", 0)
+        bound = bind("127.0.0.1", 0)
         async with serving(handler, bound) as listener:
             port = bound.getsockname()[1]
             _, idle = await asyncio.open_connection("127.0.0.1", port)
@@ -184,7 +183,7 @@ def test_close_drops_unanswered_requests_after_grace(
 ) -> None:
     async def main() -> None:
         started = asyncio.Event()
-        bound = bind_tcp("127.0.0.1", 0)
+        bound = bind("127.0.0.1", 0)
         async with serving(lambda _: started.set(), bound) as listener:
             _, writer = await asyncio.open_connection("127.0.0.1", bound.getsockname()[1])
             writer.write(request())
@@ -202,7 +201,7 @@ def test_busy_client_gets_an_answer_before_its_connection_closes(
     """Otherwise, it would not know whether its request was executed."""
 
     async def main() -> None:
-        bound = bind_tcp("127.0.0.1", 0)
+        bound = bind("127.0.0.1", 0)
         async with serving(answer_with(200), bound) as listener:
             reader, writer = await asyncio.open_connection(*bound.getsockname())
             writer.write(request())
@@ -234,7 +233,7 @@ def test_close_refuses_requests_of_connecting_client(
                 late.append(got)
             got.respond(200, b"", b"hi")
 
-        bound = bind_tcp("127.0.0.1", 0)
+        bound = bind("127.0.0.1", 0)
         async with serving(handler, bound) as listener:
             with socket.create_connection(bound.getsockname()) as client:
                 client.setblocking(False)
@@ -260,7 +259,7 @@ def test_reset_by_client_notifies_waiting_request(run: Callable[[Awaitable[None]
             got.on_disconnect = gone.set
             started.set()
 
-        bound = bind_tcp("127.0.0.1", 0)
+        bound = bind("127.0.0.1", 0)
         async with serving(handler, bound) as listener:
             _, writer = await asyncio.open_connection("127.0.0.1", bound.getsockname()[1])
             writer.write(request())
@@ -283,7 +282,7 @@ def test_real_transport_reports_buffer_of_slow_client(
             streams.append(got.start_stream(200, b"", gone.set))
             started.set()
 
-        bound = bind_tcp("127.0.0.1", 0)
+        bound = bind("127.0.0.1", 0)
         async with serving(handler, bound) as listener:
             with socket.create_connection(bound.getsockname()) as client:
                 client.sendall(request())
@@ -302,7 +301,7 @@ def test_real_transport_reports_buffer_of_slow_client(
 
 def test_listener_survives_lack_of_file_descriptors() -> None:
     async def main() -> None:
-        bound = bind_tcp("127.0.0.1", 0)
+        bound = bind("127.0.0.1", 0)
         async with serving(answer_with(200, b"hi"), bound) as listener:
             address = bound.getsockname()
             soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
@@ -330,7 +329,7 @@ def test_timer_runs_until_close(
     run: Callable[[Awaitable[None]], None],
 ) -> None:
     async def main() -> None:
-        async with serving(answer_with(200), bind_tcp("127.0.0.1", 0)) as listener:
+        async with serving(answer_with(200), bind("127.0.0.1", 0)) as listener:
             timer = listener._timer
             assert timer is not None
             listener._fire(asyncio.get_running_loop())
@@ -344,11 +343,11 @@ def test_timer_runs_until_close(
 
 
 def test_bind_to_used_address_names_it() -> None:
-    with bind_tcp("127.0.0.1", 0) as bound:
+    with bind("127.0.0.1", 0) as bound:
         bound.listen()
         port = bound.getsockname()[1]
         with pytest.raises(ListenError) as raised:
-            bind_tcp("127.0.0.1", port)
+            bind("127.0.0.1", port)
     assert str(raised.value) == f"listen tcp 127.0.0.1:{port}: bind: address already in use"
 
 
@@ -357,7 +356,7 @@ def test_bind_without_file_descriptors_names_reason() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (0, hard))
     try:
         with pytest.raises(ListenError) as raised:
-            bind_tcp("::1", 80)
+            bind("::1", 80)
     finally:
         resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
     assert str(raised.value) == "listen tcp [::1]:80: socket: too many open files"
@@ -373,12 +372,12 @@ def test_bind_without_file_descriptors_names_reason() -> None:
 )
 def test_bind_to_invalid_address_names_reason(host: str, text: str) -> None:
     with pytest.raises(ListenError) as raised:
-        bind_tcp(host, 0)
+        bind(host, 0)
     assert str(raised.value) == text
 
 
 def test_bind_sets_reuse_and_keepalive_options() -> None:
-    with bind_tcp("127.0.0.1", 0) as bound:
+    with bind("127.0.0.1", 0) as bound:
         bound.listen()
         assert bound.getsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR) == 1
         with socket.create_connection(bound.getsockname()), bound.accept()[0] as accepted:
@@ -390,17 +389,17 @@ def test_bind_sets_reuse_and_keepalive_options() -> None:
 
 def test_bind_unix_replaces_abandoned_socket_only(tmp_path: Path) -> None:
     path = str(tmp_path / "sock")
-    bind_unix(path).close()
-    with bind_unix(path) as bound:
+    bind(path).close()
+    with bind(path) as bound:
         bound.listen()
         with pytest.raises(ListenError) as raised:
-            bind_unix(path)
+            bind(path)
     assert str(raised.value) == f"listen unix {path}: bind: address already in use"
 
 
 def test_bind_unix_in_missing_directory_names_reason(tmp_path: Path) -> None:
     with pytest.raises(ListenError, match="bind: no such file or directory"):
-        bind_unix(str(tmp_path / "none" / "sock"))
+        bind(str(tmp_path / "none" / "sock"))
 
 
 def test_client_without_tls_handshake_is_dropped(
@@ -412,7 +411,7 @@ def test_client_without_tls_handshake_is_dropped(
     client = ssl.create_default_context(cafile=authority.path)
 
     async def main() -> None:
-        patient, strict = bind_tcp("127.0.0.1", 0), bind_tcp("127.0.0.1", 0)
+        patient, strict = bind("127.0.0.1", 0), bind("127.0.0.1", 0)
         async with serving(answer_with(200, b"hi")) as listener:
             await listener.start(patient, ssl=server)
             monkeypatch.setattr("pyetcd.http.listener.HANDSHAKE_SECONDS", 0.05)
@@ -453,7 +452,7 @@ def test_log_names_the_client_and_the_side_that_refuses(
                 client.recv(1)
 
     async def main() -> None:
-        bound = bind_tcp("127.0.0.1", 0)
+        bound = bind("127.0.0.1", 0)
         port = bound.getsockname()[1]
         async with serving(answer_with(200)) as listener:
             await listener.start(bound, ssl=certificates.server)
@@ -471,9 +470,9 @@ def test_log_names_the_client_and_the_side_that_refuses(
 
 def test_second_listener_on_an_address_is_refused(run: Callable[[Awaitable[None]], None]) -> None:
     async def scenario() -> None:
-        first = bind_tcp("127.0.0.1", 0)
+        first = bind("127.0.0.1", 0)
         # Both are bound before the first one listens, which the kernel allows.
-        second = bind_tcp("127.0.0.1", first.getsockname()[1])
+        second = bind("127.0.0.1", first.getsockname()[1])
         async with serving(answer_with(200), first):
             with (
                 second,

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from pyetcd.http import Listener, Request, bind_tcp
+from pyetcd.http import Listener, Request, bind
 from tests.http import request
 
 RESPONSE_BYTES = 6 << 20
@@ -17,7 +17,7 @@ def respond(request: Request) -> None:
 
 
 async def bytes_taken_by_the_kernel() -> int:
-    listener, bound = Listener(respond, clock=lambda: 0.0), bind_tcp("127.0.0.1", 0)
+    listener, bound = Listener(respond, clock=lambda: 0.0), bind("127.0.0.1", 0)
     await listener.start(bound)
     try:
         with socket.socket() as client:

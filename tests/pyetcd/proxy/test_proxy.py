@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 from aiohttp.test_utils import unused_port
 
-from pyetcd.http import Listener, bind_tcp
+from pyetcd.http import Listener, bind
 from pyetcd.proxy.cluster_file import ClusterFile
 from pyetcd.proxy.endpoints import MemberEndpoints
 from pyetcd.proxy.forwarding import Relay, TimeLimits
@@ -70,7 +70,7 @@ async def forwarder_of(
         drops_cors=drops_cors,
     )
     listener = Listener(forwarder.handle, clock=lambda: 0.0, on_crash=crashes.append)
-    bound = bind_tcp("127.0.0.1", 0)
+    bound = bind("127.0.0.1", 0)
     await listener.start(bound)
     try:
         yield bound.getsockname()[1], forwarder

@@ -7,8 +7,7 @@ import sys
 import pytest
 
 from pyetcd.client.lines import keep_alive
-from pyetcd.http import detect_lost_peer
-from pyetcd.system.socket_options import try_options
+from pyetcd.system.socket_options import detect_lost_peer, try_options
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the number is that of Linux")

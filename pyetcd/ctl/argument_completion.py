@@ -6,18 +6,17 @@ import re
 from collections.abc import Iterable, Mapping
 from contextlib import aclosing
 from typing import Final
-from urllib.parse import quote
 
 import click
 from click.core import ParameterSource
 from click.shell_completion import CompletionItem
 
 from pyetcd.client.errors import ClientError
-from pyetcd.client.request import EndpointRequest, json_object
 from pyetcd.ctl.settings import Failed, Settings
 from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.connection import ClusterClient, connect_directly, find_now, run_directly
 from pyetcd.ctl.v3.listing import child_name, children
+from pyetcd.ctl.v3.other_api import read_v2_node
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, SortOrder
 
 _CONTROL: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
@@ -109,10 +108,7 @@ async def _others(cluster: ClusterClient, usage: str) -> Mapping[str, str | None
 
 async def _v2_keys(cluster: ClusterClient, word: str) -> Iterable[str]:
     """Return the v2 keys in the directory that contains a partial key."""
-    user = cluster.endpoints.credentials
-    cluster.endpoints.authorization = user.header() if user else ""
     directory = posixpath.dirname("/" + word.lstrip("/"))
-    answer = await cluster.endpoints.send(EndpointRequest("GET", f"/v2/keys{quote(directory)}"))
-    nodes = json_object(answer.body).get("node", {}).get("nodes", [])
+    nodes = (await read_v2_node(cluster, directory)).get("nodes", [])
     keys = [node["key"] + ("/" if node.get("dir") else "") for node in nodes]
     return keys if word.startswith("/") else [key.lstrip("/") for key in keys]

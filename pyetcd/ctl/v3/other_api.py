@@ -1,5 +1,6 @@
 """Tells the user of a v3 command when the key they want is in the separate v2 keyspace."""
 
+from typing import Any
 from urllib.parse import quote
 
 from pyetcd.client.errors import ClientError
@@ -14,18 +15,26 @@ async def note_on_v2(cluster: ClusterClient, key: bytes, command: str) -> str:
     `command` is the v2 command to suggest.
     """
     path = "/" + key.decode(errors="surrogateescape").strip("/\0")
-    request = EndpointRequest("GET", f"/v2/keys{quote(path, errors='surrogateescape')}")
-    user = cluster.endpoints.credentials
-    # The v2 API takes passwords, not tokens. No request follows, so the token is not restored.
-    cluster.endpoints.authorization = user.header() if user else ""
     try:
-        answer = await cluster.endpoints.send(request)
-        node = json_object(answer.body).get("node") if answer.status == 200 else None
+        node = await read_v2_node(cluster, path)
     except ClientError:
         return ""
-    if not isinstance(node, dict) or (node.get("dir") and not node.get("nodes")):
+    if not node or (node.get("dir") and not node.get("nodes")):
         return ""
     if node.get("dir"):
         command = {"get": "ls", "rm": "rm --recursive"}[command]
     typed = f"ETCDCTL_API=2 pyetcdctl {command} {shell.quote(path)}"
     return f"Note: the v2 API, which has separate keys, has {path}; run: {typed}"
+
+
+async def read_v2_node(cluster: ClusterClient, path: str) -> dict[str, Any]:
+    """Return a key or directory of the v2 API, or {} if there is none. Raises ClientError.
+
+    This must be the client's last request, because it replaces the v3 token with the password.
+    """
+    user = cluster.endpoints.credentials
+    cluster.endpoints.authorization = user.header() if user else ""
+    request = EndpointRequest("GET", f"/v2/keys{quote(path, errors='surrogateescape')}")
+    answer = await cluster.endpoints.send(request)
+    node = json_object(answer.body).get("node") if answer.status == 200 else None
+    return node if isinstance(node, dict) else {}

@@ -10,7 +10,7 @@ import pytest
 from click.shell_completion import ShellComplete
 
 from pyetcd.client import Put
-from pyetcd.ctl.main import pyetcdctl
+from pyetcd.ctl.main import pyetcdctl, run
 from pyetcd.testing import Server
 
 
@@ -38,6 +38,15 @@ def test_keys_are_completed_folder_by_folder(etcd: Server) -> None:
     assert proposed("get", "--endpoints", etcd.url, "/many/") == ["/many/1", "/many/2/"]
     assert proposed("get", "-w", "f") == ["fields"]
     assert proposed(*get[:2], "put", "relative/key", "/m") == []
+
+
+def test_v2_keys_are_completed(etcd: Server) -> None:
+    endpoints = ["--endpoints", etcd.url]
+    assert run([*endpoints, "set", "/app/name", "1"]) == 0
+    assert proposed(*endpoints, "ls", "/a") == ["/app/"]
+    assert proposed(*endpoints, "ls", "app/") == ["app/name"]
+    assert proposed(*endpoints, "ls", "/missing/") == []
+    assert proposed(*endpoints, "ls", "/\udcff/") == []
 
 
 def test_names_and_words_are_completed(etcd: Server) -> None:

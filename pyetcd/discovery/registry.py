@@ -1,6 +1,5 @@
 """Handles requests for tokens, which are directories in an etcd v2 store."""
 
-import base64
 import json
 import logging
 import re
@@ -11,6 +10,7 @@ from contextlib import asynccontextmanager, closing
 from typing import Final
 from urllib.parse import unquote, urlencode, urlsplit
 
+from pyetcd.client.endpoints import Credentials
 from pyetcd.discovery.options import Options
 from pyetcd.http import TEXT_PLAIN, FormError, Request, read_form
 from pyetcd.http.json_body import answer_message
@@ -102,9 +102,8 @@ class Registry:
         self._base = f"{parts.scheme}://{host}{parts.path.rstrip('/')}{REGISTRY}"
         self._authorization: tuple[tuple[str, str], ...] = ()
         if parts.username is not None:
-            pair = f"{unquote(parts.username)}:{unquote(parts.password or '')}"
-            coded = base64.b64encode(pair.encode()).decode()
-            self._authorization = (("Authorization", f"Basic {coded}"),)
+            user = Credentials(unquote(parts.username), unquote(parts.password or ""))
+            self._authorization = (("Authorization", user.header()),)
         self._options = options
         self._relay = relay
         self._new_tokens = Rate(options.per_minute, clock)

@@ -1,15 +1,15 @@
 """Cross-origin requests from browsers: `--cors` and `--host-whitelist`.
 
 A web page can send requests to any server that the browser can reach, including one on the loopback
-interface. The browser hides the responses from other origins unless they are explicitly allowed,
-but it still submits their forms, so this module rejects cross-origin writes. The origins of all
-cluster members are allowed, because each member's web UI shows the whole cluster.
+interface. The browser hides a cross-origin response from the page unless the server allows access,
+but it still submits the page's forms, so this module rejects cross-origin writes. The origins of
+all cluster members are allowed, because each member's web UI shows the whole cluster.
 
-With DNS rebinding, a foreign page's host name resolves to this server, so its requests appear to be
-same-origin. A page may therefore write only if this server recognizes the host name. The same check
-applies to GET requests of the v3 API, although browsers send no Origin header with them.
+With DNS rebinding, a foreign page's host name resolves to this server, so the page's requests
+appear to be same-origin. A page may therefore write only if this server recognizes the host name.
+The same check applies to v3 GET requests, although browsers send them without an Origin header.
 
-The headers for allowed origins are those of etcd 2.3.8.
+Responses to allowed origins carry the same CORS headers as in etcd 2.3.8.
 """
 
 from collections.abc import Callable, Iterable
@@ -43,9 +43,9 @@ def wrap(
     member_urls: Callable[[], Iterable[str]] = lambda: (),
     has_v3_auth: Callable[[], bool] = lambda: False,
 ) -> Handler:
-    """Wrap a handler with checks of the Origin and Host headers.
+    """Wrap a handler so that it checks the Origin and Host headers.
 
-    `member_urls` returns the client URLs of all members, or none for a proxy. While `has_v3_auth`
+    `member_urls` returns the client URLs of all members; a proxy omits it. While `has_v3_auth`
     returns true, v3 GET requests skip the DNS rebinding check, because a foreign page has no token.
     """
     if ANY in origins:
@@ -87,9 +87,9 @@ def wrap(
 
 
 def allow_options(routes: Iterable[Route], other_paths: Handler = not_found) -> list[Route]:
-    """Return routes that also respond to OPTIONS on any path, with an empty 200.
+    """Extend the routes so that an OPTIONS request for any path gets an empty 200 response.
 
-    `other_paths` handles all other requests whose path matches no route.
+    `other_paths` handles any other request whose path matches no route.
     """
 
     def answer(request: Request) -> None:
@@ -123,7 +123,7 @@ def _is_own(origin: bytes, request: Request) -> bool:
 
 class _Site(NamedTuple):
     scheme: str
-    # "localhost" for all names and addresses of the loopback interface.
+    # The host name or IP address. Loopback addresses are normalized to "localhost".
     host: str
     port: int | None
 

@@ -1,4 +1,4 @@
-"""Writes stream messages to their sockets, a few connections in each event-loop iteration.
+"""Flushes streamed messages to their sockets, a few connections per event-loop iteration.
 
 One change can produce watch events for hundreds of connections, and each write is a system call.
 Spreading the writes out lets other requests run in between. It also batches events: those produced
@@ -13,7 +13,7 @@ from pyetcd.step_size import StepSize
 
 # How many connections to flush per iteration: about a tenth of a millisecond of work
 FLUSHED_PER_ITERATION: Final[StepSize] = 8
-# A flush that has waited this long ignores the limit above, because a busy loop iterates slowly.
+# How long a flush may wait before it bypasses the limit above, since a busy loop iterates slowly
 MAX_DELAY_SECONDS: Final = 0.005
 
 
@@ -34,7 +34,7 @@ class Flushes:
         self._is_scheduled = False
 
     def add(self, flush: Callable[[], None]) -> None:
-        """Call `flush` in one of the next iterations."""
+        """Queue `flush` to be called in an upcoming event-loop iteration."""
         self._waiting.append((self._clock() + MAX_DELAY_SECONDS, flush))
         self._schedule()
 

@@ -10,9 +10,9 @@ from typing import Final, TypeAlias
 from pyetcd.http.request import Request
 
 FORM_TYPE: Final = b"application/x-www-form-urlencoded"
-# Go reads forms in the bodies of these methods only.
+# The only methods for which Go parses the body as a form
 FORM_METHODS: Final = frozenset((b"PUT", b"POST", b"PATCH"))
-# The largest form that Go reads.
+# The maximum size of a form body, as in Go
 FORM_BYTES: Final = 10 << 20
 # Bounds the memory and time spent on a form. No request needs more than a dozen fields.
 MAX_FIELDS: Final = 1000
@@ -44,9 +44,9 @@ class BadEscape(FormError):
 
 
 def read_form(request: Request) -> Fields:
-    """Return the fields of the body, followed by those of the query. Raises FormError.
+    """Return the form fields in the body and the query. Raises FormError if either is invalid.
 
-    If a field is repeated, its first value takes precedence.
+    Values from the body come first. If a field is repeated, its first value takes precedence.
     """
     decoded = request.form
     if decoded is not None:
@@ -63,7 +63,10 @@ def read_form(request: Request) -> Fields:
 
 
 def has_form(request: Request) -> bool:
-    """Return whether the body is a form. Raises FormError."""
+    """Return whether the body is a form.
+
+    Raises FormError if the content type is malformed or the form is too large.
+    """
     if request.method not in FORM_METHODS:
         return False
     content_type = request.header(b"content-type")
@@ -75,7 +78,7 @@ def has_form(request: Request) -> bool:
 
 
 def add_fields(fields: Fields, encoded: bytes) -> None:
-    """Add the fields of an encoded form. Raises FormError."""
+    """Decode a URL-encoded form into `fields`. Raises FormError if the form is invalid."""
     for pair in split_fields(encoded):
         if pair:
             name, _, value = pair.partition(b"=")
@@ -85,7 +88,7 @@ def add_fields(fields: Fields, encoded: bytes) -> None:
 
 
 def split_fields(encoded: bytes) -> list[bytes]:
-    """Split an encoded form at each `&` and `;`. Some parts can be empty. Raises FormError."""
+    """Split a form at `&` and `;`, keeping empty parts. Raises FormError above MAX_FIELDS parts."""
     if 0x3B in encoded:  # ";"
         encoded = encoded.translate(_SEPARATORS)
     pairs = encoded.split(b"&", MAX_FIELDS)
@@ -102,12 +105,12 @@ def add_field(fields: Fields, name: bytes, value: bytes) -> None:
 
 
 def unquote_field(text: bytes) -> bytes:
-    """Decode a name or value of a form. Raises BadEscape."""
+    """Decode a form field's name or value. Raises BadEscape if a percent escape is malformed."""
     return unquote(text.translate(_SPACES) if 0x2B in text else text)  # "+"
 
 
 def unquote(text: bytes) -> bytes:
-    """Decode percent escapes. Raises BadEscape."""
+    """Decode percent escapes. Raises BadEscape if any is malformed."""
     if 0x25 not in text:  # "%"
         return text
     # Convert to quoted-printable, which uses "=" where URLs use "%", because its decoder is written

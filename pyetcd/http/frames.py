@@ -1,4 +1,4 @@
-"""The frames of HTTP/2 (RFC 9113)."""
+"""Constants and helpers for building and validating HTTP/2 frames (RFC 9113)."""
 
 from typing import Final
 
@@ -48,7 +48,8 @@ INITIAL_WINDOW_SIZE: Final = 4
 MAX_FRAME_SIZE: Final = 5
 MAX_HEADER_LIST_SIZE: Final = 6
 
-# Stream IDs are kept in their four-byte wire format, which sorts numerically.
+# Stream 0, which stands for the whole connection. Stream IDs are kept in their four-byte wire
+# format, which sorts numerically.
 CONNECTION: Final = b"\x00\x00\x00\x00"
 
 
@@ -88,7 +89,7 @@ def number(value: int) -> bytes:
 
 
 def check_control_frame(kind: int, flags: int, stream_id: bytes, size: int) -> None:
-    """Raise Http2Error if a frame's type, stream or size is invalid for a client."""
+    """Raise Http2Error if a client's control frame has an invalid type, stream ID or size."""
     if kind == WINDOW_UPDATE:
         if size != 4:
             raise _wrong_size("WINDOW_UPDATE")
@@ -110,7 +111,7 @@ def check_control_frame(kind: int, flags: int, stream_id: bytes, size: int) -> N
 
 
 def invalid(name: str) -> Http2Error:
-    """Return the error for a frame whose stream or content is wrong."""
+    """Return the error for a frame with an invalid stream ID or payload."""
     return Http2Error(PROTOCOL_ERROR, f"invalid {name} frame")
 
 
@@ -119,7 +120,7 @@ def _wrong_size(name: str) -> Http2Error:
 
 
 def without_padding(payload: bytes) -> bytes:
-    """Return the payload of a padded frame. Raises Http2Error."""
+    """Strip the padding from a frame's payload. Raises Http2Error if the pad length is invalid."""
     if not payload or payload[0] >= len(payload):
         raise Http2Error(PROTOCOL_ERROR, "invalid padding")
     return payload[1 : len(payload) - payload[0]]

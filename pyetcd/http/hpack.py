@@ -12,24 +12,24 @@ from mypy_extensions import i64
 from pyetcd.http.budget import HEADER_FIELD_BYTES
 
 Field: TypeAlias = tuple[bytes, bytes]
-# A field inside the decoder, which compares fields by identity. The type has a variable length
-# because mypyc would copy a fixed-length tuple, losing its identity.
+# The decoder's representation of a field, compared by identity. It is declared with a variable
+# length because mypyc would copy a fixed-length tuple, losing its identity.
 _Entry: TypeAlias = tuple[bytes, ...]
 
 # The header that carries a gRPC call's deadline. Its value differs in every request, so the decoder
 # keeps it separate, which lets consecutive requests share all their other headers.
 TIMEOUT: Final = b"grpc-timeout"
-# The size of the dynamic tables. A client may choose a smaller one for the fields that it receives.
+# The maximum size of a dynamic table. A client may set a lower limit for response headers.
 TABLE_BYTES: Final = 4096
 # The limit on the decoded headers of one request. Limiting the encoded size is not enough, since a
 # block of a few kilobytes can refer to the same long field a thousand times.
 HEADER_BYTES: Final = 64 << 10
 # The overhead that is added to the size of each field (RFC 7541 4.1)
 _FIELD_OVERHEAD: Final = 32
-# Limits on the fields that the encoder adds to its table, low enough that none is ever evicted
+# The maximum number and size of fields in the encoder's table, low enough to rule out evictions
 _MAX_INDEXED_FIELDS: Final = 16
 _MAX_INDEXED_BYTES: Final = 128
-# The limit on the bits in an integer's continuation bytes, each of which carries seven
+# The maximum number of bits in an integer's continuation bytes, which carry seven bits each
 _MAX_SHIFT: Final = 28
 
 _STATIC_TABLE: Final[tuple[_Entry, ...]] = (
@@ -113,7 +113,7 @@ def _huffman_codes() -> dict[int, int]:
 
 
 _CODES: Final = _huffman_codes()
-# The valid paddings after the last code: up to seven 1 bits, again with the leading marker bit
+# The valid paddings after the last code: up to seven 1 bits, plus the marker bit used in `_CODES`
 _PADDINGS: Final = frozenset((2 << count) - 1 for count in range(8))
 _TOO_LONG: Final = 1 << max(_HUFFMAN)
 
@@ -177,9 +177,9 @@ class Decoder:
         self._valid_headers: dict[bytes, bytes] | None = None
 
     def decode(self, block: bytes) -> dict[bytes, bytes]:
-        """Return the headers of a complete block, except for TIMEOUT. Raises HeaderError.
+        """Decode a complete header block. Raises HeaderError if it is malformed.
 
-        The caller must not modify the result. If a name is repeated, its first value is used.
+        The result omits TIMEOUT and must not be modified. A repeated name keeps its first value.
         """
         if block and block == self._last_block:
             self.new_bytes = 0
@@ -243,7 +243,7 @@ class Decoder:
         return headers
 
     def _read_fields(self, block: bytes) -> list[_Entry]:
-        """Return all fields of a block, and update the table. Raises HeaderError."""
+        """Return a block's fields and update the table. Raises HeaderError on malformed input."""
         fields: list[_Entry] = []
         table = self._table
         position: i64 = 0
@@ -331,7 +331,7 @@ class Encoder:
     """
 
     def __init__(self) -> None:
-        # The dynamic table. It only grows, and never so far that the client would evict a field.
+        # The dynamic table, kept small enough that the client never has to evict a field
         self._table: list[Field] = []
         self._max_fields = _MAX_INDEXED_FIELDS
         # Caches blocks that consist only of table references, until the table changes.
@@ -436,7 +436,7 @@ def _read_text(data: bytes, position: i64) -> tuple[bytes, i64]:
 
 
 def decode_huffman(data: bytes) -> bytes:
-    """Decode a Huffman-coded string. Raises HeaderError."""
+    """Decode a Huffman-coded string. Raises HeaderError if a code or the padding is invalid."""
     text: list[bytes] = []
     state = _STATES[1]
     for position in range(len(data)):

@@ -62,22 +62,22 @@ from pyetcd.step_size import StepSize
 # Creates the stream for a new request, or returns None to leave it to the HTTP/1.1 handlers.
 OpenStream: TypeAlias = Callable[[Streams, bytes, dict[bytes, bytes]], Http2Stream | None]
 
-# New requests wait while this many cancelled requests are still running. Otherwise, a client could
-# start unlimited work by cancelling each request immediately.
+# How many cancelled requests may still be running before new requests have to wait. Without this
+# limit, a client could start unlimited work by cancelling each request immediately.
 _MAX_ABANDONED: Final = 1000
 # The limit on empty DATA frames per event-loop iteration
 _MAX_EMPTY_FRAMES: Final = 1000
 # The number of requests that one connection may start per event-loop iteration
 _REQUESTS_PER_ITERATION: Final[StepSize] = 128
-# The input processed per iteration; the rest is deferred, because uvloop can read megabytes at
-# once. Applications add to `Streams.read_bytes` for work that the input size does not reflect.
+# How many bytes of input to process per iteration, since uvloop can read megabytes at once. The
+# rest is deferred. Applications add to `Streams.read_bytes` to account for any extra work.
 _READ_BYTES_PER_ITERATION: Final[StepSize] = 256 << 10
-# The bytes that each frame, and each opened or cancelled request, add to `Streams.read_bytes`
+# The extra cost added to `Streams.read_bytes` per frame, and per opened or cancelled request
 _FRAME_COST: Final = 64
 _HEAD_COST: Final = 1 << 10
 # The limit on an encoded header block. A larger one closes the connection.
 _MAX_BLOCK_BYTES: Final = 256 << 10
-# How long the acknowledgement of a PING may wait for other output
+# How long a PING acknowledgement may be delayed so that it can share a write with other output
 _PONG_SECONDS: Final = 0.02
 # The response to a request whose headers exceed HEADER_BYTES
 _TOO_LARGE: Final[tuple[Field, ...]] = ((b":status", b"431"),)
@@ -113,7 +113,7 @@ class Http2Connection:
         self._ignores_input = False
         # The highest stream ID that the client has opened
         self._highest = CONNECTION
-        # For an incomplete header block: its stream ID, and its flags followed by its fragments
+        # An incomplete header block: its stream ID, and a buffer with its flags and fragments
         self._continued = b""
         self._block = bytearray()
         # Bytes received since the last WINDOW_UPDATE for the connection
@@ -123,8 +123,8 @@ class Http2Connection:
         self._waiting: deque[Http2Stream] = deque()
         self._reading_paused = False
         self._empty_frames = 0
-        # The pending PING acknowledgement. While a stream is open, it waits for the next write,
-        # because gRPC clients send a PING after most messages.
+        # The pending PING acknowledgement. While any stream is open, it is held until the next
+        # write, because gRPC clients send a PING after most messages.
         self._pong = b""
         self._has_pong_timer = False
         # Whether the client has been told to use another connection
@@ -154,7 +154,7 @@ class Http2Connection:
             self.shut_down()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Cancel all requests; a reset by the client is not an error."""
+        """Cancel all requests. `exc` is ignored, since a reset by the client is not an error."""
         self._ignores_input = True
         self._waiting.clear()
         self._connections.open.discard(self)
@@ -188,7 +188,7 @@ class Http2Connection:
             if self._has_preface:
                 position = self._read_frames(data, position)
             if self._has_deferred:
-                # Avoid a copy, because draining the buffer can take thousands of iterations.
+                # Keep an offset to avoid copying, since draining can take thousands of iterations.
                 self._partial, self._position = data, position
             elif position < len(data):
                 self._partial, self._position = data[position:], 0
@@ -200,7 +200,7 @@ class Http2Connection:
             self._crash(bug)
 
     def _count_input(self) -> None:
-        """Charge for input that is kept for later: frames, and an incomplete header block."""
+        """Charge the account for unprocessed frames and any incomplete header block."""
         size = len(self._partial) + len(self._block)
         change, self._input_bytes = size - self._input_bytes, size
         self._account.charge(change)
@@ -244,7 +244,7 @@ class Http2Connection:
             self.abort()
 
     def _is_stalled(self) -> bool:
-        """Return whether the client has stopped reading, and no open stream would time it out."""
+        """Return whether the client has stopped reading and no stream's timeout applies."""
         streams = self._streams
         return streams.is_paused and not streams.open and not self._account.has_progress
 
@@ -282,7 +282,7 @@ class Http2Connection:
 
     def _begin_iteration(self) -> None:
         self._streams.hold()
-        # Reset the counters here too, because responses sent between iterations add to them.
+        # Reset the counters, because responses sent between iterations also add to them.
         self._started = self._empty_frames = self._streams.read_bytes = 0
 
     def _end_iteration(self) -> None:
@@ -394,7 +394,10 @@ class Http2Connection:
         return len(PREFACE)
 
     def _read_frames(self, data: bytes, position: int) -> int:
-        """Handle all complete frames; return the position after them. Raises Http2Error."""
+        """Handle the complete frames in `data`, and return the position where reading stopped.
+
+        Raises Http2Error if the client violates the protocol.
+        """
         end, streams = len(data), self._streams
         while end - position >= HEAD_BYTES:
             if streams.read_bytes >= _READ_BYTES_PER_ITERATION:
@@ -507,7 +510,10 @@ class Http2Connection:
     def _open(
         self, stream_id: bytes, headers: dict[bytes, bytes], *, is_complete: bool
     ) -> Http2Stream | None:
-        """Return the stream of a new request, or None if it is refused. Raises Http2Error."""
+        """Open a stream for a new request, or return None if the request is refused.
+
+        Raises Http2Error if the stream ID is not valid for a new request.
+        """
         streams, decoder = self._streams, self._streams.decoder
         if stream_id <= self._highest:
             if b":method" in headers:
@@ -537,7 +543,7 @@ class Http2Connection:
             return stream
         stream.on_refused()
         if stream.state == ENDING:
-            # Flow control is blocking the refusal, which would hold uncharged memory, so reset.
+            # Reset the stream, or a refusal blocked by flow control would hold uncharged memory.
             stream.reset_with(ENHANCE_YOUR_CALM)
         return None
 
@@ -582,7 +588,7 @@ class Http2Connection:
             stream.enlarge_window(size)
 
     def _on_last_ping(self) -> None:
-        """Announce the last stream to be served, so that the client retries the rest elsewhere."""
+        """Send the final GOAWAY, so that the client retries unaccepted requests elsewhere."""
         if self._is_shutting_down and not self._is_draining:
             self._is_draining = True
             self._send_goaway(self._highest, NO_ERROR, _SHUTDOWN_TEXT)
@@ -593,6 +599,6 @@ class Http2Connection:
             stream.on_shutdown()
 
     def _check_is_over(self, stream_id: bytes) -> None:
-        """Raise Http2Error if the stream was never opened. Frames for closed ones are ignored."""
+        """Raise Http2Error if the stream was never opened; ignore frames for closed streams."""
         if stream_id > self._highest or stream_id == CONNECTION:
             raise Http2Error(PROTOCOL_ERROR, "frame for a stream that is not open")

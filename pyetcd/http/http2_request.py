@@ -41,7 +41,7 @@ class RequestStream(Http2Stream):
         super().__init__(streams, stream_id, headers)
         self._shared = shared
         self._body = bytearray()
-        # The announced size of the body, or 0
+        # The body size from the Content-Length header, or 0 if unknown
         self._size = 0
         self._incoming: Request | None = None
         self._started: Request | None = None
@@ -74,7 +74,7 @@ class RequestStream(Http2Stream):
         if self._incoming is not None:
             self._body += data
             received = len(self._body)
-            # An upload counts twice its size, because handlers keep a decoded copy of the body.
+            # An upload reserves twice the body size, because handlers keep a decoded copy.
             if received > self._shared.limits.body_bytes:
                 self._refuse(request_head.Refused(413))
             elif not self.hold(len(data)) or (
@@ -83,7 +83,7 @@ class RequestStream(Http2Stream):
                 self.on_refused()
 
     def on_refused(self) -> None:
-        """Refuse a request that has not started, because it exceeds the budget."""
+        """Respond with 429, because the incoming request exceeds the memory budget."""
         self._refuse(request_head.Refused(429, TOO_MANY_REQUESTS))
 
     def on_end(self) -> None:

@@ -1,4 +1,4 @@
-"""The settings of an HTTP/2 connection: those that the server announces, and the client's."""
+"""Defines the server's HTTP/2 settings and applies the client's."""
 
 from typing import Final
 
@@ -47,7 +47,7 @@ GREETING: Final = frame(
 
 
 def apply_settings(streams: Streams, payload: bytes) -> None:
-    """Apply and acknowledge a SETTINGS frame from the client. Raises Http2Error."""
+    """Apply and acknowledge a client's SETTINGS frame. Raises Http2Error if it is invalid."""
     if len(payload) > _MAX_SETTINGS * 6:
         raise Http2Error(ENHANCE_YOUR_CALM, "too many settings")
     for start in range(0, len(payload), 6):
@@ -63,7 +63,7 @@ def apply_settings(streams: Streams, payload: bytes) -> None:
 
 
 def _is_valid(name: int, value: int) -> bool:
-    """Return whether the value is valid, for a setting that the server otherwise ignores."""
+    """Return whether a setting is valid. Used for settings that the server otherwise ignores."""
     if name == MAX_FRAME_SIZE:
         return MAX_PAYLOAD <= value < 1 << 24
     return name != ENABLE_PUSH or value <= 1

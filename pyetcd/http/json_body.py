@@ -11,7 +11,7 @@ from pyetcd.errors import go_json
 from pyetcd.http.request import Request
 from pyetcd.http.response import JSON_HEAD
 
-# The limit on a JSON body. It is low because parsing can multiply the size by a hundred.
+# The maximum size of a JSON body, kept low because parsing it can take 100 times as much memory
 MAX_BYTES: Final = 64 << 10
 # Matches unpaired surrogates, which are replaced with U+FFFD as in Go.
 _SURROGATE: Final = r"[\ud800-\udfff]"
@@ -35,25 +35,24 @@ class BadBody(Exception):
 
 
 def answer_message(request: Request, status: int, message: str, head: bytes = b"") -> None:
-    """Respond with `{"message": ...}` and no newline, as etcd's HTTPError does."""
+    """Respond with `{"message": ...}` without a trailing newline, as etcd's HTTPError does."""
     request.respond(status, JSON_HEAD + head, go_json({"message": message}).encode())
 
 
 def read_field(body: bytes, name: str, *, whole: bool = True, go_type: str = "struct") -> object:
-    """Return a field of the JSON object in the body, or None if missing. Raises BadBody.
+    """Return a field of the JSON object in the body, or None if the field is missing.
 
-    Unless `whole` is set, data after the object is ignored. `go_type` is the type name that etcd
-    uses for the object in error messages.
+    Raises BadBody if the body is invalid. If `whole` is false, data after the object is ignored.
+    `go_type` is the type name that etcd uses for the object in error messages.
     """
     (found,) = fields_of(read_value(body, whole=whole), name, go_type=go_type)
     return found
 
 
 def read_value(body: bytes, *, whole: bool = True) -> object:
-    """Return the JSON value in the body. Raises BadBody.
+    """Parse the body as JSON. Raises BadBody if it is malformed or too large.
 
-    Use `fields_of` to read the objects that it contains. Without `whole`, data after the value is
-    ignored.
+    Use `fields_of` to read objects in the result. If `whole` is false, trailing data is ignored.
     """
     if len(body) > MAX_BYTES:
         raise BadBody("request body too large")
@@ -73,7 +72,10 @@ def read_value(body: bytes, *, whole: bool = True) -> object:
 
 
 def fields_of(value: object, *names: str, go_type: str = "struct") -> list[object]:
-    """Return the named fields of an object, with None for missing ones. Raises BadBody."""
+    """Return the named fields of a JSON object, with None for each missing field.
+
+    Raises BadBody if `value` is neither an object nor null.
+    """
     found: dict[str, object] = {name.casefold(): None for name in names}
     if value is not None:
         if not isinstance(value, tuple):
@@ -132,7 +134,7 @@ def _go_words(error: json.JSONDecodeError, text: str) -> str:
 
 
 def _container(text: str) -> str:
-    """Return Go's name for an item of the innermost array or object that is open in `text`."""
+    """Return Go's term for an item in the innermost unclosed array or object in `text`."""
     opened = []
     for bracket in _BRACKETS.findall(text):
         if bracket in "[{":

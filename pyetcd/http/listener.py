@@ -65,7 +65,7 @@ class Listener:
         open_stream: OpenStream | None = None,
         take_http2: TakeHttp2 | None = None,
     ) -> None:
-        """Exceptions from handlers go to `on_crash`, or by default to the event loop.
+        """Create a listener. Handler exceptions go to `on_crash`, or else to the event loop.
 
         `open_stream` may take over individual HTTP/2 requests. `take_http2` replaces the HTTP/2
         implementation: it takes ownership of every HTTP/2 connection.
@@ -93,8 +93,8 @@ class Listener:
     ) -> None:
         """Start accepting connections on bound sockets. May be called again to add sockets.
 
-        With `ssl`, clients must use TLS unless `requires_tls` is false. Raises ListenError if
-        another socket that was bound concurrently is already listening on the address.
+        If `ssl` is given, clients must use TLS unless `requires_tls` is false. Raises ListenError
+        if another socket was bound to the same address and started listening first.
         """
         loop = asyncio.get_running_loop()
         self._shared.call_soon = loop.call_soon
@@ -110,7 +110,7 @@ class Listener:
                 server = await loop.create_server(
                     connect, sock=bound, backlog=BACKLOG, start_serving=False
                 )
-                # Register the server first, because the next await may be cancelled.
+                # Register the server first, so that `close` finds it if the await is cancelled.
                 self._servers.append(server)
                 await server.start_serving()
             else:
@@ -202,7 +202,7 @@ def _report(error: BaseException) -> None:
 
 
 def bind(host: str, port: int = 0) -> socket.socket:
-    """Bind a TCP port, or a unix socket if `host` is a path. Raises ListenError.
+    """Bind a TCP port, or a unix socket if `host` is a path. Raises ListenError on failure.
 
     Port 0 lets the kernel choose. A stale socket file is replaced.
     """
@@ -217,7 +217,7 @@ def bind(host: str, port: int = 0) -> socket.socket:
 
 
 def _listen(bound: socket.socket) -> None:
-    """Call `listen` explicitly, because uvloop would ignore a failure of its own call."""
+    """Listen on the socket explicitly, because uvloop ignores errors from its own `listen` call."""
     try:
         bound.listen(BACKLOG)
     except OSError as error:

@@ -18,14 +18,14 @@ from pyetcd.http.request import Request
 from pyetcd.scheduler import Work
 from pyetcd.step_size import StepSize
 
-# Longer bodies are decoded in steps: `if is_long(request): scheduler.add(decode_first(...))`.
+# The body size above which a form is decoded in steps
 _LONG_BYTES: Final[StepSize] = 1 << 20
 # How many bytes to decode per step: a few milliseconds of work
 _STEP_BYTES: Final[StepSize] = 512 << 10
 
 
 def is_long(request: Request) -> bool:
-    """Return whether a handler should call `decode_first` instead of `read_form`."""
+    """Return whether a handler should schedule `decode_first` before it calls `read_form`."""
     return len(request.body) > _LONG_BYTES and request.form is None
 
 

@@ -1,12 +1,12 @@
-"""The life cycle of a response stream, for gRPC, the JSON gateway and the v2 API alike.
+"""The life cycle of a response stream, shared by gRPC, the JSON gateway and the v2 API.
 
 An `Outbox` owns the state of one stream, the bytes that its client has not read, and the decision
 to give up on that client. It accepts data only while it is OPEN, and discards data only when it is
 ABORTED, which the client sees as a broken stream. A client therefore receives a prefix of the
 messages without gaps, and a final status only after all of them.
 
-Backpressure is per stream, and `budget.py` limits the sum of all streams. Client sockets do not use
-`TCP_USER_TIMEOUT`, which Linux applies to paused and unreachable clients alike.
+Backpressure is per stream, and `budget.py` limits the total across streams. Client sockets do not
+use `TCP_USER_TIMEOUT`, because Linux would drop paused clients as well as unreachable ones.
 """
 
 from collections import deque
@@ -17,9 +17,9 @@ from mypy_extensions import mypyc_attr
 from pyetcd.http.budget import STALLED_SECONDS, TOO_SLOW, WINDOW_BYTES, Account
 from pyetcd.http.uploads import Upload
 
-# A stream whose producer cannot pause, such as a v2 watch, fails once this much of it is unread.
+# The backlog at which a stream fails. Only producers that cannot pause, like v2 watches, reach it.
 MAX_BACKLOG_BYTES: Final = 16 << 20
-# How long a client may go without reading. Watches use FOREVER: they catch up from the history.
+# How long a client may go without reading. Watches use FOREVER, as they can catch up from history.
 UNREAD_SECONDS: Final = 600
 FOREVER: Final = 1 << 30
 
@@ -46,7 +46,7 @@ _TRANSITIONS: Final[dict[int, dict[int, int]]] = {
 
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Outbox:
-    """The sending side of one response. Each HTTP version has a subclass that writes it.
+    """The sending side of one response. Each HTTP version has its own subclass.
 
     Invariants:
     1. `queued_bytes` is the size of `_queue` from `_position` onward, or 0 if `_queue` is None.
@@ -89,8 +89,8 @@ class Outbox:
         # Whether the client has read any of this stream since the last tick
         self._has_progress = False
         self._is_awaited = False
-        # The messages held back behind the large response, their total size, and the unwritten
-        # bytes of the large response's current message
+        # While a large response is being written: the messages held back behind it, their total
+        # size, and how many bytes of its current message are still to be written
         self._deferred: list[bytes] | None = None
         self._deferred_bytes = 0
         self._missing_bytes = 0
@@ -118,7 +118,7 @@ class Outbox:
         return True
 
     def window_bytes(self) -> int:
-        """Return how far a large response may get ahead of its client."""
+        """Return how many bytes of a large response may be queued before its producer pauses."""
         return WINDOW_BYTES
 
     def on_too_slow(self) -> None:
@@ -137,7 +137,7 @@ class Outbox:
 
     @property
     def is_backlogged(self) -> bool:
-        """Whether to wait for the client to read the pending data before sending more."""
+        """Whether the producer should wait for the client to read before sending more."""
         account = self.account
         if not account.unsent or self.state != OPEN:
             return False
@@ -196,7 +196,7 @@ class Outbox:
         self._paced_bytes = self.queued_bytes
 
     def write_piece(self, data: bytes) -> None:
-        """Queue a piece, so that the streams of a connection are interleaved fairly."""
+        """Always queue the piece, so that a connection's streams are interleaved fairly."""
         self._enqueue(data)
 
     def end_large(self) -> None:
@@ -206,9 +206,10 @@ class Outbox:
             self.write_data(data)
 
     def break_off(self) -> bool:
-        """Abandon the large response and the messages behind it. Return False if there is none.
+        """Abandon the large response, if any, and the messages held back behind it.
 
-        A status cannot follow a partial message, so in that case the stream is reset.
+        Returns False if no large response is in progress. If a message is only partly written, the
+        stream is reset, because a status cannot follow a partial message.
         """
         if self._deferred is None:
             return False
@@ -218,12 +219,12 @@ class Outbox:
         return True
 
     def end_output(self) -> None:
-        """Accept no more data, and call `on_delivered` after the queued data."""
+        """Stop accepting data, and call `on_delivered` once the queue is empty."""
         self.break_off()
         self._advance(_END_DRAINED if self._queue is None else _END)
 
     def give_up(self, reason: str) -> None:
-        """Log the slow client and fail the stream, or reset it if it already has a status."""
+        """Log a warning and fail the stream. A stream that already has a status is reset."""
         if self.state == OPEN or self.state == ENDING:
             self._log_failure(reason)
             self.stalled_seconds = 0
@@ -245,7 +246,7 @@ class Outbox:
         account.warn(text, reason, str(account.unsent))
 
     def hold(self, size: int) -> bool:
-        """Charge memory until `release` or the end of the stream. Return False if refused."""
+        """Charge `size` bytes until `release` or the stream's end. Return False if over budget."""
         if self.state == OPEN or self.state == ENDING:
             if not self.account.admit(size):
                 return False
@@ -260,7 +261,7 @@ class Outbox:
     # --- called by the connection ---
 
     def take(self, limit: int) -> bytes:
-        """Remove and return the next queued bytes. Call `after_take` when they are written."""
+        """Dequeue and return up to `limit` bytes. Call `after_take` once they are written."""
         queue = self._queue
         assert queue is not None, "nothing is queued"
         first, start = queue[0], self._position
@@ -285,7 +286,7 @@ class Outbox:
             self._advance(_DRAIN)
 
     def abort(self) -> bool:
-        """Discard all data of a broken stream. Return False if it had already finished."""
+        """Discard all unsent data. Return False if the stream had already finished."""
         return self._advance(_ABORT)
 
     def tick(self) -> None:
@@ -293,7 +294,7 @@ class Outbox:
         account = self.account
         # A stream that is only queued behind others on a busy connection is not stalled.
         is_moving = self._has_progress or (account.has_progress and self.has_own_window())
-        # Nor is a stream stalled while the server itself is not reading its window updates.
+        # Don't count time in which the server is not reading the client's window updates.
         is_moving = is_moving or account.awaits_slot
         self._has_progress = False
         if self._queue is None:
@@ -312,7 +313,7 @@ class Outbox:
         return deferred
 
     def _advance(self, event: int) -> bool:
-        """Apply an event, and clean up if the new state is final. Return False if it is ignored."""
+        """Apply an event, cleaning up in a final state. Return False if the event is ignored."""
         state = _TRANSITIONS[self.state].get(event)
         if state is None:
             return False

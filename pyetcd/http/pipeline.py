@@ -30,7 +30,7 @@ _CHUNKED: Final = b"Transfer-Encoding: chunked\r\n"
 class Limits(NamedTuple):
     """Limits on the connections, memory and time that clients may use."""
 
-    # Connections beyond this number are closed immediately.
+    # The maximum number of open connections. Further connections are closed immediately.
     connections: int = 1 << 20
     # The size limit on a request head, kept low because a connection can queue many requests
     head_bytes: int = 128 << 10
@@ -40,13 +40,13 @@ class Limits(NamedTuple):
     budget_bytes: int = DEFAULT_BUDGET_BYTES
     # The limit on outstanding requests per connection
     pipelined: int = 32
-    # An idle connection is closed after this time.
+    # How long an idle connection stays open
     idle_seconds: int = 300
     # The timeouts for receiving a head and then a body. The first head is timed from the start of
     # the connection, and later ones from their first byte.
     head_seconds: int = 30
     body_seconds: int = 300
-    # How long a half-closed connection waits for its response, since the client may be gone
+    # How long to wait for a response after a half-close, which may mean that the client is gone
     half_open_seconds: int = 30
     # How long the server keeps reading and discarding input after a refusal
     linger_seconds: int = 2
@@ -107,7 +107,7 @@ class Pipeline:
         # Seconds since a response was sent or the client last read part of one
         self.stalled_seconds = 0
         self.account = Account(budget, self, is_secure=self.is_secure)
-        # The most recent large request, until its response is sent
+        # The upload state of the latest large request, kept until its response is sent
         self.upload: Upload | None = None
 
     # --- RequestConnection: called by requests and streams ---
@@ -130,7 +130,7 @@ class Pipeline:
         return self.transport is None or self.is_half_open
 
     def hold_for(self, request: Request, size: int) -> bool:
-        """Charge memory until the request's response is sent. Return False if refused."""
+        """Charge `size` bytes until the response is sent. Return False if over budget."""
         if request.held_bytes:
             if not self.account.admit(size):
                 return False
@@ -213,7 +213,7 @@ class Pipeline:
         return True
 
     def write(self, data: bytes) -> None:
-        """Pass data to the socket, and charge for what it cannot send yet."""
+        """Write data to the socket. If the write buffer is full, charge for the unsent bytes."""
         self._write(data)
         if self.write_paused:
             self.check_progress()
@@ -271,7 +271,7 @@ class Pipeline:
     def defer(self, go_on: Callable[[], None]) -> bool:
         """Pause reading, and call `go_on` in the next event-loop iteration.
 
-        Returns False without an event loop.
+        Does nothing and returns False if there is no event loop.
         """
         if self._shared.call_soon is None:
             return False
@@ -285,13 +285,13 @@ class Pipeline:
         self.read_on()
 
     def pause_reading(self) -> None:
-        """Stop reading until `read_on`."""
+        """Stop reading until `read_on` is called."""
         if not self.reading_paused and self.transport is not None:
             self.reading_paused = True
             self.transport.pause_reading()
 
     def read_on(self) -> None:
-        """Resume reading unless a request is still queued."""
+        """Resume reading, unless a request is still queued or the connection is closing."""
         if not self._backlog and not self._is_closing and not self.account.awaits_slot:
             self._resume_reading()
 
@@ -322,7 +322,7 @@ class Pipeline:
     def resume_writing(self) -> None:
         """Start requests again, because the socket's write buffer has drained."""
         self._is_resume_due = True
-        # Defer: closing the transport in this callback would make asyncio report its loss twice.
+        # Defer, because closing the transport here would make asyncio call `connection_lost` twice.
         if self._shared.call_soon is None:
             self._resume()
         else:
@@ -360,8 +360,8 @@ class Pipeline:
     def shut_down(self) -> None:
         """Close the connection gracefully, after responding to the requests in progress.
 
-        Event streams are finished now, after a call to `on_disconnect`. The connection is closed
-        immediately if a handler is still waiting for an event.
+        Each event stream is notified through `on_disconnect` and then finished. The connection is
+        closed immediately if a handler is still waiting for an event.
         """
         self._backlog.clear()
         if not self._pending:
@@ -379,8 +379,8 @@ class Pipeline:
     def end(self, *, linger: bool = False) -> None:
         """Close the connection once all output has been sent.
 
-        With `linger`, wait for the client to close first. Otherwise, unread input would cause a TCP
-        reset, and the client might lose the response.
+        If `linger` is true, wait for the client to close first. Closing with unread input would
+        cause a TCP reset, and the client might lose the response.
         """
         self._is_closing = True
         self._backlog.clear()

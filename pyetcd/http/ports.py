@@ -1,4 +1,4 @@
-"""Binds the sockets of URLs: TCP ports, and unix sockets for programs on the same machine."""
+"""Binds listen URLs to TCP ports, or to unix sockets for programs on the same machine."""
 
 from collections.abc import Iterable
 from contextlib import ExitStack
@@ -22,7 +22,7 @@ class Port(NamedTuple):
 def bind_urls(urls: Urls, closing: ExitStack) -> list[Port]:
     """Bind each address once, even if it has both an http and an https URL.
 
-    The sockets are registered with `closing`. Raises ListenError.
+    The sockets are registered with `closing`. Raises ListenError if an address cannot be bound.
     """
     by_address: dict[tuple[str, int], list[str]] = {}
     for url in urls:

@@ -42,11 +42,11 @@ class AnyConnection(Protocol):
 class Connection:
     """One connection and the request that is being read from it.
 
-    Implements asyncio.Protocol without subclassing it, which mypyc cannot compile.
+    Implements asyncio.Protocol without subclassing it, because mypyc cannot compile the subclass.
 
     Invariants:
-      1. `_head` is empty, or an incomplete head.
-      2. `_request` and `_body` are None, or a request with an incomplete body.
+      1. `_head` is empty or holds an incomplete request head.
+      2. `_request` and `_body` are None except while a request's body is incomplete.
       3. `_ignores_input` stays true after the last request.
     """
 
@@ -63,7 +63,7 @@ class Connection:
         # The bytes charged for the incomplete request, and how many of them are for its head
         self._held_bytes = 0
         self._head_bytes = 0
-        # Seconds since the start of the incomplete head or body.
+        # Seconds since the incomplete head or body began to arrive
         self._incomplete_seconds = 0
         # Whether the client has sent at least one complete head
         self._has_sent_head = False
@@ -87,8 +87,8 @@ class Connection:
             # A timeout is needed because a disconnect goes unnoticed while reading is paused.
             limit = UNREAD_SECONDS
         elif not pipeline.is_idle:
-            # Pending responses time out only if the client has half-closed the connection. A stream
-            # in progress prevents even that, unless some response is waiting for an event.
+            # Pending responses time out only after the client has half-closed the connection. An
+            # active stream disables that timeout, unless a response is waiting for an event.
             if not pipeline.is_half_open or (pipeline.has_stream and not pipeline.waits_for_events):
                 return
             limit = limits.half_open_seconds
@@ -103,7 +103,7 @@ class Connection:
 
     def shut_down(self) -> None:
         if self._request is not None and self._pipeline.is_idle:
-            # Let the body arrive, because the client could not safely retry the request elsewhere.
+            # Wait for the body, because the client could not safely retry the request elsewhere.
             self._request.close_after_answer()
             return
         self._ignores_input = True
@@ -123,14 +123,14 @@ class Connection:
         )
         connections.open.add(self)
         if connections.is_closed:
-            # The listener accepted this connection just before it closed.
+            # This connection was accepted just before the listener closed.
             self.shut_down()
         elif len(connections.open) > self._shared.limits.connections:
             connections.dropped += 1
             self.abort()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Discard everything; a reset by the client is not an error."""
+        """Discard all requests. `exc` is ignored, since a client reset is not an error."""
         self._ignores_input = True
         self._discard_incomplete()
         connections = self._connections
@@ -176,9 +176,9 @@ class Connection:
     # --- reading ---
 
     def _read_requests(self, data: bytes, position: int) -> bool:
-        """Read the requests from this position on; return False if some were deferred.
+        """Read the requests starting at `position`. Return False if some were deferred.
 
-        Raises Refused.
+        Raises Refused if a request is invalid or exceeds a limit.
         """
         count = 0
         while position < len(data) and not self._ignores_input:
@@ -204,9 +204,9 @@ class Connection:
             self._refuse(refused)
 
     def _read_request(self, data: bytes, position: int) -> int:
-        """Start the request at this position; return the position of the next one.
+        """Read the request at `position`, and return the position of the next request.
 
-        Keeps the data if the request is incomplete. Raises Refused.
+        An incomplete request is buffered. Raises Refused if the request is invalid or over a limit.
         """
         position = head.begin(data, position)
         if position == len(data):
@@ -258,14 +258,14 @@ class Connection:
         return True
 
     def _keep_incomplete_head(self) -> None:
-        """Check the size of the buffered partial head, and charge for it. Raises Refused."""
+        """Charge for the buffered partial head. Raises Refused if it is invalid or too large."""
         head.check_size(self._head, self._shared.limits.head_bytes)
         self._count_incomplete(len(self._head))
 
     def _complete_head(self, data: bytes) -> bytes:
-        """Return the complete head and any following data, or b"" if it is still incomplete.
+        """Add `data` to the partial head. Raises Refused if the head is invalid or too large.
 
-        Raises Refused.
+        Returns the complete head and any data after it, or b"" if the head is still incomplete.
         """
         # Search from just before the new data, because the blank line may span both parts.
         position = max(0, len(self._head) - 2)
@@ -306,7 +306,7 @@ class Connection:
         return position
 
     def _submit(self, request: Request) -> None:
-        """Charge for a complete request, and pass it to the pipeline. Raises Refused."""
+        """Charge for a complete request and submit it. Raises Refused if it is over budget."""
         request.held_bytes = self._head_bytes + len(request.body)
         if not self._pipeline.account.admit(request.held_bytes):
             raise head.Refused(429, TOO_MANY_REQUESTS)
@@ -344,7 +344,7 @@ class Connections:
         self.open: set[AnyConnection] = set()
         self.budget = budget or ConnectionBudget()
         self.uploads = Uploads(self.budget)
-        # Connections dropped since the last warning because the connection limit was reached
+        # How many connections were dropped at the connection limit since the last warning
         self.dropped = 0
         # Whether each connection is closed after its next request
         self.is_ending = False

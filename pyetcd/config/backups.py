@@ -18,11 +18,11 @@ class BackupConfig(NamedTuple):
 
     directory: Path | S3Url
     interval_seconds: float
-    # How many recent full backups are kept, with their changes; 0 keeps everything.
+    # How many recent full backups to keep, along with their change files; 0 keeps everything.
     max_files: int
     max_daily: int = 0
     max_weekly: int = 0
-    # 0 disables continuous backup.
+    # How often changes are saved between full backups; 0 disables continuous backup.
     changes_seconds: float = 0
 
 

@@ -46,7 +46,7 @@ from pyetcd.version import ETCD_VERSION, IS_COMPILED, VERSION
 Value: TypeAlias = str | int | float | bool | Urls
 T = TypeVar("T")
 
-# Exit status of Go programs for a syntax error in the command line.
+# The exit status for a command-line syntax error, matching Go's flag package
 SYNTAX_STATUS: Final = 2
 
 HELP_COLUMNS: Final = 80
@@ -88,7 +88,7 @@ _UNIT_PARSERS: Final[dict[str, Callable[[str], int] | None]] = {
 }
 
 
-# Flags that have no effect unless at least one of the flags in their key is set
+# Flag dependencies. The flags in each value have no effect unless a flag in its key is set.
 _DEPENDENT: Final = {
     ("discovery",): "discovery-fallback discovery-proxy",
     ("discovery-srv",): "discovery-srv-name insecure-discovery",
@@ -129,7 +129,7 @@ class ShowAndExit(Exception):
 
 
 class Note(NamedTuple):
-    """A line to log as soon as the log is set up."""
+    """A message to log once logging has been configured."""
 
     logger: str
     level: int
@@ -139,7 +139,7 @@ class Note(NamedTuple):
 @dataclass(slots=True, eq=False, repr=False)
 class Settings:
     values: dict[str, Value]
-    # Flags that the command line or the environment set.
+    # The names of the flags that were set explicitly
     explicit: set[str] = field(default_factory=set)
     notes: list[Note] = field(default_factory=list)
     # Whether the settings come from `--config-file`
@@ -370,7 +370,7 @@ def _read_file(path: str, flags: set[str], environ: Mapping[str, str]) -> Settin
 
 
 def _read_environment(environ: Mapping[str, str], settings: Settings) -> None:
-    """Apply the variables that no flag overrides. Empty ones are ignored, as in etcd."""
+    """Apply the environment variables that no flag overrides. Like etcd, ignore empty values."""
     by_variable = {row.environment: row for row in FLAGS.values()}
     for variable, text in sorted(environ.items()):
         if not variable.startswith("ETCD_"):
@@ -446,7 +446,7 @@ def _value(row: Flag, text: str) -> Value:
 
 
 def parse_seconds(text: str) -> float:
-    """Parse a duration such as 1h30m or 7d into seconds. Raises ValueError."""
+    """Parse a duration such as 1h30m or 7d into seconds. Raises ValueError if it is invalid."""
     if (total := nanoseconds(text)) is not None:
         return total / SECOND
     # Go's syntax also allows a sign and a plain 0.
@@ -457,7 +457,7 @@ def parse_seconds(text: str) -> float:
 
 
 def parse_number(text: str, with_unit: Callable[[str], int] | None = None) -> int:
-    """Parse an integer in Go's syntax, such as 10_000 or 0x0a. Raises ValueError.
+    """Parse an integer in Go's syntax, such as 10_000 or 0x0a. Raises ValueError if it is invalid.
 
     Input that is not a plain integer is passed to `with_unit`, if given.
     """

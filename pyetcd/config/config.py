@@ -53,21 +53,22 @@ from pyetcd.system.log_outputs import Rotation
 
 # The longest election timeout allowed. A larger value was probably given in the wrong unit.
 MAX_ELECTION_MILLISECONDS: Final = 50_000
-# With fewer heartbeats per election timeout, one lost heartbeat could cause an election.
+# The minimum number of heartbeats per election timeout. With fewer, a single lost heartbeat could
+# trigger an election.
 MIN_HEARTBEATS_PER_ELECTION: Final = 5
-# The connection budget is at least this many times --max-request-bytes.
+# The minimum connection budget, as a multiple of --max-request-bytes
 _CONNECTION_QUOTA_REQUESTS: Final = 16
-# The quota that applies if the flag is 0
+# The storage quota that applies if --quota-backend-bytes is 0
 DEFAULT_QUOTA_BYTES: Final = 2 * 1024**3
-# The cap on --max-request-bytes, because snapshots and peer messages never split a write
+# The cap on --max-request-bytes. Snapshots and peer messages must carry each write in one piece.
 MAX_REQUEST_BYTES: Final = 60 * 1024**2
 DEFAULT_HISTORY_BYTES: Final = 512 * 1024**2
 DEFAULT_TOKEN_SECONDS: Final = 300
-# The shortest interval between progress notifications, so that they cannot flood clients
+# The minimum interval between progress notifications. A shorter interval could flood clients.
 MIN_PROGRESS_SECONDS: Final = 0.1
-# Characters forbidden in a member's name. `isprintable` is too strict for some languages.
+# Characters forbidden in member names. `isprintable` would reject valid names in some languages.
 _NOT_IN_NAME: Final = re.compile(r"[,=\x00-\x1f\x7f-\x9f\ud800-\udfff]")
-# Hosts that stand for all of the machine's addresses
+# Wildcard hosts, which bind to all of the machine's addresses
 _WILDCARDS: Final = ("", "0.0.0.0", "::")
 
 
@@ -80,7 +81,7 @@ class ProxyConfig:
     failure_wait_seconds: float
     # The interval between refreshes of the member list
     refresh_seconds: float
-    # For these timeouts, 0 means no limit.
+    # Timeouts for requests to members; 0 means no limit.
     dial_timeout_seconds: float
     write_timeout_seconds: float
     read_timeout_seconds: float
@@ -110,12 +111,12 @@ class Config:
     listen_client_urls: Urls
     # URLs that serve only metrics and health checks; may be empty
     listen_metrics_urls: Urls
-    # Number of files to keep; 0 keeps all.
+    # How many snapshots and WAL files to keep; 0 keeps all.
     max_snapshots: int
     max_wals: int
-    # None without `--backup-dir`.
+    # The backup settings, or None if `--backup-dir` is not set
     backups: BackupConfig | None = None
-    # Origins whose web pages may use this server; "*" allows all.
+    # The origins that may make cross-origin (CORS) requests; "*" allows all.
     cors: frozenset[str]
     # Host names that clients may use without TLS. An empty set or "*" allows all.
     host_whitelist: frozenset[str]
@@ -123,10 +124,10 @@ class Config:
     initial_advertise_peer_urls: Urls
     advertise_client_urls: Urls
     initial_cluster: UrlsMap
-    # "new", "existing" or AUTO.
+    # How a member with an empty data directory starts: "new", "existing" or "auto"
     initial_cluster_state: str
     initial_cluster_token: str
-    # "wait", "restore" or "ignore".
+    # What to do if all members are empty but backups exist: "wait", "restore" or "ignore"
     if_backups_exist: str = "wait"
     strict_reconfig_check: bool
     max_learners: int
@@ -136,9 +137,9 @@ class Config:
     discovery_srv: str
     # The suffix after etcd-server in the SRV record names; usually empty
     discovery_srv_name: str
-    # None without `--discovery-endpoints`.
+    # The v3 discovery settings, or None if `--discovery-endpoints` is not set
     discovery_v3: DiscoveryV3 | None
-    # URL of an HTTP proxy for the discovery service; "" if there is none.
+    # The URL of the HTTP proxy used to reach the discovery service, or "" if there is none
     discovery_proxy: str
     # Whether to run as a proxy instead of exiting if the discovered cluster is already full
     falls_back_to_proxy: bool
@@ -148,13 +149,13 @@ class Config:
     enable_v2: bool
     # The mode of the web UI: "off", "read" or "edit"
     ui: str
-    # Limits of the v3 API.
+    # Limits on v3 API requests
     max_request_bytes: int
     max_txn_operations: int
-    # A negative value means no limit.
+    # The storage quota. A negative value means no limit.
     quota_bytes: int
     connection_quota_bytes: int
-    # A limit on the history in addition to the history budget. At most one of the three is nonzero.
+    # How much history to retain within the history budget. At most one of these fields is nonzero.
     history_bytes: int
     history_revisions: int
     history_seconds: float
@@ -163,7 +164,7 @@ class Config:
     # The thresholds for logging a slow request and a slow apply
     slow_request_seconds: float
     slow_apply_seconds: float
-    # None for simple tokens, whose digests are part of the replicated state
+    # The JWT settings, or None if simple tokens are used
     jwt: JwtConfig | None
     token_seconds: int
     bcrypt_cost: int
@@ -178,11 +179,12 @@ class Config:
     log_as_json: bool
     log_rotation: Rotation | None
 
-    # Names of the flags that the command line or the environment set.
+    # The names of the flags that were set explicitly
     explicit: frozenset[str]
-    # Lines to log as soon as the log is set up.
+    # Messages to log once logging has been configured
     notes: tuple[Note, ...]
-    # Whether each quota was explicitly set to a nonzero value. If not, a memory limit can lower it.
+    # Whether the storage and connection quotas were explicitly set to a nonzero value. A memory
+    # limit can lower an explicit storage quota, but not an explicit connection quota.
     is_quota_given: bool = False
     is_connection_quota_given: bool = False
 
@@ -354,7 +356,7 @@ def _history(settings: Settings) -> tuple[int, int, float]:
         if settings.text("auto-compaction-mode") == "revision":
             if text.isdecimal():
                 return 0, parse_number(text), 0
-            # etcd takes the duration's nanoseconds as the number of revisions.
+            # etcd converts a duration to nanoseconds and uses that as the number of revisions.
             revisions = int(parse_seconds(text) * 1e9)
             settings.warn(
                 f"--auto-compaction-retention {text} keeps {revisions} revisions, because"
@@ -436,7 +438,7 @@ def _time_advice(heartbeat: int, election: int) -> str:
 
 
 def _urls(settings: Settings, name: str, old: str, bind_default: str = "") -> Urls:
-    """Return the URLs of a flag, or of its deprecated form from etcd 0.4.
+    """Return the URLs from the flag `name`, or from its deprecated etcd 0.4 equivalent, `old`.
 
     `bind_default` names the deprecated flag for the advertised address. If only that flag is set,
     the member listens on all interfaces at the advertised port, as in etcd.
@@ -454,7 +456,7 @@ def _urls(settings: Settings, name: str, old: str, bind_default: str = "") -> Ur
 def _advertise_client_urls(settings: Settings) -> Urls:
     urls = _urls(settings, "advertise-client-urls", "addr")
     is_given = "advertise-client-urls" in settings.explicit or settings.text("addr")
-    # A proxy advertises no URLs. With discovery, a proxy may start instead of a member.
+    # A proxy need not advertise client URLs, and discovery may turn this member into a proxy.
     falls_back = settings.text("discovery") and settings.text("discovery-fallback") == "proxy"
     may_be_proxy = falls_back or settings.text("proxy") != "off"
     if settings.is_file and not is_given:
@@ -493,7 +495,7 @@ def _check_listeners(peer_urls: Urls, client_urls: Urls, metrics_urls: Urls) -> 
             host_port = ("" if host in _WILDCARDS else host, port)
             # One client port can serve both http and https. http comes first in the sorted URLs.
             is_second_scheme = seen.get(host_port) == (name, False) and is_secure(url)
-            if host_port in seen and (port != 0 or is_unix(url)):  # 0 picks any free port
+            if host_port in seen and (port != 0 or is_unix(url)):  # Port 0 picks a free port.
                 if not is_second_scheme or name == "listen-peer-urls":
                     raise ConfigError(f"--{name} {url}: duplicate address; use a different port")
             seen[host_port] = name, is_secure(url)

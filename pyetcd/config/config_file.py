@@ -25,7 +25,7 @@ _SECTIONS: Final = {
     "discovery-config": "discovery-",
     "socket-options": "socket-",
 }
-# In these sections, unknown settings are errors, because a typo could leave a port unprotected.
+# Sections in which an unknown setting is an error, because a typo could leave a port unprotected
 _SECURITY: Final = ("client-transport-security", "peer-transport-security")
 # Settings whose flag name is not simply the section's prefix plus the setting's name
 _NAMES: Final = {
@@ -42,9 +42,9 @@ _EMPTY: Final = ("", "~", "null", "Null", "NULL")
 # Matches numbers in YAML syntax, such as 1e4 and 1.5e9
 _YAML_NUMBER: Final = re.compile(r"[1-9][0-9_]*(\.[0-9]+)?([eE]\+?[0-9]{1,2})?")
 MAX_FILE_BYTES: Final = 16 << 20
-# The limit on the number of values after expanding aliases, which can make a small file enormous
+# The maximum number of values after alias expansion. Aliases can make a small file enormous.
 _MAX_VALUES: Final = 1_000_000
-# At most this many unknown settings are logged individually.
+# The maximum number of unknown settings to log individually
 _MAX_UNKNOWN: Final = 20
 # This loader keeps all values, such as `off` and `1h`, as strings. The C version is 10x faster.
 _LOADER: Final = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
@@ -55,16 +55,16 @@ class FileError(ValueError):
 
 
 class Setting(NamedTuple):
-    # Its location in the file, such as `peer-transport-security: cert-file`
+    # The setting's location in the file, such as `peer-transport-security: cert-file`
     where: str
-    # None if the setting is ignored
+    # The corresponding flag, or None if the setting is ignored
     flag: Flag | None
     # The value, or advice for the user if the setting is ignored
     text: str
 
 
 def parse_file(content: bytes) -> Iterator[Setting]:
-    """Yield the file's settings, skipping those without a value. Raises FileError."""
+    """Yield the file's settings, skipping empty values. Raises FileError if the file is invalid."""
     if len(content) > MAX_FILE_BYTES:
         raise FileError(f"it is larger than {MAX_FILE_BYTES >> 20} MiB; check the path")
     # Text copied from web pages often contains no-break spaces.
@@ -101,18 +101,18 @@ def parse_file(content: bytes) -> Iterator[Setting]:
 
 
 def _size(node: yaml.Node, sizes: dict[int, int]) -> int:
-    """Return the number of values in a node with all aliases expanded. Raises FileError."""
+    """Return the number of values in a node after expanding all aliases."""
     if isinstance(node, yaml.ScalarNode):
         return 1
     if id(node) not in sizes:
-        sizes[id(node)] = _MAX_VALUES  # provisional, so that a node that contains itself fails
+        sizes[id(node)] = _MAX_VALUES  # Makes a self-referential node exceed the limit.
         children = chain(*node.value) if isinstance(node, yaml.MappingNode) else node.value
         sizes[id(node)] = 1 + sum(_size(child, sizes) for child in children)
     return sizes[id(node)]
 
 
 def _pairs(mapping: yaml.MappingNode) -> dict[str, yaml.Node]:
-    """Return the names and values of a mapping, resolving merge keys. Raises FileError."""
+    """Return a mapping as a dict, resolving merge keys. Raises FileError if it is malformed."""
     found: dict[str, yaml.Node] = {}
     for key, value in mapping.value:
         if not isinstance(key, yaml.ScalarNode):
@@ -154,7 +154,7 @@ def _settings(mapping: yaml.MappingNode, section: str, prefix: str) -> Iterator[
         name = _name_of(key)
         where = f"{section}: {key}" if section else key
         if section == "discovery-config" and isinstance(value, yaml.MappingNode):
-            yield from _settings(value, section, prefix)  # such as `client: endpoints: URL`
+            yield from _settings(value, section, prefix)  # Flatten groups such as `client:`.
             continue
         if name in _SECTIONS and not section:
             if isinstance(value, yaml.MappingNode):
@@ -168,7 +168,7 @@ def _settings(mapping: yaml.MappingNode, section: str, prefix: str) -> Iterator[
         if value.value in _EMPTY:
             continue
         if section.lower().startswith("client-") and name.startswith("peer-"):
-            flag = None  # etcd ignores it, too
+            flag = None  # etcd also ignores peer settings in the client section.
         elif flag is None and _name_of(section) in _SECURITY:
             raise FileError(f"unknown setting {where}; {advice_for(key)}")
         if flag is None:
@@ -184,7 +184,7 @@ def _text(value: yaml.Node, where: str, flag: Flag) -> str:
         raise FileError(f"{where} needs one value, not settings below it")
     text = ",".join(word.value for word in words)
     if flag.kind is Kind.DURATION and text.isdecimal():
-        return f"{int(text) / 1e9:f}s"  # Go writes durations as nanoseconds
+        return f"{int(text) / 1e9:f}s"  # As in etcd, a bare number means nanoseconds.
     if flag.kind in (Kind.NUMBER, Kind.LIMIT) and _YAML_NUMBER.fullmatch(text):
         return f"{Decimal(text):f}".removesuffix(".0")
     return text

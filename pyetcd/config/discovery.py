@@ -1,4 +1,4 @@
-"""The flags through which the members of a new cluster find each other."""
+"""Parses and validates the discovery flags, which let a new cluster's members find each other."""
 
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
@@ -7,13 +7,13 @@ from pyetcd.config.command_line import ConfigError, Settings
 from pyetcd.config.flags import AUTO
 from pyetcd.parsers.urls import parse_urls, without_credentials
 
-# The flags that find the members without --initial-cluster
+# The flags that enable discovery as an alternative to --initial-cluster
 DISCOVERY_FLAGS: Final = ("discovery", "discovery-srv", "discovery-endpoints")
 _TOKEN_EXAMPLE: Final = "set --discovery-endpoints http://HOST:2379 --discovery-token TOKEN"
 
 
 class DiscoveryV3(NamedTuple):
-    """The settings for discovering members through the keys of another etcd 3 cluster."""
+    """The settings for v3 discovery, in which members find each other through another cluster."""
 
     endpoints: tuple[str, ...]
     token: str
@@ -28,7 +28,7 @@ class DiscoveryV3(NamedTuple):
 
 
 def read_discovery_v3(settings: Settings) -> DiscoveryV3 | None:
-    """Return the v3 discovery settings, or None if it is not used. Raises ConfigError."""
+    """Return the v3 discovery settings, if any. Raises ConfigError if they are invalid."""
     endpoints, token = settings.words("discovery-endpoints"), settings.text("discovery-token")
     if not endpoints and not token:
         return None
@@ -69,7 +69,7 @@ def read_discovery_v3(settings: Settings) -> DiscoveryV3 | None:
 
 
 def check_discovery(settings: Settings) -> None:
-    """Reject conflicting ways to find the members, and an invalid discovery URL."""
+    """Raise ConfigError if the bootstrap flags conflict or the discovery URL is invalid."""
     given = [
         f"--{name}"
         for name in ("initial-cluster", *DISCOVERY_FLAGS)
@@ -100,7 +100,7 @@ def check_discovery(settings: Settings) -> None:
 
 
 def _refuse_auto(settings: Settings, name: str) -> None:
-    """Reject discovery in auto mode, because a member cannot reuse the token to rejoin."""
+    """Reject discovery with `--initial-cluster-state=auto`: a token cannot be reused to rejoin."""
     if settings.text("initial-cluster-state") == AUTO:
         raise ConfigError(
             f"--initial-cluster-state auto needs the member list at every start, but --{name}"
@@ -130,10 +130,11 @@ def read_discovery_proxy(settings: Settings) -> str:
 
 
 def read_token(settings: Settings) -> str:
-    """Return the token from which all IDs are derived. As in etcd, discovery overrides it.
+    """Return the token from which the cluster and member IDs are derived.
 
-    Credentials are removed from a discovery URL, because the token is stored and logged, and
-    because members that use different credentials must still derive the same IDs.
+    As in etcd, a discovery URL or token overrides `--initial-cluster-token`. Credentials are
+    removed from the URL, because the token is stored and logged, and because members that use
+    different credentials must still derive the same IDs.
     """
     found = without_credentials(settings.text("discovery")) or settings.text("discovery-token")
     return found or settings.text("initial-cluster-token")

@@ -1,4 +1,4 @@
-"""The table of all flags: pyetcd's own, and those of etcd 2.3.8 to 3.7 with their support level.
+"""The table of pyetcd's own flags and etcd's flags (2.3.8 to 3.7), with their support levels.
 
 The parser, the environment variables, `--help` and docs/configuration.md are all derived from this
 table. `pyetcd.config.config` holds the rules that involve several flags.
@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 DEFAULT_NAME: Final = "default"
 DEFAULT_PEER_URLS: Final = "http://localhost:2380,http://localhost:7001"
 DEFAULT_CLIENT_URLS: Final = "http://localhost:2379,http://localhost:4001"
-# The value of --initial-cluster-state that lets a member replace itself automatically
+# The --initial-cluster-state value that lets an empty member rejoin its cluster automatically
 AUTO: Final = "auto"
 
 
@@ -26,7 +26,7 @@ class Kind(Enum):
     NUMBER = auto()
     # A number, where a negative value means no limit
     LIMIT = auto()
-    # A number with its unit, such as 10m.
+    # A duration with a unit, such as 10m
     DURATION = auto()
     SWITCH = auto()
     # Comma-separated URLs, which may include unix sockets
@@ -35,9 +35,9 @@ class Kind(Enum):
     WORDS = auto()
     # One of `Flag.choices`.
     CHOICE = auto()
-    # IP:PORT
+    # An address in the form IP:PORT
     ADDRESS = auto()
-    # Takes no value. A given value is ignored with a warning.
+    # An obsolete flag that needs no value and is ignored with a warning
     IGNORED = auto()
 
 
@@ -57,8 +57,8 @@ class Flag(NamedTuple):
     kind: Kind
     # The default as a user would type it, or "" if there is none
     default: str
-    # What the value means, including its unit and consequences. For an unsupported flag, the reason
-    # or the alternative. Starts in lowercase and has no final period.
+    # Help text that explains the value, its unit and its effects. For an unsupported flag, it gives
+    # the reason or an alternative. It starts in lowercase and has no final period.
     about: str
     support: Support = Support.WORKS
     choices: tuple[str, ...] = ()
@@ -74,7 +74,7 @@ class Flag(NamedTuple):
 
     @property
     def is_switch(self) -> bool:
-        """Whether the flag may stand alone, and takes a value only after an equals sign."""
+        """Whether the flag can be used without a value. Any value must follow an equals sign."""
         return self.kind in (Kind.SWITCH, Kind.IGNORED)
 
     @property
@@ -93,7 +93,7 @@ class Section(NamedTuple):
     title: str
     flags: tuple[Flag, ...]
     about: str = ""
-    # False for flags that only the documentation lists.
+    # Whether `--help` lists this section. If false, only the documentation does.
     in_help: bool = True
 
 
@@ -503,7 +503,7 @@ SECTIONS: Final = (
     Section("legacy", _OLD, "These flags come from etcd 0.4.", in_help=False),
 )
 
-# The flags that configure the log of the `pyetcd` command
+# The flags that configure logging. They have no effect on an embedded server.
 LOG_FLAGS: Final = frozenset(row.name for row in _LOGGING if "log" in row.name) | {"debug"}
 FLAGS: Final = {row.name: row for section in SECTIONS for row in section.flags}
 

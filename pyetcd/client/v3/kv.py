@@ -1,4 +1,4 @@
-"""Executes reads and transactions, for the client's methods and for its locks and leases."""
+"""Helpers for reads and transactions, shared by the client, its locks and its leases."""
 
 from collections import deque
 from collections.abc import AsyncIterator

@@ -1,4 +1,4 @@
-"""A lease that is renewed automatically. Its keys are deleted with it, even after a crash."""
+"""Self-renewing leases. If the program crashes, its leases expire and their keys are deleted."""
 
 import asyncio
 import logging
@@ -17,16 +17,16 @@ from pyetcd.system import real_time as time
 log = logging.getLogger(__name__)
 
 DEFAULT_TTL_SECONDS: Final = 10
-# The delay before a lost registration is retried
+# How long `stay_registered` waits before it recreates a lost key
 _RETRY_SECONDS: Final = 1.0
-# With four renewals per TTL, two endpoints may fail to respond without the lease being lost.
+# How many times a lease is renewed per TTL. With four, it survives two unresponsive endpoints.
 RENEWALS_PER_TTL: Final = 4
 _EXISTS: Final = "etcdserver: lease already exists"
 NOT_FOUND: Final = "etcdserver: requested lease not found"
 
 
 class LeaseLost(ClientError):
-    """A lease expired or was revoked while in use, or the key of a lock was deleted."""
+    """A lease expired or was revoked while in use, or a lock's key was deleted."""
 
     def __init__(self, lease_id: int) -> None:
         super().__init__(lease_id)
@@ -50,10 +50,10 @@ class Lease:
         self.id = secrets.randbits(62) + 1
         # The requested TTL. `grant` may increase it, because the server enforces a minimum.
         self.ttl_seconds = int(counted("ttl_seconds", ttl_seconds))
-        # A comparison that each renewal checks, such as that a lock's key still exists. If it
-        # fails, the lease counts as lost.
+        # An optional comparison that each renewal checks, for example that a lock's key still
+        # exists. If the comparison fails, the lease counts as lost.
         self.condition: Compare | None = None
-        # True if `revoke` failed, so that the keys may linger until the TTL expires
+        # True if `revoke` failed, in which case the keys may linger until the lease expires
         self.is_left = False
         self._gateway = gateway
         # The expiry time on the monotonic clock
@@ -100,7 +100,7 @@ class Lease:
             with suppress(Refused):  # The user may lack permission to read the key.
                 txn = Txn([self.condition], [])
                 result = await execute(self._gateway, txn, timeout_seconds=limit)
-                # Recheck `condition`: releasing the lock during the request clears it.
+                # Recheck `condition`, which is cleared if the lock is released during the request.
                 if not result.succeeded and self.condition is not None:
                     return 0
         return await keep_alive(self._gateway, self.id, limit)
@@ -159,7 +159,7 @@ async def hold(gateway: GatewayClient, ttl_seconds: int) -> AsyncIterator[Lease]
         yield lease
     except BaseException as error:
         is_canceled = isinstance(error, asyncio.CancelledError)
-        # Turn the cancellation into LeaseLost only if it came from the renewal task alone.
+        # Convert the cancellation to LeaseLost only if nothing but the renewal task requested it.
         # `asyncio.timeout` makes the same check.
         if renewal.done() and user.uncancel() <= cancellations and is_canceled:
             raise LeaseLost(lease.id) from None

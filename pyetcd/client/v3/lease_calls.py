@@ -15,7 +15,7 @@ class LeaseStatus:
     Attributes:
         id: The lease ID.
         ttl_seconds: The TTL that the server granted, and that each renewal restores.
-        remaining_seconds: The time until it expires, rounded down.
+        remaining_seconds: The time until the lease expires, rounded down.
         keys: The attached keys in ascending order, if they were requested.
     """
 

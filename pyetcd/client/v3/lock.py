@@ -130,7 +130,7 @@ async def release(gateway: GatewayClient, lock: Lock) -> bool:
 
 
 class Leaders(AsyncIterator[KeyValue | None]):
-    """Yields an election's leader and then each change. Short terms may be skipped."""
+    """Yields an election's current leader, then each new one. Short-lived leaders may be missed."""
 
     def __init__(self, candidates: Mirror, wait_seconds: float | None) -> None:
         self._candidates = candidates
@@ -161,4 +161,4 @@ async def _wait_deleted(gateway: GatewayClient, key: str, revision: int) -> None
                 if event.is_deletion:
                     return
     except (Compacted, Unavailable):
-        return  # The caller reads the keys again, which also waits for a new leader.
+        return  # The caller will reread the keys, retrying until the cluster is available.

@@ -55,7 +55,7 @@ class LoopThread:
         )
         self._thread.start()
         self._direct = _direct_client(client._endpoints)
-        # If this is a namespace view, the parent client, which this reference keeps alive
+        # The parent client, if this is a namespace view. The reference keeps the parent alive.
         self._owner: Self | None = None
         self._finalizer = weakref.finalize(
             self, _close, self._client, self._loop, self._thread, self._direct
@@ -262,10 +262,10 @@ def _run_loop(loop: asyncio.AbstractEventLoop) -> None:
 
 
 def _direct_client(endpoints: Endpoints) -> AsyncClient | None:
-    """Return a client for the same endpoints that needs no event loop, if that is possible.
+    """Return a second client that calls the same endpoints directly, without an event loop.
 
-    Returns None if an endpoint needs a DNS lookup, and also with TLS or credentials, because all
-    calls must then share the same connections and login.
+    Returns None if an endpoint needs a DNS lookup. Also returns None if TLS or credentials are
+    used, because all calls must then share the same connections and login.
     """
     if endpoints.has_tls or endpoints.credentials is not None:
         return None
@@ -303,7 +303,7 @@ async def _end(client: AsyncClient) -> None:
     """Cancel all calls, close all connections, and stop the event loop."""
     calls = asyncio.all_tasks() - {asyncio.current_task()}
     for call in calls:
-        # Don't cancel a call twice, because that could interrupt it while it revokes its lease.
+        # Don't cancel a call twice: the second cancellation could interrupt a lease revocation.
         if not call.cancelling():
             call.cancel()
     await asyncio.gather(*calls, return_exceptions=True)

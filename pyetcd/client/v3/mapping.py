@@ -26,8 +26,8 @@ class LiveMapping(Mapping[str, bytes]):
     """
 
     def __init__(self, mirror: Mirror, on_change: OnChange | None) -> None:
-        """Wrap an open mirror, which is closed along with this mapping."""
-        # Keeps the client from being garbage-collected, and thus closed, before this mapping.
+        """Wrap an open mirror. Closing the mapping also closes the mirror."""
+        # The owning client, kept here so that garbage collection does not close it while in use
         self.client: object = None
         self._mirror = mirror
         self._on_change = on_change
@@ -41,7 +41,7 @@ class LiveMapping(Mapping[str, bytes]):
         self.task = asyncio.create_task(self._run())
 
     def _present(self) -> dict[str, bytes]:
-        """Return the current values. Raises RuntimeError after a fork, which stops updates."""
+        """Return the current values. Raises RuntimeError after a fork, as they would be stale."""
         if os.getpid() != self._process:
             raise RuntimeError(FORKED)
         return self._values
@@ -79,7 +79,7 @@ class LiveMapping(Mapping[str, bytes]):
         return self._mirror.silent_seconds
 
     def close(self) -> None:
-        """Stop updating the mapping, which keeps its last contents."""
+        """Stop updating the mapping. Its last contents remain readable."""
         if not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self.task.cancel)
 

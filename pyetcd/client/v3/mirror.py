@@ -17,7 +17,7 @@ class Mirror:
         self._watcher = EventStream(gateway, self._key_range)
 
     async def __aenter__(self) -> Self:
-        """Read all keys and start watching them. Raises Refused or Unavailable."""
+        """Read all keys and start watching them. Raises Refused or Unavailable on failure."""
         self._load(await self._gateway.call("kv/range", self._key_range, idempotent=True))
         await self._watcher.__aenter__()
         return self
@@ -27,13 +27,14 @@ class Mirror:
 
     @property
     def silent_seconds(self) -> float:
-        """The seconds since the connection was lost, or 0 while connected."""
+        """The number of seconds since the connection was lost, or 0 while connected."""
         return self._watcher.silent_seconds
 
     async def changes(self) -> list[Event]:
-        """Wait for changes and apply them, reconnecting indefinitely. Raises Refused.
+        """Wait for changes, apply them and return them. Reconnects indefinitely.
 
         If the events have been compacted, the keys are read again and the differences are returned.
+        Raises Refused if the server rejects the watch or the read.
         """
         try:
             events = await self._watcher.take()

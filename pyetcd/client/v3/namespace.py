@@ -1,6 +1,6 @@
-"""`Namespace` confines all requests to the keys under a prefix, which it hides from the caller.
+"""`Namespace` confines all requests to a key prefix, and hides that prefix from the caller.
 
-It translates the JSON messages, so locks, watches and other features need not know about it.
+It translates the JSON messages, so locks, watches and other features need no special handling.
 """
 
 import json
@@ -54,7 +54,7 @@ class Namespace(GatewayClient):
         return await self._outer.answers(endpoint)
 
     def _add_prefix(self, request: Any) -> Any:
-        """Return a copy of a request, or of a part of it, with absolute keys."""
+        """Return a copy of a request (or part of one) with the prefix added to every key."""
         if isinstance(request, list):
             return [self._add_prefix(it) for it in request]
         if not isinstance(request, dict):
@@ -70,7 +70,7 @@ class Namespace(GatewayClient):
         return fields
 
     def _remove_prefix(self, response: Any) -> None:
-        """Make the keys in a response, or in a part of it, relative."""
+        """Strip the prefix from every key in a response (or part of one), modifying it in place."""
         if isinstance(response, dict):
             if "key" in response:
                 response["key"] = encoded(self._relative(bytes_of(response, "key")))
@@ -80,7 +80,7 @@ class Namespace(GatewayClient):
                 self._remove_prefix(part)
 
     def _relative(self, key: bytes) -> bytes:
-        """Strip the prefix from a key, or return b"" if it is outside the namespace."""
+        """Strip the prefix from a key, or return b"" if the key is outside the namespace."""
         return key[len(self._prefix) :] if key.startswith(self._prefix) else b""
 
     def _overlap(self, permission: Json) -> Json | None:

@@ -65,7 +65,7 @@ async def _verified(lines: Lines) -> AsyncIterator[bytes]:
 
 
 def _create(path: str | os.PathLike[str]) -> tuple[Path, IO[bytes]]:
-    """Return the resolved path, and a temporary file beside it that only its owner can read."""
+    """Return the resolved path and a new owner-only temporary file in the same directory."""
     target = Path(path).resolve()
     if target.exists() and not target.is_file():
         raise FileExistsError(f"cannot save a snapshot as {target}, which is not a regular file")
@@ -75,7 +75,7 @@ def _create(path: str | os.PathLike[str]) -> tuple[Path, IO[bytes]]:
 
 
 def _publish(file: IO[bytes], target: Path) -> None:
-    """Durably rename a temporary file."""
+    """Sync a temporary file to disk and durably rename it to `target`."""
     flush_file(file)
     file.close()  # Windows cannot rename an open file.
     os.replace(file.name, target)

@@ -28,7 +28,7 @@ from pyetcd.client.v3.wire import (
 from pyetcd.system import real_time as time
 
 T = TypeVar("T")
-# The `txn` method of a client
+# The signature of a client's `txn` method
 _Txn: TypeAlias = Callable[
     [Iterable[Compare], Iterable[Operation], Iterable[Operation]], Awaitable[TxnResult]
 ]
@@ -37,7 +37,7 @@ _COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
 
 
 class AsyncStm:
-    """The view of the keys that `AsyncClient.stm` passes to its function.
+    """The transaction object that `AsyncClient.stm` passes to your function.
 
     Reads are coroutines. `put` and `delete` are not, because they only buffer a write.
     """
@@ -83,7 +83,7 @@ class AsyncStm:
         self._writes[self._checked(key)] = None
 
     def _checked(self, key: str) -> str:
-        """Normalize a key to its server form. Raises RuntimeError once the transaction is over."""
+        """Return a key in canonical form. Raises RuntimeError if the transaction has finished."""
         if self._has_returned:
             raise RuntimeError("this transaction is over; use it only inside its function")
         return a2b_base64(encoded(key)).decode(errors="surrogateescape")
@@ -103,7 +103,7 @@ class AsyncStm:
                 return result.found[0]
 
     async def _commit(self) -> "AsyncStm | None":
-        """Apply the writes, or return the transaction for the next attempt after a conflict."""
+        """Commit the writes. Return None on success, or a new transaction if a retry is needed."""
         retry = AsyncStm(self._txn)
         if self._is_compacted:
             return retry
@@ -126,7 +126,7 @@ class AsyncStm:
 
 
 class Stm:
-    """The view of the keys that `Client.stm` passes to its function."""
+    """The transaction object that `Client.stm` passes to your function."""
 
     def __init__(self, stm: AsyncStm) -> None:
         self._stm = stm
@@ -163,7 +163,8 @@ async def run(
         try:
             results.append(await function(stm))
         except Exception:
-            # After a compaction, retry on any exception: the function may have wrapped the error.
+            # If a read hit a compacted revision, retry on any exception, because the function may
+            # have wrapped the original error.
             if not stm._is_compacted:
                 raise
         finally:

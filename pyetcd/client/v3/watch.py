@@ -60,19 +60,19 @@ class Batch:
 
 
 class AsyncWatch(AsyncIterator[Event]):
-    """The async iterator of events that `AsyncClient.watch` provides."""
+    """An async iterator over watch events. Create one with `AsyncClient.watch`."""
 
     @abstractmethod
     def batches(self, *, progress: bool = False) -> AsyncIterator[Batch]:
         """Iterate over the remaining events one revision at a time.
 
-        With `progress`, an idle watch also yields an empty batch whenever the server reports its
-        revision, which by default is every ten minutes (`--watch-progress-notify-interval`).
+        If `progress` is true, an idle watch also yields an empty batch whenever the server reports
+        its revision, by default every ten minutes (`--watch-progress-notify-interval`).
         """
 
 
 class Watch(Iterator[Event]):
-    """The iterator of events that `Client.watch` provides."""
+    """An iterator over watch events. Create one with `Client.watch`."""
 
     def __init__(self, events: Iterator[Event], batches: Callable[[bool], Iterator[Batch]]) -> None:
         self._events = events
@@ -84,8 +84,8 @@ class Watch(Iterator[Event]):
     def batches(self, *, progress: bool = False) -> Iterator[Batch]:
         """Iterate over the remaining events one revision at a time.
 
-        With `progress`, an idle watch also yields an empty batch whenever the server reports its
-        revision, which by default is every ten minutes (`--watch-progress-notify-interval`).
+        If `progress` is true, an idle watch also yields an empty batch whenever the server reports
+        its revision, by default every ten minutes (`--watch-progress-notify-interval`).
         """
         return self._batches(progress)
 
@@ -127,7 +127,7 @@ class EventStream(AsyncWatch):
         self._key_range = key_range
         self._with_previous = bool(with_previous)
         # The revision at which to resume: all earlier events are in `_events` or already delivered.
-        # For a watch that starts with the next event, it is 0 until the first connection.
+        # If no start revision was given, this is 0 until the first connection.
         self._next_revision = after + 1 if after else start_revision
         # A revision that the store is known to have reached. If a member reports a lower one, the
         # cluster may have lost history.
@@ -142,7 +142,7 @@ class EventStream(AsyncWatch):
         self._heard_at = time.monotonic()
 
     async def __aenter__(self) -> Self:
-        """Start the watch. Raises Refused or Unavailable."""
+        """Start the watch. Raises Refused or Unavailable if the request fails."""
         await self._connect()
         if not self._next_revision:
             await self._reconnect()
@@ -153,7 +153,7 @@ class EventStream(AsyncWatch):
         self._disconnect()
 
     async def __anext__(self) -> Event:
-        """Wait for the next event, reconnecting indefinitely. Raises Refused or Compacted."""
+        """Return the next event, waiting if necessary. Raises the same errors as `wait`."""
         await self.wait()
         return self.pop_event()
 
@@ -186,7 +186,7 @@ class EventStream(AsyncWatch):
             self._error = error
 
     async def take(self) -> list[Event]:
-        """Wait for an event, and return all buffered events. Raises Refused or Compacted."""
+        """Wait for an event, then return all buffered events. Raises the same errors as `wait`."""
         await self.fill()
         events = [*self._events]
         self._events.clear()
@@ -194,11 +194,15 @@ class EventStream(AsyncWatch):
 
     @property
     def silent_seconds(self) -> float:
-        """The seconds since the connection was lost, or 0 while connected."""
+        """The number of seconds since the connection was lost, or 0 while connected."""
         return 0.0 if self._lines is not None else time.monotonic() - self._heard_at
 
     async def wait(self, progress: bool = False) -> None:
-        """Wait for an event or, with `progress`, a progress notification. Raises TimeoutError."""
+        """Wait for an event or, if `progress` is true, a progress notification.
+
+        Reconnects as needed. Raises TimeoutError after `wait_seconds`, Refused if the server
+        rejects the watch, and Compacted if the events are no longer available.
+        """
         try:
             async with asyncio.timeout(None if self._events else self._wait_seconds):
                 while not (self._events or (progress and self._progress)):
@@ -241,8 +245,8 @@ class EventStream(AsyncWatch):
     async def _receive(self, lines: Lines) -> None:
         """Handle the next message, or the end of the connection."""
         line = await self._next_line(lines)
-        # Treat an error message, such as a lost leader, like a closed connection. If the problem
-        # persists, reconnecting will report it.
+        # Treat an error such as "no leader" like a closed connection. If the problem persists, the
+        # attempt to reconnect will report it.
         message = None if line is None else json_object(line).get("result")
         if not isinstance(message, dict):
             self._disconnect()
@@ -293,10 +297,10 @@ class EventStream(AsyncWatch):
         if events:
             self._events += events
             self._progress = 0
-            # Don't use the header's revision, which can be ahead of events that are yet to come.
+            # Don't use the header's revision: some events up to it may not have been sent yet.
             self._reached = events[-1].kv.mod_revision
         elif not self._next_revision or not message.get("created"):
-            # This watch has received all events up to the revision of the header.
+            # This watch has received all events up to the header's revision.
             self._reached = max(self._reached, revision_of(message))
             if not message.get("created"):
                 self._progress = self._reached

@@ -15,7 +15,7 @@ from pyetcd.client.errors import NotEtcd
 
 # A message as parsed by `json.loads`
 Json: TypeAlias = dict[str, Any]
-# The attributes that a transaction can compare or a read can sort by
+# The key attributes that a transaction can compare, and those that a read can sort by
 Target: TypeAlias = Literal["value", "version", "create_revision", "mod_revision", "lease"]
 SortBy: TypeAlias = Literal["key", "value", "version", "create_revision", "mod_revision"]
 _TARGETS: Final = {"create_revision": "CREATE", "mod_revision": "MOD"}
@@ -61,7 +61,7 @@ class Event:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Keyed:
-    """A part of a transaction that refers to a key."""
+    """The base class for comparisons and operations that refer to a key."""
 
     key: str
 
@@ -77,7 +77,7 @@ class _Keyed:
 
 @dataclass(frozen=True, slots=True, repr=False)
 class _Ranged(_Keyed):
-    """A part of a transaction that refers to a key, a prefix or a range."""
+    """The base class for comparisons and operations that also accept a prefix or a range."""
 
     _: KW_ONLY
     prefix: bool = False
@@ -132,7 +132,7 @@ class HasId(Protocol):
     def id(self) -> int: ...
 
 
-# A lease, or the ID of one that another program has granted
+# A lease object or a plain lease ID
 AnyLease: TypeAlias = HasId | int
 
 
@@ -310,7 +310,7 @@ class Listing:
     Attributes:
         revision: The revision that was read. A watch that starts at `revision + 1` misses nothing.
         kvs: The keys, in ascending order unless another order was requested.
-        more: Whether `limit` has cut off further keys.
+        more: Whether more keys matched than `limit` allowed.
     """
 
     revision: int
@@ -361,7 +361,7 @@ def counted(name: str, number: Any, least: int | None = None) -> str:
 
 
 def prefix_end(prefix: bytes) -> bytes:
-    """Return the end of the range of all keys that start with a prefix."""
+    """Return the `range_end` that selects all keys with the given prefix."""
     data = prefix.rstrip(b"\xff")
     # As a range end, a zero byte means that there is no upper bound.
     return data[:-1] + bytes([data[-1] + 1]) if data else b"\0"
@@ -373,7 +373,7 @@ def end_of(prefix: str) -> str:
 
 
 def range_request(prefix: str) -> Json:
-    """Return the fields that select all keys with a prefix."""
+    """Return the `key` and `range_end` fields that select all keys with the given prefix."""
     return {"key": first_key(prefix), "range_end": encoded(end_of(prefix))}
 
 
@@ -397,7 +397,7 @@ def id_of(lease: AnyLease) -> int:
 
 
 def _target(name: str, value: str, choices: object) -> str:
-    """Return the API's name for an attribute of a key. Raises ValueError."""
+    """Return the API's name for a key attribute. Raises ValueError if `value` is not allowed."""
     if value not in get_args(choices):
         raise ValueError(f"unknown {name} {value!r}; use {', '.join(get_args(choices))}")
     return _TARGETS.get(value, value.upper())

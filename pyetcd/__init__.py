@@ -66,7 +66,7 @@ MOVED: Final = {
 
 
 class _MovedModules:
-    """An import hook for the modules in `MOVED`, which Python tries after all other finders."""
+    """An import hook for the modules in `MOVED`. Python tries it after all other finders."""
 
     def find_spec(self, name: str, *rest: object) -> ModuleSpec | None:
         package, _, module = name.partition(".")

@@ -9,7 +9,7 @@ from pyetcd.system.process import end_on_signals
 def main() -> None:
     # Imports are faster without garbage collection. `pyetcd.cli.run` re-enables it.
     gc.disable()
-    # Exit quietly on signals, or Ctrl-C during an import would show a traceback.
+    # Exit quietly on signals. Otherwise, Ctrl-C during an import would print a traceback.
     end_on_signals()
     try:
         import pyetcd.system.installation  # noqa: F401 (checks it)

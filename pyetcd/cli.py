@@ -58,7 +58,7 @@ _Config = TypeVar("_Config")
 SWITCH_SECONDS: Final = 0.00001
 _WAKE_SECONDS: Final = 1.0
 
-# Garbage collection is re-enabled if startup takes longer than this.
+# How long startup may run before garbage collection is re-enabled.
 LONG_START_SECONDS: Final = 10.0
 
 # Startup errors that the user can fix, which are logged as one line without a traceback
@@ -123,7 +123,7 @@ def _read_flags(parse_all: Callable[[], _Config]) -> _Config:
     try:
         return parse_all()
     except ShowAndExit as shown:
-        # Restore the default SIGPIPE action, or `pyetcd --help | head` would print a traceback.
+        # Restore the default SIGPIPE action so that `pyetcd --help | head` prints no traceback.
         if sys.platform != "win32":
             signal.signal(signal.SIGPIPE, signal.SIG_DFL)
         print(shown.text, end="")  # noqa: T201  (asked for by the user)
@@ -170,8 +170,8 @@ def _run_loop(program: Coroutine[None, None, int]) -> int:
 
         loop = uvloop.new_event_loop()
     except (ImportError, OSError):
-        # uvloop is missing, or a sandbox lacks a system call that it needs, such as eventfd. Avoid
-        # the default loop of Windows, which cannot wait for socket readiness.
+        # uvloop is missing, or a sandbox blocks a system call such as eventfd. Use the selector
+        # loop, because the default loop on Windows cannot wait for socket readiness.
         loop = asyncio.SelectorEventLoop()
     finally:
         asyncio_log.disabled = False
@@ -189,7 +189,8 @@ class Running(Protocol):
 async def start(config: Config, on_end: Callable[[], None]) -> Running:
     """Start a member or a proxy. The data directory's previous role takes precedence over flags.
 
-    A member calls `on_end` once it is removed from the cluster. Raises one of STARTUP_ERRORS.
+    Calls `on_end` if the member is removed from the cluster. Raises one of STARTUP_ERRORS if
+    startup fails.
     """
     use = used_as(config.data_dir)
     if use is not Use.NONE:
@@ -212,7 +213,7 @@ async def start(config: Config, on_end: Callable[[], None]) -> Running:
 
 
 async def _start_member(config: Config, on_end: Callable[[], None]) -> RepairingMember:
-    """Start a member, and notify systemd early if it has to wait for a new cluster's peers."""
+    """Start a member. If it has to wait for a new cluster's peers, notify systemd early."""
     watched: asyncio.Task[None] | None = None
 
     def on_first_start() -> None:

@@ -1,4 +1,4 @@
-"""Runs a member inside an asyncio program, starting and stopping with it.
+"""Embeds a member in an asyncio program.
 
     async with Server("--name=a", "--data-dir=a.etcd") as etcd:
         await etcd.wait_closed()
@@ -83,7 +83,7 @@ class Server:
     async def wait_closed(self) -> None:
         """Wait until the `async with` block has exited.
 
-        If the member stops earlier, raises MemberRemoved or the cause, such as a disk error.
+        If the member stops first, raises MemberRemoved or the fatal error, such as a disk failure.
         """
         await asyncio.shield(self._closed)
 
@@ -98,5 +98,5 @@ class Server:
             self._closed.set_result(None)
         else:
             self._closed.set_exception(error)
-            # Mark the exception as retrieved, or asyncio logs it if `wait_closed` is never called.
+            # Retrieve the exception so that asyncio won't log it if `wait_closed` is never called.
             self._closed.exception()

@@ -10,7 +10,7 @@ from typing import ClassVar, Final
 
 from pyetcd.step_size import StepSize
 
-# A translation table for detecting bytes that Go may escape: it leaves all other bytes unchanged.
+# A translation table that maps the bytes Go may escape to 0xFF and leaves the rest unchanged.
 _ESCAPED: Final = bytes(
     byte if 0x20 <= byte < 0x80 and byte not in b'"\\<>&' else 0xFF for byte in range(256)
 )
@@ -25,9 +25,9 @@ def go_json(value: object) -> str:
 
 
 def go_escapes(text: str) -> str:
-    """Convert the output of Python's JSON encoder to use the escapes of Go's encoder.
+    """Rewrite the output of Python's JSON encoder so that it is escaped the way Go would escape it.
 
-    Uses `replace`, which takes milliseconds on large strings where regular expressions take
+    Uses `replace`, which takes milliseconds on large strings, whereas regular expressions take
     seconds. JSON never contains NUL, so NUL serves as a placeholder for characters that must be
     preserved.
     """
@@ -128,7 +128,7 @@ class EtcdError(Exception):
 
 
 class KeyNotFound(EtcdError):
-    """A part of the path does not exist. The cause is the first missing part."""
+    """A path component does not exist. The cause is the first missing component."""
 
     code = 100
     message = "Key not found"
@@ -144,7 +144,7 @@ class CompareFailed(EtcdError):
 
 
 class NotFile(EtcdError):
-    """The operation needs a key with a value, but this is a directory."""
+    """The operation requires a key with a value, but the path refers to a directory."""
 
     code = 102
     message = "Not a file"
@@ -152,7 +152,7 @@ class NotFile(EtcdError):
 
 
 class NotDirectory(EtcdError):
-    """A part of the path is a key with a value. The cause is that part."""
+    """A path component is a key instead of a directory. The cause is that component."""
 
     code = 104
     message = "Not a directory"
@@ -247,7 +247,7 @@ class RaftInternal(EtcdError):
 
 
 class NotSent(RaftInternal):
-    """This member cannot serve the request. It had no effect, so it is safe to retry elsewhere."""
+    """This member cannot serve the request. Nothing was done, so it is safe to retry elsewhere."""
 
 
 class LeaderElect(EtcdError):

@@ -39,7 +39,7 @@ from raft.transport import Transport
 
 log = logging.getLogger(__name__)
 
-# How many file descriptors are withheld from clients, for disk files and peer connections.
+# The number of file descriptors reserved for disk files and peer connections.
 RESERVED_DESCRIPTORS: Final = 150
 # The connection limit for HTTP on the peer ports and on the metrics ports
 MAX_PAGE_CONNECTIONS: Final = 32
@@ -54,9 +54,10 @@ class BoundPorts(NamedTuple):
 
     @staticmethod
     def bind(config: Config, sockets: Iterable[socket], closing: ExitStack) -> "BoundPorts":
-        """Bind all ports, add `sockets` as plaintext client ports, and register all with `closing`.
+        """Bind the client and metrics ports, and add `sockets` as plaintext client ports.
 
-        Raises ListenError if a port is in use, including a peer port.
+        `closing` takes ownership of all sockets. Raises ListenError if any port is in use, even a
+        peer port.
         """
         clients = [
             Port(closing.enter_context(bound), accepts_tls=False, accepts_plain=True)
@@ -142,7 +143,7 @@ class Listeners:
     async def start(
         self, ports: BoundPorts, transport: Transport, certificates: Certificates
     ) -> None:
-        """Listen on the peer ports, then on the others. Raises OSError."""
+        """Start serving on all ports, peer ports first. Raises OSError if listening fails."""
         config = self._config
         urls = config.listen_peer_urls
         # This listener has no sockets of its own; the transport hands it HTTP connections.

@@ -1,7 +1,7 @@
 """Assembles, starts and stops the components of one member.
 
-`RunningMember.start` reads from top to bottom: it checks the configuration, binds the ports, opens
-the data directory and starts the components. Nothing is written until the flags are validated.
+Begin with `RunningMember.start`, which checks the configuration, binds the ports, opens the data
+directory and starts the components. Nothing is written until the flags are validated.
 """
 
 import asyncio
@@ -62,11 +62,11 @@ TICKS_PER_HEARTBEAT: Final = 4
 GRACE_SECONDS: Final = 1.0
 # How often to check whether a killed process has released the data directory.
 LOCK_SECONDS: Final = 0.05
-# Replaying this many entries or bytes can take seconds, so startup announces it in the log.
+# Startup logs a message before replaying this many entries or bytes, which can take seconds.
 MANY_ENTRIES: Final = 5_000
 MANY_BYTES: Final = 4 * 1024**2
-# Old snapshots are kept only up to this size. Falling back to an old snapshot requires all later
-# log entries, and by default those are already deleted if snapshots are large.
+# The limit on the total size of old snapshots. Falling back to an old snapshot requires all later
+# log entries, and by default those have already been deleted if snapshots are large.
 MAX_OLD_SNAPSHOT_BYTES: Final = 128 * 1024**2
 
 Die = Callable[[BaseException], None]
@@ -89,7 +89,7 @@ def _states(v2: V2State, v3: V3State) -> list[ApiState]:
 class Environment(NamedTuple):
     """The dependencies of a member that callers such as `pyetcd.testing` can replace."""
 
-    # The files of an in-memory member, or None to start with empty ones
+    # The simulated files of an in-memory member, or None to start with no data
     files: raft.MemoryFiles | None = None
     # A monotonic clock in nanoseconds, which drives cluster time
     clock: Callable[[], int] = time.monotonic_ns
@@ -97,7 +97,7 @@ class Environment(NamedTuple):
     wrap_transport: Callable[[raft.Transport], raft.Transport] = _unchanged
     # Wraps the methods that clients of the v3 API call.
     wrap_methods: Callable[[Methods], Methods] = _unchanged
-    # Returns the state machines, to which tests can add their own.
+    # Builds the list of state machines. Tests override this to add their own.
     states: Callable[[V2State, V3State], list[ApiState]] = _states
     # The container's memory limit, or a function that reads it. None if the member shares its
     # process with other code.
@@ -138,7 +138,7 @@ class RunningMember:
         self._certificates = certificates
         self._die = die
         self._loop = asyncio.get_running_loop()
-        # Fails with the first error from the disk or the replicated state.
+        # A future that fails with the first error from the disk or the replicated state.
         self._failure: asyncio.Future[None] = self._loop.create_future()
 
         def connect(server: MemberServer) -> tuple[Peers, RaftNode]:
@@ -328,11 +328,11 @@ class RunningMember:
 
     @property
     def is_in_service(self) -> bool:
-        """Whether this member counts towards the quorum, so that another one may be stopped.
+        """Whether this member counts towards the quorum, so that another member can be stopped.
 
-        This is also true in two other cases: during the first start of a cluster, which must not
-        wait for members that are started later, and for a learner that serves clients and will not
-        be promoted automatically.
+        This is also true in two other cases: during a cluster's first start, when waiting would
+        block the members that start later, and for a learner that serves clients and will not be
+        promoted automatically.
         """
         server = self.server
         if self._may_be_founder and not server.cluster.client_urls():
@@ -401,11 +401,11 @@ class RunningMember:
         """Fail all requests with the error."""
         if not self._failure.done():
             self._failure.set_exception(error)
-            # Mark the exception as retrieved, or asyncio logs it: nothing awaits it after startup.
+            # Retrieve the exception so that asyncio won't log it; nothing awaits it after startup.
             self._failure.exception()
             self._node.leadership = raft.Leadership(self._node.core.term, leader=0, role="follower")
             self.server.fail(error)
-            # Disconnect clients, or their watches would wait forever.
+            # Disconnect all clients. Otherwise, their watches would hang forever.
             self._listeners.disconnect()
 
     async def wait_for_disk(self) -> None:

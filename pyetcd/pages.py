@@ -18,13 +18,13 @@ class Ports(Flag):
 
 
 class Page(NamedTuple):
-    """One row of the page table. No column has a default."""
+    """One row of the page table. Every field is required."""
 
-    # A path that ends with a slash matches everything below it.
+    # The URL path. If it ends with a slash, it matches everything below it.
     path: str
     # The HTTP method, or None to accept any
     verb: str | None
-    # "object.method", where the object is a keyword argument of `routes`
+    # The handler's name as "object.method", where "object" is a keyword argument to `routes`
     handler: str
     ports: Ports
 
@@ -52,7 +52,7 @@ PAGES: Final = (
 
 
 def routes(port: Ports, **handlers: object) -> list[Route]:
-    """Return the routes of a port. Pages whose handler object is not passed are left out."""
+    """Return the routes served on `port`, skipping pages whose handler is not in `handlers`."""
     found = []
     for page in PAGES:
         owner, _, name = page.handler.partition(".")

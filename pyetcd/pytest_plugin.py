@@ -87,7 +87,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Import the server before any fixture can patch the modules that it imports."""
+    """Import the server early, before any fixture can patch its dependencies."""
     if any(_FIXTURES.intersection(getattr(it, "fixturenames", ())) for it in session.items):
         import_module("pyetcd.testing")
 
@@ -96,7 +96,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 def pytest_fixture_setup(
     fixturedef: pytest.FixtureDef[object], request: pytest.FixtureRequest
 ) -> None:
-    """Allow fixtures to connect to etcd, and note any whose etcd clients may outlive a test."""
+    """Allow fixtures to connect to etcd, and record whether their clients may outlive a test."""
     _allow_loopback(request.config, [fixturedef.argname, *request.fixturenames])
     if fixturedef.scope != "function" and "etcd_server" in fixturedef.argnames:
         _with_programs.add(request.session)
@@ -122,7 +122,7 @@ def _allow_loopback(config: pytest.Config, fixtures: Sequence[str]) -> None:
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Result[pytest.TestReport]]:
-    """Add the logs of the servers to the report of a failed test."""
+    """Attach the server logs to a failed test's report."""
     report = (yield).get_result()
     if report.failed:
         for server in _servers.get(item, []):
@@ -238,7 +238,7 @@ def etcd_cluster_factory(
 
 @contextmanager
 def _faults(request: pytest.FixtureRequest, etcd: Server | Cluster) -> Iterator[None]:
-    """Inject faults if the test is marked `etcd_faults`, and warn if a planned one never fired."""
+    """Inject faults if the test is marked `etcd_faults`. Warn if a planned fault never fired."""
     mark = request.node.get_closest_marker("etcd_faults")
     if mark is not None:
         etcd.inject_faults(*mark.args, **mark.kwargs)
@@ -251,7 +251,7 @@ def _faults(request: pytest.FixtureRequest, etcd: Server | Cluster) -> Iterator[
 
 
 def _announce(config: pytest.Config) -> None:
-    """Make `advance` bypass output capture when it reports that it sleeps for a real server."""
+    """Bypass output capture for the notice that `advance` prints before it actually sleeps."""
     from pyetcd.testing.other_process import OtherProcess
 
     capture = config.pluginmanager.getplugin("capturemanager")

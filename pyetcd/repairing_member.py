@@ -1,7 +1,7 @@
 """Restarts an `auto` member in-process when its data turns out to be outdated.
 
-The running member only marks its data directory. The next start finds the mark and asks the leader
-to replace the member, exactly as it would after a restart by a supervisor.
+The running member just marks its data directory as outdated. The next start finds the mark and asks
+the leader to replace the member, exactly as it would after a restart by a supervisor.
 """
 
 import asyncio
@@ -53,7 +53,7 @@ class RepairingMember:
         return 0 if self.member is None else self.member.server.raft_index
 
     async def wait_in_service(self) -> None:
-        """Wait until another member may be stopped; see `RunningMember.is_in_service`."""
+        """Wait until the member is in service, as defined by `RunningMember.is_in_service`."""
         while self.member is None or not self.member.is_in_service:  # noqa: ASYNC110
             await asyncio.sleep(_POLL_SECONDS)
 
@@ -95,8 +95,8 @@ class RepairingMember:
     async def _start(self) -> None:
         while self.member is None:
             if self._is_outdated.is_set():
-                # Mark the directory again, because the old member only logs a failure to mark it,
-                # and a member with outdated data must not vote.
+                # A member with outdated data must not vote. Mark the directory again, in case the
+                # previous instance failed to mark it and merely logged the error.
                 raft.DiskStorage.mark_outdated(storage_of(self._config))
                 self._is_outdated.clear()
             try:
@@ -125,7 +125,7 @@ class RepairingMember:
             self._die(error)
 
     def _on_failure(self, error: BaseException) -> None:
-        """Handle a fatal error from any thread. Outdated-data errors only come from the loop."""
+        """Handle a fatal error from any thread. Only the event loop reports outdated data."""
         if self._repairs and isinstance(error, _OUTDATED):
             log.error("restarting to replace this member: %s", error)
             self._is_outdated.set()

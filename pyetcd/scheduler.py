@@ -7,11 +7,11 @@ Long work is written as an iterator that does about a millisecond of work per it
             reader.send(piece)
             yield reader  # resume once the client has read enough
 
-Each item is either None or a client that must read before the work continues. The scheduler sets
-the length of each event-loop iteration's time slice and the order in which clients get it. Clients
-are identified by address. `http/outbox.py` decides when to give up on a stalled client.
+Each item is either None or a client that must read before the work continues. The scheduler
+limits how much work runs in each event-loop iteration, and serves clients in turn. Clients are
+identified by address. `http/outbox.py` decides when to give up on a stalled client.
 
-Connections do not signal free buffer space, because one missed signal would strand work forever.
+Blocked work is polled rather than notified, because one missed notification would stall it forever.
 """
 
 from collections import deque
@@ -28,7 +28,7 @@ CallLater: TypeAlias = Callable[[float, Callable[[], object]], object]
 
 # The time slice per event-loop iteration. It is short because each write needs several iterations.
 SLICE_SECONDS: Final = 0.002
-# The most time that one step is charged. Without this cap, pausing the process or its virtual
+# The maximum time charged for a single step. Without this cap, pausing the process or its virtual
 # machine mid-step would make all other work wait for thousands of time slices.
 LONGEST_SECONDS: Final = 0.1
 
@@ -37,7 +37,7 @@ LONGEST_SECONDS: Final = 0.1
 # milliseconds, whereas a stalled watcher can stay for days.
 POLLS: Final = [(0.0, 2), (0.001, 8), (0.01, 100), (0.2, 0)]
 _POLLED_AT_ONCE: Final[StepSize] = 1000
-# A cancelled `Timer` stays in the event loop for at most this long.
+# The longest single wait of a `Timer`, which bounds how long it lingers after being cancelled.
 _TIMER_SECONDS: Final = 30.0
 
 
@@ -88,8 +88,8 @@ class Scheduler:
     """Runs work that outlasts a handler call, round-robin across clients.
 
     Invariants:
-      1. Work waits only while `_run_slice` is scheduled.
-      2. Work waits for its reader only while `_poll` is scheduled.
+      1. Whenever work is queued, `_run_slice` is scheduled.
+      2. Whenever work is blocked on its reader, `_poll` is scheduled.
     """
 
     __slots__ = (
@@ -105,7 +105,7 @@ class Scheduler:
     )
 
     def __init__(self, call_later: CallLater, clock: Callable[[], float]) -> None:
-        """`clock` returns the time in seconds, as `time.perf_counter` does."""
+        """Create a scheduler. `clock` returns the time in seconds, like `time.perf_counter`."""
         self.call_later = call_later
         self.clock = clock
         # Both queues are keyed by client address.
@@ -113,7 +113,7 @@ class Scheduler:
         self._tasks: dict[str, deque[_Task]] = {}
         # The tasks that are waiting for their clients to read, grouped by their row in POLLS
         self._blocked: list[deque[_Task]] = [deque() for _ in POLLS]
-        # The time spent on work and not yet paid off. Each `_run_slice` subtracts one time slice.
+        # How much of the time budget has been used. Each `_run_slice` subtracts one time slice.
         self._seconds = 0.0
         self._is_scheduled = False
         # Whether `_do` is running
@@ -278,7 +278,7 @@ class _Task:
     def __init__(self, work: Work, client: Client | None) -> None:
         self.work = work
         self.client = client
-        # Saved here because a disconnected client no longer has an address
+        # The client's address, cached because it is unavailable after a disconnect
         self.address = _address_of(client)
         # The client that has to read before the next step
         self.reader: PacedClient | None = None
@@ -306,9 +306,9 @@ def in_pieces(
     send: Callable[[T], object],
     done: Callable[[], object],
 ) -> Work:
-    """Send a response as fast as the client reads it. A piece of None just ends a step.
+    """Send a response as fast as the client reads it.
 
-    Calls `done` when finished, even if the client has disconnected.
+    A None in `pieces` yields without sending. Calls `done` at the end, even after a disconnect.
     """
     for piece in pieces:
         if reader.is_closed:

@@ -1,6 +1,6 @@
 """The version of pyetcd, and the version of etcd whose API it serves.
 
-Clients use `/version` to find out what a server supports, so that page shows etcd's versions.
+`/version` reports etcd's version numbers, because clients use them to detect supported features.
 """
 
 from typing import Final

@@ -1,11 +1,11 @@
-"""Warnings about what `auth enable` leaves open, since each API has its own keys and users.
+"""Warnings about data that remains unprotected after `auth enable`.
 
-The log and `pyetcdctl` use the same messages.
+Each API has its own keys and users. The server log and `pyetcdctl` share these messages.
 """
 
 from typing import Final
 
-# Shown after enabling authentication for the v3 API, whose root user then manages both APIs' users
+# Shown after enabling v3 authentication. From then on, the v3 root user also manages v2 users.
 V2_IS_OPEN: Final = (
     "anyone can still read and write the keys of the v2 API; to prevent that, start all members"
     " with --enable-v2=false, or run: ETCDCTL_API=2 pyetcdctl --user root user add root;"

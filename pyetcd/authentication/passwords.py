@@ -30,8 +30,8 @@ Requester: TypeAlias = tuple[str, str]
 def hash_and_requester(stored: str | None, remote_address: str, user: str) -> tuple[str, Requester]:
     """Return the hash and requester for `Passwords.check`, given a client's `host:port`.
 
-    `stored` is None for unknown users. They all count as one requester, because a client can invent
-    any number of them. Likewise, an IPv6 /64 counts as one host, since a machine can use all of it.
+    `stored` is None for unknown users, which count as one requester per host because a client can
+    invent any name. Likewise, an IPv6 /64 counts as one host, since one machine can own a /64.
     """
     host = remote_address.rpartition(":")[0].strip("[]")
     if ":" in host:
@@ -112,7 +112,7 @@ class _Queue:
     """
 
     def __init__(self) -> None:
-        # Keyed by address and then by user. Empty dicts are removed.
+        # The waiting checks, keyed by address and then by user. Empty dicts are removed.
         self._checks: dict[str, dict[str, dict[_Check, None]]] = {}
 
     def add(self, check: _Check) -> None:

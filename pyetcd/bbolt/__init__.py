@@ -10,10 +10,10 @@ file is a sequence of pages. Numbers are little-endian:
     leaf      for each row: flags (4)  offset of its key (4)  key size (4)  value size (4); then the
               keys and values
 
-Offsets are relative to their own item. Pages 0 and 1 are meta pages, of which the one with the
-higher transaction ID is current. The root page is a bucket whose rows are the other buckets, each
-with a root page (8) and a sequence (8) as its value. If that root page is 0, a small leaf page
-follows inline.
+Each offset is relative to the item that contains it. Pages 0 and 1 are meta pages, and the one with
+the higher transaction ID is current. It points to the root bucket, which has one row per named
+bucket. That row's value is the bucket's root page (8) and sequence (8). If the page number is 0, a
+small leaf page follows inline.
 
 Nothing here does I/O.
 """

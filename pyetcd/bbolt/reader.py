@@ -51,7 +51,7 @@ class Database:
     def __init__(self, read: Callable[[int, int], bytes], size: int) -> None:
         """Open a file of `size` bytes, which is accessed through `read(offset, length)`.
 
-        Raises CorruptDatabase.
+        Raises CorruptDatabase if the file is truncated or has no valid meta page.
         """
         self._read = read
         self._meta = self._find_meta()
@@ -64,11 +64,11 @@ class Database:
         return self._meta.page_count * self._meta.page_size
 
     def buckets(self) -> Iterator[bytes]:
-        """Yield the names of all buckets. Raises CorruptDatabase."""
+        """Yield the names of all buckets. Raises CorruptDatabase if a page is invalid."""
         return (name for page in self._leaves(self._load_page(self._meta.root)) for name, _ in page)
 
     def rows(self, bucket: bytes) -> Iterator[Row]:
-        """Yield the rows of a bucket in key order, if it exists. Raises CorruptDatabase."""
+        """Yield a bucket's rows, if any, in key order. Raises CorruptDatabase on a bad page."""
         return chain.from_iterable(self.pages(bucket))
 
     def pages(self, bucket: bytes) -> Iterator[list[Row]]:
@@ -77,7 +77,7 @@ class Database:
             yield from self._leaves(root)
 
     def last_row(self, bucket: bytes) -> Row | None:
-        """Return the last row of a bucket, without reading the others. Raises CorruptDatabase."""
+        """Return a bucket's last row without a full scan. Raises CorruptDatabase on a bad page."""
         if (root := self._find_root(bucket)) is None:
             return None
         rows = next(self._leaves(root, backwards=True), None)
@@ -91,7 +91,7 @@ class Database:
 
     def _find_meta(self) -> _Meta:
         first = self._load_meta(0)
-        # The second meta page's offset is the page size, so try all sizes if the first is invalid.
+        # The second meta page is one page into the file. If the page size is unknown, try each one.
         sizes = _PAGE_SIZES if first is None else (first.page_size,)
         metas = [first, *(self._load_meta(size) for size in sizes)]
         valid = [meta for meta in metas if meta is not None]

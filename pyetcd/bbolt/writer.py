@@ -27,8 +27,8 @@ PAGE_BYTES: Final = 4096
 # The size of the chunks that `chunks` yields, each of which takes about 1 ms to encode
 CHUNK_BYTES: Final = 8 * PAGE_BYTES
 _MEASURED_AT_ONCE: Final[StepSize] = 8
-# A page takes more rows, overflowing into the following pages, until its padding is at most a
-# sixteenth of its size. Otherwise, rows of just over 4 KiB would double the file size.
+# Rows are added to a page, overflowing into the following pages, until padding makes up at most
+# 1/16 of its size. Otherwise, rows of just over 4 KiB would double the file size.
 _PADDING_DIVISOR: Final = 16
 
 # An item of a page: (key, value, flags) in a leaf, or (first key, b"", page number) in a branch
@@ -43,7 +43,7 @@ class DatabaseWriter:
     """
 
     def __init__(self, buckets: Mapping[bytes, Callable[[], Iterable[Row]]]) -> None:
-        """Create a writer from one function per bucket, which returns the rows in key order.
+        """Create a writer. `buckets` maps each name to a function that returns rows in key order.
 
         Each function is called twice, and must return the same rows both times.
         """
@@ -86,11 +86,11 @@ class DatabaseWriter:
     def _encode_level(
         self, kind: int, items: Iterable[_Item]
     ) -> Generator[bytes, None, list[_Item]]:
-        """Yield pages that contain the items, and return the items of the level above."""
+        """Yield pages that contain `items`, and return the branch items that point to them."""
         above: list[_Item] = []
         page: list[_Item] = []
         size = PAGE.size
-        # Branch pages need two items: with only one, long keys would add levels forever.
+        # A branch page needs at least two items. Otherwise, long keys would add levels forever.
         min_items = 2 if kind == BRANCH else 1
         for item in items:
             item_size = LEAF_ITEM.size + len(item[0]) + len(item[1])

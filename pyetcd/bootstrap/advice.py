@@ -24,7 +24,7 @@ def already_bootstrapped(entry: Member, config: Config, remote: RemoteCluster) -
 
 
 def how_to_join(config: Config, own_urls: Urls, remote: RemoteCluster) -> str:
-    """Return the flags, or the command, with which this member joins a running cluster.
+    """Return advice on how this member can join a running cluster.
 
     `own_urls` are this member's peer URLs in `--initial-cluster`.
     """
@@ -72,7 +72,7 @@ def how_to_replace(entry: Member, config: Config, remote: RemoteCluster) -> str:
 
 
 def _flags(config: Config, own_urls: Urls, remote: RemoteCluster) -> str:
-    """Return the flags with which the member that was added at `own_urls` joins the cluster."""
+    """Return the flags needed to join the cluster as the member that was added at `own_urls`."""
     urls_map: dict[str, Urls] = {}
     for other in remote.members:
         name = config.name if other.peer_urls == own_urls else other.name or f"{other.id:x}"

@@ -57,11 +57,11 @@ BREAK_SECONDS: Final = 10.0
 
 
 class AutoStart:
-    """Looks for the cluster of a member without usable data.
+    """Finds the cluster that a member without usable data should join.
 
     `flags` is the cluster described by `--initial-cluster`, with IDs derived from the flags alone,
-    and `member` is this member's entry in it. `unusable` is the error that the existing data
-    caused, and is raised if there are no other members.
+    and `member` is this member's entry in it. `unusable` is the error that made the existing data
+    unusable, if any. It is raised if there are no other members.
     """
 
     def __init__(
@@ -83,7 +83,7 @@ class AutoStart:
         self._random = hooks.random
         self._unusable = unusable
         self._founding = Founding(config, flags, waiting, hooks)
-        # An ID that an earlier process generated may already have been used.
+        # Whether the ID may have been used already, because an earlier process generated it.
         self._may_have_run = bool(saved)
         self._look_seconds = probe_seconds(config, LOOK_SECONDS)
         self._loop = asyncio.get_running_loop()
@@ -96,7 +96,7 @@ class AutoStart:
         return self._waiting.member
 
     async def find(self) -> Identity:
-        """Wait for the cluster, and return this member's identity in it. Raises BootstrapError."""
+        """Wait for the cluster and return our identity. Raises BootstrapError on a conflict."""
         async with self._network.open_ports(self._waiting):
             with closing(self._founding):
                 return await self._poll()
@@ -134,7 +134,7 @@ class AutoStart:
             if is_alone and self._unusable is not None:
                 raise self._unusable
             if all(isinstance(it, WithoutData) for it in findings):
-                self._may_have_run = False  # No remaining member can depend on this ID.
+                self._may_have_run = False  # No member has data, so none can remember this ID.
             return await self._founding.advance(findings)
         self._founding.withdraw()
         ids = sorted({it.cluster_id for it in clusters})
@@ -152,8 +152,8 @@ class AutoStart:
         """Join under an ID that the cluster lists, unless that ID may already have voted.
 
         A saved ID may come from an old copy of the directory, so it is only safe to use if the
-        cluster has never had a quorum. Every member must confirm this, because only one of them may
-        remember that there was a quorum.
+        cluster has never had a quorum. Every member must confirm this, because any one of them
+        could be the only member that remembers a quorum.
         """
         if self._may_have_run:
             clusters = [it for it in findings if isinstance(it, RemoteCluster)]
@@ -188,8 +188,8 @@ class AutoStart:
         # Whether all lists agree that the old ID came from `member add` and has never been used.
         is_unused = len({*entries.values()}) == 1 and not any(it.name for it in entries.values())
         if is_unused and all(_is_second_voter(old, it) for it, old in places.items()):
-            # With two voters, nothing can be committed without this member. Reusing its ID is safe,
-            # because it can only have voted for the first voter, which has every entry.
+            # With two voters, nothing can be committed without this member. The old ID is safe to
+            # reuse, because it can only have voted for the other voter, which has every entry.
             remote, old = places.popitem()
             return self._join(remote, old.id)
         answers = await self._ask_for(places, {it.url for it in clusters})
@@ -255,7 +255,7 @@ class AutoStart:
         return f"cluster {remote.cluster_id:x} has no member at {urls}; {advice}"
 
     async def _ask_for(self, places: dict[RemoteCluster, Member], responded: set[str]) -> list[str]:
-        """Request the replacement of the old member in each list, and return the responses.
+        """Ask the cluster to replace the old member in each member list, and return the responses.
 
         `responded` holds the URLs that sent a member list. Each of them is asked about its own
         list, and every other URL is asked about all lists.
@@ -300,7 +300,7 @@ class AutoStart:
             raise BootstrapError(reason)
 
     def _describe_lost(self, old: Member, remote: RemoteCluster, findings: list[Finding]) -> str:
-        """Return recovery advice if too few voters have data to form a quorum; otherwise ""."""
+        """Return recovery advice if data loss has left the cluster without a quorum, or else ""."""
         empty = {it.url for it in findings if isinstance(it, WithoutData)}
         voters = [it for it in remote.members if not it.is_learner]
         lost = [it for it in voters if it.id == old.id or not empty.isdisjoint(it.peer_urls)]

@@ -12,11 +12,11 @@ from pyetcd.bootstrap.identity import BootstrapError
 from pyetcd.config import AUTO, Config
 from raft import DiskStorage, StorageConfig
 
-# Name of the directory in which a restore prepares the files of a member
+# The subdirectory where a restore stages a member's files
 UNFINISHED: Final = ".unfinished"
-# Name of the directory with the converted files of pyetcd 0.1
+# The subdirectory that holds files converted from the pyetcd 0.1 format
 CONVERTED: Final = ".converted"
-# Name of the directory with the unusable files of earlier members, see `set_aside.py`
+# The subdirectory where unusable files from earlier members are kept; see `set_aside.py`
 SET_ASIDE: Final = "set-aside"
 # The magic bytes at the start of a pyetcd 0.1 log file
 _OLD_LOG: Final = b"raftwal\1"
@@ -31,7 +31,10 @@ class Use(Enum):
 
 
 def used_as(data_dir: Path) -> Use:
-    """Return a directory's role. Raises BootstrapError if it has two, and OSError if unreadable."""
+    """Return a data directory's role.
+
+    Raises BootstrapError if it holds both member and proxy data, or OSError if it is unreadable.
+    """
     try:
         names = {path.name for path in data_dir.iterdir()}
     except FileNotFoundError:

@@ -57,7 +57,8 @@ class Reply:
     body: bytes
 
 
-# Sends a request (method, URL, form fields or None, timeout in seconds). Raises Unreachable.
+# Sends a request (method, URL, form fields or None, timeout in seconds). Raises Unreachable if the
+# connection fails.
 Ask: TypeAlias = Callable[[str, str, Mapping[str, str] | None, float], Awaitable[Reply]]
 Sleep: TypeAlias = Callable[[float], Awaitable[None]]
 
@@ -95,7 +96,10 @@ class Discovery:
         self._logged: set[str] = set()
 
     async def join(self, name: str, peer_urls: Urls, token: str) -> UrlsMap:
-        """Register this member, wait for the others, and return them all. Raises BootstrapError."""
+        """Register this member, wait for the rest, and return all members.
+
+        Raises BootstrapError if the token is invalid or full, or if registrations conflict.
+        """
         own = f"{member_id(peer_urls, token):x}"
         # List first, so that a late member gets ClusterFull before it registers.
         await self._list(own)
@@ -103,7 +107,10 @@ class Discovery:
         return await self._wait(own)
 
     async def members(self) -> UrlsMap:
-        """Wait for all members and return them, without registering. Raises BootstrapError."""
+        """Wait for all members and return them, without registering.
+
+        Raises BootstrapError if the token is invalid or if registrations conflict.
+        """
         return await self._wait("")
 
     async def _wait(self, own: str) -> UrlsMap:
@@ -119,7 +126,7 @@ class Discovery:
             await self._watch(listing)
 
     async def _list(self, own: str) -> Listing:
-        """List the registrations. Raises ClusterFull if the cluster is complete without `own`."""
+        """List the registrations. Raises ClusterFull if there is no slot for member ID `own`."""
         size = await self._size()
         reply = await self._ask("cluster status check", "GET", self._url)
         node = self._node(reply)
@@ -181,7 +188,7 @@ class Discovery:
         log.info("member %s is already registered at %s", own, self._shown)
 
     async def _watch(self, listing: Listing) -> None:
-        """Wait for the token to change after `listing`, or for the watch to fail or time out."""
+        """Wait for the registrations to change after `listing`, or for an error or a timeout."""
         url = f"{self._url}?wait=true&recursive=true&waitIndex={listing.index + 1}"
         try:
             reply = await self._ask_once("GET", url, None, WATCH_SECONDS)
@@ -197,8 +204,8 @@ class Discovery:
         changed = _object(reply.body).get("node")
         index = changed.get("modifiedIndex") if isinstance(changed, dict) else None
         if reply.status != 200 or not isinstance(index, int) or not 0 < reply.index < index:
-            # The watch returned no new event, because the store has discarded it or the server is
-            # a lagging follower. Pause, and let the next listing find the change.
+            # The watch returned no new event: either the history was discarded or the server is a
+            # lagging follower. Pause, and let the next listing find the change.
             await self._sleep(PAUSE_SECONDS)
 
     def _log_members(self, found: list[Registration], own: str) -> None:
@@ -288,7 +295,7 @@ async def http_ask(
 ) -> Reply:
     """Send an HTTP request, authenticating with any credentials in the URL.
 
-    Raises Unreachable or TimeoutError.
+    Raises Unreachable if the request fails, or TimeoutError if it takes longer than `seconds`.
     """
     headers = {"Content-Type": "application/x-www-form-urlencoded"} if form else {}
     sent = urlencode(form or {}).encode()
@@ -309,7 +316,7 @@ def _is_temporary(reply: Reply) -> bool:
 
 
 def _object(body: bytes) -> dict[str, object]:
-    """Return the JSON object in a body, or an empty one if there is none."""
+    """Parse `body` as a JSON object. Return an empty dict if it is anything else."""
     try:
         parsed = json.loads(body)
     except (ValueError, RecursionError):

@@ -32,7 +32,10 @@ class _Members(NamedTuple):
 
 
 async def join(flags: DiscoveryV3, name: str, peer_urls: Urls) -> UrlsMap:
-    """Register a member, wait for the others, and return them all. Raises BootstrapError."""
+    """Register this member, wait for the rest, and return all members.
+
+    Raises BootstrapError if the settings or keys are invalid, or if the cluster is already full.
+    """
     own = f"{member_id(peer_urls, flags.token):x}"
     seconds = FIRST_RETRY_SECONDS
     async with _client(flags) as client:
@@ -74,7 +77,7 @@ class _Token:
         self._client = client
 
     async def join(self, own: str, value: str) -> UrlsMap:
-        """Make a single attempt to register and wait for the others. Raises ClientError."""
+        """Register and wait for the other members. Raises ClientError instead of retrying."""
         key = f"{self.prefix}/members/{own}"
         members = await self._members(key)
         if key not in [member.key for member in members.found]:
@@ -89,7 +92,7 @@ class _Token:
         return self._urls_map(members)
 
     async def _members(self, own: str) -> _Members:
-        """List the members. Raises ClusterFull if the cluster is complete without `own`."""
+        """List the members. Raises ClusterFull if there is no slot for the member key `own`."""
         size_key = f"{self.prefix}/_config/size"
         stored = await self._client.get(size_key)
         size = int(stored.value) if stored is not None and stored.value.isdigit() else 0

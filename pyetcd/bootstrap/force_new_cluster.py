@@ -1,8 +1,8 @@
-"""Removes all other members from a log, for `--force-new-cluster`.
+"""Implements `--force-new-cluster`, which removes all other members from a log.
 
 This recovers a cluster that has permanently lost its quorum. etcd drops the entries after the
-stored commit index. pyetcd keeps them, because it only persists the commit index along with later
-entries, so they may be acknowledged writes.
+stored commit index. pyetcd keeps them because they may include acknowledged writes: its stored
+commit index can lag, since it is only persisted along with later entries.
 """
 
 import logging
@@ -43,7 +43,7 @@ def stand_alone(recovered: raft.Recovered, member_id: int) -> raft.Write | None:
 
 
 def _context_of(change: raft.Change) -> bytes:
-    """Encode a change as a command with the request ID FORCED, so that members record a branch."""
+    """Encode a change as a command whose request ID, FORCED, marks a fork in the history."""
     command = commands.RemoveMember if change.kind == raft.REMOVE else commands.PromoteMember
     return commands.encode(FORCED, command(change.server_id))
 
@@ -53,7 +53,7 @@ async def require_stopped(
 ) -> None:
     """Raise BootstrapError if another member of the cluster is running.
 
-    That member would conclude that it was removed and shut down, although it may have newer data.
+    Such a member would conclude that it had been removed and shut down, even if it had newer data.
     `snapshot` is the membership stored in the snapshot.
     """
     urls = {member.id: member.peer_urls for member in snapshot.in_order()}

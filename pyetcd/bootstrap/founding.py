@@ -24,21 +24,21 @@ log = logging.getLogger(__name__)
 # How long all members must be seen without data before they create a cluster. This is long enough
 # for a member that has data but is missing from --initial-cluster to dial them.
 QUIET_SECONDS: Final = 3.0
-# The most that one gap between polls counts toward QUIET_SECONDS. A longer gap may mean that this
-# process was suspended and could not see who dialed it.
+# The maximum time that one gap between polls adds toward QUIET_SECONDS. A longer gap may mean that
+# this process was suspended and missed incoming connections.
 _LONGEST_GAP_SECONDS: Final = 1.0
-# How often the backups are listed, and a failed restore is retried.
+# How often to list the backups and to retry a failed restore.
 BACKUP_SECONDS: Final = 10.0
 
 
 class Backups(Protocol):
-    """The backups in `--backup-dir`. Both methods raise BootstrapError."""
+    """The backups in `--backup-dir`. Both methods raise BootstrapError on failure."""
 
     async def find_newest(self) -> NewestBackup:
         """Return the newest backup. Its path is empty if there are no backups."""
 
     async def restore(self, identity: Identity) -> None:
-        """Create the data directory of this member from the newest backup."""
+        """Create this member's data directory from the newest backup."""
 
 
 class Hooks(NamedTuple):
@@ -52,17 +52,17 @@ class Hooks(NamedTuple):
 
 
 class Founding:
-    """One member's part in bootstrapping a cluster."""
+    """Coordinates with the other members to bootstrap a new cluster."""
 
     def __init__(self, config: Config, flags: Membership, waiting: Waiting, hooks: Hooks) -> None:
-        """`flags` is the cluster that `--initial-cluster` describes."""
+        """Prepare to bootstrap `flags`, the cluster that `--initial-cluster` describes."""
         self._config = config
         self._flags = flags
         self._waiting = waiting
         self._hooks = hooks
         self._loop = asyncio.get_running_loop()
         self._began = self._looked_at = self._loop.time()
-        # The member IDs in the last poll that found no obstacle, and how long they have been stable
+        # The member IDs seen in the last successful poll, and how long they have been unchanged
         self._quiet_ids: tuple[int, ...] = ()
         self._quiet_seconds = 0.0
         self._backups = None if config.if_backups_exist == "ignore" else hooks.backups
@@ -83,7 +83,7 @@ class Founding:
         self._quiet_ids, self._quiet_seconds = (), 0.0
 
     async def advance(self, findings: list[Finding]) -> Identity | str:
-        """Create a cluster, or return what prevents it. `findings` must contain no cluster."""
+        """Create a cluster, or return the reason to wait. Call only if no cluster was found."""
         if self._backups is not None and self._listing is None:
             self._listing = asyncio.create_task(self._list_backups(self._backups))
         pages = self._pages(findings)
@@ -105,8 +105,8 @@ class Founding:
         if creator.member.id != own.member.id:
             self.withdraw()
             return reason
-        # Members can briefly disagree on who has the newest backup. Each one announces its claim
-        # before checking for others, so at least one of two competitors sees the conflict.
+        # Members can briefly disagree on who has the newest backup. Each member announces its claim
+        # before checking for rival claims, so if two compete, at least one sees the conflict.
         self._waiting.is_creating = True
         members = tuple(sorted(it.member for it in pages))
         is_contested = any(it.is_creating and it is not creator for it in pages)
@@ -130,7 +130,7 @@ class Founding:
         return self._quiet_seconds >= QUIET_SECONDS
 
     def _pages(self, findings: list[Finding]) -> list[WithoutData] | str:
-        """Return the members' descriptions in order, or why they cannot bootstrap a cluster."""
+        """Return each member's status in order, or the reason why bootstrapping has to wait."""
         own = self._waiting.describe()
         empty = {it.url: it for it in findings if isinstance(it, WithoutData)}
         empty |= dict.fromkeys(own.member.peer_urls, own)
@@ -178,7 +178,7 @@ class Founding:
         problem, retry_at = self._failed_restore
         if self._loop.time() < retry_at:
             return problem
-        # Use a random cluster ID. With the ID derived from the members, the other members would
+        # Use a random cluster ID. If it were derived from the member IDs, the other members would
         # write the first entries of an empty cluster instead of waiting for the snapshot.
         identity = identity._replace(cluster_id=self._hooks.random.randint(1, MAX_EXACT_ID))
         self._waiting.reason = f"restoring {backup}"
@@ -200,7 +200,7 @@ def describe_failed_listing(error: BootstrapError) -> str:
 
 
 def _choose_creator(pages: list[WithoutData]) -> WithoutData:
-    """Return the member whose backups reach furthest, or the first one in case of a tie.
+    """Return the member that can restore the most recent state, or the first member in a tie.
 
     The newest backup file determines which history to restore. The member that saved that file is
     not necessarily chosen, because it may have stopped shipping changes before the others did.

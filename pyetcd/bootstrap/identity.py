@@ -12,7 +12,7 @@ import msgpack
 from pyetcd.config import Config
 from pyetcd.server.membership import BadMembers, Member, Membership
 
-# The version of the encoding, stored as its first value. Increment it if the layout changes.
+# The encoding version, stored as the first field. Increment it if the layout changes.
 FORMAT: Final = 2
 
 
@@ -79,7 +79,7 @@ class Identity(NamedTuple):
 
     @staticmethod
     def decode(data: bytes) -> "Identity":
-        """Return the stored identity. Raises BadIdentity."""
+        """Decode a stored identity. Raises BadIdentity if `data` is malformed."""
         try:
             value = msgpack.unpackb(data, unicode_errors="surrogatepass")
         # msgpack's exceptions have no common base class.

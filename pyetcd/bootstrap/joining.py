@@ -66,7 +66,7 @@ async def joining_identity(
 async def _identity_in(
     config: Config, cluster: Membership, member: Member, remote: RemoteCluster, network: Network
 ) -> Identity:
-    """Return the identity according to one member's list. Raises BootstrapError."""
+    """Validate one peer's member list and derive the identity from it. Raises BootstrapError."""
     own = await _find_own_entry(config, cluster, member, remote, network)
     if own.client_urls:
         advertised = config.initial_advertise_peer_urls
@@ -88,7 +88,7 @@ async def _find_own_entry(
 ) -> Member:
     """Return this member's entry in the running cluster.
 
-    Raises BootstrapError if any other entry differs from `--initial-cluster`.
+    Raises BootstrapError if the cluster's members do not match `--initial-cluster`.
     """
     local = cluster.in_order()
     if len(local) != len(remote.members):

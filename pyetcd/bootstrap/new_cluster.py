@@ -40,7 +40,7 @@ async def new_identity(
     without its votes and log entries could lose acknowledged writes.
     """
     await check_advertised(config, cluster, member, network)
-    # Wait only if the flag was set explicitly. By default, members start empty, as in etcd.
+    # Wait only if --if-backups-exist is set explicitly. The default is to start empty, as in etcd.
     if backups and config.if_backups_exist == "wait" and "if-backups-exist" in config.explicit:
         await _wait_while_backups_exist(config, cluster, member, network, backups)
     else:
@@ -75,7 +75,7 @@ async def _wait_while_backups_exist(
 
 
 async def _describe_backups(backups: Backups) -> str:
-    """Return why the backups prevent bootstrapping an empty cluster, or ""."""
+    """Return why the backups prevent bootstrapping an empty cluster, or "" if they do not."""
     try:
         path = (await backups.find_newest()).path
     except BootstrapError as error:
@@ -90,7 +90,7 @@ async def _describe_backups(backups: Backups) -> str:
 async def _is_running(
     config: Config, cluster: Membership, member: Member, network: Network
 ) -> bool:
-    """Return whether the cluster has had a quorum. Raises BootstrapError if we cannot join it."""
+    """Return whether the cluster has ever had a quorum. Raises BootstrapError if we cannot join."""
     others = [other for other in cluster.in_order() if other.id != member.id]
     urls = sorted(url for other in others for url in other.peer_urls)
     # The URLs that responded with a different cluster ID.
@@ -112,7 +112,7 @@ async def _is_running(
 async def check_advertised(
     config: Config, cluster: Membership, member: Member, network: Network
 ) -> None:
-    """Raise BootstrapError if `--initial-cluster` lists different URLs for this member."""
+    """Raise BootstrapError if our URLs in `--initial-cluster` differ from the advertised ones."""
     advertised = config.initial_advertise_peer_urls
     if await same_urls(advertised, member.peer_urls, network):
         return
@@ -130,7 +130,7 @@ async def check_advertised(
 
 
 def _check_is_founder(config: Config, member: Member, remote: RemoteCluster) -> None:
-    """Raise BootstrapError unless the cluster still expects this initial member's first start."""
+    """Raise BootstrapError if this member has been removed from the cluster or has run before."""
     entry = next((it for it in remote.members if it.id == member.id), None)
     if entry is None:
         raise BootstrapError(

@@ -1,8 +1,8 @@
-"""The random ID that a member without data generates and keeps in a file until its log exists.
+"""Generates a random ID for a member without data, and keeps it in a file until the log exists.
 
 The file survives a process crash, so a new cluster that already includes this ID still finds the
-member. It is deleted before the member sends its first message, but restoring a copy of the
-directory can bring it back, so `auto.py` checks that a saved ID has never been used.
+member. The file is deleted before the member sends its first message, but it can reappear if a copy
+of the directory is restored, so `auto.py` checks that a saved ID has never been used.
 """
 
 from random import Random
@@ -16,7 +16,7 @@ NAME: Final = "new-member-id"
 
 
 def saved_id(config: Config) -> int:
-    """Return the ID saved by the previous start attempt, or 0. Raises OSError."""
+    """Return the ID saved by the previous start attempt, or 0 if there is none. Raises OSError."""
     if config.is_in_memory:
         return 0
     try:

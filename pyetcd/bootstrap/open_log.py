@@ -21,15 +21,15 @@ from pyetcd.server.membership import Member, Membership
 
 log = logging.getLogger(__name__)
 
-# Errors that can be repaired by copying the data from the other members. A log written by etcd or
-# by another release is excluded, because it is intact.
+# Storage errors that a member can recover from by copying its peers' data. Errors about a log
+# written by etcd or by another release are not listed, because such a log is intact.
 _UNUSABLE: Final = (
     raft.CorruptRecord,
     raft.Unrecoverable,
     raft.UnrecognizedLog,
     raft.DirectoryOutdated,
 )
-# Cluster time begins at 2001-01-01, because etcd ignores expirations before 2000.
+# The initial cluster time in nanoseconds: 2001-01-01, because etcd ignores expirations before 2000.
 FIRST_TIME: Final = 978_307_200_000_000_000
 
 
@@ -41,9 +41,9 @@ async def open_log(
     closing: ExitStack,
     hooks: Hooks | None = None,
 ) -> tuple[Plan, raft.DiskStorage, raft.Recovered]:
-    """Open the data directory, or create it for a new member, and register it with `closing`.
+    """Open the log, or create one for a new member. The log is closed when `closing` exits.
 
-    Raises BootstrapError, RaftError or OSError.
+    Raises BootstrapError if the member cannot start, and RaftError or OSError if storage fails.
     """
     check_conflict(config)
     unusable: Exception | None = None
@@ -81,7 +81,7 @@ async def open_log(
     identity = way.identity
     is_empty = recovered.snapshot is None and not recovered.entries
     if is_empty and not identity.joined:
-        # A log is also empty if the previous process was killed just after creating it.
+        # Either the log is new, or the previous process was killed just after creating it.
         recovered = _begin_log(disk, identity)
     if config.force_new_cluster and way.start is Start.RESTART:
         await _remove_others(disk, recovered, identity, network)
@@ -112,7 +112,7 @@ async def _plan_without_data(
 def _begin_log(disk: raft.DiskStorage, identity: Identity) -> raft.Recovered:
     """Write the first entries of a new cluster.
 
-    They are committed without communication, because all members begin with the same entries.
+    They can be marked as committed right away, because all members begin with the same entries.
     """
     entries = first_entries(identity.members)
     hard_state = raft.HardState(term=1, vote=0, commit=len(entries))
@@ -121,7 +121,7 @@ def _begin_log(disk: raft.DiskStorage, identity: Identity) -> raft.Recovered:
 
 
 def first_entries(members: Iterable[Member]) -> list[raft.Entry]:
-    """Return the first log entries of a new cluster, which add its members."""
+    """Return a new cluster's first log entries: one configuration change to add each member."""
     entries: list[raft.Entry] = []
     for index, member in enumerate(members, start=1):
         change = config_change(0, AddMember(member.id, member.name, member.peer_urls))

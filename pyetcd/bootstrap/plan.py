@@ -34,7 +34,7 @@ def _real_discovery(url: str, http_proxy: str) -> "Discovery":
 class Start(Enum):
     # All state is recovered from the existing log.
     RESTART = "restart"
-    # The log begins with `identity.members`.
+    # A new cluster is bootstrapped, with `identity.members` as its initial members.
     NEW = "new"
     # The log is replicated from the other members, which are reached through `identity.members`.
     JOIN = "join"
@@ -59,8 +59,8 @@ async def plan(
     """Decide how to start.
 
     `stored_identity` is the log's metadata, or None if there is no usable log. If a log exists but
-    is unusable, `unusable` says why. Raises BootstrapError; the subclass ClusterFull lets
-    `--discovery-fallback` start a proxy instead.
+    is unusable, `unusable` says why. Raises BootstrapError if the member cannot start. If that
+    error is ClusterFull, `--discovery-fallback` may start a proxy instead.
     """
     if stored_identity is not None:
         identity = _decode(config, stored_identity)
@@ -85,7 +85,7 @@ async def find_peer_urls(
     network: Network,
     discovery: DiscoveryMaker = _real_discovery,
 ) -> Urls:
-    """Return the peer URLs of all members, for a proxy. Raises BootstrapError."""
+    """Find the peer URLs that a proxy starts with. Raises BootstrapError if discovery fails."""
     urls_map = config.initial_cluster
     if config.discovery_url:
         urls_map = await discovery(config.discovery_url, config.discovery_proxy).members()
@@ -121,7 +121,7 @@ def _decode(config: Config, stored_identity: bytes) -> Identity:
 
 
 def _initial_cluster(config: Config) -> tuple[Membership, Member]:
-    """Return the cluster in `--initial-cluster`, and this member in it. Raises BootstrapError."""
+    """Return the initial cluster and this member. Raises BootstrapError on invalid flags."""
     contradiction = two_schemes(config.listen_peer_urls, config.initial_advertise_peer_urls)
     is_alone = len(config.initial_cluster) == 1
     if contradiction and not is_alone and "initial-advertise-peer-urls" in config.explicit:

@@ -31,9 +31,9 @@ log = logging.getLogger(__name__)
 
 # Size limit for a response. A member list takes only a few hundred bytes per member.
 MAX_ANSWER_BYTES: Final = 1 << 20
-# A host name that has not resolved within this time is treated as unknown.
+# How long to wait for a host name to resolve before treating it as unknown.
 RESOLVE_SECONDS: Final = 10.0
-# Timeout for each step of a handshake request to a member.
+# Timeout for each step of the handshake in `ask_member`.
 ASK_SECONDS: Final = 10.0
 
 _TIMED_OUT: Final = "no response in"
@@ -42,7 +42,7 @@ _CLOSE: Final = {"Connection": "close"}
 
 
 class Unreachable(Exception):
-    """A URL did not respond."""
+    """No valid HTTP response was received from a URL."""
 
 
 class Answer(NamedTuple):
@@ -58,13 +58,13 @@ class RemoteCluster(NamedTuple):
     """A running member's description of its cluster."""
 
     cluster_id: int
-    # Never empty.
+    # The cluster's members. There is always at least one.
     members: tuple[Member, ...]
     # The peer URL that responded.
     url: str
 
     def identity_of(self, own_id: int, name: str) -> Identity:
-        """Return the identity with which the listed member `own_id` joins this cluster."""
+        """Return the identity for joining this cluster as `own_id`, which must be in `members`."""
         members = sorted(it._replace(name=name) if it.id == own_id else it for it in self.members)
         return Identity(own_id, self.cluster_id, name, "", joined=True, members=tuple(members))
 
@@ -87,11 +87,11 @@ def probe_seconds(config: Config, at_least: float) -> float:
     return max(at_least, config.election_milliseconds / 1000)
 
 
-# Sends a GET request to a URL; raises Unreachable.
+# Sends a GET request to a URL. Raises Unreachable if there is no valid response.
 Get: TypeAlias = Callable[[str], Awaitable[Answer]]
-# Sends a request to a member as part of a handshake; raises OSError or PeerRejected.
+# Sends a request as part of a peer handshake, and returns the response. See `ask_member`.
 Ask: TypeAlias = Callable[[str, Hello], Awaitable[str]]
-# Resolves a host name to an IP address, or None.
+# Resolves a host name to an IP address. Returns None if the lookup fails.
 Resolve: TypeAlias = Callable[[str], Awaitable[str | None]]
 
 
@@ -101,7 +101,7 @@ class Network(NamedTuple):
     get: Get
     resolve: Resolve
     ask: Ask
-    # A context manager that keeps the ports of a member without data open.
+    # Returns a context manager that serves this member's ports while the member has no data.
     open_ports: Callable[[Waiting], AbstractAsyncContextManager[object]] = nullcontext
 
 
@@ -151,7 +151,7 @@ async def same_urls(first: Urls, second: Urls, network: Network) -> bool:
 async def http_get(
     url: str, tls: Callable[[], SSLContext], network: PeerNetwork | None = None
 ) -> Answer:
-    """Send a GET request, using `tls()` for https. Raises Unreachable.
+    """Send a GET request, using `tls()` for https. Raises Unreachable if the request fails.
 
     Connects the same way that members connect to each other, and does not follow redirects. The
     caller is responsible for the timeout.
@@ -184,7 +184,7 @@ async def http_get(
 
 
 async def resolve_host(host: str) -> str | None:
-    """Return the IP address of a host name, or None; IPv4 is preferred, as in Go."""
+    """Return a host's IP address, or None if the lookup fails. Prefers IPv4, as Go does."""
     loop = asyncio.get_running_loop()
     try:
         async with asyncio.timeout(RESOLVE_SECONDS):
@@ -199,7 +199,10 @@ async def resolve_host(host: str) -> str | None:
 async def ask_member(
     url: str, hello: Hello, tls: Callable[[], SSLContext] | None, network: PeerNetwork | None = None
 ) -> str:
-    """Send a request in a handshake, and return the response. Raises OSError or PeerRejected."""
+    """Send a request as part of a peer handshake, and return the member's response.
+
+    Raises OSError if the connection fails, and PeerRejected if the handshake is rejected.
+    """
     async with step_timeout(ASK_SECONDS, url):
         connection = await dial_member(url, hello, tls=tls, network=network or Tcp())
     connection.close()

@@ -1,7 +1,7 @@
 """Diagnoses a cluster that cannot start because its members were restored from different data.
 
 Backups in separate locations can end at different log entries. Members restored from them get
-different cluster IDs so that their states never mix, but a member must ask its peers to find out.
+different cluster IDs, so their states never mix. A member must ask its peers to detect this.
 """
 
 import asyncio
@@ -47,7 +47,7 @@ class RestoredPeers:
     async def _run(self, own: Ancestry) -> None:
         server, clock = self._server, asyncio.get_running_loop().time
         reported, repeat_at = "", 0.0
-        # Members publish their client URLs as soon as the cluster has a quorum.
+        # Poll until the cluster has a quorum, at which point members publish their client URLs.
         while not server.cluster.client_urls():
             peers = [it for it in server.cluster.in_order() if it.id != server.member_id]
             records = await asyncio.gather(*map(self._ask, peers))

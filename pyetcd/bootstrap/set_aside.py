@@ -1,9 +1,9 @@
-"""Moves the unusable files of a member out of the way, and never deletes them.
+"""Moves a member's unusable files out of the way instead of deleting them.
 
 The files go to `DATA-DIR/set-aside/NUMBER`, which is itself a data directory that `pyetcdctl
-doctor` and `pyetcdctl snapshot restore` can read. They stay inside the data directory because it
-may be a mount point, which cannot be renamed and may have a read-only parent. A log on another file
-system cannot be renamed into it, and goes to `WAL-DIR/set-aside/NUMBER` instead.
+doctor` and `pyetcdctl snapshot restore` can read. They stay inside `DATA-DIR` because it may be a
+mount point, which cannot be renamed and may have a read-only parent. Since a rename cannot cross
+file systems, a log on another file system goes to `WAL-DIR/set-aside/NUMBER` instead.
 """
 
 import errno
@@ -18,8 +18,8 @@ from pyetcd.system.files import flush_directory
 
 log = logging.getLogger(__name__)
 
-# How many log segments need space: the current one, the next one, and two more that accumulate
-# before a snapshot replaces them.
+# How many log segments to allow space for: the current one, the next one, and two more that
+# accumulate before a snapshot replaces them.
 _SEGMENTS: Final = 4
 
 
@@ -30,7 +30,7 @@ def has_snapshots(storage: raft.StorageConfig) -> bool:
 def require_space(storage: raft.StorageConfig) -> None:
     """Raise BootstrapError unless a fresh copy of the data fits beside the old one.
 
-    This keeps repeated repairs from filling the disk. Raises OSError.
+    This keeps repeated repairs from filling the disk. Raises OSError if a size cannot be read.
     """
     largest = max((it.stat().st_size for it in _files(storage.snapshot_path)), default=0)
     # Allow for two snapshots, because a member writes a new one before it deletes the previous one.
@@ -47,10 +47,11 @@ def require_space(storage: raft.StorageConfig) -> None:
 
 
 def set_aside(storage: raft.StorageConfig) -> None:
-    """Move the log and the snapshots away. Raises RaftError or OSError."""
+    """Move the log and snapshots to a new `set-aside` directory. Raises RaftError or OSError."""
     storage.wal_path.mkdir(mode=0o700, parents=True, exist_ok=True)
     with raft.lock_storage(storage, any_format=True):
-        # Mark the log first, so that files left behind by a crash are not taken for a complete log.
+        # Mark the log as outdated first. Otherwise, the files left by a crash during the move could
+        # be mistaken for a complete log.
         raft.DiskStorage.mark_outdated(storage)
         taken = [int(it.name) for it in list_copies(storage) if it.name.isdecimal()]
         number = str(max(taken, default=0) + 1)

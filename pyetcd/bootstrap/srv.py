@@ -38,12 +38,12 @@ class Record(NamedTuple):
     port: int
 
 
-# Looks up the SRV records of a name; raises LookupFailed.
+# Looks up the SRV records for a name. Raises LookupFailed if none are returned.
 Lookup: TypeAlias = Callable[[str], Awaitable[list[Record]]]
 
 
 async def lookup_srv(name: str) -> list[Record]:
-    """Look up SRV records with the DNS servers of this machine. Raises LookupFailed."""
+    """Query the system's DNS servers for SRV records. Raises LookupFailed if none are returned."""
     # Imported lazily: dnspython is rarely needed, and adds about 10 % to the startup time.
     import dns.asyncresolver
     import dns.exception
@@ -65,7 +65,7 @@ async def srv_cluster(
 ) -> UrlsMap:
     """Return the members in the SRV records of `--discovery-srv`.
 
-    Raises BootstrapError if there are none, or if `must_be_member` and this member is not listed.
+    Raises BootstrapError if there are none, or if `must_be_member` is true and we are not listed.
     """
     name, domain, suffix = config.name, config.discovery_srv, config.discovery_srv_name
     own = await _resolved(config.initial_advertise_peer_urls, network)
@@ -106,7 +106,7 @@ async def srv_cluster(
 
 
 async def _resolved(peer_urls: Urls, network: Network) -> set[tuple[str, int]]:
-    """Return the IP addresses and ports of this member. Raises BootstrapError."""
+    """Resolve peer URLs to (IP address, port) pairs. Raises BootstrapError if a host is unknown."""
     own: set[tuple[str, int]] = set()
     for url in peer_urls:
         host, port = address(url)
@@ -121,7 +121,7 @@ async def _resolved(peer_urls: Urls, network: Network) -> set[tuple[str, int]]:
 
 
 def _parse(pairs: list[str], domain: str, failure: str) -> UrlsMap:
-    """Parse NAME=URL pairs. Raises BootstrapError, citing `failure` if there are none."""
+    """Parse NAME=URL pairs, or raise BootstrapError. `failure` is reported if `pairs` is empty."""
     try:
         found = parse_urls_map(",".join(pairs))
     except UrlError as error:

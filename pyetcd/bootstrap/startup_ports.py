@@ -26,7 +26,7 @@ from raft.transport.settings import Local, Tuning
 
 # The connection limit. It is low because clients open few connections to an unavailable member.
 MAX_CONNECTIONS: Final = 256
-# How many dialers are remembered. This exceeds the size of any cluster.
+# How many dialing members to remember. This exceeds the size of any cluster.
 MAX_DIALERS: Final = 32
 
 # The gRPC status code that makes clients fail over to another member
@@ -46,7 +46,7 @@ class WaitingPorts:
         peers: Certificates,
         network: Network | None = None,
     ) -> None:
-        """`ports` are the bound client and metrics ports, which are left open on exit."""
+        """Create the listeners. The already bound client and metrics `ports` stay open on exit."""
         self._waiting = waiting
         self._urls = config.listen_peer_urls
         self._ports = ports
@@ -89,7 +89,7 @@ class WaitingPorts:
         plain = [address(url) for url in self._urls if not is_secure(url)]
         connect = cast("Any", self._pages.connect)
         await self._peers.start(addresses, plain, connect)
-        # Duplicate the sockets, because the listener closes them when it stops.
+        # Pass duplicates, because the listener closes its sockets when it stops.
         copies = [port._replace(socket=port.socket.dup()) for port in self._ports]
         await serve(self._clients, copies, clients)
 
@@ -104,7 +104,7 @@ class WaitingPorts:
             await listener.close(grace_seconds=0)
 
     def _local(self) -> Local:
-        """Return the peer port's settings. The port refuses every peer, so it needs no files."""
+        """Return the peer port's settings. Most are stubs, because every peer is refused."""
         return Local(
             member_id=self._waiting.member.id,
             cluster_id=self._waiting.flags_id,

@@ -2,8 +2,8 @@
 
 - A removed member is *superseded* if its cluster has another member at the same URLs.
 - A cluster that was bootstrapped from empty directories has a *rival* if an earlier cluster still
-  lists its machines. That happens if all members of an incomplete `--initial-cluster` lose their
-  disks while the remaining members cannot reach them.
+  lists the same machines. That happens if all the members named in an incomplete
+  `--initial-cluster` lose their disks while the unlisted members cannot reach them.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from raft.transport.handshake import Hello
 
 # The name of the marker file that keeps a member from starting after it has found a rival.
 CONFLICT: Final = "CONFLICT"
-# Timeout for each step of a request.
+# Timeout for each step of fetching a peer's member list.
 _LOOK_SECONDS: Final = 4.0
 # How many times a removed member polls the others, once a second, before shutting down.
 _ATTEMPTS: Final = 5
@@ -46,17 +46,18 @@ async def is_superseded(own: Member, cluster: Membership, config: Config, networ
 def may_have_rival(identity: Identity) -> bool:
     """Return whether the initial members have random IDs, as in an automatic bootstrap.
 
-    IDs computed by a restore or by `--initial-cluster-state=new` use all 64 bits.
+    Random IDs never exceed MAX_EXACT_ID, whereas IDs computed by a restore or by
+    `--initial-cluster-state=new` use all 64 bits.
     """
     return all(it.id <= MAX_EXACT_ID for it in identity.members)
 
 
 async def find_rival(hello: Hello, own: Member, cluster: Membership, network: Network) -> str:
-    """Describe the cluster of a dialer if this member must yield to it; otherwise return "".
+    """Describe the dialing member's cluster if we must yield to it; otherwise return "".
 
-    The dialer's cluster must list an earlier member with this member's name and URLs. It must also
-    either have a quorum, or have at least as many running voters on other machines as our cluster
-    has voters. That keeps one forgotten machine from stopping a larger cluster.
+    That cluster must list an earlier member with our name and URLs. It must also either have a
+    quorum, or have at least as many running voters on other machines as our cluster has voters.
+    This rule keeps one forgotten machine from stopping a larger cluster.
     """
     views = await _views_of(hello.cluster_id, hello.peer_urls, network)
     members = views[0].members if views else ()
@@ -80,7 +81,7 @@ async def find_rival(hello: Hello, own: Member, cluster: Membership, network: Ne
 
 
 def record_conflict(config: Config, rival: str) -> BootstrapError:
-    """Keep this member from starting until an operator has chosen a cluster; return the error."""
+    """Block restarts until an operator has chosen a cluster, and return the error to report."""
     if config.is_in_memory:
         return BootstrapError(rival)
     path = config.member_dir / CONFLICT
@@ -100,7 +101,10 @@ def check_conflict(config: Config) -> None:
 
 
 async def find_unlisted(config: Config, cluster: Membership, network: Network) -> list[Member]:
-    """Return the members that `--initial-cluster` omits. A start without data would miss them."""
+    """Return the current members that are missing from `--initial-cluster`.
+
+    If this member lost its data, it would not know to contact them.
+    """
     if config.discovery_url or config.discovery_srv or config.discovery_v3 is not None:
         return []
     if len(cluster.members) == 1:

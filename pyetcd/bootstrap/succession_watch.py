@@ -15,7 +15,7 @@ from raft.transport.handshake import Hello
 
 log = logging.getLogger(__name__)
 
-# Delay before a dialer's cluster is examined again, since the dialer retries continuously.
+# How long to wait before examining a foreign cluster again, since its members keep redialing.
 _RIVAL_SECONDS: Final = 1.0
 # How often the members are compared with --initial-cluster, and how often the warning is repeated.
 _COMPARE_SECONDS: Final = 5.0
@@ -35,10 +35,10 @@ class SuccessionWatch:
         has_client_data: Callable[[], bool],
         fail: Callable[[BaseException], None],
     ) -> None:
-        """`fail` shuts the member down with an error."""
+        """Set up the checks. They call `fail` to shut the member down with an error."""
         # The number of members missing from --initial-cluster.
         self.unlisted = 0
-        # Whether this member was removed in favour of another one at its URLs.
+        # Whether this member was removed and replaced by another member at the same URLs.
         self.is_superseded = False
         self._server = server
         self._identity = identity
@@ -59,7 +59,7 @@ class SuccessionWatch:
             task.cancel()
 
     def on_other_cluster(self, hello: Hello) -> None:
-        """Examine the cluster of a dialer that this member has refused."""
+        """Check whether a peer that we refused belongs to a rival cluster."""
         if succession.may_have_rival(self._identity) and hello.cluster_id not in self._examined:
             self._examined.add(hello.cluster_id)
             self._spawn(self._examine(hello))
@@ -93,7 +93,7 @@ class SuccessionWatch:
             await asyncio.sleep(_RIVAL_SECONDS)
             self._examined.discard(hello.cluster_id)
             return
-        # Only a sole member that has caught up can be sure that its cluster is empty.
+        # A member can be sure that its cluster is empty only if it is alone and has caught up.
         is_empty = (
             server.is_ready and len(server.cluster.members) == 1 and not self._has_client_data()
         )

@@ -1,6 +1,6 @@
-"""What a member without data tells other members about itself, and what it learns from them.
+"""The status that members without data exchange while they look for their cluster.
 
-`startup_ports.py` serves this description, and `remote.py` reads those of the other members.
+`startup_ports.py` serves this member's status, and `remote.py` fetches the status of its peers.
 """
 
 import json
@@ -15,7 +15,7 @@ NO_DATA: Final = "this member has no data and is looking for its cluster"
 class NewestBackup(NamedTuple):
     """The newest full backup in a member's `--backup-dir`."""
 
-    # The file name sorts chronologically. The path is "" if there is no backup.
+    # The backup's path, or "" if there is no backup. File names sort chronologically.
     path: str = ""
     # Identifies the history that the backup belongs to; "" if the file is unreadable.
     history: str = ""
@@ -29,15 +29,15 @@ class WithoutData(NamedTuple):
     url: str
     # The member, with its newly generated ID.
     member: Member
-    # The hash of its `--initial-cluster` and `--initial-cluster-token`.
+    # The hash of the member's `--initial-cluster` and `--initial-cluster-token`.
     flags_id: int
     # The URLs of the members with data that have dialed this member.
     dialers: tuple[str, ...]
     reason: str = NO_DATA
-    # Whether its directory holds damaged or outdated data, which may be the last copy.
+    # Whether the member has damaged or outdated data, which may be the last remaining copy.
     has_unusable_data: bool = False
-    # Any other reason why the member cannot join a new cluster yet, such as "is listing its
-    # backups". Messages put the member's name in front of it.
+    # Any other reason why the member cannot join a new cluster yet. It is phrased to follow the
+    # member's name, for example "is listing its backups".
     obstacle: str = ""
     # The newest backup that the member can see, and whether its flags allow restoring that backup.
     backup: NewestBackup = NewestBackup()
@@ -59,7 +59,6 @@ class Waiting:
     """The live state of this member while it has no data. `WithoutData` explains the fields."""
 
     def __init__(self, member: Member, flags_id: int) -> None:
-        """`member` has the new ID. `flags_id` is the hash of `--initial-cluster` and its token."""
         self.member = member
         self.flags_id = flags_id
         self.reason = NO_DATA

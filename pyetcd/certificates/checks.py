@@ -17,12 +17,12 @@ from pyetcd.system import real_time as time
 
 log = logging.getLogger(__name__)
 
-# The minimum interval between log lines for the same rejection of the same host
+# How long to wait before logging the same rejection again for the same host
 REPEAT_SECONDS: Final = 30.0
 # At most this many distinct rejections are logged per interval.
 _MAX_LOGGED: Final = 64
 
-# The address of the client whose handshake the current task performs, for the log
+# The address of the client whose handshake the current task is handling. Used in log messages.
 remote_address: Final[ContextVar[str]] = ContextVar("remote_address", default="unknown address")
 
 # A certificate as `getpeercert` returns it.
@@ -58,8 +58,8 @@ class CheckedContext(ssl.SSLContext):
     """A TLS context that checks certificates, and logs the connections that it refuses."""
 
     checks: Checks
-    # The port's name for the log, "client" or "peer". It is "" for outgoing connections, whose
-    # errors the caller logs.
+    # The port's name in log messages: "client" or "peer". It is "" for outgoing connections, whose
+    # errors are logged by the caller.
     port: str
     # Recent rejections, and when each may be logged again
     _logged: dict[str, float]
@@ -73,7 +73,7 @@ class CheckedContext(ssl.SSLContext):
     def wrap_bio(
         self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *args: Any, **options: Any
     ) -> ssl.SSLObject:
-        """asyncio and uvloop call this method for each new connection."""
+        """Create the TLS object for a new connection. Called by asyncio and uvloop."""
         connection = super().wrap_bio(incoming, outgoing, *args, **options)
         assert isinstance(connection, _Connection), "it has the class of this context"
         connection.outgoing, connection.remote = outgoing, remote_address.get()
@@ -101,10 +101,10 @@ class CheckedContext(ssl.SSLContext):
 
 
 class _Connection(ssl.SSLObject):
-    # The buffer that the event loop sends after each handshake step
+    # The TLS output buffer, which the event loop flushes after each handshake step
     outgoing: ssl.MemoryBIO
     remote: str
-    # The error with which this server rejected the client, once the alert has been sent
+    # The handshake error, held back so that the event loop can first send the alert to the client
     _refusal: ssl.SSLError | None = None
 
     def do_handshake(self) -> None:
@@ -152,7 +152,7 @@ def common_name_in(certificate: Certificate) -> str:
 
 
 def is_valid_for(certificate: Certificate, host: str) -> bool:
-    """Return whether a host is among the subject alternative names, as Go compares them."""
+    """Return whether `host` matches a subject alternative name, using Go's matching rules."""
     names = certificate.get("subjectAltName", ())
     try:
         address = ip_address(host.strip("[]"))
@@ -167,7 +167,8 @@ def is_valid_for(certificate: Certificate, host: str) -> bool:
 def read_revoked(content: bytes) -> frozenset[int]:
     """Return the serial numbers revoked by one or more CRLs in PEM, or a single CRL in DER.
 
-    Raises ValueError. As in etcd, a CRL applies to all CAs and stays in effect after it expires.
+    As in etcd, a CRL applies to all CAs and stays in effect after it expires. Raises ValueError if
+    `content` is malformed.
     """
     # Imported lazily, because it is slow to load and few servers use a CRL.
     from cryptography import x509
@@ -179,7 +180,7 @@ def read_revoked(content: bytes) -> frozenset[int]:
 
 def _serials(connection: ssl.SSLObject) -> frozenset[int]:
     """Return the serial numbers of all certificates that the other side has sent."""
-    # Use the private `_sslobj`, because `get_unverified_chain` is only public since Python 3.13.
+    # Use the private `_sslobj`, because `get_unverified_chain` is not public before Python 3.13.
     chain = connection._sslobj.get_unverified_chain() or ()  # type: ignore[attr-defined]
     return frozenset(int(certificate.get_info()["serialNumber"], 16) for certificate in chain)
 

@@ -1,4 +1,4 @@
-"""Client TLS contexts that reload their certificate files when they change."""
+"""Client TLS contexts that automatically reload changed certificate files."""
 
 import logging
 import os
@@ -12,7 +12,7 @@ from pyetcd.certificates.pem import load_cert_chain, load_verify_locations
 
 log = logging.getLogger(__name__)
 
-# The context attributes that a program may change, which are copied to each renewed context
+# Context attributes that callers may change. They are copied to each renewed context.
 _SETTINGS: Final = (
     *("options", "verify_flags", "verify_mode", "check_hostname", "hostname_checks_common_name"),
     *("minimum_version", "maximum_version", "keylog_filename"),
@@ -101,7 +101,7 @@ class RenewingContext(ssl.SSLContext):
                 for method, args, options in self.calls:
                     method(renewed, *args, **options)
             except (OSError, EncryptedKey) as error:
-                # The files may be only partly replaced, so the next connection tries again.
+                # A rotation may be in progress, so keep `state` and retry on the next connection.
                 if str(error) != self._logged_error:
                     log.warning("cannot use the new certificates, keeping the old ones: %s", error)
                 self._logged_error = str(error)
@@ -128,7 +128,7 @@ def verify_as_go_does(context: ssl.SSLContext) -> None:
 
 
 def context_for(url: str) -> ssl.SSLContext | bool:
-    """Return aiohttp's `ssl` argument for a URL, without a client certificate."""
+    """Return the `ssl` argument that aiohttp needs for a URL. No client certificate is used."""
     return system_context() if url.startswith("https:") else True
 
 

@@ -5,7 +5,7 @@ from typing import Final, NamedTuple
 
 from pyetcd.certificates.pem import read_pem
 
-# How long before a certificate expires the log starts warning about it
+# How far ahead of a certificate's expiry to start logging warnings
 WARNING: Final = timedelta(days=30)
 
 
@@ -29,7 +29,7 @@ class Expiry(NamedTuple):
 
 
 def read_expiry(path: str) -> Expiry:
-    """Return the earliest expiry in a PEM file. Raises OSError or ValueError."""
+    """Return the earliest expiry in a PEM file. Raises OSError, or ValueError if it is invalid."""
     # Imported lazily, because it is slow to load and only members with TLS need it.
     from cryptography import x509
 

@@ -52,10 +52,9 @@ class TlsProtocol(NamedTuple):
 
 
 class TlsFiles(NamedTuple):
-    """The certificate flags of one port; "" if a flag is not set.
+    """The certificate flags for one port. A path is "" if its flag is not set.
 
-    Invariants:
-      1. The key and the certificate are both set, or neither.
+    Invariant: `cert_file` and `key_file` are either both set or both empty.
     """
 
     cert_file: str = ""
@@ -71,14 +70,14 @@ class TlsFiles(NamedTuple):
     client_cert_file: str = ""
     client_key_file: str = ""
     crl_file: str = ""
-    # If not empty, the other side's certificate must have one of these names.
+    # If not empty, the remote certificate must match one of these common names or hosts.
     allowed_names: frozenset[str] = frozenset()
     allowed_hosts: frozenset[str] = frozenset()
     # If set, a self-signed certificate is generated at startup.
     self_signed: SelfSigned | None = None
-    # Accept any server certificate.
+    # Whether to accept any server certificate without verifying it.
     skips_verification: bool = False
-    # Prefer HTTP/1.1 if the client offers both it and HTTP/2.
+    # Whether to choose HTTP/1.1 when a client offers both HTTP/1.1 and HTTP/2.
     prefers_http1: bool = False
 
     @property
@@ -106,7 +105,7 @@ class TlsFiles(NamedTuple):
         return "crl-file" if self.prefix else "client-crl-file"
 
     def named(self) -> list[tuple[str, str]]:
-        """Return the flag and the path of every file."""
+        """Return a (flag, path) pair for each configured file."""
         pairs = (
             ("cert-file", self.cert_file),
             ("key-file", self.key_file),

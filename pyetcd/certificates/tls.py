@@ -1,7 +1,7 @@
-"""Builds TLS contexts from the configured certificate files, and reloads them on changes.
+"""Builds TLS contexts from the configured certificate files, and reloads files that change.
 
 `Certificates` has one context for incoming and one for outgoing connections. New connections use
-changed files within a second, and established ones are unaffected. If the changed files are
+changed files within a second, and established connections are unaffected. If the changed files are
 unusable, the old contexts stay in use and the reason is logged.
 """
 
@@ -42,7 +42,7 @@ class TlsError(Exception):
 
 
 def common_name(transport: asyncio.BaseTransport) -> str:
-    """Return the user named by a client's certificate, or "" without `--client-cert-auth`."""
+    """Return the user name in a client's certificate, or "" if `--client-cert-auth` is off."""
     # Only this module's contexts and the simulator's have a `names_users` attribute.
     if not getattr(transport.get_extra_info("sslcontext"), "names_users", False):
         return ""
@@ -66,7 +66,7 @@ class _NewestContext(ssl.SSLContext):
         return context
 
     def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
-        """asyncio and uvloop call this method for each new connection."""
+        """Create the TLS object for a new connection. Called by asyncio and uvloop."""
         return self.newest.wrap_bio(*args, **options)
 
 
@@ -84,14 +84,14 @@ class Certificates:
             create_if_needed(files.self_signed, Path(files.cert_file), Path(files.key_file))
         self._files = files
         self._timer: asyncio.TimerHandle | None = None
-        # The last reload error, which is not logged again while it repeats
+        # The last reload error, kept to avoid logging it repeatedly
         self._logged_error = ""
         # Contexts for outgoing connections, keyed by the ALPN protocol they offer, or "" for none
         self._clients: dict[str, ssl.SSLContext] = {}
-        # When the certificates in use expire, by path.
+        # The earliest expiry in each certificate file in use, keyed by path.
         self.expiries: dict[str, Expiry] = {}
         self._reminded_at = 0.0
-        # The context for incoming connections. It is updated in place, because listeners keep it.
+        # The context for incoming connections, updated in place because listeners hold on to it.
         self.server = None if files.is_empty else _NewestContext(files)
         self._state = _state_of(files)
         # Skip loading if no files are configured: there is nothing to validate, and loading the
@@ -102,8 +102,9 @@ class Certificates:
     def client(self, protocol: str = "") -> ssl.SSLContext:
         """Return the context for a new outgoing connection, optionally offering an ALPN protocol.
 
-        With a protocol such as h2, the connection may carry the requests of many clients, so this
-        raises TlsError if our certificate names a user.
+        Raises TlsError if `protocol` is given and our certificate has a common name. An h2
+        connection may carry requests from many clients, which would then all be authenticated as
+        that user.
         """
         if protocol not in self._clients:
             context = _client_context(self._files)
@@ -203,9 +204,9 @@ def accept_weak(context: ssl.SSLContext) -> None:
 
 
 def weakness_of(path: str) -> str:
-    """Return why OpenSSL refuses a certificate as too weak by default.
+    """Return why OpenSSL's default settings would reject a certificate as too weak.
 
-    Returns "" if OpenSSL accepts it, and for a file without a certificate, such as a key.
+    Returns "" if the certificate is acceptable, or if the file has none (a key file, for example).
     """
     try:
         # Loading always fails for lack of a key, but OpenSSL reports a weak certificate first.
@@ -246,7 +247,7 @@ def _state_of(files: TlsFiles) -> list[FileState]:
 
 
 def _read_checks(files: TlsFiles) -> Checks:
-    """Return the conditions for the other side's certificate. Raises TlsError."""
+    """Build the checks for remote certificates. Raises TlsError if the CRL is unusable."""
     revoked: frozenset[int] = frozenset()
     if files.crl_file:
         flag = f"--{files.prefix}{files.crl_flag}"
@@ -271,8 +272,8 @@ def _server_context(files: TlsFiles) -> ssl.SSLContext:
         context.set_alpn_protocols(protocols[::-1] if files.prefers_http1 else protocols)
     if files.demands_client_certificates:
         context.verify_mode = ssl.CERT_REQUIRED
-        # Disable tickets: each resumption would issue another, letting a client avoid verification
-        # forever.
+        # Disable session tickets. Otherwise, each resumption would issue a new ticket, and a client
+        # could avoid verification forever.
         context.options |= ssl.OP_NO_TICKET
         context.num_tickets = 0
     return context
@@ -288,7 +289,7 @@ def _client_context(files: TlsFiles) -> ssl.SSLContext:
     elif not files.is_empty:
         _load_pair(context, files.prefix, files.cert_file, files.key_file)
     if files.self_signed is not None or files.skips_verification:
-        # If our certificate is self-signed, assume that the peers' are too and cannot be verified.
+        # If our certificate is self-signed, assume that our peers also use unverifiable ones.
         context.check_hostname = False
         context.verify_mode = ssl.CERT_NONE
     return context
@@ -339,7 +340,7 @@ def _load_pair(context: ssl.SSLContext, prefix: str, cert_file: str, key_file: s
 
 
 def _read(flag: str, path: str) -> bytes:
-    """Read a file, or raise a TlsError that names it, which OpenSSL's errors do not."""
+    """Read a file, or raise a TlsError that includes the path. OpenSSL's own errors omit it."""
     try:
         return Path(path).read_bytes()
     except OSError as error:

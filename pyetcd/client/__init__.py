@@ -1,7 +1,7 @@
 """Python clients for pyetcd and etcd.
 
 `Client` and `AsyncClient` use the v3 API, and `pyetcd.client.v2` has an asyncio client for the v2
-API. All three are built on the modules `endpoints`, which handles failover and retries, and `http`.
+API. All three use the `http` module for requests and `endpoints` for failover and retries.
 """
 
 from importlib import import_module
@@ -30,7 +30,7 @@ _MOVED = (
 if not TYPE_CHECKING:  # Type checkers would accept any name if they saw `__getattr__`.
 
     def __getattr__(name):
-        """Import public names on first use, because pyetcdctl starts faster without them."""
+        """Import public names on first use, so that pyetcdctl starts faster."""
         if name in __all__:
             module = "tls" if name == "tls_context" else "v3"
             return getattr(import_module(f"{__name__}.{module}"), name)

@@ -19,7 +19,7 @@ from pyetcd.client.lines import keep_alive
 from pyetcd.client.transport import Address
 from pyetcd.system.socket_options import try_options
 
-# Reading pauses above this limit, so that an unconsumed watch cannot exhaust memory.
+# Reading pauses when more than this is buffered, so that an unconsumed watch cannot exhaust memory.
 _MAX_BUFFERED_BYTES: Final = 1 << 18
 
 
@@ -29,7 +29,7 @@ class AsyncStream(asyncio.Protocol):
     _transport: asyncio.Transport
 
     def __init__(self, sock: socket.socket | None = None) -> None:
-        """Create a stream. Without `sock`, it never counts as idle, so the pool won't reuse it."""
+        """Create a stream. If `sock` is None, the stream is never considered idle or reused."""
         self._socket = sock
         self._loop = asyncio.get_running_loop()
         self._pieces: deque[bytes] = deque()
@@ -112,9 +112,9 @@ class AsyncStream(asyncio.Protocol):
 
 
 class Resolver:
-    """Resolves names in threads. Connections that are opened together share one lookup.
+    """Resolves host names in threads. Concurrent connections to one address share a lookup.
 
-    Otherwise, a burst of requests would queue for the few threads of the event loop and time out.
+    Otherwise, a burst of requests would queue for the event loop's small thread pool and time out.
     """
 
     def __init__(self) -> None:
@@ -136,7 +136,7 @@ class Resolver:
     def _forget(self, address: Address, lookup: asyncio.Future[list[Any]]) -> None:
         del self._lookups[address]
         if not lookup.cancelled():
-            lookup.exception()  # Retrieve the error, or asyncio logs it when no caller is left.
+            lookup.exception()  # Otherwise, asyncio logs the error if no caller is left waiting.
 
 
 async def open_stream(

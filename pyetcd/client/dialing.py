@@ -1,6 +1,6 @@
-"""Opens a TCP connection without an event loop, trying the addresses of a name concurrently.
+"""Opens a TCP connection without an event loop, trying a host's addresses concurrently.
 
-`socket.create_connection` would spend the whole timeout on a first address that drops packets.
+`socket.create_connection` would spend the whole timeout on the first address if it drops packets.
 """
 
 import errno

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 # A callback that receives each request, formatted as a curl command
 Trace: TypeAlias = Callable[[str], None]
 
-# The port of an endpoint that has neither a scheme nor a port, such as "localhost"
+# The port to assume if an endpoint has neither a scheme nor a port, as in "localhost"
 DEFAULT_PORT: Final = 2379
 MAX_REDIRECTS: Final = 10
 _NO_USER: Final = "there is a password without a user name"
@@ -48,7 +48,7 @@ _REFUSALS: Final = (
     b"auth: authentication failed, password was given for no password user",
     b"bcrypt: password length exceeds",
 )
-# Errors that prove that a member did not start the request, so it is safe to try another
+# Errors that prove that a member did not start the request, so it is safe to try another member
 _NOT_BEGUN: Final = (
     b"etcdserver: rpc not supported for learner",
     b"etcdserver: no space left on the disk of ",
@@ -59,7 +59,7 @@ _NOT_BEGUN: Final = (
     b"etcdserver: too many requests",
     b"raft proposal dropped",
 )
-# Makes a leaderless member reject a v3 request instead of waiting for an election.
+# A header that makes a leaderless member reject a v3 request instead of waiting for an election.
 NEEDS_LEADER: Final = {"Grpc-Metadata-hasleader": "true"}
 
 
@@ -102,10 +102,10 @@ class Endpoints:
 
         `timeout_seconds` limits the wait for response headers, except for watches, and
         `connect_seconds` limits the wait for a connection; 0 means no limit. These limits and `tls`
-        configure the default asyncio transport, which `transport` replaces.
+        configure the default asyncio transport. Pass `transport` to use a different one.
 
-        Endpoints without a scheme use `default_scheme`, or https if `tls` is set. A client with
-        `tls` only sends its password to https endpoints.
+        Endpoints without a scheme use `default_scheme`, which defaults to https if `tls` is set and
+        to http otherwise. If `tls` is set, the password is never sent to an http endpoint.
         """
         _check_types(username, password, tls, timeout_seconds)
         if password and not username:
@@ -141,7 +141,7 @@ class Endpoints:
         return self._urls
 
     def replace(self, urls: Iterable[str]) -> None:
-        """Replace the endpoints, unless the new ones are the same in another order.
+        """Replace the endpoints. Does nothing if the new list differs only in order.
 
         Raises BadSetting if a URL is invalid, and NoEndpoints if there are none.
         """
@@ -152,7 +152,7 @@ class Endpoints:
         parsed = self._encrypted(parsed, is_found=isinstance(urls, Ranked) or bool(self._urls))
         if sorted(parsed) != sorted(self._urls):
             if not isinstance(urls, Ranked) and len(parsed) > 1:
-                # Imported late, because pyetcdctl starts faster without it.
+                # Imported lazily, so that pyetcdctl starts faster.
                 import random
 
                 (self._rng or random).shuffle(parsed)
@@ -161,8 +161,8 @@ class Endpoints:
     def _encrypted(self, urls: list[str], *, is_found: bool) -> list[str]:
         """Filter out the URLs that would expose a password that is meant to travel over TLS.
 
-        Discovered http URLs (`is_found`) are dropped, provided that an https URL remains. Any other
-        URL that would expose the password raises BadSetting.
+        Such URLs are dropped only if they were discovered (`is_found` is true) and an https URL
+        remains. Otherwise, they cause BadSetting to be raised.
         """
         secure = [url for url in urls if url.startswith("https:")]
         needs_tls = self._tls is not None or (
@@ -187,11 +187,11 @@ class Endpoints:
             await self.transport.close()
 
     async def send(self, request: EndpointRequest, on_header: OnHeader | None = None) -> Answer:
-        """Return the response of the first endpoint that can execute the request.
+        """Return the response from the first endpoint that can execute the request.
 
-        A member that is temporarily unable to execute it is skipped. If no member succeeds, the
-        skipped ones are tried again, and may then wait for a leader. Raises Unavailable if all
-        endpoints fail, or as soon as the outcome of a write is unknown.
+        Members that are temporarily unable to execute it are skipped. If no member succeeds, the
+        skipped members are tried again, and this time they may wait for a leader. Raises
+        Unavailable if all endpoints fail, or as soon as the outcome of a write is unknown.
         """
         attempts: dict[str, Attempt] = {}
         urls, pinned = self._urls, self._pinned
@@ -228,7 +228,10 @@ class Endpoints:
         raise Unavailable(tuple(attempts.values()))
 
     async def ask(self, url: str, request: EndpointRequest) -> Answer:
-        """Send a request to `url` only, and return even a 5xx response. Raises Unavailable."""
+        """Send a request to `url` only, and return the response even if its status is 5xx.
+
+        Raises Unavailable if there is no response.
+        """
         try:
             return await self._send_to(self._parse(url), request)
         except NoAnswer as none:
@@ -247,10 +250,10 @@ class Endpoints:
         *,
         is_careful: bool = False,
     ) -> Answer:
-        """Return one endpoint's response, following redirects. Raises NoAnswer.
+        """Return one endpoint's response, following redirects. Raises NoAnswer if there is none.
 
-        With `is_careful`, a hung or leaderless member is prevented from starting the request, so
-        that the request can safely be sent to another member.
+        If `is_careful` is true, a hung or leaderless member is prevented from starting the request,
+        so that the request can safely be sent to another member.
         """
         if is_careful and not request.body and not request.repeatable:
             await self._check(endpoint)
@@ -292,7 +295,7 @@ class Endpoints:
         headers = dict(request.headers)
         if request.content_type:
             headers["Content-Type"] = request.content_type
-        # Only the cluster gets the password: a redirect may lead to another server.
+        # Send the password only to known endpoints, because a redirect may lead to another server.
         if self.authorization and any(
             url.startswith(base_url(known) + "/") for known in self._urls
         ):
@@ -384,7 +387,7 @@ def _check_types(
 
 
 def check_wait(seconds: float | None) -> float | None:
-    """Validate `wait_seconds`. A negative value is an expired deadline, and becomes 0."""
+    """Validate and return `wait_seconds`. A negative value (an expired deadline) becomes 0."""
     _check_number("wait_seconds", seconds)
     return None if seconds is None else max(seconds, 0)
 
@@ -397,7 +400,7 @@ def _check_number(name: str, seconds: object) -> None:
 
 
 def _parse_socket(url: str) -> str:
-    """Normalize a unix socket URL to the form `unix://PATH`. Raises BadSetting."""
+    """Normalize a unix socket URL to the form `unix://PATH`. Raises BadSetting if it is invalid."""
     path = url.removeprefix("unix:").removeprefix("//")
     if sys.platform == "win32":
         raise BadSetting(f"endpoint {url}: Windows has no unix sockets")
@@ -409,7 +412,7 @@ def _parse_socket(url: str) -> str:
 
 
 def _server_error(endpoint: str, answer: Answer, *, unsent: bool) -> Attempt:
-    """Describe an error response with the server's reason, or else as etcd's client would."""
+    """Describe an error response. If the server gave no reason, use the etcd client's wording."""
     try:
         cause = reason_in(answer)
     except NotEtcd:

@@ -43,7 +43,7 @@ class Options(NamedTuple):
     # The URL of the etcd v2 store, or "" to run an embedded store in `data_dir`
     etcd: str
     data_dir: Path
-    # The base URL for new tokens; "" derives it from the Host header.
+    # The base URL for new tokens, or "" to derive it from the Host header
     public_url: str
     ttl_seconds: int
     max_size: int

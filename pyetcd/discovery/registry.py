@@ -24,9 +24,9 @@ REGISTRY: Final = "/v2/keys/_etcd/registry"
 DEFAULT_SIZE: Final = 3
 # Size limit for a registration, which holds only a name and a few URLs.
 MAX_VALUE_BYTES: Final = 4096
-# How many registrations may exceed the cluster size, as happens when many members start at once.
+# How many registrations are allowed beyond the cluster size, in case many members start at once
 MAX_EXTRA_REGISTRATIONS: Final = 10
-# The rate limit per client. A member that waits for the others sends only one request a minute.
+# The rate limit per client. A member waiting for its peers sends only one request a minute.
 REQUESTS_PER_MINUTE: Final = 1200
 # The maximum number of concurrent requests per client
 MAX_WAITING: Final = 64
@@ -59,7 +59,7 @@ class Refusal(Exception):
 class Rate:
     """Limits each client to `per_minute` requests a minute, allowing bursts of that size.
 
-    At most MAX_CLIENTS are remembered; the least recent client is forgotten first.
+    At most MAX_CLIENTS clients are tracked. The least recently seen client is evicted first.
     """
 
     def __init__(self, per_minute: int, clock: Callable[[], float]) -> None:
@@ -112,7 +112,7 @@ class Registry:
 
     def handle(self, request: Request) -> None:
         """Respond to a request, usually in a later event-loop iteration."""
-        _ = self._relay.start(request, self._handle(request))  # the relay keeps the task
+        _ = self._relay.start(request, self._handle(request))  # the relay keeps the task alive
 
     async def _handle(self, request: Request) -> None:
         client = request.remote_address.rpartition(":")[0]
@@ -158,7 +158,7 @@ class Registry:
         request.respond(200, TEXT_PLAIN, f"{self._public_url(request)}/{token}".encode())
 
     async def _below(self, request: Request, path: str) -> None:
-        """Read a token or a registration, or change the registration of a member."""
+        """Read a token or a registration, or add or remove a member's registration."""
         if request.method in (b"GET", b"HEAD"):
             query = request.query.decode("ascii", "replace")
             await self._pass(request, "GET", f"{path}?{query}" if query else path)

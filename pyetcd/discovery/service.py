@@ -32,9 +32,9 @@ class DiscoveryService:
     async def start(
         cls, options: Options, store_url: str, store_socket: str = ""
     ) -> "DiscoveryService":
-        """Start serving the tokens in a store. If `store_socket` is set, connect through it.
+        """Start serving tokens from a store, connecting through `store_socket` if it is set.
 
-        Raises TlsError or ListenError.
+        Raises TlsError if the certificate is unusable, or ListenError if binding the address fails.
         """
         certificates = Certificates(options.tls)
         bound = bind(*address(options.listen))

@@ -7,7 +7,7 @@
     await listener.start(bind("127.0.0.1", 0))
 
 A handler is a plain function that responds either before it returns or later, so no task is needed
-per request. `listener.py` accepts connections, `protocol.py` reads requests from one of them, and
+per request. `listener.py` accepts connections, `protocol.py` reads requests from each one, and
 `pipeline.py` starts those requests and sends the responses in order. Start with `request.py`, which
 is the interface that handlers see.
 
@@ -17,7 +17,7 @@ and `streams.py` sends the responses. Applications can subclass `Http2Stream`.
 For both versions, `outbox.py` owns the life cycle of a streamed response, `budget.py` limits the
 memory that clients can hold, and `uploads.py` queues large requests.
 
-`form.py` parses the fields of a request, and `long_form.py` does so in steps for large bodies.
+`form.py` parses the fields of a request, and `long_form.py` does so incrementally for large bodies.
 `cors.py` wraps a handler to reject cross-origin writes.
 """
 

@@ -1,4 +1,4 @@
-"""Request bodies that arrive in several reads, or in chunks."""
+"""Collects request bodies that span several reads or use chunked encoding."""
 
 import re
 from typing import Final
@@ -10,7 +10,7 @@ from pyetcd.step_size import StepSize
 _LINE_BYTES: Final = 4096
 # Chunk framing may exceed the size of the payload by this many bytes.
 _OVERHEAD_BYTES: Final = 16 << 10
-# Chunk extensions are ignored. Their values may be quoted and contain any visible character.
+# Matches a chunk-size line. Extensions are ignored, and may contain any visible character.
 _CHUNK_SIZE = re.compile(rb"0*([0-9A-Fa-f]{1,8})[ \t]*(?:;[\t\x20-\x7e\x80-\xff]*)?\r\n")
 _LINE_END: Final = b"\r\n"
 # Limits the lines read per call, so that millions of tiny chunks cannot stall other clients.
@@ -23,11 +23,11 @@ class Body:
     def __init__(self, length: int) -> None:
         self.received = bytearray()
         self.is_complete = False
-        # The bytes still expected for the body, or for the current chunk and its trailing CRLF
+        # The number of bytes still expected for the body, or for the current chunk and its CRLF
         self._missing = length
 
     def feed(self, data: bytes, position: int) -> int:
-        """Consume data from `position` onward, and return the position of the remainder."""
+        """Consume `data` from `position` onward, and return the offset of the first unused byte."""
         position = self._add(data, position)
         self.is_complete = not self._missing
         return position
@@ -51,7 +51,10 @@ class ChunkedBody(Body):
         self._in_trailers = False
 
     def feed(self, data: bytes, position: int) -> int:
-        """Like `Body.feed`, but may leave some chunks for the next call. Raises Refused."""
+        """Like `Body.feed`, but may leave some chunks for the next call.
+
+        Raises Refused if the body is malformed or too large.
+        """
         for _ in range(_LINES_AT_ONCE):
             if self._missing:
                 position = self._add(data, position)

@@ -4,13 +4,14 @@ Each connection has an `Account`, which is charged for the connection itself, fo
 and whatever their handlers keep (such as watches), and for response bytes that the client has not
 read. Three rules keep the total within the budget without letting one client lock out the others:
 
-1. A connection may use three quarters of what the others leave free. Further requests are refused.
+1. A connection may use three quarters of the memory that other connections leave free. Beyond that,
+   its requests are refused.
 2. Responses may use the remaining quarter freely. Beyond that, the budget is *congested*: streams
    buffer one piece instead of a window, and large responses are queued (`reservation.py`). While
    any response is queued, stalled streams are reset.
 3. The last eighth is a reserve. While it is in use, stalled streams are reset and a client must
    read before it is sent more. If the reserve runs out, connections are closed, starting with the
-   largest ones of the host that holds the most memory.
+   largest connections from the host that holds the most memory.
 
 Large requests are queued as well (`uploads.py`), so that a burst of them never reaches the reserve.
 """
@@ -24,7 +25,7 @@ from pyetcd.system.throttled_log import ThrottledLog
 log = logging.getLogger(__name__)
 
 DEFAULT_BUDGET_BYTES: Final = 512 << 20
-# Producers that can pause, such as watches and ranges, do so while this much of a stream is unread.
+# The number of unread bytes in a stream at which producers such as watches and ranges pause
 WINDOW_BYTES: Final[StepSize] = 512 << 10
 # Reading from a connection pauses once this many bytes of its requests are queued.
 BACKLOG_BYTES: Final = 64 << 10
@@ -35,8 +36,8 @@ STALLED_SECONDS: Final = 3
 CONNECTION_BYTES: Final = 2500
 TLS_CONNECTION_BYTES: Final = 32_000
 REQUEST_BYTES: Final = 1000
-# The overhead charged per header. Its name and value are charged twice, because handlers keep
-# decoded copies, for example of a token.
+# The fixed overhead charged per header. In addition, the name and value are charged twice, because
+# handlers keep decoded copies, for example of a token.
 HEADER_FIELD_BYTES: Final = 100
 
 # The causes that `ConnectionBudget.refusals` counts
@@ -72,7 +73,7 @@ class Waiter(Protocol):
 
 
 class ConnectionBudget:
-    """The accounts of all connections of one listener.
+    """Tracks the memory held by all of a listener's connections.
 
     Invariants:
     1. `used` and `unsent` are the sums over `accounts`.
@@ -89,7 +90,7 @@ class ConnectionBudget:
         self.collectors = 0
         # Whether a response has had to wait for memory since the last tick
         self.is_wanted = False
-        # Refused requests, failed responses and closed connections, by cause
+        # The number of refused requests, failed responses and closed connections, by cause
         self.refusals: dict[str, int] = {OVER_SHARE: 0, DISCONNECTED: 0, TOO_SLOW: 0}
         self._largest_host: str | None = None
         self._seconds = 0.0
@@ -169,7 +170,7 @@ class ConnectionBudget:
         return self._seconds
 
     def shed(self) -> None:
-        """Close connections until the whole reserve is free, so that shedding is rarely needed."""
+        """Close connections until the whole reserve is free, to avoid shedding again soon."""
         self._close_stalled([*self.accounts])
         hosts: dict[str, list[Account]] = {}
         for account in sorted(self.accounts, key=lambda it: (it.stalled_seconds, it.used)):
@@ -193,14 +194,14 @@ class Account:
     def __init__(self, budget: ConnectionBudget, owner: Owner, *, is_secure: bool) -> None:
         self.budget = budget
         self._owner: Owner | None = owner
-        # The total charge, and the part of it for unread responses
+        # The total bytes charged, and how many of them are for unread responses
         self.used = 0
         self.unsent = 0
         # `unsent` is the encoder bytes plus the larger of the buffered and the reserved bytes.
         self._buffered_bytes = 0
         self._reserved_bytes = 0
         self._encoder_bytes = 0
-        # The part of the buffered bytes that is in the write buffer of the socket
+        # How many of the buffered bytes are in the socket's write buffer
         self.socket_bytes = 0
         self.reservations = 0
         # The number of upload slots held, and whether a request is queued for one; see `uploads.py`
@@ -233,8 +234,8 @@ class Account:
     def can_spare(self, size: int) -> bool:
         """Return whether work that needs `size` bytes may start, and log a refusal if not.
 
-        This is stricter than `admit`, which would accept one expensive request from each of many
-        connections, until rule 3 had to close them.
+        This is stricter than `admit`, which would accept an expensive request from each of many
+        connections until rule 3 forced those connections to close.
         """
         if size <= self.budget.spare or self.host != self.budget.largest_host():
             return True
@@ -242,7 +243,7 @@ class Account:
         return False
 
     def admit(self, size: int) -> bool:
-        """Charge memory for a request. If rule 1 forbids it, log that and return False."""
+        """Charge memory for a request, or log a refusal and return False if rule 1 forbids it."""
         budget = self.budget
         held = self.used - self.unsent + size
         if held > 3 * (budget.limit - budget.used - size):
@@ -272,7 +273,7 @@ class Account:
         )
 
     def charge(self, size: int) -> None:
-        """Charge unconditionally, for memory that is already in use."""
+        """Charge `size` bytes unconditionally. Used for memory that is already allocated."""
         budget = self.budget
         self.used += size
         budget.used += size
@@ -322,7 +323,7 @@ class Account:
             owner.abort()
 
     def close(self) -> None:
-        """Release all charges, because the connection is gone."""
+        """Release all charges. Called when the connection is closed."""
         if self._owner is None:
             return
         self._owner = None

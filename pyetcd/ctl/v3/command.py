@@ -1,4 +1,4 @@
-"""Turns coroutines into commands of the v3 API."""
+"""Turns coroutines into pyetcdctl commands that use the v3 API."""
 
 from collections.abc import Awaitable, Callable
 from functools import partial

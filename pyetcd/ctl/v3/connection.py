@@ -66,7 +66,7 @@ class ClusterClient:
         user: tuple[str, str],
         transport: Transport | None = None,
     ) -> None:
-        """Raises Failed if an endpoint or a TLS flag is invalid."""
+        """Create a client for `urls`. Raises Failed if an endpoint or a TLS flag is invalid."""
         self.settings = settings
         urls = [*urls]
         try:
@@ -102,9 +102,9 @@ class ClusterClient:
         method: str = "",
         timeout_seconds: float = 0,
     ) -> Answer:
-        """Return the response to a request. Raises ClientError.
+        """Send a request and return the response. Raises ClientError or TimeoutError on failure.
 
-        `method` names an entry in the method table, for request classes that several methods share.
+        If several methods take this request class, `method` selects one from the method table.
         """
         path, _, is_read = route_of(request, method)
         call = partial(
@@ -152,7 +152,7 @@ class ClusterClient:
             time.sleep(seconds)  # noqa: ASYNC251
 
     async def metrics(self, url: str) -> bytes:
-        """Return the metrics of one endpoint. Raises Unavailable."""
+        """Fetch the metrics from one endpoint. Raises Unavailable if it does not respond."""
         return (await self.endpoints.ask(url, EndpointRequest("GET", "/metrics"))).body
 
 
@@ -166,7 +166,7 @@ def with_cluster(
     limited: bool = True,
     needs_loop: bool = False,
 ) -> Result:
-    """Run an action and return its result. `limited` applies the command timeout.
+    """Run an action and return its result. If `limited` is true, the command timeout applies.
 
     An action that waits for several things concurrently must set `needs_loop`.
     """
@@ -193,14 +193,14 @@ async def _with_loop(settings: Settings, action: Action[Result], seconds: float)
 
 
 def run(action: Coroutine[Any, Any, Result]) -> Result:
-    """Run an action in an event loop and return its result. Raises Failed."""
+    """Run an action in an event loop and return its result. Client errors are raised as Failed."""
     import asyncio
 
     return asyncio.run(_reported(action))
 
 
 def run_directly(action: Coroutine[Any, Any, Result]) -> Result:
-    """Run an action whose clients come from `connect_directly`, without a loop. Raises Failed."""
+    """Like `run`, but without an event loop. The action must connect with `connect_directly`."""
     return complete(_reported(action))
 
 
@@ -212,9 +212,9 @@ async def _reported(action: Awaitable[Result]) -> Result:
 
 
 async def find(settings: Settings) -> tuple[Sequence[str], tuple[str, str]]:
-    """Return the endpoints and the credentials. Raises Failed."""
+    """Return the endpoints and the credentials. Raises Failed if the settings are invalid."""
     if settings.endpoints and not settings.endpoints.strip(", "):
-        # Otherwise, a script with an unset variable would silently fall back to localhost.
+        # Without this check, a script with an unset variable would silently use localhost.
         hint = "--endpoints is empty; does a variable in it have no value?"
         raise failure("etcdclient: no available endpoints", Exit.BAD_CONNECTION, hint)
     try:
@@ -235,7 +235,7 @@ def find_now(settings: Settings) -> tuple[Sequence[str], tuple[str, str]]:
 def connect_directly(
     settings: Settings, urls: Iterable[str], user: tuple[str, str], *, limited: bool = True
 ) -> ClusterClient:
-    """Return a client that needs no event loop. `limited` applies the command timeout."""
+    """Return a client that needs no event loop. If `limited`, the command timeout applies."""
     transport = BlockingTransport(
         settings.create_tls_context,
         connect_seconds=settings.dial_timeout,
@@ -246,7 +246,7 @@ def connect_directly(
 
 
 async def receive(lines: Lines, answer: type[Answer]) -> Answer | None:
-    """Return the next response on a stream, or None at its end. Raises ClientError."""
+    """Return the next response, or None at the end of the stream. Raises ClientError on failure."""
     line = await lines.next()
     if line is None:
         return None
@@ -276,7 +276,7 @@ def bad_arguments(text: str, hint: str = "") -> Failed:
 
 
 def describe(reason: Exception | str) -> str:
-    """Format an error in etcdctl's wording."""
+    """Format an error the way etcdctl does."""
     return "context deadline exceeded" if isinstance(reason, TimeoutError) else str(reason)
 
 

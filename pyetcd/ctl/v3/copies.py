@@ -20,8 +20,8 @@ from pyetcd.v3.messages.kv import KeyValue
 _OVERWRITE: Final = switch("--overwrite", text="also replace existing keys")
 _LITERAL: Final = switch("--literal", text="use both names exactly as typed, not as folders")
 _WRONG: Final = "{} command needs the old and the new name"
-# The largest move in which each key gets its own condition. Two more conditions are needed for the
-# source and target ranges.
+# The maximum number of keys that a move can guard with one condition each. Two conditions are
+# reserved for the source and target ranges.
 _MAX_GUARDED_KEYS: Final = MAX_OPERATIONS - 2
 
 
@@ -98,7 +98,10 @@ def _target_key(source: bytes, target: bytes) -> bytes:
 
 
 def _target_prefix(source: bytes, target: bytes, kvs: list[KeyValue]) -> bytes:
-    """Return the replacement prefix, such that a folder maps to a folder. Raises Failed."""
+    """Return the prefix that replaces `source`, adjusted so that a folder maps to a folder.
+
+    Raises Failed if `source` names a key or folder but also matches keys outside that folder.
+    """
     if source.endswith(b"/"):
         return as_folder(target)
     folder = as_folder(source)
@@ -128,8 +131,8 @@ def _batches(
         if is_move:
             old = [next(originals).key for _ in part]
             batch.conditions.append(_unchanged(old[0], old[-1], revision))
-            # A condition on a range cannot see deleted keys. If there are too many keys for one
-            # condition each, `apply` notices deletions afterwards.
+            # A range condition cannot detect deleted keys, so check that each key still exists. If
+            # there are too many keys for that, `apply` detects deletions afterwards.
             if len(old) <= _MAX_GUARDED_KEYS:
                 batch.conditions += map(_exists, old)
             batch.deletions.append(rpc.DeleteRangeRequest(old[0], old[-1] + b"\0"))

@@ -1,4 +1,4 @@
-"""Shows how keys differ, for `diff`, `history --diff` and the previews of bulk changes."""
+"""Formats the diffs printed by `diff`, `history --diff` and previews of bulk changes."""
 
 from collections.abc import Iterator
 from difflib import unified_diff
@@ -11,9 +11,9 @@ from pyetcd.v3.messages.kv import KeyValue
 def value_diff(
     before: KeyValue | None, after: KeyValue | None, *, as_hex: bool, splits_json: bool = True
 ) -> Iterator[str]:
-    """Yield the changed lines of a value with their context. None stands for a missing key.
+    """Yield the lines of a unified diff between two values. None stands for a missing key.
 
-    With `splits_json`, single-line JSON is compared field by field.
+    If `splits_json` is true, single-line JSON is compared field by field.
     """
     if before and after and before.value == after.value:
         if before.lease != after.lease:

@@ -57,7 +57,7 @@ def edit(settings: Settings, name: str) -> None:
     conflict.
     """
     user, password = find_now(settings)[1]
-    if user:  # Each request opens a new connection, so prompt for the password only once.
+    if user:  # Remember the password. Otherwise, every request would prompt for it again.
         settings = settings._replace(user=f"{user}:{password}", password="")
     base = _read(settings, name)
     form = format_of(name, base.text)
@@ -134,7 +134,7 @@ def _write_file(path: Path, shown: str) -> None:
 def _edited(path: Path, before: str, form: str) -> str:
     """Reopen the editor until the text is valid or the user chooses to keep it.
 
-    The result uses the same line endings as `before`.
+    The trailing newline is removed from the result unless `before` also ends with a newline.
     """
     while True:
         try:

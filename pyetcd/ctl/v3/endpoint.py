@@ -84,7 +84,7 @@ def status(settings: Settings, cluster: bool) -> None:
 
 
 def _status_columns(url: str, answer: StatusResponse) -> dict[str, str]:
-    """Return the column titles and values of a row. Scripts rely on the column order."""
+    """Return a row of the status table, keyed by column title. Scripts rely on the column order."""
     member_id = header_of(answer).member_id
     downgrade = answer.downgradeInfo or DowngradeInfo()
     used = answer.dbSizeInUse * 100 // answer.dbSize if answer.dbSize else 100
@@ -274,10 +274,10 @@ def _report(
     rows: Callable[[list[tuple[str, Any]]], list[list[str]]],
     fields: Callable[[str, Any], list[tuple[str, object]]] | None = None,
 ) -> None:
-    """Send a request to each endpoint and print the responses. Raises Failed if any fails.
+    """Send a request to each endpoint and print the responses. Raises Failed if a request fails.
 
-    `purpose` holds the JSON field name for a response, and the words that follow "Failed to" in an
-    error message.
+    `purpose` is a pair: the JSON field name for a response, and the text that follows "Failed to"
+    in an error message.
     """
     found: list[tuple[str, Any]] = []
     is_complete = True
@@ -295,7 +295,7 @@ def _report(
 
 
 def ask_endpoints(settings: Settings, is_cluster: bool, request: Message) -> Iterator[Reply]:
-    """Send a request to each endpoint in turn, or with `is_cluster` to each advertised one."""
+    """Send a request to each endpoint in turn. If `is_cluster`, use all advertised endpoints."""
     urls, user = _endpoint_urls(settings, is_cluster)
     for url in urls:
         yield _ask(settings, url, user, lambda it: it.execute(request))

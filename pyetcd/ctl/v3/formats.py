@@ -20,7 +20,7 @@ def format_of(name: str, text: str) -> str:
 
 
 def problem(text: str, form: str) -> str:
-    """Return the first syntax error with its line number, or "". The format "" always passes."""
+    """Describe the first syntax error in `text`. Return "" if there is none or `form` is empty."""
     if form == "json":
         try:
             json.loads(text.removeprefix("\ufeff"))
@@ -45,7 +45,7 @@ def problem(text: str, form: str) -> str:
 def with_line_breaks(text: str) -> str:
     """Pretty-print single-line JSON, or return "" if `on_one_line` could not reverse that.
 
-    Only whitespace is changed, because parsing could round numbers and drop fields.
+    Only whitespace is changed. Decoding and re-encoding could round numbers and drop fields.
     """
     if "\n" in text.removesuffix("\n") or not _START.match(text):
         return ""

@@ -1,4 +1,4 @@
-"""The `health` command, which prints the verdict of `pyetcd/monitoring/verdict.py`."""
+"""The `health` command, which prints the verdict computed by `pyetcd/monitoring/verdict.py`."""
 
 from collections.abc import Iterator
 from typing import Any, Final

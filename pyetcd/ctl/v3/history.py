@@ -154,8 +154,8 @@ async def changes(cluster: ClusterClient, key: bytes) -> list[Event]:
         newest = header_of(now).revision
         watched, last = rpc.WatchCreateRequest(key), await _deletion(cluster, key, newest)
         if last == 0:
-            # The key's last change is unknown, so watch all keys: every revision changes some key,
-            # which shows when the watch has caught up. This is slow on a large cluster.
+            # The key's last change is unknown, so watch all keys. Every revision then produces an
+            # event, and we can tell when the watch has caught up. This is slow on a large cluster.
             watched, last = rpc.WatchCreateRequest(b"\0", b"\0"), newest
     watched.start_revision = 1
     events: list[Event] = []

@@ -251,11 +251,11 @@ def put_request(
     ignore_lease: bool,
     has_stdin: bool = True,
 ) -> rpc.PutRequest:
-    """Build the request for `put`, reading a missing value from stdin. Raises Failed."""
+    """Build a `put` request, reading an omitted value from stdin. Raises Failed on bad input."""
     if ignore_value and len(args) > 1:
         raise bad_arguments("put command needs only 1 argument when 'ignore-value' is set")
     if len(args) > 2:
-        # etcdctl would ignore extra words and store a truncated value, so reject them.
+        # Reject extra arguments. etcdctl ignores them and stores a truncated value.
         raise bad_arguments(
             f"put takes a key and a value; quote the value: {in_quotes(' '.join(args[1:]))}"
         )
@@ -326,7 +326,7 @@ def delete(
 async def note_missing(
     cluster: ClusterClient, key: bytes, command: str, args: tuple[str, ...] = ()
 ) -> None:
-    """Print a note if a missing key exists in the v2 API or seems to need quoting."""
+    """Suggest why a key was not found: it may need quoting, or it may be in the v2 keyspace."""
     if len(args) == 2:
         note = "Note: two arguments select the range of keys from the first up to the second."
         click.echo(

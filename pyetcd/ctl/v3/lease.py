@@ -126,7 +126,7 @@ def keep_alive(settings: Settings, id_text: str, once: bool) -> None:
     lease_id = _lease_id(id_text)
 
     async def action(cluster: ClusterClient) -> None:
-        # When the lease expires unless it is renewed
+        # The monotonic time at which the lease will expire unless it is renewed
         ends_at = 0.0
         while True:
             try:

@@ -1,4 +1,4 @@
-"""The `list` command, which etcdctl does not have. Completion shares its folder listing."""
+"""The `list` command, which etcdctl does not have, and folder listings for shell completion."""
 
 from collections.abc import AsyncGenerator
 from typing import Final
@@ -15,7 +15,7 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 
-# The page size. It is small because, in the worst case, a whole page yields only one subfolder.
+# Keys per read request, kept low because a whole page may collapse into a single subfolder name.
 _PAGE_KEYS: Final[StepSize] = 200
 
 

@@ -159,11 +159,11 @@ def _with_signals(
 
 
 async def _until_signal(work: Coroutine[None, None, None]) -> None:
-    """Run `work` until it finishes. A signal cancels it, so that it can revoke its lease."""
+    """Run `work`. On a signal, cancel it instead of exiting, so that it can revoke its lease."""
     task = asyncio.create_task(work)
     if sys.platform != "win32":  # On Windows, asyncio itself cancels the task on Ctrl-C.
         signals = [signal.SIGINT, signal.SIGTERM]
-        # Closing the terminal sends SIGHUP, unless `nohup` has set it to be ignored.
+        # Closing the terminal sends SIGHUP. Handle it too, unless it is ignored, as under `nohup`.
         if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
             signals.append(signal.SIGHUP)
         for number_ in signals:

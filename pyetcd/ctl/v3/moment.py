@@ -13,14 +13,14 @@ from pyetcd.parsers.moment import parse_moment, seconds_ago, show_moment, show_w
 from pyetcd.v3.messages.history import HistoryEvent, MomentRequest, MomentResponse
 
 EXAMPLES: Final = '14:30, "yesterday 14:30", 2026-05-01T12:00, "10 minutes ago" or a revision'
-# The problem and the hint that `diff` and `revert` report if the server does not support them
+# The error message and hint to print if the server does not support `diff` or `revert`
 NO_PAST: Final = ("cannot do this", "it requires a pyetcd cluster whose members all support it")
 _TOLERATED_SKEW_SECONDS: Final = 5
 _REVISION: Final = re.compile(r"(?:rev(?:ision)?\s+)?([1-9]\d{,17})")
 
 
 class Moment(NamedTuple):
-    """A revision, a time in seconds since 1970, or a number of seconds before now."""
+    """A point in time, given as a revision, a Unix time or a number of seconds ago."""
 
     revision: int = 0
     time: int = 0
@@ -28,7 +28,7 @@ class Moment(NamedTuple):
 
 
 def parse(typed: str, now: float) -> Moment:
-    """Parse a time or revision entered by the user. Raises Failed."""
+    """Parse a time or revision entered by the user. Raises Failed if it is invalid."""
     text = typed.strip().lower()
     if text == "now":
         return Moment()
@@ -44,9 +44,10 @@ def parse(typed: str, now: float) -> Moment:
 
 
 async def find_revision(cluster: ClusterClient, typed: str, *, is_reported: bool = False) -> int:
-    """Resolve a time entered by the user to a revision, or "now" to 0. Raises Failed.
+    """Resolve a time entered by the user to a revision. Return 0 for "now".
 
-    With `is_reported`, the resolved time and revision are printed on stderr.
+    If `is_reported` is true, print the result on stderr. Raises Failed if the time is invalid or
+    the cluster cannot resolve it.
     """
     moment = parse(typed, time.time())
     if moment.revision or moment == Moment():

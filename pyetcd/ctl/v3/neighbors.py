@@ -1,4 +1,4 @@
-"""Finds the neighbors of a folder: the prefix /app matches /apple/a as well as /app/a."""
+"""Finds a folder's neighbors: keys outside it that share its prefix, such as /apple for /app."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -34,9 +34,9 @@ def warn_about(prefix: bytes, verb: str, keys: Sequence[bytes], count: int) -> N
 async def warn_about_neighbors(
     cluster: ClusterClient, prefix: bytes, verb: str, *, needs_folder: bool = True
 ) -> None:
-    """Warn about existing neighbors of a prefix, if the user may read them.
+    """Warn if a prefix matches keys outside its folder, provided that the user may read them.
 
-    With `needs_folder`, there is no warning unless a folder of that name exists.
+    If `needs_folder` is true, warn only if the folder itself exists.
     """
 
     async def read(key: bytes, end: bytes) -> RangeResponse:

@@ -100,7 +100,7 @@ def show_json(value: object) -> None:
 
 
 def show_fields(fields: Fields, as_hex: bool = False) -> None:
-    """Print names and values, and an empty line for a field without a name."""
+    """Print one name and value per line. A field without a name produces an empty line."""
     for name, value in fields:
         if as_hex and isinstance(value, Id):
             value = Plain(f"{value:0{value.digits}x}")
@@ -121,7 +121,7 @@ def show_table(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
     """
     widths = [max(map(_width, column)) for column in zip(titles, *rows, strict=True)]
     line = "+".join(["", *("-" * (width + 2) for width in widths), ""])
-    # Some terminals don't report their size.
+    # The width is 0 if the terminal doesn't report its size.
     if sys.stdout.isatty() and 0 < get_terminal_size().columns < len(line):
         click.echo(_transposed(titles, rows, get_terminal_size().columns))
         return
@@ -289,7 +289,7 @@ def header_fields(response: Message) -> list[tuple[str, object]]:
     ]
 
 
-# -------------------------------------------------------------------------------- the formats of Go
+# ------------------------------------------------------------------------------------ Go formatting
 
 
 def field_text(value: object) -> str:
@@ -319,7 +319,7 @@ def _escaped(character: str) -> str:
         return _ESCAPES[character]
     if character.isprintable():
         return character
-    if 0xDC80 <= code <= 0xDCFF:  # a byte that is not UTF-8
+    if 0xDC80 <= code <= 0xDCFF:  # a byte that is not valid UTF-8
         return f"\\x{code - 0xDC00:02x}"
     if code < 0x80:
         return f"\\x{code:02x}"

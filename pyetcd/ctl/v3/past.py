@@ -112,7 +112,10 @@ async def revert(
 
 
 async def _check_neighbors(cluster: ClusterClient, prefix: bytes, request: RevertRequest) -> None:
-    """Warn about changes outside the folder, and confirm them on a terminal. Raises Failed."""
+    """Warn if keys outside the folder would be reverted too.
+
+    On a terminal, also ask for confirmation, and raise Failed if the user declines.
+    """
     keys, count = [], 0
     for key_range in neighbor_ranges(prefix):
         part = RevertRequest.decode(request.encode())

@@ -12,8 +12,8 @@ async def run_program(
 ) -> int:
     """Run a program with extra environment variables, and return its exit code.
 
-    Its stdin is empty, so that it cannot consume the calling script's input, for example in a
-    `while read` loop. Raises OSError.
+    The program's stdin is empty, so that it cannot consume the calling script's input, for example
+    in a `while read` loop. Raises OSError if the program cannot be started.
     """
     sys.stdout.flush()
     environment = {**os.environ, **variables}
@@ -36,7 +36,7 @@ async def run_program(
 
 
 def describe_end(code: int) -> str:
-    """Describe a program's failure in Go's wording. A negative code is a signal."""
+    """Describe a program's exit status the way Go does. A negative code denotes a signal."""
     if code < 0:
         return f"signal: {(signal.strsignal(-code) or str(-code)).lower()}"
     return f"exit status {code}"

@@ -23,7 +23,7 @@ def ask_members(
     """Fetch `path` from each endpoint. Return the pages that have `field`, and the errors by URL.
 
     The error is NotEtcd if an endpoint lacks the page. If no page satisfies `is_enough`, the other
-    members are asked too, because the endpoints may be cut off or run an earlier release.
+    members are queried too, since the endpoints may be partitioned or running an older release.
     """
     found = _ask_all(settings, find_now(settings)[0], path, field)
     pages = [it for it in found.values() if isinstance(it, dict)]

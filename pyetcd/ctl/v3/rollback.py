@@ -1,4 +1,4 @@
-"""The `downgrade status` command, which prints the report of `pyetcd/monitoring/rollback.py`."""
+"""The `downgrade status` command, which prints the report from `pyetcd/monitoring/rollback.py`."""
 
 from collections.abc import Iterator
 from typing import Final

@@ -1,4 +1,4 @@
-"""Looks up where to send a request, in the table of all v3 methods."""
+"""Looks up a request's gateway path and response type in the v3 method table."""
 
 from typing import Final, NamedTuple
 
@@ -14,7 +14,8 @@ class Route(NamedTuple):
     only_reads: bool
 
 
-# The routes of get, put and del. Importing the method table would slow startup by several percent.
+# The routes for get, put and del. They are hard-coded because importing the method table would slow
+# startup by several percent.
 CACHED: Final[dict[type[Message], Route]] = {
     rpc.RangeRequest: Route("kv/range", rpc.RangeResponse, only_reads=True),
     rpc.PutRequest: Route("kv/put", rpc.PutResponse, only_reads=False),
@@ -23,9 +24,9 @@ CACHED: Final[dict[type[Message], Route]] = {
 
 
 def route_of(request: Message, name: str = "", *, streams: bool = False) -> Route:
-    """Return the route of the named method, or else of the first one that takes this request.
+    """Return the route for the method called `name`, or for the first method that takes `request`.
 
-    `streams` selects a method that responds with a stream. Raises LookupError if none matches.
+    If `streams` is true, look for a server-streaming method. Raises LookupError if none matches.
     """
     if not name and type(request) in CACHED:
         return CACHED[type(request)]

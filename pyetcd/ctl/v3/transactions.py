@@ -21,7 +21,7 @@ from pyetcd.v3.messages.rpc import (
 MAX_OPERATIONS: Final = 128
 # The size limit for a batch, safely below the default --max-request-bytes of 1.5 MiB
 MAX_BYTES: Final = 1024**2
-# The most keys in a batch. With nested transactions, this many fit within MAX_OPERATIONS.
+# The maximum number of keys in a batch. Nested transactions keep a batch within MAX_OPERATIONS.
 _MAX_NESTED: Final = 4000
 # Keys per read request, kept low because each value can exceed 1 MB.
 _PAGE_KEYS: Final[StepSize] = 100
@@ -30,8 +30,8 @@ _PAGE_KEYS: Final[StepSize] = 100
 def nested(operations: Sequence[RequestOp], max_operations: int) -> list[RequestOp] | None:
     """Nest operations so that they fit in one transaction with a slot to spare.
 
-    Returns None if there are too many. A transaction with N operations can contain nested
-    transactions of `max_operations` - N operations each.
+    Return None if they cannot fit. A transaction with N operations can contain nested transactions
+    of up to `max_operations` - N operations each.
     """
     if len(operations) < max_operations:
         return [*operations]
@@ -68,7 +68,7 @@ async def change(
 
 
 def count_deleted(response: TxnResponse) -> int:
-    """Return the number of keys that a transaction and its nested ones have deleted."""
+    """Return the number of keys deleted by a transaction, including its nested transactions."""
     results = response.responses
     deleted = sum(it.response_delete_range.deleted for it in results if it.response_delete_range)
     return deleted + sum(count_deleted(it.response_txn) for it in results if it.response_txn)

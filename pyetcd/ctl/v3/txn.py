@@ -89,7 +89,7 @@ def read_part() -> Iterator[str]:
 
 
 def comparison(line: str) -> rpc.Compare:
-    """Parse a condition. Raises Failed."""
+    """Parse a condition. Raises Failed if it is malformed."""
     found = _COMPARISON.fullmatch(line)
     if found is None:
         hint = 'quote the key and the value, as in: value("a") = "1"'
@@ -110,7 +110,7 @@ def comparison(line: str) -> rpc.Compare:
 
 
 def operation(line: str) -> rpc.RequestOp:
-    """Parse a `get`, `put` or `del` line. Raises Failed."""
+    """Parse a `get`, `put` or `del` line. Raises Failed if it is invalid."""
     try:
         name, *words = split_words(line)
         command = next(each for each in (get, put, delete) if (each.name or "").startswith(name))

@@ -59,7 +59,7 @@ def _connection(settings: Settings) -> Iterator[str]:
 
 
 def parse_revisions(text: str) -> list[int]:
-    """Return the revisions of a list such as "7,9-12", in order. Raises Failed."""
+    """Expand a list such as "7,9-12" into sorted revisions. Raises Failed on invalid input."""
     revisions: set[int] = set()
     for part in text.split(","):
         found = _RANGE.fullmatch(part)

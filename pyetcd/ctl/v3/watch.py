@@ -44,7 +44,7 @@ _PROGRAM: Final = "program"
 
 
 class WatchCommand(GoCommand):
-    """Passes everything after two dashes as the program to run."""
+    """A command that treats everything after `--` as the program to run."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         end = args.index("--") if "--" in args else len(args)
@@ -103,7 +103,7 @@ def watch_request(
 
 
 def _watched(args: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the key and the end of the range, which may come from the environment."""
+    """Return the key and range end to watch, taken from the arguments or the environment."""
     key, end = os.environ.get("ETCDCTL_WATCH_KEY"), os.environ.get("ETCDCTL_WATCH_RANGE_END")
     if end and not key:
         text = f"ETCDCTL_WATCH_KEY is empty but got ETCDCTL_WATCH_RANGE_END={quoted(end)}"
@@ -126,7 +126,7 @@ async def _interactive(cluster: ClusterClient) -> None:
             loop.call_soon_threadsafe(lines.put_nowait, line.strip())
         loop.call_soon_threadsafe(lines.put_nowait, None)
 
-    # Use a daemon thread, since an executor thread would block the exit until the next line.
+    # Use a daemon thread. An executor thread blocked on stdin would keep the process from exiting.
     threading.Thread(target=read, daemon=True).start()
     async with asyncio.TaskGroup() as watches:
         while (line := await lines.get()) is not None:
@@ -188,7 +188,7 @@ async def _follow_line(
         followed.append(request)
         await follow(cluster, request, program)
     except click.exceptions.Exit:
-        pass  # after --help
+        pass  # raised by --help
     except Failed as failed:
         click.echo(failed.text, err=True, nl=False)
     except (ClientError, ValueError, click.UsageError) as error:
@@ -200,10 +200,13 @@ async def _follow_line(
 async def follow(
     cluster: ClusterClient, request: rpc.WatchCreateRequest, program: list[str]
 ) -> None:
-    """Print all events of a watch, reconnecting if a member fails. Raises Failed."""
+    """Print all events of a watch, reconnecting if a member fails.
+
+    Raises Failed if the server cancels the watch or `program` fails.
+    """
     lines = await cluster.open(rpc.WatchRequest(request))
     while True:
-        # After a refusal, such as a lost leader, reconnecting shows whether the error persists.
+        # A refusal may have a temporary cause, such as a lost leader, so ignore it and reconnect.
         with closing(lines), suppress(Refused):
             while answer := await receive(lines, rpc.WatchResponse):
                 if answer.canceled:

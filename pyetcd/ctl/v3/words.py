@@ -1,11 +1,11 @@
-"""Splits lines that etcdctl reads from stdin into words."""
+"""Splits the input lines of `txn` and `watch --interactive` into words."""
 
 import re
 from typing import Final
 
 from pyetcd.ctl.v3.arguments import encoded
 
-# A quoted string or a bare word. Quotes within a word, as in JSON, are part of it.
+# Matches a quoted string or a bare word. Quotes inside a bare word, as in JSON, are kept.
 _WORD: Final = re.compile(r""" "(?:\\.|[^"\\])*" | '[^']*' | [^\s'"]\S* """, re.VERBOSE)
 _ESCAPE: Final = re.compile(rb'\\(x[0-9a-fA-F]{2}|[0-7]{3}|u.{4}|U.{8}|[abfnrtv\\"]|.?)', re.DOTALL)
 
@@ -22,7 +22,7 @@ def _without_quotes(word: str) -> str:
 
 
 def unquoted(text: str) -> bytes:
-    """Decode Go's escape sequences in a string. Raises ValueError."""
+    """Decode Go escape sequences in a string. Raises ValueError for an invalid sequence."""
     return _ESCAPE.sub(_unescaped, encoded(text))
 
 

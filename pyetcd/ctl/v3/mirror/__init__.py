@@ -1,4 +1,4 @@
-"""The `mirror` command, which copies keys from one cluster to another while clients write.
+"""The `mirror` command, which continuously copies keys from one cluster to another.
 
     command.py   the flags
     mirror.py    copies all keys, then follows the changes

@@ -1,4 +1,4 @@
-"""The changes that a mirror copies, and its progress, without I/O."""
+"""Data types for a mirror's changes and progress. This module does no I/O."""
 
 import json
 from collections.abc import Iterable, Iterator
@@ -18,15 +18,15 @@ PROGRESS_KEYS: Final = b"pyetcdctl/mirror/"
 
 @dataclass(frozen=True, slots=True)
 class Progress:
-    """How far a mirror has copied. It is stored at the destination, so that it can resume."""
+    """How far a mirror has copied. Stored at the destination so that the mirror can resume."""
 
     # The source cluster's ID
     cluster_id: int
-    # The prefix of the copied keys in the source
+    # The source prefix that is being mirrored
     prefix: bytes
     # The source revision that the destination reflects
     revision: int
-    # During the initial copy, the name before which all keys have been copied; None afterwards.
+    # The first key name that the initial copy has yet to cover, or None once that copy is complete
     copied_to: bytes | None = None
 
     def encode(self) -> bytes:
@@ -60,7 +60,7 @@ class Progress:
 
 @dataclass(frozen=True, slots=True)
 class Step:
-    """Changes that must be applied atomically, and the mirror's progress once they are."""
+    """A set of changes to apply atomically, and the mirror's progress after applying them."""
 
     changes: Changes
     progress: Progress

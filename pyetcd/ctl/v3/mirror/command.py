@@ -61,7 +61,7 @@ def mirror(
         )
     if max_txn_ops < _MIN_TXN_OPS:
         raise bad_arguments(f"--max-txn-ops must be at least {_MIN_TXN_OPS}")
-    # Each remaining flag, such as --dest-user, replaces the global flag of the same name.
+    # Each remaining flag overrides its global counterpart: --dest-user replaces --user, and so on.
     flags = {name.removeprefix("dest_"): value for name, value in destination_flags.items()}
     other = settings._replace(
         endpoints=endpoints, discovery_srv="", insecure_skip_tls_verify=False, **flags

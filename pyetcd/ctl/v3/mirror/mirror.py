@@ -65,7 +65,10 @@ class Keys:
         return key[len(self.prefix) :]
 
     async def read(self, name: bytes, revision: int = 0) -> tuple[dict[bytes, bytes], bytes | None]:
-        """Return a page of values from `name` on, and the next page's start. Raises _Compacted."""
+        """Return a page of values starting at `name`, and the name at which the next page starts.
+
+        That name is None on the last page. Raises _Compacted if `revision` has been compacted.
+        """
         request = rpc.RangeRequest(*self.range_from(name), limit=_PAGE_KEYS, revision=revision)
         answer = await self.ask(request)
         found = {self.name_of(kv.key): kv.value for kv in answer.kvs if not _is_progress(kv.key)}
@@ -78,7 +81,10 @@ class Keys:
         return bool((await self.ask(request)).kvs)
 
     async def ask(self, request: rpc.RangeRequest) -> rpc.RangeResponse:
-        """Send a range request, adding the hint to a permanent refusal. Raises _Compacted."""
+        """Send a range request. Raises _Compacted if its revision has been compacted.
+
+        If `hint` is set, a permanent refusal is raised as Failed with that hint.
+        """
         try:
             return await self.cluster.call(request, rpc.RangeResponse)
         except Refused as error:
@@ -90,7 +96,7 @@ class Keys:
 
 
 class Mirror:
-    """Copies the keys with a prefix, and then all their changes."""
+    """Copies the keys under a prefix, and then every later change to them."""
 
     def __init__(
         self,
@@ -101,9 +107,9 @@ class Mirror:
         overwrite: bool,
         once: bool,
     ) -> None:
-        """`overwrite` lets the mirror replace destination keys that it did not copy.
+        """Create a mirror. If `once` is true, it stops as soon as the destination has all keys.
 
-        With `once`, it stops as soon as the destination has all keys.
+        If `overwrite` is true, the mirror may replace destination keys that it did not copy.
         """
         self._source = source
         self._destination = destination
@@ -116,11 +122,11 @@ class Mirror:
         # The destination revision at which the progress was last saved, or 0
         self._saved_at = 0
         self._has_saved = False
-        # The last error reported: "" until the first successful start, and None while healthy
+        # The last error reported. It is "" initially, and None while the mirror is healthy.
         self._problem: str | None = ""
 
     async def run(self) -> None:
-        """Copy all keys, then follow the changes. Raises Failed and ClientError."""
+        """Copy all keys, then follow the changes. Permanent errors raise Failed or ClientError."""
         while True:
             try:
                 progress = await self._resume()
@@ -152,7 +158,10 @@ class Mirror:
     # ------------------------------------------------------------------------------------- progress
 
     async def _resume(self) -> Progress:
-        """Return the saved progress, or start a full copy. Raises Failed."""
+        """Return the saved progress, first resetting it if a full copy is needed.
+
+        Raises Failed if mirroring would be unsafe or the destination permanently refuses a request.
+        """
         saved = await self._destination.ask(rpc.RangeRequest(self._progress_key))
         progress = _progress_in(saved.kvs[0]) if saved.kvs else None
         self._saved_at = saved.kvs[0].mod_revision if saved.kvs else 0
@@ -280,7 +289,7 @@ class Mirror:
         return rpc.RequestOp(request_put=rpc.PutRequest(key, value))
 
     async def _deleted_ranges(self, names: list[bytes], revision: int) -> list[rpc.RequestOp]:
-        """Return few range deletions that cover `names` but no key that exists at `revision`."""
+        """Merge `names` into a few range deletions that spare every key present at `revision`."""
         if not names:
             return []
         first, last = names[0], names[-1]
@@ -298,12 +307,12 @@ class Mirror:
     # -------------------------------------------------------------------------------------- copying
 
     async def _copy(self, progress: Progress) -> Progress:
-        """Make the destination equal to the source at one revision. Raises _Compacted."""
+        """Make the destination match the source at `progress.revision`. Raises _Compacted."""
         start = progress.copied_to
         while start is not None:
             wanted, source_end = await self._source.read(start, progress.revision)
             found, destination_end = await self._destination.read(start)
-            # Compare only as far as both clusters were read.
+            # Compare only the range of names that both pages cover.
             end = min((it for it in (source_end, destination_end) if it is not None), default=None)
             names = (it for it in sorted(wanted.keys() | found.keys()) if end is None or it < end)
             steps = [
@@ -319,7 +328,7 @@ class Mirror:
         return progress
 
     async def _follow(self, progress: Progress) -> None:
-        """Copy changes until the watch stream closes. Raises _Compacted."""
+        """Copy changes until the watch closes. Raises _Compacted if a needed revision is gone."""
         keys = self._source.range_from(b"")
         # Ask for progress notifications, so that an idle mirror's revision keeps advancing and does
         # not fall behind the source's compaction.
@@ -334,7 +343,7 @@ class Mirror:
                     await self._save(step)
 
     def _steps(self, answer: rpc.WatchResponse, progress: Progress) -> Iterator[Step]:
-        """Yield one step for each revision in a watch response. Raises _Compacted."""
+        """Yield one step per revision. Raises _Compacted if compaction canceled the watch."""
         if answer.compact_revision:
             raise _Compacted
         if answer.canceled:

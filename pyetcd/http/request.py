@@ -10,12 +10,12 @@ from typing import Final, Protocol
 from pyetcd.http.budget import Account
 from pyetcd.http.response import BODYLESS, StreamedResponse
 
-# The header with the comma-separated IDs of the proxies that a request has passed through
+# The header that lists the proxies a request has passed through, as comma-separated IDs
 PROXY_HEADER: Final = b"x-etcd-proxy"
 
 
 class RequestConnection(Protocol):
-    """The connection of a request, which encodes responses for its HTTP version."""
+    """The connection that a request arrived on. It encodes responses for its HTTP version."""
 
     account: Account
 
@@ -45,7 +45,7 @@ class RequestConnection(Protocol):
     def respond(
         self, request: "Request", status: int, head: bytes, body: bytes, *, is_chunked: bool
     ) -> None:
-        """Send a complete response. With `is_chunked`, the body is already chunk-encoded."""
+        """Send a complete response. If `is_chunked` is true, `body` is already chunk-encoded."""
 
     def start_stream(
         self,
@@ -78,14 +78,14 @@ class Request:
         self.method = method
         # Path and query as the client sent them.
         self.target = target
-        # Percent-decoded, without the query
+        # The percent-decoded path, without the query string
         self.path = path
-        # Still percent-encoded
+        # The query string, still percent-encoded
         self.query = query
-        # In the order received, with lowercase names
+        # (name, value) pairs in the order received, with lowercase names
         self.headers = headers
         self.body = b""
-        # The decoded form or its error, if `long_form.py` has decoded it in advance
+        # The form fields or the decoding error, if `long_form.py` has already decoded the body
         self.form: dict[bytes, list[bytes]] | Exception | None = None
         self.http10 = False
         self.keep_alive = True
@@ -95,8 +95,8 @@ class Request:
         self.is_plain = method != b"HEAD"
         # A handler that responds later can set this to stop its work when the client disconnects.
         self.on_disconnect: Callable[[], object] | None = None
-        # Set this along with `on_disconnect` if the response does not depend on an event. A client
-        # that has half-closed then still receives it, and a graceful shutdown waits for it.
+        # Set this along with `on_disconnect` if the handler is not waiting for an event. A client
+        # that has half-closed then still gets the response, and a graceful shutdown waits for it.
         self.is_finite = False
         self.answered = False
         # An encoded response that is queued behind those of earlier requests
@@ -118,7 +118,7 @@ class Request:
 
     @property
     def waits_for_event(self) -> bool:
-        """Whether the response has not started and depends on an event."""
+        """Whether the handler is waiting for an event, as a watch does, before it responds."""
         return self.on_disconnect is not None and not self.is_finite
 
     @property
@@ -128,8 +128,8 @@ class Request:
 
     @property
     def common_name(self) -> str:
-        """The common name of the client's certificate; empty without a verified one."""
-        # Ignore a proxy's certificate, whose permissions all of its clients would otherwise get.
+        """The common name in the client's verified certificate, or "" if there is none."""
+        # Ignore a proxy's certificate; otherwise all of its clients would inherit its permissions.
         return "" if self.header(PROXY_HEADER) is not None else self._connection.common_name
 
     @property
@@ -156,9 +156,9 @@ class Request:
         self._connection.crash(error)
 
     def hold(self, size: int) -> bool:
-        """Charge the client for memory until `release` or the end of the response.
+        """Charge `size` bytes to the client until `release` is called or the response is complete.
 
-        Returns False if that exceeds its budget; the handler then refuses the request.
+        Returns False if that would exceed the budget; the handler must then refuse the request.
         """
         return self._connection.hold_for(self, size)
 
@@ -172,7 +172,7 @@ class Request:
     def respond(self, status: int, head: bytes = b"", body: bytes = b"") -> None:
         """Respond with a complete body.
 
-        `head` contains whole header lines. Content-Length, Date and Connection are added.
+        `head` holds complete header lines. Content-Length, Date and Connection are added for you.
         """
         assert not self.answered, f"{self.method!r} {self.target!r} answered twice"
         self.answered = True

@@ -12,18 +12,18 @@ from typing import Final
 from pyetcd.http.form import BadEscape, unquote
 from pyetcd.http.request import Request, RequestConnection
 
-# The limit on the request line. The whole head has a separate, higher limit.
+# The maximum length of the request line. The head as a whole has a separate, higher limit.
 LINE_BYTES: Final = 64 << 10
-# The limit on headers per request, which bounds their memory
+# The maximum number of headers in a request, which bounds the memory they can use
 MAX_HEADERS: Final = 1000
-# Longer header blocks are not cached, because they rarely repeat.
+# Header blocks longer than this are not cached, because they rarely repeat.
 _CACHED_BYTES: Final = 1024
 # The characters allowed in methods and header names, and those forbidden in targets and values
 _TOKEN: Final = b"!#$%&'*+-.^_`|~" + string.digits.encode() + string.ascii_letters.encode()
 _NOT_IN_TARGETS: Final = bytes((*range(0x21), 0x7F))
 _NOT_IN_VALUES: Final = bytes((*range(0x09), *range(0x0A, 0x20), 0x7F))
 
-# Matches the end of a head, even with bare line feeds, so that `read` can reject those at once.
+# Matches the end of a head. Bare line feeds match too, so that `read` can reject them promptly.
 _END = re.compile(rb"\n\r?\n")
 _BLANK_LINES = re.compile(rb"[\r\n]*")
 _VERSION = re.compile(rb"HTTP/\d\.\d")
@@ -46,13 +46,13 @@ class Headers:
     """A request's headers, and what they specify about the body and the connection."""
 
     def __init__(self, items: tuple[tuple[bytes, bytes], ...]) -> None:
-        """Raises Refused."""
+        """Interpret the headers. Raises Refused if they are invalid or unsupported."""
         self.items = items
         self.has_host = False
         self.length = 0
         self.is_chunked = False
         self.expects_continue = False
-        # The lowercase tokens of the Connection headers
+        # The tokens from all Connection headers, in lowercase
         self.connection: frozenset[bytes] = frozenset()
         seen: dict[bytes, bytes] = {}
         words: list[bytes] = []
@@ -98,7 +98,7 @@ def begin(data: bytes, position: int) -> int:
 
 
 def find_end(data: bytes | bytearray, position: int) -> int:
-    """Return the position after the blank line that ends the head; -1 if it is missing."""
+    """Return the position just past the blank line that ends the head, or -1 if there is none."""
     found = _END.search(data, position)
     return -1 if found is None else found.end()
 
@@ -112,7 +112,7 @@ def check_size(head: bytes | bytearray, limit: int) -> None:
 
 
 def read(head: bytes, limit: int, connection: RequestConnection) -> tuple[Request, Headers]:
-    """Parse a complete head. Raises Refused."""
+    """Parse a complete request head. Raises Refused if it is invalid or too long."""
     check_size(head, limit)
     line, _, block = head.partition(b"\r\n")
     method, _, rest = line.partition(b" ")
@@ -155,7 +155,7 @@ def create(
 def _read_headers(block: bytes) -> Headers:
     """Parse a block of header lines that ends with a blank line. Raises Refused."""
     if len(block) > _CACHED_BYTES or b"authorization" in block.lower():
-        return _parse_headers(block)  # the cache must not contain passwords
+        return _parse_headers(block)  # keep passwords out of the cache
     return _cached_headers(block)
 
 
@@ -173,7 +173,7 @@ _cached_headers = lru_cache(maxsize=1024)(_parse_headers)
 
 
 def read_header(line: bytes) -> tuple[bytes, bytes]:
-    """Parse a header or trailer; return its name in lower case, and its value. Raises Refused."""
+    """Parse a header or trailer line into (lowercase name, value). Raises Refused if invalid."""
     name, colon, value = line.partition(b":")
     if not colon:
         raise Refused(400)
@@ -193,7 +193,7 @@ def _is_token(text: bytes) -> bool:
 
 
 def _read_path(method: bytes, target: bytes) -> bytes:
-    """Return the decoded path of a target (RFC 9112 3.2). Raises Refused."""
+    """Return a request target's decoded path (RFC 9112 3.2). Raises Refused if it is invalid."""
     if method == b"CONNECT":
         raise Refused(405)
     if not target.startswith(b"/"):

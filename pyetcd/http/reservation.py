@@ -1,6 +1,6 @@
 """Queues responses that need a lot of memory, so that none of them has to be refused.
 
-This module is not compiled, because a reservation is released when it is garbage collected.
+This module is not compiled, because it relies on `__del__` to release abandoned reservations.
 """
 
 from typing import Final
@@ -10,13 +10,13 @@ from pyetcd.scheduler import Recipient
 
 # The memory that a large response needs for one page of keys and the piece being encoded
 _ENCODER_BYTES: Final = 32 << 10
-# How much a response, and the socket of its connection, buffer while the budget is congested
+# How much a response and its connection's socket each buffer while the budget is congested
 _BUFFER_BYTES: Final = 32 << 10
 _SOCKET_BYTES: Final = 80 << 10
 
 
 class Reservation:
-    """Memory for encoding a response, and for data it collects, such as a sorted range's keys.
+    """Memory reserved to encode a response and to hold collected data, such as keys to be sorted.
 
     A generator yields a reservation to the scheduler, which resumes the generator once the memory
     has been granted. The reservation lasts until it is released or garbage-collected.
@@ -25,7 +25,7 @@ class Reservation:
     def __init__(
         self, account: Account, collected_bytes: int, client: Recipient, *, is_short: bool = False
     ) -> None:
-        """A response marked `is_short` finishes quickly and does not queue behind long ones."""
+        """Set `is_short` if the response will finish quickly and should not wait for long ones."""
         self._account = account
         self._collected_bytes = collected_bytes
         self._client = client
@@ -40,7 +40,7 @@ class Reservation:
         if self._granted_by is not None or self._client.is_closed:
             return True
         account, budget = self._account, self._account.budget
-        # Half of the spare memory stays available for windows and requests.
+        # Leave half of the spare memory for stream buffers and incoming requests.
         available = max(budget.spare // 2, 0)
         if self._must_wait() or (self._collected_bytes > available and budget.collectors):
             budget.is_wanted = True

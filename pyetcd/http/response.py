@@ -43,7 +43,7 @@ REASONS: Mapping[int, bytes] = {
     505: b"HTTP Version Not Supported",
     508: b"Loop Detected",
 }
-# Covers all statuses, including those without a known reason, because a proxy may forward any.
+# The status line for every code, even unknown ones, because a proxy may forward any status.
 STATUS_LINES: Final[Mapping[int, bytes]] = {
     status: b"HTTP/1.1 %d %b\r\n" % (status, REASONS.get(status, b"status code %d" % status))
     for status in range(100, 600)
@@ -57,7 +57,7 @@ TEXT_PLAIN: Final = b"Content-Type: text/plain; charset=utf-8\r\n"
 JSON_HEAD: Final = b"Content-Type: application/json\r\n"
 # etcd's error message, used for requests that exceed their client's budget
 TOO_MANY_REQUESTS: Final = b"etcdserver: too many requests"
-# The header lines of Go's http.Error.
+# The header lines that Go's http.Error sends
 ERROR_HEAD = TEXT_PLAIN + b"X-Content-Type-Options: nosniff\r\n"
 # The largest single write when a stream drains the data queued for a slow client
 _WRITE_BYTES: Final = 256 << 10
@@ -68,7 +68,7 @@ class StreamConnection(Protocol):
 
     @property
     def write_paused(self) -> bool:
-        """Whether the connection accepts no data until it calls `StreamedResponse.resume`."""
+        """Whether writing is paused. If so, `StreamedResponse.resume` will be called later."""
 
     def has_own_window(self) -> bool:
         """See `Outbox.has_own_window`."""
@@ -108,8 +108,8 @@ class StreamedResponse(Outbox):
         # Called once if the client disconnects, or just before the server closes an unfinished
         # stream. In the latter case, the callback can still write.
         self.on_disconnect = on_disconnect
-        # Set this if the response can complete without further events. A client that has
-        # half-closed then still receives the rest, and a graceful shutdown waits for it.
+        # Set this if the response can complete without further events. A half-closed client then
+        # still receives the rest of the response, and a graceful shutdown waits for it.
         self.is_finite = False
 
     # --- called by handlers; these do nothing once the stream is closed ---
@@ -119,7 +119,7 @@ class StreamedResponse(Outbox):
             self.write_data(chunk(payload) if self._chunked else payload)
 
     def write_chunk(self, framed: bytes) -> None:
-        """Send data that `chunk` has already encoded, so that many streams can share it."""
+        """Send data that is already chunk-encoded, which lets many streams share the same bytes."""
         if self._body:
             self.write_data(framed if self._chunked else unframed(framed))
 
@@ -154,11 +154,11 @@ class StreamedResponse(Outbox):
         self.resume()
 
     def pause(self) -> None:
-        """Queue the data from now on, because the client reads too slowly."""
+        """Start queuing data instead of sending it, because the client is reading too slowly."""
         self._is_flowing = False
 
     def resume(self) -> None:
-        """Send queued data for as long as the connection takes it."""
+        """Send queued data for as long as the connection accepts it."""
         self._is_flowing = self.is_opened and not self._connection.write_paused
         while self._is_flowing and self.queued_bytes:
             self._connection.write(self.take(_WRITE_BYTES))
@@ -187,7 +187,7 @@ class StreamedResponse(Outbox):
 
 
 def chunk(payload: bytes) -> bytes:
-    """Encode a chunk. An empty payload gives b"", because an empty chunk ends the body."""
+    """Encode a chunk. Return b"" for an empty payload, since an empty chunk would end the body."""
     return b"%x\r\n%b\r\n" % (len(payload), payload) if payload else b""
 
 
@@ -209,7 +209,7 @@ def date_line(seconds: float) -> bytes:
 
 
 def refusal(status: int, detail: bytes, date: bytes) -> bytes:
-    """Return the complete response to a malformed request, which closes the connection."""
+    """Return the complete error response for a malformed request, with `Connection: close`."""
     text = refusal_text(status, detail)
     return b"%b%b%bConnection: close\r\nContent-Length: %d\r\n\r\n%b" % (
         STATUS_LINES[status],

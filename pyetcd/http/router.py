@@ -1,6 +1,6 @@
-"""Finds the handler for the path and the method of a request, as Go's ServeMux does.
+"""Routes each request to a handler by its path and method, as Go's ServeMux does.
 
-It redirects paths with empty, "." and ".." elements, and refuses unknown paths and methods.
+It redirects paths with empty, "." or ".." elements, and rejects unknown paths and methods.
 """
 
 from collections.abc import Sequence
@@ -12,15 +12,15 @@ from pyetcd.http.pipeline import Handler
 from pyetcd.http.request import Request
 from pyetcd.http.response import ERROR_HEAD
 
-# What Go leaves unescaped in a path besides letters, digits and "-_.~".
+# The characters that Go leaves unescaped in a path, besides letters, digits and "-_.~".
 _PATH_SAFE = "$&+,/:;=@"
 _DOT: Final = 0x2E
 
 
 class Route(NamedTuple):
-    # A pattern that ends with "/" matches every path below it; others match one path.
+    # A pattern that ends with "/" matches every path below it. Any other must match exactly.
     pattern: bytes
-    # Keyed by method. The handler under None receives all other methods.
+    # The handler for each method. The None key, if present, handles all other methods.
     handlers: dict[bytes | None, Handler]
     # The Allow header of a 405 response, or empty to omit it
     allow: bytes = b""

@@ -1,6 +1,6 @@
-"""The streams of an HTTP/2 connection, and how they share it.
+"""HTTP/2 streams, and how they share a connection.
 
-All frames of one event-loop iteration go out in a single write. Large responses are sent
+All frames produced in one event-loop iteration go out in a single write. Large responses are sent
 round-robin, one frame at a time, so that they never hold up the small frames of other streams.
 """
 
@@ -39,7 +39,7 @@ from raft.transport.addresses import address_text, host_of
 
 # The number of queued frames sent per write before other connections are served
 _FRAMES_PER_ITERATION: Final[StepSize] = 16
-# Data beyond this size waits for the next iteration, even if the client's windows allow more.
+# The most data written directly per iteration. The rest is queued even if the windows are open.
 _BYTES_PER_ITERATION: Final[StepSize] = 16 << 20
 # The number of streams cancelled per iteration when a client disconnects
 _CANCELLED_PER_ITERATION: Final[StepSize] = 200
@@ -74,7 +74,7 @@ class Http2Stream(Outbox):
         self.streams = streams
         self.id = stream_id
         self.headers = headers
-        # The `grpc-timeout` header, which is not in `headers`
+        # The value of the `grpc-timeout` header, which is kept separately from `headers`
         self.timeout = streams.decoder.timeout
         # Whether the client has sent the whole request
         self.is_complete = False
@@ -109,7 +109,7 @@ class Http2Stream(Outbox):
         raise NotImplementedError
 
     def on_reset(self) -> bool:
-        """Handle a client that has cancelled the request, or disconnected.
+        """Handle a cancelled request or a client disconnect.
 
         Returns True if the application keeps working on the request and will call `finish` later.
         """
@@ -122,7 +122,7 @@ class Http2Stream(Outbox):
     # --- called by applications; these do nothing once the stream is closed ---
 
     def count_upload(self, received: int, size: int) -> bool:
-        """Report the progress of a large request to its `Upload`. Return False if refused."""
+        """Record how much of a large request has arrived. Return False if it must be refused."""
         if self.upload is None:
             self.upload = Upload(self.streams.uploads, self.account, size, self.streams.schedule)
         return self.is_complete or self.upload.receive(received)
@@ -209,7 +209,7 @@ class Http2Stream(Outbox):
             self.on_queued()
 
     def send_next(self) -> None:
-        """Send queued data, at most the size of one frame."""
+        """Send up to one frame's worth of queued data."""
         self.is_ready = False
         streams = self.streams
         # `room` can be negative if the client has reduced the window size.
@@ -236,7 +236,7 @@ class Streams:
         flushes: Flushes,
         on_iteration: Callable[[], None],
     ) -> None:
-        """`on_iteration` is called when there is something to send; it has to call `write`."""
+        """`on_iteration` is called whenever there is something to send, and must call `write`."""
         self.transport = transport
         self.account = account
         self.uploads = uploads
@@ -253,27 +253,27 @@ class Streams:
         self._has_new_windows = False
         # Whether the socket's write buffer is full
         self.is_paused = False
-        # The input size of this iteration, plus any extra cost that applications add
+        # The bytes processed in this iteration, plus any extra cost that applications add
         self.read_bytes = 0
         # The number of cancelled requests that the application is still working on
         self.abandoned = 0
-        # Periodic callbacks by name. Each is called with its name every `reminder_seconds`.
+        # Periodic callbacks, keyed by name. Each is passed its name every `reminder_seconds`.
         self.reminders: dict[str, Callable[[str], None]] = {}
         self.reminder_seconds = 0
         self.seconds = 0
         # Streams that can send, in round-robin order.
         self._ready: deque[Http2Stream] = deque()
         self._frames: list[bytes] = []
-        # The last DATA frame, while it can be extended: its stream ID (empty if there is none), its
-        # size, and the index in `_frames` where `_end_data` will put its header
+        # The last DATA frame, as long as more data can be appended to it: its stream ID (empty if
+        # there is no such frame), its size, and the index in `_frames` reserved for its header
         self._data_stream = b""
         self._data_size = 0
         self._data_at = 0
-        # The bytes added to the next write directly, without being queued
+        # The number of bytes in the next write that bypassed the streams' queues
         self.direct_bytes = 0
         # Whether `_run` is scheduled. Scheduling it twice would exceed the per-iteration limits.
         self._is_scheduled = False
-        # Whether `_flush` is scheduled, possibly for several iterations later
+        # Whether `_flush` is scheduled. It may not run until several iterations later.
         self._awaits_flush = False
         # Whether `write` will be called later in this iteration
         self._is_held = False
@@ -371,22 +371,22 @@ class Streams:
             self.schedule()
 
     def enlarge_window(self, size: int) -> None:
-        """Apply a WINDOW_UPDATE for the whole connection. Raises Http2Error."""
+        """Apply a connection-level WINDOW_UPDATE. Raises Http2Error if the window overflows."""
         self.window += size
         if self.window > MAX_WINDOW:
             raise Http2Error(FLOW_CONTROL_ERROR, "the connection's window is too large")
 
     def resize_windows(self, size: int) -> None:
-        """Apply the client's INITIAL_WINDOW_SIZE to new and open streams. Raises Http2Error."""
+        """Apply a new INITIAL_WINDOW_SIZE to all streams. Raises Http2Error if it is too large."""
         if size > MAX_WINDOW:
             raise Http2Error(FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE is too large")
         if size != self.stream_window:
             self.stream_window = size
-            # Let `write` rescan the streams once, because one read can hold thousands of changes.
+            # Defer the rescan to `write`, because one read can change the size thousands of times.
             self._has_new_windows = True
 
     def cancel_all(self) -> None:
-        """Cancel all streams of a lost connection, a batch per event-loop iteration."""
+        """Cancel all streams after the connection is lost, one batch per event-loop iteration."""
         # Break the reference cycle that would keep the connection in memory.
         self._on_iteration = _do_nothing
         self._ready.clear()

@@ -22,7 +22,7 @@ from raft.transport.network import BACKLOG, Tcp
 
 log = logging.getLogger(__name__)
 
-# The most connections that one event-loop iteration accepts, and the most handshakes it starts.
+# The maximum numbers of connections accepted and handshakes started per event-loop iteration
 _ACCEPTS_PER_ITERATION: Final = 16
 _HANDSHAKES_PER_ITERATION: Final = 4
 # How long to stop accepting after an error, such as too many open files
@@ -34,7 +34,7 @@ _HANDSHAKE: Final = b"\x16"
 class TlsPort:
     """One listening socket, which can stand in for an `asyncio.Server`."""
 
-    # Empty, so that `close_ports` leaves it to `close` to stop accepting connections
+    # Left empty so that `close_ports` does not touch the socket; `close` unregisters it instead.
     sockets: tuple[socket.socket, ...] = ()
 
     def __init__(
@@ -48,7 +48,7 @@ class TlsPort:
         handshake_seconds: float,
         shutdown_seconds: float,
     ) -> None:
-        """`connect` returns the protocol of a connection after its handshake."""
+        """Start listening. `connect` is the protocol factory for accepted connections."""
         self._bound = bound
         self._connect = connect
         self._ssl = ssl
@@ -63,7 +63,7 @@ class TlsPort:
         self._listen()
 
     def close(self) -> None:
-        """Release the address, and cancel incomplete handshakes. Established connections stay."""
+        """Stop listening and cancel pending handshakes. Established connections stay open."""
         if self._retry is not None:
             self._retry.cancel()
         if self._bound.fileno() >= 0:
@@ -73,7 +73,7 @@ class TlsPort:
             task.cancel()
 
     async def wait_closed(self) -> None:
-        """Wait until the connections without a complete handshake are closed."""
+        """Wait until all connections that were still in their handshake have been closed."""
         await asyncio.gather(*self._handshakes, return_exceptions=True)
 
     def _listen(self) -> None:

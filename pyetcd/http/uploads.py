@@ -18,7 +18,7 @@ from typing import Final
 
 from pyetcd.http.budget import BACKLOG_BYTES, STALLED_SECONDS, Account, ConnectionBudget
 
-# The size assumed if none is announced: the largest JSON write that the default flags allow
+# The size assumed if the client announces none: the largest JSON write allowed by default
 _ASSUMED_BYTES: Final = 2 << 20
 
 
@@ -53,7 +53,7 @@ class Uploads:
             self._stalled_seconds = 0
 
     def tick(self) -> None:
-        """Apply rule 3; called every second."""
+        """Grant slots, and expire a stalled queue (rule 3 above). Called every second."""
         self.advance()
         self._stalled_seconds = self._stalled_seconds + 1 if self.queue else 0
         if self._stalled_seconds >= STALLED_SECONDS:
@@ -68,20 +68,22 @@ class Upload:
     def __init__(
         self, uploads: Uploads, account: Account, size: int, resume: Callable[[], None]
     ) -> None:
-        """`size` is the size that the client announced, or 0 if it is unknown.
+        """Track a request whose announced size is `size`, or 0 if the client announced none.
 
-        The connection stops reading while `account.awaits_slot`, and `resume` is called afterwards.
+        The connection must stop reading while `account.awaits_slot` is true. `resume` is called
+        when the request leaves the queue.
         """
         self._uploads = uploads
         self._account = account
         self._resume = resume
         self._is_announced = size > 0
-        # A request at this cap already runs alone, so a larger size would only get others refused.
+        # Cap the size. A request this large already keeps similar ones in the queue, so reserving
+        # more would only cause other requests to be refused.
         self.size = min(size or _ASSUMED_BYTES, uploads.budget.limit // 8)
         self.is_complete = False
         self._received = 0
         self._asks_after = BACKLOG_BYTES
-        # The bytes reserved by its slot that have not arrived yet
+        # How many of the bytes reserved by this request's slot have not arrived yet
         self._missing = 0
 
     def receive(self, received: int) -> bool:
@@ -105,7 +107,7 @@ class Upload:
                 uploads.queue[self] = None
                 account.awaits_slot = True
             else:
-                # Refuse the request, because the data of queued requests has filled the budget.
+                # Refuse the request, because queued requests have already used up the budget.
                 return False
         return True
 
@@ -116,7 +118,7 @@ class Upload:
             self.end()
 
     def end(self) -> None:
-        """Pass the slot on, because the request has finished or was refused or cancelled."""
+        """Hand the slot to the next request once this one is finished, refused or cancelled."""
         self.withdraw()
         self._uploads.advance()
 

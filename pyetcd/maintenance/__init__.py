@@ -1,7 +1,7 @@
-"""Backups and repairs of data directories, for `pyetcdctl snapshot`, `backup` and `doctor`.
+"""Backs up and repairs data directories. Used by `pyetcdctl snapshot`, `backup` and `doctor`.
 
 `backup.py` saves, copies and restores a cluster's state, and `status.py` summarizes a saved state.
-`doctor.py` examines a data directory and repairs its log. They access a member's files through the
-inspection functions of `raft`, and print nothing. `etcd/` reads etcd's files. `archive/` implements
-scheduled and continuous backups, and `newest.py` restores them for empty members.
+`doctor.py` examines a data directory and repairs its log. These modules access a member's files
+through `raft`'s inspection functions, and print nothing. `etcd/` reads etcd's files. `archive/`
+implements scheduled and continuous backups, and `newest.py` restores them for empty members.
 """

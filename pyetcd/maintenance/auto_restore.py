@@ -1,4 +1,4 @@
-"""Provides the backups in `--backup-dir` to a member with `--initial-cluster-state=auto`."""
+"""Lets a member started with `--initial-cluster-state=auto` restore from `--backup-dir`."""
 
 import asyncio
 
@@ -13,7 +13,7 @@ from pyetcd.maintenance.newest import find_newest, restore_newest
 
 
 class AutoRestore:
-    """Implements `pyetcd.bootstrap.Backups`, with the blocking work in a thread."""
+    """Implements `pyetcd.bootstrap.Backups`, running the blocking calls in a thread."""
 
     def __init__(self, config: Config, backups: BackupConfig) -> None:
         self._config = config

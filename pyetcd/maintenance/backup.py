@@ -1,10 +1,10 @@
 """Saves, copies and restores the state of a cluster.
 
     save             writes the state of a running member to a backup file
-    backup           copies a data directory, even while a member uses it
-    create_members   creates the data directories of a new cluster from the data of a backup
+    backup           copies a data directory, even while a member is using it
+    create_members   creates a new cluster's data directories from a backup
 
-Created data directories have new IDs, so their members cannot join the old cluster.
+The new data directories get fresh IDs, so their members cannot join the old cluster.
 """
 
 import asyncio
@@ -72,7 +72,7 @@ async def save(
     headers: Mapping[str, str] | None = None,
     progress: Progress,
 ) -> Content:
-    """Download a backup from the member at a client URL, in raft's snapshot format.
+    """Download a backup in raft's snapshot format from the member at the client URL `url`.
 
     The file only gets its final name once it is complete and verified. Raises NotServed if the
     server is not a pyetcd member; other failures raise BackupError or OSError.
@@ -144,7 +144,7 @@ async def _unfinished(
 
 def _unfinished_name(path: Path) -> Path:
     if path.exists() and not path.is_file():
-        # Renaming the finished file into place would replace a device or pipe, such as /dev/stdout.
+        # Otherwise the final rename would replace a device or pipe, such as /dev/stdout.
         raise BackupError(f"{str(path)!r} is not a regular file; specify a new file name")
     # Add a random suffix, because two temporary files exist when `save_database` calls `save`.
     return path.with_name(f"{path.name}{UNFINISHED}{secrets.token_hex(2)}")
@@ -178,9 +178,10 @@ def backup(
 ) -> Identity:
     """Copy a data directory to create a new single-member cluster.
 
-    A member may be using `data_dir`. The copy contains every write acknowledged before the call. If
-    the log is damaged, this logs an error and copies everything before the damage. `reading` and
-    `progress` are called with the number of bytes read and written. Raises BackupError or OSError.
+    It is safe to call this while a member is using `data_dir`. The copy contains every write
+    acknowledged before the call. If the log is damaged, this logs an error and copies everything
+    before the damage. `reading` and `progress` are called with the number of bytes read and
+    written, respectively. Raises BackupError or OSError.
     """
     old, last, applier, _, v3 = read_member(raft.StorageConfig(data_dir, wal_dir), reading)
     token = old.token or DEFAULT_TOKEN
@@ -222,9 +223,9 @@ def create_members(
     progress: Progress = ignore,
     predecessor: int = 0,
 ) -> Summary:
-    """Create data directories of a new cluster with this data. Raises BackupError or OSError.
+    """Create a new cluster's data directories from `data`. Raises BackupError or OSError.
 
-    `predecessor` is the ID of the cluster that had the data, if it is known.
+    `predecessor` is the ID of the cluster that the data came from, or 0 if it is unknown.
     """
     last, v2, v3 = data
     ancestry = Ancestry(predecessor, last.index, last.term, v3.store.revision)
@@ -246,7 +247,7 @@ def summarize(v2: V2State, v3: V3State) -> Summary:
 
 
 def new_identities(urls_map: UrlsMap, token: str, salt: str) -> dict[str, Identity]:
-    """Return the identities of the members of a new cluster, by name. Raises BackupError.
+    """Return a new cluster's member identities by name. Raises BackupError on duplicate peer URLs.
 
     The IDs depend only on the arguments, so each machine can restore its own member.
     """
@@ -268,7 +269,7 @@ def _create(
     last: raft.Entry | raft.SnapshotMeta,
     chunks: Iterator[bytes],
 ) -> None:
-    """Create the data directory of one member, with a snapshot of the state after the entry `last`.
+    """Create a member's data directory from `chunks`, a snapshot taken at the entry `last`.
 
     Raises BackupError or OSError.
     """

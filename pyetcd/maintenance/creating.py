@@ -1,4 +1,4 @@
-"""Creates a member's data directory so that a crash leaves either a complete one or none.
+"""Creates a member's data directory so that a crash never leaves it partially written.
 
 Files are written to a staging subdirectory and moved into place once they are complete.
 """
@@ -23,8 +23,8 @@ from raft import DiskStorage, Entry, HardState, Recovered, StorageConfig, Write
 # covers 1500 revisions a second for a week.
 SKIPPED_REVISIONS: Final = 1_000_000_000
 
-# Subdirectories that hold no member's data. A data directory that is a mount point contains
-# lost+found, which only root can read.
+# Subdirectories that are ignored when looking for member data. lost+found exists if the data
+# directory is a mount point, and only root can read it.
 _OF_NO_MEMBER: Final = (UNFINISHED, SET_ASIDE, "lost+found")
 _FILES_WITHOUT_DATA: Final = (NEW_MEMBER_ID, "LOCK")
 _BATCH_ENTRIES: Final[StepSize] = 1000
@@ -38,9 +38,9 @@ class Target:
 
 
 def create(target: Target, state: Recovered, chunks: Iterator[bytes]) -> None:
-    """Create the data directory of one member. `chunks` is the content of its snapshot.
+    """Create a member's data directory from `state` and the snapshot data in `chunks`.
 
-    Raises BackupError or OSError.
+    Raises BackupError if the directory is not empty, or OSError if writing fails.
     """
     require_empty(target)
     with stage(target.data_dir, target.wal_dir) as stages:
@@ -82,7 +82,7 @@ def _stage(directory: Path) -> Iterator[Path]:
 
 
 def write_files(storage: StorageConfig, state: Recovered, chunks: Iterator[bytes]) -> None:
-    """Write the files of a member into empty directories. Raises OSError."""
+    """Write a member's log and snapshot into empty directories. Raises OSError."""
     disk = DiskStorage.create(storage, state.metadata)
     try:
         for write in _writes(state):

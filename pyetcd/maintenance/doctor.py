@@ -50,10 +50,10 @@ class Finding:
 
 
 class Last(NamedTuple):
-    """The last entry of a log, ordered by how up to date it is, as in Raft elections."""
+    """The position of a log's last entry. As in Raft elections, greater means more up to date."""
 
     term: int
-    # The field hides the method `tuple.index`, which no caller needs here.
+    # This field shadows `tuple.index`, which is never called on this type.
     index: int  # type: ignore[assignment]
 
     def __str__(self) -> str:
@@ -304,9 +304,10 @@ def _no_log(storage: raft.StorageConfig, found: raft.Inspection) -> Finding:
 
 
 def _replace_member(storage: raft.StorageConfig, *, looks_intact: bool = False) -> tuple[str, str]:
-    """Return the automatic and the manual way to replace a member.
+    """Return two sets of instructions for replacing a member: automatic and manual.
 
-    With `auto`, a member sets its files aside only if it can tell that they are unusable.
+    Set `looks_intact` if the member cannot tell that its files are unusable. In that case,
+    `--initial-cluster-state=auto` does not move them aside, so the operator has to.
     """
     move = f"move {storage.directory} aside"
     if not storage.wal_path.is_relative_to(storage.directory):

@@ -6,7 +6,7 @@ class BackupError(Exception):
 
 
 class Archived(PermissionError):
-    """A file is in an archive storage class, and has to be retrieved before it can be read."""
+    """A file is in an archive storage class and must be retrieved before it can be read."""
 
 
 class NotServed(BackupError):

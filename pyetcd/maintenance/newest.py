@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 
 def find_newest(catalog: Catalog) -> NewestBackup:
-    """Return the current cluster's newest full backup, and how far it reaches. Raises OSError."""
+    """Return the current cluster's newest backup and its last restorable index. Raises OSError."""
     location, listing = catalog.location, catalog.read()
     if not listing.names:
         return NewestBackup()
@@ -41,10 +41,10 @@ def find_newest(catalog: Catalog) -> NewestBackup:
 
 
 def restore_newest(location: Path | S3Url, target: Target, identity: Identity) -> None:
-    """Create the data directory of one member from the newest backup and all changes after it.
+    """Create a member's data directory from the newest backup and all changes after it.
 
-    Raises BackupError if an operator has to decide, because the choice of backup is ambiguous or
-    damage would lose writes. After a BackupError or OSError, the directory is left empty.
+    Raises BackupError if an operator has to decide, because the choice of backup is ambiguous or a
+    damaged file would cause writes to be lost. A failed restore leaves no files behind.
     """
     require_empty(target)
     restored = read_archive(open_location(location))
@@ -53,7 +53,7 @@ def restore_newest(location: Path | S3Url, target: Target, identity: Identity) -
             f"{'; '.join(restored.problems)}; to accept this, run pyetcdctl snapshot restore"
         )
     skipped, _ = skip_past(restored.later_revisions, restored.salt)
-    revision = restored.data[2].store.revision  # Read now; creating the member bumps it.
+    revision = restored.data[2].store.revision  # Read this before `create_members` bumps it.
     predecessor = restored.backup.name.cluster_id
     create_members(restored.data, [(target, identity)], skipped, predecessor=predecessor)
     text = "restored the data as of %s, revision %d; any later writes are lost"

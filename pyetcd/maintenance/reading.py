@@ -1,4 +1,4 @@
-"""Reads any source of a restore: a backup file or data directory, from pyetcd or etcd."""
+"""Reads the data to restore from a backup file or data directory written by pyetcd or etcd."""
 
 import logging
 import shlex
@@ -33,7 +33,7 @@ log = logging.getLogger(__name__)
 # Called with the size of each processed chunk
 Progress = Callable[[int], None]
 
-# How many times to inspect the log of a running member, which can briefly look damaged.
+# How many times to inspect a running member's log, since it can briefly appear to be damaged.
 MAX_INSPECTIONS: Final = 20
 INSPECTION_PAUSE_SECONDS: Final = 0.05
 # The magic bytes of pyetcd's files
@@ -55,7 +55,7 @@ _TAR: Final = slice(257, 262)
 
 class MemberData(NamedTuple):
     identity: Identity
-    # The last entry of the log, or the snapshot if there is none after it
+    # The last log entry, or the snapshot's metadata if no entries follow the snapshot
     last: raft.Entry | raft.SnapshotMeta
     applier: Applier
     v2: V2State
@@ -133,7 +133,7 @@ def _read_directory(path: Path, progress: Progress) -> Data:
 
 
 def _find_member(path: Path) -> Path:
-    """Return the data directory, which is `path` or its parent. Raises BackupError."""
+    """Return the data directory: `path` or its parent. Raises BackupError if neither qualifies."""
     if (path / "member").is_dir():
         return path
     if path.resolve().name == "member" and ((path / "wal").is_dir() or (path / "snap").is_dir()):
@@ -168,7 +168,7 @@ def _read_without_log(storage: raft.StorageConfig, progress: Progress) -> Data:
     return _load(meta, with_progress(raft.read_newest_snapshot(storage, meta), progress))
 
 
-# -------------------------------------------------------------------------------- members of pyetcd
+# ----------------------------------------------------------------------------------- pyetcd members
 
 
 def read_member(storage: raft.StorageConfig, progress: Progress = ignore) -> MemberData:
@@ -194,7 +194,7 @@ def _replay(
     chunks: Iterator[bytes],
     progress: Progress,
 ) -> MemberData:
-    """Apply the snapshot and the log, as the member does. Raises BackupError or ValueError."""
+    """Rebuild a member's state from its snapshot and log. Raises BackupError or ValueError."""
     try:
         identity = Identity.decode(recovered.metadata)
     except BadIdentity as error:
@@ -230,7 +230,7 @@ def apply_entry(applier: Applier, entry: raft.Entry) -> None:
 
 @contextmanager
 def _undamaged(storage: raft.StorageConfig) -> Iterator[tuple[raft.StorageConfig, raft.Recovered]]:
-    """Provide the files up to the first damage, working on a copy if they are damaged."""
+    """Yield the storage and its recovered state. A damaged log is copied and truncated first."""
     found = _inspect(storage)
     if found.recovered is not None:
         yield storage, found.recovered
@@ -258,7 +258,7 @@ def _undamaged(storage: raft.StorageConfig) -> Iterator[tuple[raft.StorageConfig
 
 
 def _newest_snapshot(storage: raft.StorageConfig, found: raft.Inspection) -> raft.Recovered:
-    """Recover only the newest snapshot, for a log that does not continue from it."""
+    """Fall back to the newest snapshot alone, because the log does not continue from it."""
     if not found.snapshots or not found.segments:
         problem = found.damage or found.contradiction
         raise BackupError(f"{problem}; see pyetcdctl doctor {storage.directory}")

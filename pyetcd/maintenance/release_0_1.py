@@ -36,7 +36,7 @@ from pyetcd.version import CLUSTER_VERSION
 
 _SNAPSHOT_FORMAT: Final = "pyetcd/2"
 _ADD_MEMBER: Final = 100
-# The old command kinds, and the position of the expiration field in those that have one
+# The command kinds in 0.1. `_EXPIRATIONS` maps a kind to the index of its expiration field.
 _SYNC, _PUBLISH, _SET_VERSION, _REPORT_DIGEST, _ASK_TIME, _TELL_TIME = 8, 9, 11, 20, 21, 22
 _EXPIRATIONS: Final = {1: 3, 2: 3, 3: 3, 4: 2, 5: 4}
 # Commands now carry a TTL in seconds, which is added to the cluster time in 64-bit arithmetic.
@@ -77,19 +77,19 @@ def read_member(storage: raft.StorageConfig) -> Files | None:
 
 
 def read_backup(path: Path) -> tuple[raft.SnapshotMeta, Iterator[bytes]] | None:
-    """Convert a `snapshot save` file, or return None if it is from another release.
+    """Convert a backup file saved by pyetcd 0.1, or return None if it is from another release.
 
-    Both this function and the iterator can raise CorruptRecord, ValueError or OSError.
+    Both this function and the returned iterator can raise CorruptRecord, ValueError or OSError.
     """
     found = raft.read_snapshot_1(path)
     return None if found is None else _convert_snapshot(*found, _Clock(is_alone=True))
 
 
 class _Clock:
-    """The cluster time of the converted entries."""
+    """Derives the cluster time for converted entries from the clock readings in the old log."""
 
     def __init__(self, is_alone: bool) -> None:
-        # With several members, only the leader's clock counts, so that all compute the same time.
+        # In a multi-member cluster only the leader's clock counts, so that all members agree.
         self._is_alone = is_alone
         self._time = FIRST_TIME
 
@@ -158,7 +158,7 @@ def _convert_command(data: bytes, clock: _Clock) -> bytes:
     try:
         decode(converted)
     except BadCommand:
-        return encode(0, Sync(0))  # The old release skipped such an entry.
+        return encode(0, Sync(0))  # pyetcd 0.1 skipped invalid commands.
     return converted
 
 

@@ -1,4 +1,4 @@
-"""Summarizes a snapshot of pyetcd or etcd, as `etcdutl` does."""
+"""Summarizes a pyetcd or etcd snapshot, as `etcdutl` does."""
 
 from dataclasses import dataclass
 from itertools import chain
@@ -38,7 +38,7 @@ class HistoryHash:
 
 
 def read_status(path: Path, progress: Progress = ignore) -> Status:
-    """Check a snapshot, and summarize it. Raises BackupError or OSError."""
+    """Verify and summarize a snapshot. Raises BackupError or OSError."""
     if is_snapshot_file(path):
         try:
             with open_snapshot_file(path, progress=progress) as database:
@@ -68,7 +68,7 @@ def _status_of(database: Database) -> Status:
 
 
 def read_history_hash(path: Path, revision: int = 0, progress: Progress = ignore) -> HistoryHash:
-    """Hash the keys of a snapshot as `etcdutl hashkv` does; revision 0 means the last one.
+    """Hash a snapshot's keys up to `revision` (0 for the latest), as `etcdutl hashkv` does.
 
     Raises BackupError or OSError.
     """
@@ -100,7 +100,7 @@ def _hash_of(database: Database, revision: int) -> HistoryHash:
     checksum = crc32c(b"key")
     for row, value in database.rows(b"key"):
         changed = _revision_of(row)
-        # Like etcd, skip compacted rows, so the hash is the same before and after their removal.
+        # Like etcd, skip compacted rows, so that deleting them later does not change the hash.
         is_compacted = changed <= compacted and kept and row not in kept
         is_last_deletion = changed == compacted and key_of_row(row, value)[1]
         if changed <= revision and not is_compacted and not is_last_deletion:

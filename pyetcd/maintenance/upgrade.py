@@ -5,7 +5,7 @@
 3. The old files move to `0.1` directories next to the log and the snapshots, and the new files take
    their place. After a crash, the conversion resumes at this step.
 
-With `--wal-dir`, the new log is prepared there in the same way.
+If `--wal-dir` is set, the new log is staged in that directory in the same way.
 """
 
 import logging
@@ -48,7 +48,7 @@ def _prepare(storage: StorageConfig) -> None:
         write_files(StorageConfig(data, wal), found.recovered, found.chunks)
         for path in [*data.rglob("LOCK"), *(wal.rglob("LOCK") if wal else ())]:
             path.unlink()  # Don't replace the existing lock files, which this process holds.
-        # Rename the data directory last, because its new name triggers the next step.
+        # Rename `data` last, because its new name marks the converted files as complete.
         for directory in filter(None, (wal, data)):
             shutil.rmtree(directory.with_name(CONVERTED), ignore_errors=True)
             directory.rename(directory.with_name(CONVERTED))

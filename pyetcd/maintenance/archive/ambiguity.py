@@ -12,11 +12,11 @@ log = logging.getLogger(__name__)
 
 
 class AmbiguityCheck:
-    """Simulates the choice of history that a restore would make."""
+    """Predicts which history a restore would choose."""
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
-        # Whether each history is empty, keyed by its `End`. Cached, because this may need a replay.
+        # Whether each history is empty, keyed by its `End`. Cached to avoid replaying its changes.
         self._is_empty: dict[End, bool] = {}
         self.is_ambiguous = False
         # Histories that appear to have replaced this member's idle history
@@ -25,7 +25,7 @@ class AmbiguityCheck:
         self.needs_full_backup = False
 
     def run(self, history_id: tuple[int, int]) -> None:
-        """Update `is_ambiguous` for the member's own history. Blocks, and raises OSError."""
+        """Update `is_ambiguous` for this member's history. Blocks, and may raise OSError."""
         branches = Branches(self._catalog.location, self._catalog.read())
         known, self._is_empty = self._is_empty, {}
 

@@ -1,9 +1,9 @@
-"""Determines which histories in a location have replaced which.
+"""Determines which histories in a backup location have been replaced by others.
 
 Every full backup carries two records: where its cluster branched from a predecessor (`Ancestry`),
-and how far the other histories reached when this one began (`Beginning`). A restored or forced
-cluster replaces the histories that had ended by then. Clocks are only consulted for histories
-started by release 1.2 or earlier, which lack these records.
+and how far the other histories reached when this one began (`Beginning`). A cluster created by a
+restore or by `--force-new-cluster` replaces the histories that had ended by then. Clocks are only
+consulted for histories started by release 1.2 or earlier, which lack these records.
 """
 
 from contextlib import suppress
@@ -26,7 +26,7 @@ def ancestry_of(history: History) -> Ancestry | None:
 
 
 def beginning_of(history: History) -> Beginning | None:
-    """Return what the location held when a history began; None if it has no record."""
+    """Return what the location held when a history began, or None if that was not recorded."""
     return next(filter(None, (it.summary.beginning for it in reversed(history))), None)
 
 
@@ -37,7 +37,7 @@ def began_at(history: History) -> int:
 
 
 class Branches:
-    """The histories in one listing of a location. Its methods block, and raise OSError."""
+    """Relates the histories in a listing to each other. Methods block, and may raise OSError."""
 
     def __init__(self, location: Location, listing: Listing) -> None:
         self.location = location
@@ -50,7 +50,7 @@ class Branches:
         return End(*newest.history_id, max(indexes), max(it.name.time for it in history))
 
     def ends(self) -> tuple[End, ...]:
-        """Return the ends of all histories, including archived ones that could be retrieved."""
+        """Return where each history ends, including unreadable ones that may be retrieved later."""
         times = {it.cluster_id: it.time for it in sorted(self.listing.unreadable)}
         unreadable = (End(cluster_id, UNREADABLE, 0, time) for cluster_id, time in times.items())
         return *map(self.end_of, self.listing.histories), *unreadable
@@ -96,8 +96,8 @@ class Branches:
             if is_own and index <= raft_index and reached <= revision:
                 index, reached = raft_index, revision
             highest = max(highest, reached + self.end_of(history).raft_index - index)
-        # A cluster with no readable full backup may itself be a restore that skipped revisions, so
-        # leave a margin for each such cluster.
+        # A cluster with no readable full backup may have been restored and skipped revisions
+        # itself, so leave a margin for each such cluster.
         names = (*self.listing.unreadable, *list_folders(self.location))
         unknown = {it.cluster_id for it in names if not self._of_cluster(it.cluster_id)}
         return highest - revision + 2 * SKIPPED_REVISIONS * len(unknown - {cluster_id})
@@ -132,7 +132,7 @@ class Branches:
 
 
 def _looks_restored(later: History, earlier: History) -> bool:
-    """Guess whether `later` is a restore of `earlier` made by an older release."""
+    """Guess whether `later`, which has no ancestry record, was restored from `earlier`."""
     first, last = later[0].summary, earlier[-1].summary
     has_jumped = first.revision >= last.revision + _RESTORED_REVISIONS
     return has_jumped and not set(first.peer_urls).isdisjoint(last.peer_urls)

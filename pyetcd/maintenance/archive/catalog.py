@@ -1,8 +1,8 @@
-"""The full backups in a location.
+"""Lists the full backups in a backup location.
 
 A *history* is one unbroken sequence of log entries. A cluster ID is not enough to identify it,
-because a cluster keeps its ID if it is forced or bootstrapped again, so backups also have a
-generation number. A cluster never deletes the backups of another history.
+because a cluster keeps its ID after `--force-new-cluster` or a second bootstrap, so backups also
+have a generation number. A cluster never deletes backups that belong to another history.
 """
 
 import re
@@ -20,14 +20,14 @@ _TIME: Final = "%Y%m%dT%H%M%SZ"
 _SUFFIX: Final = ".db"
 _STEM: Final = re.compile(r"(\d{8}T\d{6}Z)-([0-9a-f]{1,16})-[\w.-]+", re.ASCII)
 _NOT_IN_NAME: Final = re.compile(r"[^\w.-]", re.ASCII)
-# Member names are truncated to this length, to stay within the limit on file names.
+# Member names are truncated to this many characters so that file names do not get too long.
 _MEMBER_CHARACTERS: Final = 100
 
 
 class Name(NamedTuple):
-    """The name of a full backup and of its folder of changes."""
+    """The name shared by a full backup and the folder that holds its change files."""
 
-    # The Unix time of the backup, which contains no later writes.
+    # The backup's Unix timestamp. The backup contains no writes made after this time.
     time: int
     cluster_id: int
     stem: str
@@ -45,12 +45,12 @@ class Name(NamedTuple):
 
     @property
     def file(self) -> str:
-        """The file of the full backup, relative to the location."""
+        """The path to the full backup, relative to the location."""
         return self.stem + _SUFFIX
 
     @property
     def folder(self) -> str:
-        """The folder of its changes, relative to the location."""
+        """The folder that holds this backup's change files, relative to the location."""
         return f"{CHANGES}/{self.stem}"
 
 
@@ -74,7 +74,7 @@ History: TypeAlias = list[Backup]
 class Listing(NamedTuple):
     """The full backups in a location."""
 
-    # Ordered by cluster ID and generation
+    # The readable backups, grouped by history and ordered by cluster ID and generation
     histories: list[History]
     # Maps each unreadable backup to the reason why it cannot be read.
     unreadable: dict[Name, str]
@@ -90,11 +90,11 @@ class Catalog:
 
     def __init__(self, location: Location) -> None:
         self.location = location
-        # Cached summaries, keyed by name and size. An unreadable file maps to the reason instead.
+        # Cached summaries by (name, size). For an unreadable file, the value is the error message.
         self._summaries: dict[tuple[Name, int], Summary | str] = {}
 
     def read(self, cluster_id: int | None = None) -> Listing:
-        """Return the backups of one cluster, or of all. Blocks, and raises OSError."""
+        """List the backups of the given cluster, or of all clusters. Blocks; may raise OSError."""
         files = [it for it in list_files(self.location).items() if cluster_id in (None, it[0][1])]
         known = self._summaries = {it: self._summaries.get(it, "") for it in files}
         histories: dict[tuple[int, int], list[Backup]] = {}
@@ -122,7 +122,7 @@ class Catalog:
 
 
 def list_files(location: Location) -> dict[Name, int]:
-    """Return the sizes of the full backups, ordered by name. Raises OSError."""
+    """Return a mapping from each full backup's name to its size, oldest first. Raises OSError."""
     sizes = {
         name.removesuffix(_SUFFIX): size
         for name, size in location.files().items()
@@ -132,7 +132,7 @@ def list_files(location: Location) -> dict[Name, int]:
 
 
 def list_folders(location: Location) -> list[Name]:
-    """Return the names of the folders of changes, in order. Raises OSError."""
+    """Return the names of the folders that hold change files, oldest first. Raises OSError."""
     return _parse(location.folders(CHANGES))
 
 

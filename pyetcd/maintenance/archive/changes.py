@@ -1,12 +1,12 @@
 """The format of a change file, which holds consecutive committed log entries.
 
-    "pyetcdchanges\\1"                   the last byte is the version of the format
-    [index, time, shipped_at]           msgpack: the position before the first entry, and the date
-    [[term, kind, data, time], ...]     msgpack: entries; repeated
+    "pyetcdchanges\\1"                   the last byte is the format version
+    [index, time, shipped_at]           msgpack: the preceding entry's position, and a Unix time
+    [[term, kind, data, time], ...]     msgpack: a batch of entries; repeated
     CRC-32C of all the above            4 bytes, big-endian
 
-The name is `FIRST-LAST-TIME.changes`: the indexes of the first and the last entry, and the cluster
-time of the last one. Files may overlap, because two members can ship the same entries.
+The file is named `FIRST-LAST-TIME.changes`, after the first and last entries' indexes and the last
+entry's cluster time. Files may overlap, because two members can ship the same entries.
 
 A position includes the cluster time because a cluster that is bootstrapped again reuses its ID,
 indexes and terms.
@@ -26,7 +26,7 @@ from pyetcd.maintenance.archive.location import Location
 from pyetcd.step_size import StepSize
 from raft import Entry
 
-# The folder that contains one folder of changes for each full backup
+# The parent folder for change files. It has one subfolder per full backup.
 CHANGES: Final = "changes"
 _MAGIC: Final = b"pyetcdchanges"
 _VERSION: Final = b"\1"
@@ -95,7 +95,7 @@ def encode(changes: Changes) -> Iterator[bytes]:
 
 
 def decode(data: bytes) -> Changes:
-    """Decode a change file. Raises ValueError."""
+    """Decode a change file. Raises ValueError if it is damaged or in a newer format."""
     body = memoryview(data)[:-_CHECKSUM_BYTES]
     if not data.startswith(_MAGIC) or crc32c(body) != int.from_bytes(data[len(body) :], "big"):
         raise ValueError("its checksum does not match")
@@ -141,7 +141,7 @@ def read_changes(location: Location, file: ChangeFile) -> Changes:
 def read_ahead(
     location: Location, files: Sequence[ChangeFile]
 ) -> Generator[tuple[ChangeFile, Future[Changes]], None, None]:
-    """Yield each file with a future for its contents, which background threads prefetch."""
+    """Yield each file with a future for its contents. Background threads read a few files ahead."""
     with ThreadPoolExecutor(_READ_AHEAD) as threads:
         started: Iterator[tuple[ChangeFile, Future[Changes]]] = (
             (file, threads.submit(read_changes, location, file)) for file in files

@@ -1,4 +1,4 @@
-"""Chooses the history from which to restore, among the backups in a location."""
+"""Chooses which of the histories in a backup location to restore."""
 
 import math
 from collections.abc import Callable
@@ -8,7 +8,7 @@ from pyetcd.maintenance.archive.catalog import Backup, History
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.parsers.moment import show_moment
 
-# Tells whether a history has no keys, neither in its full backups nor after its changes.
+# Returns True if a history has no keys in its full backups and none after replaying its changes.
 IsEmpty = Callable[[History], bool]
 
 

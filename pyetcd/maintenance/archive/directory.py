@@ -57,7 +57,7 @@ class Directory:
                 (self._path / folder).mkdir(mode=0o700)
                 flush_directory((self._path / folder).parent)
         path = self._path / name
-        # The temporary name is fixed, so the next upload overwrites anything left by a crash.
+        # Use a fixed temporary name, so that the next upload overwrites anything left by a crash.
         return _Upload(path.with_name(self._writer + UNFINISHED), path)
 
     def delete(self, name: str) -> None:

@@ -79,7 +79,7 @@ class BlockingTransport(Pool[_SocketStream]):
         total_seconds: float,
         answer_seconds: float = 0,
     ) -> None:
-        """Create a transport. All requests must finish within `total_seconds`, unless it is 0."""
+        """Create a transport. `total_seconds` limits all requests combined; 0 means no limit."""
         super().__init__(connect_seconds, answer_seconds)
         self._create_tls = create_tls
         self.limit(total_seconds)

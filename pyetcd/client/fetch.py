@@ -1,7 +1,7 @@
 """`fetch` sends one request to any URL, on a connection of its own.
 
-Members use it for discovery tokens, and pyetcdctl uses it for backups. `Endpoints` is unsuitable
-for both: it does not support HTTP proxies, and it either buffers a whole response in memory or
+Members use it for cluster discovery, and pyetcdctl uses it to download backups. `Endpoints` suits
+neither case: it does not support HTTP proxies, and it either buffers a whole response in memory or
 streams it without reporting why the stream ended.
 """
 
@@ -49,11 +49,11 @@ async def fetch(
     seconds: float | None = None,
     max_bytes: int = 0,
 ) -> AsyncIterator[Fetched]:
-    """Send a request, follow redirects and provide the final response. Raises FetchError.
+    """Send a request, follow any redirects, and yield the final response.
 
-    `url` and the URL of the HTTP `proxy` may contain a user and password. `tls` replaces the
+    Both `url` and the HTTP `proxy` URL may contain a username and password. `tls` replaces the
     default context, which trusts the system's CAs. `seconds` limits each wait for the server, and
-    `max_bytes` limits the size of each response.
+    `max_bytes` limits the size of each response. Raises FetchError if no response is received.
     """
     sent = {**_USER_AGENT, **headers}
     previous = None
@@ -62,7 +62,7 @@ async def fetch(
             with _explained(url, seconds):
                 address, target = _split(url)
                 if previous not in (None, address):
-                    sent.pop("Authorization", None)  # Another server must not get the password.
+                    sent.pop("Authorization", None)  # Don't leak credentials to another server.
                 sent |= _login("Authorization", url)
                 async with asyncio.timeout(seconds):
                     stream = await _open(address, tls, proxy, cleanup)
@@ -139,7 +139,7 @@ def _split(url: str) -> tuple[Address, str]:
 
 
 def _login(header: str, url: str) -> dict[str, str]:
-    """Return the user and password of a URL as a Basic `header`, or {} if it has neither."""
+    """Build a Basic authentication `header` from a URL's credentials. Return {} if it has none."""
     parts = urlsplit(url)
     user, password = (
         unquote(it or "", errors="surrogateescape") for it in (parts.username, parts.password)

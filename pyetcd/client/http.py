@@ -1,4 +1,4 @@
-"""The HTTP/1.1 client that the Python clients, pyetcdctl, members and test servers use.
+"""The HTTP/1.1 client shared by the Python clients, pyetcdctl, members and test servers.
 
 Existing libraries are too slow for this: importing `http.client` takes half as long as a whole
 pyetcdctl command, and a request through aiohttp needs twice the CPU time.
@@ -28,7 +28,7 @@ class BadAnswer(Exception):
 
 
 class ByteStream(Protocol):
-    """The byte stream of a connection. In the blocking transport, its methods never suspend."""
+    """A connection's underlying byte stream. The blocking implementation never suspends."""
 
     # Returns the timeout for the next wait, or raises TimeoutError if the deadline has passed. Each
     # request installs its own function.
@@ -38,7 +38,7 @@ class ByteStream(Protocol):
         """Send or queue all of the data. Raises OSError."""
 
     async def receive(self) -> bytes:
-        """Return the next bytes, or b"" at EOF. Raises OSError; safe to cancel."""
+        """Return the next bytes, or b"" at EOF. Safe to cancel. Raises OSError if I/O fails."""
 
     def is_idle(self) -> bool:
         """Return whether the stream is open with no unread data. Callers must close it if not."""
@@ -73,7 +73,7 @@ class Connection(Generic[S]):
     def __init__(self, stream: S, host: str, max_bytes: int = 0) -> None:
         """Wrap an open stream. `host` is the value of the Host header.
 
-        Receiving more than `max_bytes` in total, including headers, raises OSError; 0 is no limit.
+        Receiving over `max_bytes` in total, including headers, raises OSError; 0 means no limit.
         """
         self.stream = stream
         self._host = host
@@ -111,7 +111,7 @@ class Connection(Generic[S]):
         body: bytes,
         on_continue: Callable[[], None] | None = None,
     ) -> tuple[int, dict[str, str]]:
-        """Send a request, and return the response's status and headers, with lower-case names.
+        """Send a request, and return the response's status and headers (with lower-case names).
 
         Call `read` for the response body. With an Expect header, the request body is withheld until
         the server asks for it, at which point `on_continue` is called. Raises ValueError if a
@@ -139,9 +139,10 @@ class Connection(Generic[S]):
         return status, fields
 
     async def read(self) -> bytes:
-        """Return the next chunk of the body, or b"" at its end. Raises BadAnswer or OSError.
+        """Return the next piece of the response body, or b"" once the body is complete.
 
-        Safe to cancel, because the state only changes after each wait.
+        Safe to cancel, because the state only changes after each wait. Raises BadAnswer if the body
+        is malformed or truncated, and OSError if I/O fails.
         """
         while self._next is not _Part.NOTHING:
             if self._unread:
@@ -169,7 +170,7 @@ class Connection(Generic[S]):
         try:
             await self.stream.send(data)
         except ConnectionError:
-            # Still read the response: the server may have rejected the body early (RFC 9112, 9.5).
+            # Read the response anyway: the server may have rejected the body early (RFC 9112, 9.5).
             self._is_last = True
 
     async def _head(self) -> tuple[int, dict[str, str]]:
@@ -290,7 +291,7 @@ def etcd_index(fields: Mapping[str, str]) -> int:
 
 
 def _tokens(fields: Mapping[str, str], name: str) -> list[str]:
-    """Return the lower-case items of a comma-separated field, without empty ones."""
+    """Split a comma-separated header into lower-case tokens, skipping empty items."""
     return [token for item in fields.get(name, "").split(",") if (token := item.strip().lower())]
 
 

@@ -24,7 +24,7 @@ class Lines:
 
     @property
     def has_next(self) -> bool:
-        """Whether the next line has arrived, so that `next` does not wait."""
+        """Whether a complete line is buffered, in which case `next` returns immediately."""
         return b"\n" in self._received
 
     async def next(self) -> bytes | None:

@@ -35,7 +35,7 @@ class _Deadline:
         self._at = min(at or self._latest, self._latest or at)
 
     def remaining(self) -> float | None:
-        """Return the seconds that are left, or None without a limit. Raises TimeoutError."""
+        """Return the seconds left, or None if unlimited. Raises TimeoutError once time is up."""
         if not self._at:
             return None
         seconds = self._at - time.monotonic()
@@ -50,7 +50,7 @@ class Pool(ABC, Generic[S]):
     def __init__(self, connect_seconds: float, answer_seconds: float) -> None:
         """Create a pool. `answer_seconds` limits each wait for the server; 0 means no limit.
 
-        `connect_seconds` limits opening a connection. If it is 0, the request's timeout applies.
+        `connect_seconds` is the connection timeout. If it is 0, the request's timeout applies.
         """
         self._connect_seconds = connect_seconds
         self._answer_seconds = answer_seconds
@@ -162,12 +162,15 @@ class Pool(ABC, Generic[S]):
         connection.close()
 
     async def _next(self, connection: Connection[S]) -> bytes:
-        """Return the next bytes of a stream, or b"" at its end. Raises Closed or TimeoutError."""
+        """Return the next bytes of a streaming response, or b"" if it has ended or failed.
+
+        Raises Closed if the pool has been closed, and TimeoutError if the deadline has passed.
+        """
         try:
             data = await connection.read()
         except (OSError, BadAnswer) as error:
-            # Propagate only our own deadline. A TimeoutError with an errno comes from the kernel,
-            # and means that the connection is lost.
+            # Re-raise only if our own deadline has passed. A TimeoutError with an errno comes from
+            # the kernel, and means that the connection is lost.
             if isinstance(error, TimeoutError) and error.errno is None:
                 raise
             data = b""
@@ -178,7 +181,7 @@ class Pool(ABC, Generic[S]):
     def _failure(
         self, endpoint: str, address: Address, connection: Connection[S] | None, error: Exception
     ) -> Exception:
-        """Describe a failed request, including whether the server may have executed it."""
+        """Return the exception for a failed request, noting whether it may have been executed."""
         if self._is_closed:
             return Closed()
         unsent = connection is None or not connection.has_sent or refuses_certificate(error)
@@ -190,7 +193,7 @@ class Pool(ABC, Generic[S]):
             return kind(Attempt(endpoint, reason, unsent, unreachable=False))
         if connection is None and isinstance(error, OSError):
             return address.failure(endpoint, error)
-        # An error without an errno is a clean close by the server, which was therefore reachable.
+        # An error without an errno, such as a clean close, means that the server was reachable.
         unreachable = isinstance(error, OSError) and bool(error.errno) and not is_tls_error(error)
         return NoAnswer(Attempt(endpoint, reason_of(error, endpoint), unsent, unreachable))
 
@@ -201,6 +204,6 @@ async def _event(connection: Connection[S]) -> bytes:
     try:
         return await connection.read_all()
     except (OSError, BadAnswer):
-        # Don't retry here: the caller knows from the response header at which index to resume.
+        # Don't retry here: the caller resumes the watch, using the index in the response header.
         connection.close()
         return b""

@@ -10,7 +10,7 @@ _UNKNOWN_AUTHORITY: Final = (18, 19, 20, 21)
 def is_tls_error(error: OSError) -> bool:
     """Return whether an error is an `ssl.SSLError`.
 
-    This avoids importing `ssl`, which slows down commands that don't use TLS.
+    This does not import `ssl`, because the import would slow down commands that don't use TLS.
     """
     ssl = sys.modules.get("ssl")
     return ssl is not None and isinstance(error, ssl.SSLError)
@@ -58,7 +58,7 @@ def refuses_certificate(error: Exception) -> bool:
 
 
 def reason_of(error: Exception, endpoint: str) -> str:
-    """Return why an established connection delivered no complete response."""
+    """Explain why a request on an established connection did not get a complete response."""
     if isinstance(error, ConnectionResetError):
         return closed(endpoint)
     text = str(error)

@@ -10,7 +10,7 @@ from pyetcd.client.errors import NotEtcd, Refused
 from pyetcd.client.lines import Lines
 
 JSON: Final = "application/json"
-# Shown instead of a body that contains a password.
+# The placeholder that traces show instead of a body that contains a password.
 HIDDEN: Final = "..."
 
 
@@ -33,7 +33,7 @@ class EndpointRequest(NamedTuple):
     idempotent: bool = False
     # The timeout per endpoint, or 0 for the client's default.
     timeout_seconds: float = 0
-    # If there are other endpoints to try, ask a leaderless member to reject the request at once.
+    # Whether a leaderless member should reject the request at once if there are other endpoints.
     prefers_leader: bool = False
 
     @property
@@ -42,9 +42,9 @@ class EndpointRequest(NamedTuple):
         return self.idempotent or self.method == "GET"
 
     def curl(self, base: str, unix_socket: str = "") -> str:
-        """Return a command line that sends this request to an endpoint."""
+        """Return the curl command that would send this request to the endpoint at `base`."""
         url = base + self.target
-        # Ordinary URLs stay unquoted, as etcdctl prints them.
+        # Leave ordinary URLs unquoted, to match etcdctl's output.
         url = url if re.fullmatch(r"[\w@%+=:,./?&~\[\]-]*", url) else shlex.quote(url)
         socket = f"--unix-socket {shlex.quote(unix_socket)} " if unix_socket else ""
         line = f"curl -X {self.method} {socket}{url}"
@@ -61,7 +61,7 @@ class Answer(NamedTuple):
     body: bytes
     # The X-Etcd-Index header, or 0 if it is missing.
     etcd_index: int = 0
-    # The stream of a successful streaming request, in place of `body`. The caller must close it.
+    # Set instead of `body` for a successful streaming request. The caller must close the stream.
     lines: Lines | None = None
 
 
@@ -76,7 +76,7 @@ def reason_in(answer: Answer) -> str:
     fields = error_object(answer)
     if "errorCode" in fields:  # a v2 API error
         return text_of(fields, "cause")
-    # A stream wraps its error in another object.
+    # A streaming response nests the error under an "error" key.
     error = fields.get("error")
     return text_of(error if isinstance(error, dict) else fields, "message")
 
@@ -128,5 +128,5 @@ def text_of(fields: Mapping[str, Any], name: str) -> str:
 
 
 def listed(texts: str | Iterable[str]) -> list[str]:
-    """Return strings as a list, without splitting a single string into characters."""
+    """Return `texts` as a list, treating a single string as one item."""
     return [texts] if isinstance(texts, str) else [*texts]

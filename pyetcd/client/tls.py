@@ -1,4 +1,4 @@
-"""Creates the TLS context of a client."""
+"""Creates TLS contexts for clients."""
 
 import os
 import ssl
@@ -11,12 +11,12 @@ from pyetcd.client.errors import BadSetting
 def tls_context(
     *, ca_file: str = "", cert_file: str = "", key_file: str = "", crl_file: str = ""
 ) -> ssl.SSLContext:
-    """Return a TLS context for the `tls` argument of a client.
+    """Return a TLS context to pass as a client's `tls` argument.
 
-    `ca_file` names the certificate authority (CA) to trust instead of the system's CAs. `cert_file`
-    and `key_file` are the client certificate for mutual TLS (mTLS). Servers whose certificates
-    appear in the revocation list `crl_file` are rejected. When a file changes, new connections use
-    the new contents, so certificates can be rotated without a restart.
+    `ca_file` holds the certificate authority (CA) to trust instead of the system's CAs. `cert_file`
+    and `key_file` hold the client's certificate and key for mutual TLS (mTLS). Servers whose
+    certificates appear in the revocation list `crl_file` are rejected. When a file changes, new
+    connections use the new contents, so certificates can be rotated without a restart.
 
     Raises BadSetting if a file is unreadable or invalid.
     """

@@ -17,8 +17,8 @@ from pyetcd.client.request import Answer, EndpointRequest
 OnHeader: TypeAlias = Callable[[int], None]
 
 UNIX: Final = "unix://"
-# A hung process still appears to accept connections, because the kernel does so for it. This header
-# makes a member confirm that it is ready before we send the body (RFC 9110, section 10.1.1).
+# A hung process still appears to accept connections, because the kernel completes the handshake.
+# This header makes a member confirm that it is ready before we send the body (RFC 9110, 10.1.1).
 EXPECT: Final = {"Expect": "100-continue"}
 CONTINUE_SECONDS: Final = 2.0
 # HTTP requires a host name, even over a unix socket.
@@ -49,11 +49,11 @@ class Transport(Protocol):
         headers: Mapping[str, str],
         on_header: OnHeader | None,
     ) -> tuple[Answer, str]:
-        """Send one request, and return the response and its Location header. Raises NoAnswer.
+        """Send one request, and return the response and its Location header.
 
         If `socket_path(endpoint, url)` is not empty, the request goes to that unix socket. With
         `EXPECT` in the headers, the body is withheld until the endpoint asks for it, which it must
-        do within `CONTINUE_SECONDS`.
+        do within `CONTINUE_SECONDS`. Raises NoAnswer if the endpoint does not respond.
         """
 
     async def close(self) -> None:
@@ -87,7 +87,7 @@ class Address(NamedTuple):
 
     @property
     def url(self) -> str:
-        """The scheme, host and port, for messages."""
+        """The base URL (scheme, host and port) to show in error messages."""
         return f"{'https' if self.is_tls else 'http'}://{self.host_header}"
 
     @property
@@ -106,7 +106,7 @@ class Address(NamedTuple):
 
 
 def split_url(endpoint: str, url: str) -> tuple[Address, str]:
-    """Return the address and the request target of a URL. Raises NoAnswer for an invalid one."""
+    """Split a URL into its address and request target. Raises NoAnswer if the port is invalid."""
     parts = urlsplit(url)
     try:
         port = parts.port or _PORTS[parts.scheme]
@@ -119,7 +119,7 @@ def split_url(endpoint: str, url: str) -> tuple[Address, str]:
 
 
 def base_url(endpoint: str) -> str:
-    """Return the base URL for an endpoint's requests, which is a placeholder for a unix socket."""
+    """Return an endpoint's base URL, or a placeholder URL if the endpoint is a unix socket."""
     return _URL_OF_SOCKETS if endpoint.startswith(UNIX) else endpoint
 
 

@@ -1,4 +1,4 @@
-"""`Auth` changes users and roles, and enables or disables authentication."""
+"""`Auth` manages users and roles, and enables or disables authentication."""
 
 from collections.abc import Iterable
 from typing import Any, Final
@@ -86,7 +86,7 @@ class Auth:
     async def grant_role(
         self, name: str, *, read: str | Iterable[str] = (), write: str | Iterable[str] = ()
     ) -> Role:
-        """Grant access to key patterns, such as `"/a"` or `["/b", "/app/*"]`; return the role."""
+        """Grant a role access to key patterns such as "/app/*", and return the updated role."""
         return await self._change_role(name, "grant", _permissions(read, write))
 
     async def revoke_role(

@@ -5,7 +5,8 @@
         print((await client.get("/greeting")).node.value)
 
 If an endpoint does not respond, the client tries the next one. It never retries a write that may
-have been applied, and raises `Unavailable` instead. Store errors are `pyetcd.errors.EtcdError`.
+have been applied, and raises `Unavailable` instead. Errors from the store, such as a missing key,
+are raised as subclasses of `pyetcd.errors.EtcdError`.
 """
 
 from collections.abc import Iterable
@@ -28,7 +29,7 @@ DEFAULT_TIMEOUT_SECONDS: Final = 5.0
 
 
 class Client:
-    """An asyncio client for the v2 keys, members and users of a cluster.
+    """An asyncio client that manages keys, members and users through the v2 API.
 
     A client belongs to one event loop. Use it in an `async with` statement, or call `close`.
     """
@@ -179,7 +180,7 @@ class Client:
         prev_value: str | None = None,
         prev_index: int | None = None,
     ) -> Event:
-        """Delete a key. `is_dir` allows an empty directory, and `recursive` any directory."""
+        """Delete a key. Set `is_dir` for an empty directory, or `recursive` for any directory."""
         query = _conditions(None, prev_value, prev_index)
         if is_dir:
             query.append(("dir", "true"))
@@ -195,7 +196,7 @@ class Client:
         recursive: bool = False,
         on_header: OnHeader | None = None,
     ) -> Event | None:
-        """Return the first event at or after `wait_index`, or the next event if it is 0.
+        """Return the first event at or after `wait_index`. An index of 0 means the next event.
 
         Returns None if the server closes the long poll without an event. `on_header` is called with
         the store's index at the start of the wait. To receive more than one event, use `Watcher`.

@@ -26,7 +26,7 @@ class Election:
         ttl_seconds: int = DEFAULT_TTL_SECONDS,
         prefix: str = PREFIX,
     ) -> None:
-        """Refer to the election that all programs with the same `name` and `prefix` share.
+        """Create a handle for the election identified by `name` and `prefix`.
 
         A crashed leader is replaced after `ttl_seconds`.
         """
@@ -72,10 +72,10 @@ class Election:
             try:
                 await anext(watcher)
             except EventIndexCleared:
-                pass  # The loop reads the leader again, as it does after an event.
+                pass  # Treat this like an event, and read the leader again.
 
     async def _look(self) -> tuple[str | None, int]:
-        """Return the leader's value and the index of the store at that time."""
+        """Return the leader's value (or None) and the store index at which it was read."""
         try:
             listing = await self._client.get(f"{self._prefix}/{self._name}", quorum=True)
         except KeyNotFound as error:

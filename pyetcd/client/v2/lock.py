@@ -22,12 +22,12 @@ from pyetcd.errors import EtcdError, EventIndexCleared, KeyExists, KeyNotFound
 DEFAULT_TTL_SECONDS: Final = 30
 # With three refreshes per TTL, one may fail without losing the lock.
 REFRESHES_PER_TTL: Final = 3
-# Actions of events that remove a key.
+# The `Event.action` values that mean a key was removed.
 REMOVALS: Final = frozenset({"delete", "expire", "compareAndDelete"})
 
 
 class LockLost(Exception):
-    """The key of a lock disappeared before the program released the lock."""
+    """The lock's key disappeared before the program released the lock."""
 
 
 class Lock:
@@ -42,9 +42,9 @@ class Lock:
         ttl_seconds: int = DEFAULT_TTL_SECONDS,
         prefix: str = "/_locks",
     ) -> None:
-        """Refer to the lock that all programs with the same `name` and `prefix` compete for.
+        """Create a handle for the lock identified by `name` and `prefix`, without acquiring it.
 
-        `value` is stored in this program's key.
+        `value` is stored in the key that this program creates to compete for the lock.
         """
         self.directory = f"{prefix}/{name}"
         # Set when this program loses the lock.
@@ -72,7 +72,7 @@ class Lock:
         await self.release()
 
     async def acquire(self) -> None:
-        """Wait for the lock; if cancelled, remove this program's key.
+        """Wait until the lock is acquired. If the wait is cancelled, remove this program's key.
 
         Raises LockLost if the key disappears during the wait.
         """
@@ -89,7 +89,7 @@ class Lock:
             raise
 
     async def release(self) -> None:
-        """Release the lock. If no endpoint responds, it is released when its TTL expires."""
+        """Release the lock. If no endpoint responds, the key remains until its TTL expires."""
         await self._stop_keeper()
         self._first = False
         try:

@@ -19,11 +19,11 @@ LIFETIME_SECONDS: Final = 5.0
 async def discover(
     domain: str, resolver: "dns.asyncresolver.Resolver | None" = None, *, suffix: str = ""
 ) -> tuple[str, ...]:
-    """Return a domain's endpoints from its DNS SRV records, in the order to try them.
+    """Return the endpoints listed in a domain's DNS SRV records, in order of preference.
 
     Records with the same priority are shuffled according to their weights. An unqualified domain is
     also looked up in this machine's search domains. `suffix` is appended to the service names.
-    Raises BadSetting, with the reasons, if no records are found.
+    Raises BadSetting, listing the lookup errors, if no records are found.
     """
     import dns.asyncresolver
     import dns.exception
@@ -43,7 +43,7 @@ async def discover(
             reasons.append(f"lookup {name}: {error}")
             continue
         assert answer.rrset is not None, "an answer without records"
-        record: Any  # dnspython does not type the records as SRV.
+        record: Any  # dnspython's type hints don't identify these as SRV records.
         for record in answer.rrset.processing_order():
             host = record.target.to_text(omit_final_dot=True)
             endpoints.append(f"{scheme}://{host}:{record.port}")

@@ -12,7 +12,7 @@ from pyetcd.errors import EventIndexCleared, KeyNotFound
 
 
 class Watcher:
-    """The events of a key, and with `recursive` also those of all keys below it.
+    """Iterates over the events for a key, and for all keys below it if `recursive` is true.
 
         async for event in Watcher(client, "/jobs", recursive=True):
             ...
@@ -23,12 +23,12 @@ class Watcher:
     def __init__(
         self, client: Client, key: str, *, recursive: bool = False, after_index: int = 0
     ) -> None:
-        """Create a watcher that starts after `after_index`, or with the next event if it is 0."""
+        """Create a watcher that starts after `after_index`, or by default with the next event."""
         self._client = client
         self._key = key
         self._recursive = recursive
         self._wait_index = after_index + 1 if after_index else 0
-        # The highest index that the store had at the start of a wait
+        # The highest store index seen in a response header
         self._reached = 0
 
     def __aiter__(self) -> Self:
@@ -57,11 +57,11 @@ class Watcher:
                 return event
 
     async def next(self) -> Event:
-        """Return `await anext(watcher)`."""
+        """Wait for the next event. Equivalent to `await anext(watcher)`."""
         return await anext(self)
 
     def _note_index(self, etcd_index: int) -> None:
-        """Record the index of a response header. Raises _Behind if the index has gone backwards.
+        """Record the index from a response header. Raises _Behind if the index has gone backwards.
 
         If `_wait_index` is not set yet, the watch starts after this index. Later headers must not
         move `_wait_index`, because they may be ahead of events that are still to be delivered.

@@ -80,7 +80,7 @@ class Role:
 
 @dataclass(frozen=True, slots=True)
 class User:
-    """A user, with the names of the granted roles."""
+    """A user and the names of the roles granted to that user."""
 
     name: str
     roles: tuple[str, ...] = ()
@@ -89,9 +89,9 @@ class User:
 def key_request(
     method: str, key: str, *, query: Fields = (), form: Fields | None = None, waits: bool = False
 ) -> EndpointRequest:
-    """Build a request for a key, with the query sorted as etcd's own client does.
+    """Build a request for a key, sorting the query parameters as etcd's own client does.
 
-    Raises TypeError for a value that is not a `str`, such as None.
+    Raises TypeError if a query or form value is not a `str`.
     """
     target = "/v2/keys" + quote_path(clean_key(key))
     if query:
@@ -132,7 +132,7 @@ def quote_path(path: str) -> str:
 
 
 def event_from(answer: Answer) -> Event:
-    """Parse the response to a key request. Raises EtcdError or Refused for an error."""
+    """Parse the response to a key request. Raises EtcdError or Refused if the request failed."""
     if answer.status not in (200, 201):
         raise refusal(answer)
     fields = json_object(answer.body)

@@ -1,4 +1,4 @@
-"""Maintenance, members and users of a cluster. The methods are named after etcdctl's commands."""
+"""Client methods for maintenance, membership and users, named after etcdctl's commands."""
 
 import os
 from collections.abc import Iterable
@@ -120,7 +120,7 @@ class Admin:
         )
 
     async def compact(self, revision: int) -> None:
-        """Discard the history before `revision`, which can then no longer be read or watched."""
+        """Compact the history, so that revisions before `revision` cannot be read or watched."""
         await self._gateway.call("kv/compaction", {"revision": str(revision)})
 
     async def alarm_list(self) -> tuple[Alarm, ...]:
@@ -159,7 +159,7 @@ class Admin:
     ) -> Member:
         """Add a member to the cluster and return it. Start its process after this call.
 
-        With `is_learner`, it replicates the log but does not vote until `member_promote` is called.
+        A learner replicates the log but does not vote until it is promoted with `member_promote`.
         """
         fields = {"peerURLs": listed(peer_urls), "isLearner": is_learner}
         answer = await self._gateway.call("cluster/member/add", fields)
@@ -238,7 +238,7 @@ class Admin:
         answer = await self._gateway.call("auth/role/get", {"role": name}, idempotent=True)
         return tuple(
             Permission(
-                # The gateway omits an enum's default value.
+                # The gateway omits this field if it has the default value, READ.
                 _ACCESS[text_of(fields, "permType") or "READ"],
                 bytes_of(fields, "key").decode(errors="surrogateescape"),
                 bytes_of(fields, "range_end").decode(errors="surrogateescape"),
@@ -249,7 +249,7 @@ class Admin:
     async def role_grant_permission(
         self, name: str, access: Access, key: str, *, prefix: bool = False
     ) -> None:
-        """Grant a role access to `key`, or with `prefix` to all keys that start with it.
+        """Grant a role access to `key`, or to all keys that start with `key` if `prefix` is true.
 
         `access` is "read", "write" or "readwrite".
         """

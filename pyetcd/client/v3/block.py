@@ -22,7 +22,7 @@ class _Explained:
 
     usage = "use a block: `with client.lock(…) as lock:` or `with client.watch(…) as events:`"
     is_used = False
-    # The wrapped result of `contextmanager` or `asynccontextmanager`, which is also a decorator
+    # The wrapped context manager. It comes from `contextlib`, so it also works as a decorator.
     _manager: object
 
     def __call__(self, function: F) -> F:

@@ -81,7 +81,7 @@ class BlockingAdmin(LoopThread):
         return self._run(self._client.status(endpoint))
 
     def compact(self, revision: int) -> None:
-        """Discard the history before `revision`, which can then no longer be read or watched."""
+        """Compact the history, so that revisions before `revision` cannot be read or watched."""
         self._call(AsyncClient.compact, revision)
 
     def alarm_list(self) -> tuple[Alarm, ...]:
@@ -108,7 +108,7 @@ class BlockingAdmin(LoopThread):
     def member_add(self, peer_urls: str | Iterable[str], *, is_learner: bool = False) -> Member:
         """Add a member to the cluster and return it. Start its process after this call.
 
-        With `is_learner`, it replicates the log but does not vote until `member_promote` is called.
+        A learner replicates the log but does not vote until it is promoted with `member_promote`.
         """
         return self._call(AsyncClient.member_add, peer_urls, is_learner=is_learner)
 
@@ -183,7 +183,7 @@ class BlockingAdmin(LoopThread):
     def role_grant_permission(
         self, name: str, access: Access, key: str, *, prefix: bool = False
     ) -> None:
-        """Grant a role access to `key`, or with `prefix` to all keys that start with it.
+        """Grant a role access to `key`, or to all keys that start with `key` if `prefix` is true.
 
         `access` is "read", "write" or "readwrite".
         """

@@ -1,6 +1,6 @@
 """`AsyncClient`, the asyncio client for etcd's v3 API.
 
-`pyetcd.client.v3.blocking` repeats each public method for programs without asyncio.
+`pyetcd.client.v3.blocking` provides a blocking version of each public method.
 """
 
 import asyncio
@@ -90,7 +90,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
                 " if a client certificate says who the user is"
             )
         super().__init__(GatewayClient(self._endpoints))
-        # The tasks that update open mappings
+        # The background tasks that keep each open `LiveMapping` up to date
         self._tasks: set[asyncio.Task[None]] = set()
         # If this client is a namespace view, the client from which it was created
         self._owner: Self | None = None
@@ -105,7 +105,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         await self.close()
 
     async def close(self) -> None:
-        """Close all connections and mappings. Closing a namespace has no effect."""
+        """Close all connections and mappings. Closing a namespace view has no effect."""
         if self._owner is not None:
             return
         for task in self._tasks:
@@ -352,7 +352,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         )
 
     async def mapping(self, prefix: str, *, on_change: OnChange | None = None) -> LiveMapping:
-        """Return a read-only dictionary of the keys with `prefix` that stays up to date.
+        """Return a live, read-only dictionary of the keys that start with `prefix`.
 
         Updates continue until the mapping or the client is closed. `on_change` is called with an
         `Event` for each later change, and may be a coroutine function. If the callback falls
@@ -382,10 +382,10 @@ class AsyncClient(LeaseCalls, Past, Admin):
     async def register(
         self, key: str, value: str | bytes, *, ttl_seconds: int = DEFAULT_TTL_SECONDS
     ) -> AsyncIterator[None]:
-        """Keep a key set for the duration of an `async with` block, as for service discovery.
+        """Keep a key alive for the duration of an `async with` block. Useful for service discovery.
 
         The key is deleted when the block exits, or after `ttl_seconds` if the program crashes. If
-        it expires or is deleted in the meantime, the client sets it again.
+        the key expires or is deleted in the meantime, the client sets it again.
         """
         registered = asyncio.get_running_loop().create_future()
         task = asyncio.create_task(
@@ -411,9 +411,9 @@ class AsyncClient(LeaseCalls, Past, Admin):
     ) -> AsyncIterator[Lock]:
         """Acquire a distributed lock and hold it for the duration of an `async with` block.
 
-        Waits indefinitely by default, and raises TimeoutError after `wait_seconds`. If the program
-        crashes, the lock is released after `ttl_seconds`. `value` identifies this program to
-        others, and defaults to `HOST:PID`.
+        Raises TimeoutError if the lock is not acquired within `wait_seconds`, which is unlimited by
+        default. If the program crashes, the lock is released after `ttl_seconds`. `value`
+        identifies this program to others, and defaults to `HOST:PID`.
 
         If the lock is lost, the block is cancelled at its next `await`, and LeaseLost is raised. To
         keep a former holder from writing, guard writes with `Lock.condition` or `Lock.token`.
@@ -423,7 +423,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         wait_seconds = check_wait(wait_seconds)
         async with self.lease(ttl_seconds) as lease:
             try:
-                # With `wait_seconds=0` we try once, and a timeout of 0 would cancel that attempt.
+                # `wait_seconds=0` means "try once", but a timeout of 0 would cancel that attempt.
                 async with asyncio.timeout(wait_seconds or None):
                     can_wait = wait_seconds != 0
                     lock = await acquire(self._gateway, name, value, lease, can_wait=can_wait)
@@ -437,7 +437,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
     def campaign(
         self, name: str, value: str | bytes, *, ttl_seconds: int = DEFAULT_TTL_SECONDS
     ) -> AbstractAsyncContextManager[Lock]:
-        """Wait to win a leader election, and lead for the duration of an `async with` block.
+        """Wait to win an election, and remain the leader for the duration of an `async with` block.
 
         Other programs read `value` with `leader` or `observe`. If the program crashes, the next
         candidate takes over after `ttl_seconds`.

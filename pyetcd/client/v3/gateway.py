@@ -1,4 +1,4 @@
-"""Calls the v3 API through the JSON gateway, which etcd serves on its client port since 3.4.
+"""Calls the v3 API through the JSON gateway, which etcd 3.4 and later serve on the client port.
 
 gRPC is avoided because it needs an HTTP/2 library, and many proxies support only HTTP/1.1.
 """
@@ -36,7 +36,7 @@ _LOGIN_NEEDED: Final = (
 # user, who may lack the permission.
 _PERMISSION_DENIED: Final = "etcdserver: permission denied"
 _AUTH_NOT_ENABLED: Final = "etcdserver: authentication is not enabled"
-# Makes a leaderless member close the stream, so that the client fails over.
+# The header that makes a leaderless member close the stream, so that the client fails over
 _NEEDS_LEADER: Final = tuple(NEEDS_LEADER.items())
 
 
@@ -67,10 +67,10 @@ class GatewayClient:
         timeout_seconds: float = 0,
         endpoint: str = "",
     ) -> "Json":
-        """Call a method such as "kv/range" on `endpoint`, or else on any endpoint.
+        """Call a method such as "kv/range" on `endpoint`, or on any endpoint if none is given.
 
-        A request that is not `idempotent` is never executed twice. Raises Refused, Unavailable or
-        NotEtcd.
+        A request that is not `idempotent` is never executed twice. Raises Refused if the request is
+        rejected, Unavailable if no member responds, and NotEtcd for an unrecognized response.
         """
         request = _request(
             path,
@@ -79,7 +79,7 @@ class GatewayClient:
             timeout_seconds=timeout_seconds,
             prefers_leader=True,
         )
-        # With TLS, log in before the first request, or it could run as the certificate's user.
+        # With TLS, log in first; otherwise the request could run as the client certificate's user.
         # Status requests are exempt, so that they work without the quorum that a login requires.
         if (
             self.has_user
@@ -118,16 +118,17 @@ class GatewayClient:
         )
 
     async def read(self, path: str, fields: "Json") -> "Json":
-        """Perform a read, retrying indefinitely until a member responds. Raises Refused."""
+        """Send a read request, retrying until a member responds. Raises Refused if rejected."""
         return await until_answered(lambda: self.call(path, fields, idempotent=True))
 
     async def open(
         self, path: str, fields: "Json", *, needs_leader: bool = True, timeout_seconds: float = 0
     ) -> Lines:
-        """Open a response stream. Raises Refused or Unavailable.
+        """Send a streaming request, and return the lines of its response.
 
-        With `needs_leader`, a leaderless member rejects the request, and the next member is tried.
-        `timeout_seconds` overrides the client's timeout for opening the stream.
+        If `needs_leader` is true, a leaderless member rejects the request and the next member is
+        tried. `timeout_seconds` overrides the client's timeout for opening the stream. Raises
+        Refused if the request is rejected, and Unavailable if no member can serve it.
         """
         if self.has_user:
             # Refresh the token first: on a stream, etcd reports a stale one as "permission denied".

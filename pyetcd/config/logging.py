@@ -16,7 +16,7 @@ def read_log_outputs(settings: Settings) -> tuple[str, ...]:
 
 
 def read_log_rotation(settings: Settings) -> Rotation | None:
-    """Return the log rotation settings, or None if rotation is off. Raises ConfigError."""
+    """Parse the log rotation flags, or return None if rotation is off. Raises ConfigError."""
     if not settings.switch("enable-log-rotation"):
         return None
     text = settings.text("log-rotation-config-json")
@@ -33,7 +33,7 @@ def read_log_rotation(settings: Settings) -> Rotation | None:
 
 
 def read_package_levels(settings: Settings) -> dict[str, int]:
-    """Return the log levels. As in etcd, invalid package levels only cause a warning."""
+    """Return log levels by package. As in etcd, an invalid package level only causes a warning."""
     try:
         level = parse_level(settings.text("log-level") or "info")
     except LevelsError as error:

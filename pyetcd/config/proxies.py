@@ -1,4 +1,4 @@
-"""The flags of `pyetcd gateway start` and `pyetcd grpc-proxy start`, which are those of etcd 3."""
+"""The etcd-compatible flags for `pyetcd gateway start` and `pyetcd grpc-proxy start`."""
 
 import logging
 import re
@@ -113,7 +113,7 @@ GRPC_PROXY: Final = Section(
 
 
 class Discovery(NamedTuple):
-    """The SRV records that list the members."""
+    """Settings for discovering members through DNS SRV records."""
 
     domain: str
     # The suffix after etcd-client in the record names; usually empty
@@ -124,7 +124,7 @@ class Discovery(NamedTuple):
 class GatewayConfig(NamedTuple):
     listen: str
     endpoints: Urls
-    # Replaces `endpoints` if set.
+    # The DNS discovery settings, which override `endpoints`, or None if `--discovery-srv` is unset
     discovery: Discovery | None
     retry_seconds: float
     notes: tuple[Note, ...]
@@ -133,12 +133,12 @@ class GatewayConfig(NamedTuple):
 class GrpcProxyConfig(NamedTuple):
     listen: str
     endpoints: Urls
-    # Replaces `endpoints` if set.
+    # The DNS discovery settings, which override `endpoints`, or None if `--discovery-srv` is unset
     discovery: Discovery | None
-    # The interval between refreshes of the member list, or 0 to disable them
+    # How often to refresh the member list; 0 disables refreshing.
     sync_seconds: float
     metrics_urls: Urls
-    # The TLS settings for client connections, and for connections to members
+    # The TLS settings for incoming connections from clients and outgoing connections to members
     client_tls: TlsFiles
     member_tls: TlsFiles
     is_debug: bool
@@ -221,7 +221,7 @@ def _endpoints(settings: Settings, listen: str, scheme: str) -> Urls:
 
 
 def _url(name: str, text: str, scheme: str) -> str:
-    """Return the URL for an address, which may lack the scheme and the port."""
+    """Convert an address to a URL, adding `scheme` and the default port if they are missing."""
     url = text if "://" in text else f"{scheme}://{text}"
     url = url.rstrip("/")
     if re.search(r":[0-9]*$", url) is None:

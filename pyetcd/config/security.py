@@ -1,4 +1,4 @@
-"""The flags for certificates and tokens, and the rules that keep ports protected."""
+"""Parses the TLS and auth token flags, and checks for insecure combinations."""
 
 import logging
 import ssl
@@ -13,7 +13,7 @@ from pyetcd.parsers.urls import Urls, address, is_secure, is_unix
 from pyetcd.system import logs
 from raft.transport.network import HOST_OF_SOCKETS
 
-# The value of `--data-dir` for a member without a disk
+# The `--data-dir` value that makes a member keep its data only in memory
 IN_MEMORY: Final = "memory:"
 _TLS_VERSIONS: Final = {"TLS1.2": ssl.TLSVersion.TLSv1_2, "TLS1.3": ssl.TLSVersion.TLSv1_3}
 # The JWT signing algorithms, keyed by their uppercase names
@@ -33,10 +33,10 @@ class JwtConfig(NamedTuple):
 
     # The algorithm's name in RFC 7518, such as HS256
     algorithm: str
-    # The secret or the private key. None if this member issues no tokens.
+    # The file that holds the secret or private key, or None if this member does not issue tokens
     key_file: Path | None
     ttl_seconds: int
-    # The public key, or None if it is derived from the private key
+    # The public key file, or None if the public key is derived from the private key
     public_key_file: Path | None = None
 
     @property
@@ -46,7 +46,7 @@ class JwtConfig(NamedTuple):
 
 
 def read_jwt(settings: Settings) -> JwtConfig | None:
-    """Return the JWT options, or None for simple tokens. Raises ConfigError."""
+    """Parse `--auth-token`, returning None for simple tokens. Raises ConfigError if invalid."""
     text = settings.text("auth-token")
     if text in ("", "simple"):
         return None
@@ -84,15 +84,15 @@ def read_jwt(settings: Settings) -> JwtConfig | None:
 def read_tls_files(
     settings: Settings, listen_urls: Urls, prefix: str, data_dir: Path, *, metrics_urls: Urls = ()
 ) -> TlsFiles:
-    """Return the certificate files for the URLs of one port. `prefix` is `peer-` or empty.
+    """Return the TLS settings for the client port, or for the peer port if `prefix` is `peer-`.
 
-    `metrics_urls` are served with the same certificate.
+    `metrics_urls` are served with the same certificate as `listen_urls`.
     """
     urls = listen_urls + metrics_urls
     files = _files(settings, prefix)
     has_tls = any(map(is_secure, urls))
     if not prefix and not has_tls and not files.is_empty:
-        # No URL uses TLS, so the files are dropped. As in etcd, they need not exist.
+        # No URL uses TLS, so ignore the certificate files. As in etcd, they need not exist.
         _note_plain_urls(settings, files, listen_urls)
         return TlsFiles(protocol=files.protocol)
     files = _with_auto_tls(settings, files, urls, data_dir)
@@ -146,7 +146,7 @@ def _check_no_certificate(
             f" --{files.prefix}cert-file and --{files.prefix}key-file"
         )
     if files.client_cert_auth:
-        # Fail here, whereas etcd would accept every client despite the flag.
+        # Refuse to start, unlike etcd, which would ignore the flag and accept every client.
         raise ConfigError(
             f"--{files.prefix}client-cert-auth without https: use https URLs in"
             f" --listen-{files.port}-urls, and set --{files.prefix}cert-file and"
@@ -157,7 +157,7 @@ def _check_no_certificate(
 
 
 def _check_authorities(settings: Settings, files: TlsFiles) -> None:
-    """Warn or fail if the port would not accept the certificates that the user expects."""
+    """Warn or fail if the CA flags would admit more or fewer clients than the user expects."""
     prefix = files.prefix
     if files.client_cert_auth and not files.trusted_ca_file and not files.ca_file:
         line = (
@@ -253,7 +253,7 @@ def _check_client_certificates(files: TlsFiles) -> None:
 
 
 def _tls_protocol(settings: Settings) -> TlsProtocol:
-    """Return the TLS versions and ciphers. Raises ConfigError if no connection is possible."""
+    """Parse the TLS version and cipher flags. Raises ConfigError if they are unusable."""
     lowest = _TLS_VERSIONS[settings.text("tls-min-version") or "TLS1.2"]
     highest = _TLS_VERSIONS[settings.text("tls-max-version") or "TLS1.3"]
     suites = [word.strip() for word in settings.text("cipher-suites").split(",") if word.strip()]

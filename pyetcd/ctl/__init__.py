@@ -2,7 +2,7 @@
 
 main.py       global flags and API selection
 v3/  v2/      each API's commands, one module per family
-snapshot.py   backups and repairs, for both APIs
+snapshot.py   backup and restore, for both APIs
 completion.py shell completion scripts
 settings.py   the values of the global flags
 grammar.py    Go-style flag parsing

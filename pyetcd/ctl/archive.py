@@ -1,4 +1,4 @@
-"""Reads the sources of `snapshot restore` and `snapshot status`: a backup or a `--backup-dir`.
+"""Reads a backup or a `--backup-dir` for `snapshot restore` and `snapshot status`.
 
 Import this module lazily, because `pyetcd.maintenance` would slow down the help and completion.
 """
@@ -40,8 +40,8 @@ class Found(NamedTuple):
     data: Data
     # A fingerprint of the data, from which the new cluster's IDs are derived
     salt: str
-    # The source cluster's ID, and the number of revisions in its backup location that are newer
-    # than the data. Both are 0 if the source is not in a backup location.
+    # The source cluster's ID, and an estimate of how many newer revisions the backup location
+    # holds. Both are 0 if the source is not in a backup location.
     cluster_id: int
     later_revisions: int
 
@@ -60,7 +60,7 @@ def is_file(source: Path | S3Url) -> bool:
 
 
 def full_backups(source: Path | S3Url) -> list[str]:
-    """Return the file names of a location's full backups. Raises BackupError or OSError."""
+    """List the full backups in a backup location by file name. Raises BackupError or OSError."""
     if is_file(source) or (isinstance(source, Path) and not source.is_dir()):
         return []
     return [name.file for name in list_files(open_location(source))]
@@ -68,9 +68,9 @@ def full_backups(source: Path | S3Url) -> list[str]:
 
 @contextmanager
 def local_path(source: Path | S3Url, name: str = "") -> Iterator[Path]:
-    """Provide a local copy of `source`, or of the file `name` in it.
+    """Yield a local path to `source`, or to the file `name` inside it.
 
-    Raises BackupError or OSError.
+    An S3 object is downloaded first. Raises BackupError or OSError if the download fails.
     """
     if isinstance(source, Path):
         yield source / name
@@ -104,9 +104,9 @@ def read_source(source: Path | S3Url, at: str, start: str, *, skip_hash_check: b
 
 
 def _place_of_file(source: Path | S3Url, data: Data) -> tuple[int, int]:
-    """Return a full backup's cluster ID, and how many later revisions its location holds.
+    """Return a full backup's cluster ID and the number of newer revisions in its location.
 
-    Both are 0 for any other file. Raises BackupError or OSError.
+    Both are 0 if `source` is not named like a full backup. Raises BackupError or OSError.
     """
     parent, file = _split(source)
     if (name := Name.of_file(file)) is None:
@@ -129,10 +129,10 @@ def _place_of_file(source: Path | S3Url, data: Data) -> tuple[int, int]:
 def later_revisions(
     source: Path | S3Url, found: Found, name: str, urls_map: UrlsMap, token: str, step: int
 ) -> int:
-    """Return how many revisions newer than the restored data the new cluster must skip.
+    """Return the number of newer revisions that the restored cluster must skip past.
 
     If other members have already restored this data and are waiting for member `name`, return the
-    number that they used, so that all of them derive the same cluster ID.
+    number that they used, so that every member derives the same cluster ID.
     """
 
     def skipped_past(revision: int) -> int:
@@ -161,7 +161,10 @@ def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
 def read_statuses(
     source: Path | S3Url, names: list[str]
 ) -> tuple[list[tuple[str, Status]], dict[str, str], int]:
-    """Return the intact backups' statuses, the damaged ones' errors, and how many are archived."""
+    """Read the status of each backup in `names`.
+
+    Returns the statuses, an error for each damaged backup, and the number of archived backups.
+    """
     found, damaged, archived = [], {}, 0
     for name in names:
         try:
@@ -169,7 +172,7 @@ def read_statuses(
                 found.append((name, read_status(file, reading)))
         except (BackupError, OSError) as error:
             if name and isinstance(error, Archived):
-                archived += 1  # The trial restore fails if it needs this backup.
+                archived += 1  # This is only an error if the trial restore needs this backup.
             else:
                 damaged[name] = text_of(error)
     return found, damaged, archived
@@ -180,7 +183,7 @@ def check_location(
 ) -> tuple[list[str], list[str]]:
     """Verify the change files, and return notes and problems. Raises BackupError or OSError.
 
-    `damaged` names the full backups that could not be read, and `archived` counts archived ones.
+    `damaged` names the unreadable full backups, and `archived` counts those in archive storage.
     """
     location = open_location(source)
     verified, problems = verify_changes(location, damaged)
@@ -201,7 +204,10 @@ def check_location(
 def _read_location(
     source: Path | S3Url, at: str, start: str, reading: Progress, *, skip_hash_check: bool
 ) -> Restored:
-    """Read the state at time `at`, and print its origin. Raises Failed, BackupError or OSError."""
+    """Read the state as of `at`, and print which backup it is based on.
+
+    Raises Failed if `at` is invalid, and BackupError or OSError if the state cannot be read.
+    """
     now = time.time()
     try:
         moment = parse_moment(at, now) if at else now
@@ -209,7 +215,7 @@ def _read_location(
         raise bad_arguments(f"--at: {error}") from None
     restored = read_archive(
         open_location(source),
-        # Ignore the local clock by default, so that it cannot hide the newest backups.
+        # Without --at, set no cutoff; otherwise a slow local clock would hide the newest backups.
         moment if at else math.inf,
         start=start.rpartition("/")[2],
         skip_hash_check=skip_hash_check,

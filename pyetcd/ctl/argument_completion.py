@@ -30,7 +30,7 @@ def proposals(ctx: click.Context, param: click.Parameter, word: str) -> list[Com
 
     Keys are completed one folder at a time, like file names.
     """
-    # The last argument can be repeated.
+    # Arguments beyond those in the usage string are completed like the last one.
     usages = (param.metavar or "").split() or [""]
     given = ctx.params.get(param.name or "") or ()
     usage = usages[min(len(given), len(usages) - 1)]
@@ -62,10 +62,10 @@ def proposals(ctx: click.Context, param: click.Parameter, word: str) -> list[Com
         found = run_directly(action())
     except (Failed, ClientError):
         return []
-    # Bash replaces only the part of the word after the last character from COMP_BREAKS.
+    # Bash replaces only the text after the last word-break character (listed in COMP_BREAKS).
     begin = max((word.rfind(it) + 1 for it in os.environ.get("COMP_BREAKS", "")), default=0)
-    # Omit names with control characters, because completions are passed one per line and a line
-    # break could inject another. Also omit names with a leading dash, which would look like flags.
+    # Omit names with control characters: completions are passed one per line, so a newline could
+    # inject a bogus entry. Also omit names with a leading dash, which would look like flags.
     return [
         CompletionItem(name[begin:], help=text if text and text.isprintable() else None)
         for name, text in found.items()
@@ -107,7 +107,7 @@ async def _others(cluster: ClusterClient, usage: str) -> Mapping[str, str | None
 
 
 async def _v2_keys(cluster: ClusterClient, word: str) -> Iterable[str]:
-    """Return the v2 keys in the directory that contains a partial key."""
+    """Return the v2 keys in the parent directory of the partial key `word`."""
     directory = posixpath.dirname("/" + word.lstrip("/"))
     nodes = (await read_v2_node(cluster, directory)).get("nodes", [])
     keys = [node["key"] + ("/" if node.get("dir") else "") for node in nodes]

@@ -100,7 +100,7 @@ SHARED: Final = {
 
 
 class Commands(MutableMapping[str, click.Command]):
-    """A mapping of lazily imported commands. If tables share a name, the first one wins."""
+    """A mapping that imports commands lazily. If several tables define a name, the first wins."""
 
     def __init__(self, *tables: Mapping[str, tuple[str, str]]) -> None:
         self.modules: dict[str, str] = {}

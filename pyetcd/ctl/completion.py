@@ -98,7 +98,7 @@ fi""",
 end
 complete --no-files --command %(prog_name)s --arguments "(%(complete_func)s)" """.rstrip(),
 }
-# click has no PowerShell support, so this script uses its bash protocol. If there are no
+# click has no PowerShell support, so this script uses click's bash protocol. If there are no
 # completions, PowerShell falls back to file names.
 _POWERSHELL: Final = """\
 Register-ArgumentCompleter -Native -CommandName {name} -ScriptBlock {{

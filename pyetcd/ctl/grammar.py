@@ -45,7 +45,7 @@ class GoCommand(click.Command):
     """A command that parses flags as Go does, and also accepts the global flags."""
 
     def get_params(self, ctx: click.Context) -> list[click.Parameter]:
-        """Return the flags and arguments; for shell completion, also the global flags."""
+        """Return the flags and arguments, plus the global flags during shell completion."""
         params = super().get_params(ctx)
         return [*params, *ctx.find_root().command.params] if ctx.resilient_parsing else params
 
@@ -71,7 +71,7 @@ class GoGroup(click.Group):
     """A group of commands whose flags may appear before or after the command name."""
 
     command_class = GoCommand
-    # Maps other tools' command names (prefixed with the group, if any) to the command to suggest
+    # Maps command names from other tools (including any group name) to the command to suggest
     synonyms: ClassVar[Mapping[str, str]] = synonyms.V2_COMMANDS
     unknown_command: ClassVar[int] = Exit.UNKNOWN_COMMAND
 
@@ -95,7 +95,7 @@ class GoGroup(click.Group):
     def complete_argument(
         self, ctx: click.Context, param: click.Parameter, word: str
     ) -> "list[CompletionItem]":
-        """Return the completions of an argument or path. Only the root command overrides this."""
+        """Complete an argument or a path flag. Only the root command overrides this method."""
         return []
 
     def matching(self, word: str) -> list[str]:
@@ -150,9 +150,10 @@ def raw_arguments(usage: str) -> Callable[[Any], Any]:
 
 
 def arguments(usage: str, wrong: Failed | None = None) -> Callable[[Any], Any]:
-    """Add the arguments in `usage`, such as "<key> [file]", and pass them on by position.
+    """Declare the positional arguments listed in `usage`, such as "<key> [file]".
 
-    If their number is wrong, the command raises `wrong`. Without it, extra arguments are ignored.
+    The command receives them as positional parameters, and raises `wrong` if there are too few or
+    too many. If `wrong` is None, extra arguments are ignored.
     """
     names = usage.split()
     required = sum(name.startswith("<") for name in names)
@@ -234,14 +235,14 @@ def whole_seconds(*names: str, text: str, default: int = 0) -> Callable[[Any], A
 
 
 def duration(*names: str, text: str, default: str) -> Callable[[Any], Any]:
-    """Add a flag that takes a duration such as 500ms or 1m30s, passed on in seconds."""
+    """Add a flag that takes a duration such as 500ms or 1m30s and converts it to seconds."""
     return click.option(
         *names, default=default, callback=_to_seconds, metavar="DURATION", help=text
     )
 
 
 def parse_duration(text: str) -> float | None:
-    """Convert a Go duration, or one such as 7d, to seconds. Return None if it is invalid."""
+    """Convert a duration such as 1m30s or 7d to seconds, or return None if it is invalid."""
     if (total := nanoseconds(text)) is not None:
         return total / SECOND
     try:
@@ -259,8 +260,8 @@ def split_arguments(
 ) -> tuple[list[str], list[str]]:
     """Split `args` into flags, normalized to `--flag=value` or `--switch`, and arguments.
 
-    Unless `between` is set, flag parsing stops at the first argument. `proposed` maps unsupported
-    flags to suggestions. Raises Misuse.
+    Unless `between` is true, flag parsing stops at the first argument. `proposed` maps unsupported
+    flags to suggestions. Raises Misuse if a flag is unknown or has a missing or invalid value.
     """
     options = _options(params)
     flags: list[str] = []
@@ -302,7 +303,7 @@ def _with_command_first(
 ) -> list[str] | None:
     """Move the command name ahead of its flags, or return None if there is no command.
 
-    The items of `args` before `begin` are flags. `above` holds the global flags.
+    The search skips `args[:begin]`, which are known to be flags. `above` holds the global flags.
     """
     for position, arg in enumerate(args):
         if arg == "--":
@@ -362,7 +363,7 @@ def _options(params: Sequence[click.Parameter]) -> Mapping[str, click.Option]:
 
 
 def _not_empty(context: click.Context, param: click.Parameter, text: str) -> str:
-    """Reject an empty value, so that `--at "$TIME"` with an unset variable doesn't mean now."""
+    """Reject an empty value; otherwise `--at "$TIME"` would mean "now" if TIME were unset."""
     is_typed = context.get_parameter_source(param.name or "") is ParameterSource.COMMANDLINE
     if is_typed and not text.strip():
         raise Misuse(f"Error: {param.opts[0]} is empty", "specify a time, or omit the flag")
@@ -440,7 +441,7 @@ def _dashed(name: str) -> str:
 
 
 def _similar(word: str, known: Iterable[str]) -> list[str]:
-    """Return up to three similar known words, the most similar one first."""
+    """Return up to three known words that resemble `word`, best match first."""
     import difflib
 
     return difflib.get_close_matches(word, list(known))

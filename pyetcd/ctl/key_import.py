@@ -51,7 +51,7 @@ def import_(
     if len(args) != 1:
         raise bad_arguments("import command needs one file, or - for the standard input")
     reader = _read(args[0], prefix=encoded(prefix), strip=encoded(strip_prefix))
-    # Skip leased keys: without its lease, a lock key would hold the lock forever.
+    # Skip leased keys: a lock key imported without its lease would hold the lock forever.
     wanted = [kv for kv in reader.kvs if not kv.lease]
 
     async def action(cluster: ClusterClient) -> None:

@@ -27,7 +27,7 @@ _SILENT: Final = logging.NullHandler()
 
 @contextmanager
 def progress(what: str, path: Path | None = None) -> Iterator[Callable[[int], None]]:
-    """Show progress on stderr, in place on a terminal and as separate lines otherwise."""
+    """Show progress on stderr: one updating line on a terminal, or periodic lines otherwise."""
     of_total = f" of {size_text(path.stat().st_size)}" if path and path.is_file() else ""
     # Bypass sys.stderr, which would escape the carriage returns.
     stream = sys.__stderr__
@@ -44,7 +44,7 @@ def progress(what: str, path: Path | None = None) -> Iterator[Callable[[int], No
         done += size
         now = time.monotonic()
         # Show nothing for short operations: control characters would confuse programs that capture
-        # terminal output, as with `docker exec -t`.
+        # terminal output, such as scripts that run `docker exec -t`.
         next_time = next_time or now + (SHOWN_SECONDS if terminal else LINE_SECONDS)
         if now < next_time:
             return
@@ -73,7 +73,7 @@ class Notes(logging.Handler):
 
     def __enter__(self) -> Self:
         logging.getLogger("pyetcd.maintenance").addHandler(self)
-        # Without a root handler, Python would print the warnings of other modules.
+        # Without a root handler, Python would print warnings from other modules.
         logging.getLogger().addHandler(_SILENT)
         return self
 
@@ -96,6 +96,6 @@ class Notes(logging.Handler):
 
 def text_of(error: Exception) -> str:
     if isinstance(error, OSError) and error.filename and error.strerror:
-        # For a failed rename, report the second file name, which is the one that the user gave.
+        # For a failed rename, report the destination, which is the path that the user specified.
         return f"{error.filename2 or error.filename}: {error.strerror.lower()}"
     return describe(error)

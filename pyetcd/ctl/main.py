@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 # The status that shells report for a program killed by SIGINT
 INTERRUPTED: Final = 130
-# Commands that etcdctl 3 lacks. An abbreviation resolves to etcdctl's commands first.
+# Commands that etcdctl 3 lacks. If an abbreviation is ambiguous, etcdctl's commands take priority.
 _OWN: Final = frozenset(
     (
         *("backup", "cp", "diff", "doctor", "edit", "export", "history", "import", "mirror"),
@@ -44,7 +44,7 @@ class Program(GoGroup):
 
 
 class Root(Program):
-    """The commands of both APIs. The help lists the v2 commands in a separate section."""
+    """The root command that offers both APIs. Its help lists the v2 commands separately."""
 
     synonyms = synonyms.V3_COMMANDS
     unknown_command = Exit.BAD_ARGUMENTS
@@ -57,7 +57,7 @@ class Root(Program):
         return self._usual(names) if group is self else names
 
     def _usual(self, names: list[str]) -> list[str]:
-        """Keep only the names that etcdctl 3 also has, or all names if it has none of them."""
+        """Return the names that are also etcdctl 3 commands, or all names if none are."""
         modules = _COMMANDS.modules
         usual = [it for it in names if it not in _OWN and not modules.get(it, "").startswith("v2.")]
         return usual or names
@@ -65,7 +65,7 @@ class Root(Program):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find a command, and print a note on a terminal if it operates on v2 keys."""
+        """Find a command. If it operates on v2 keys and stderr is a terminal, print a note."""
         found = super().resolve_command(ctx, args)
         if _COMMANDS.modules.get(found[0] or "") == "v2.keys":
             if sys.stderr.isatty() and not ctx.resilient_parsing:
@@ -108,7 +108,7 @@ _COMMANDS: Final = Commands(V3, V2, SHARED)
     "pyetcdctl",
     cls=Root,
     commands=_COMMANDS,
-    # Otherwise click removes escape sequences from values that are written to a file or pipe.
+    # Without "color", click would strip escape sequences from values written to a file or pipe.
     context_settings={"help_option_names": ["-h", "--help"], "color": True},
 )
 @click.option(
@@ -189,7 +189,7 @@ pyetcdctl_v2: Final = GoGroup(
 
 def main() -> None:
     prepare_streams()
-    # The program may be installed as etcdctl, too.
+    # The program may also be installed under the name etcdctl.
     name = "etcdctl" if os.path.basename(sys.argv[0]) == "etcdctl" else "pyetcdctl"
     # Python decoded the arguments with the locale's encoding; reinterpret them as UTF-8.
     args = [os.fsencode(arg).decode(errors="surrogateescape") for arg in sys.argv[1:]]
@@ -216,12 +216,12 @@ def prepare_streams() -> None:
 
 
 def run(args: list[str], name: str = "pyetcdctl") -> int:
-    """Run one command line of pyetcdctl and return its exit code."""
+    """Run pyetcdctl with `args` and return the exit code."""
     return execute(pyetcdctl_v2 if is_v2_selected() else pyetcdctl, args, name)
 
 
 def execute(root: click.Group, args: list[str], name: str = "") -> int:
-    """Run one command line of a program and return its exit code."""
+    """Run the `root` command with `args`, print any error, and return the exit code."""
     name = name or root.name or ""
     try:
         code = root.main(args, prog_name=name, standalone_mode=False)

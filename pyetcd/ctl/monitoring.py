@@ -1,4 +1,4 @@
-"""The commands that print files for Prometheus and Grafana."""
+"""The `monitoring` commands, which print Prometheus alerting rules and a Grafana dashboard."""
 
 from importlib.resources import files
 from typing import Final

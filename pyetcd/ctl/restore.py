@@ -206,7 +206,7 @@ def _start_command(target: "Target", urls_map: UrlsMap) -> str:
 
 
 def _client_urls(urls_map: UrlsMap) -> dict[str, str]:
-    """Return a client URL for each member, using its host and usually its peer port minus one.
+    """Pick a client URL for each member: its peer host, usually with the peer port minus one.
 
     The result is deterministic, and members that share a machine get different ports.
     """
@@ -223,14 +223,14 @@ def _client_urls(urls_map: UrlsMap) -> dict[str, str]:
 
 
 def _listen_url(url: str) -> str:
-    """Return a URL to listen on, replacing a host name, which cannot be bound, with 0.0.0.0."""
+    """Return the listen URL for `url`. Host names cannot be bound, so they become 0.0.0.0."""
     host, port = address(url)
     is_name = host != "localhost" and re.search("[a-zA-Z]", host) and ":" not in host
     return f"{url.partition('://')[0]}://0.0.0.0:{port}" if is_name else url
 
 
 def _link_former_place(target: "Target") -> None:
-    """Link NAME.etcd inside the data directory to ".", because earlier releases restored to it."""
+    """Make DATA_DIR/NAME.etcd, the path that earlier releases restored to, a link to DATA_DIR."""
     try:
         (target.data_dir / f"{target.name}.etcd").symlink_to(".")
     except OSError:

@@ -36,7 +36,7 @@ class Failed(Exception):
 
 
 class Settings(NamedTuple):
-    """The global flags. If a flag is missing, the value comes from the environment."""
+    """The values of the global flags, with environment variables as the fallback."""
 
     debug: bool = False
     no_sync: bool = False
@@ -64,7 +64,7 @@ class Settings(NamedTuple):
     max_recv_bytes: int = 0
 
     async def find_endpoints(self, default: Sequence[str]) -> Sequence[str]:
-        """Return the endpoints, from DNS if a domain is given. Raises BadSetting."""
+        """Return the endpoints. Raises BadSetting if DNS discovery is enabled and fails."""
         if self.discovery_srv:
             from pyetcd.client.endpoints import Ranked
             from pyetcd.client.v2 import discover
@@ -76,7 +76,7 @@ class Settings(NamedTuple):
                 if url.startswith("http:"):
                     click.echo(f'ignoring discovered insecure endpoint "{url}"', err=True)
             return Ranked(url for url in urls if url.startswith("https:"))
-        # Tolerate a trailing comma left by a shell loop. An address without a host is local.
+        # Tolerate a trailing comma left by a shell loop. A missing host defaults to 127.0.0.1.
         given = [text.strip() for text in self.endpoints.split(",")]
         found = [f"127.0.0.1{text}" if text.startswith(":") else text for text in given if text]
         return found or default
@@ -115,7 +115,7 @@ class Settings(NamedTuple):
         return context if "https" in schemes or (user and schemes) else None
 
     def create_tls_context(self) -> "ssl.SSLContext":
-        """Return the TLS context for https endpoints. Raises BadSetting."""
+        """Build a TLS context from the flags. Raises BadSetting if the files are unusable."""
         import ssl
 
         from pyetcd.client.tls import tls_context
@@ -155,7 +155,7 @@ def ask_password(prompt: str) -> str:
 
 
 def read_line() -> str:
-    """Read one line from stdin, or "" at EOF, leaving the rest for other programs."""
+    """Read one line from stdin, leaving the rest for other programs. Return "" at EOF."""
     # Bypass sys.stdin, whose buffer would consume input beyond the first line.
     with open(sys.stdin.fileno(), "rb", buffering=0, closefd=False) as unbuffered:
         return unbuffered.readline().decode(errors="surrogateescape")

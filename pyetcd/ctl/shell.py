@@ -1,11 +1,11 @@
-"""Quotes names for the commands that pyetcdctl prints, so that no shell runs them as code."""
+"""Quotes names in the commands that pyetcdctl suggests, to prevent shell injection."""
 
 import re
 from typing import Final
 
 _PLAIN: Final = re.compile(r"[\w@%+:,./-][\w@%+=:,./-]*", re.ASCII)
-# Separates quotes and backslashes from the text between them. Backslashes are moved out of single
-# quotes because fish, unlike POSIX shells, interprets them there.
+# Splits a word into single quotes, backslashes and the text between them. Backslashes must stay
+# outside single quotes, because fish, unlike POSIX shells, treats them as escapes even there.
 _PIECES: Final = re.compile(r"(['\\])|[^'\\]+")
 _SPECIAL_IN_DOUBLE_QUOTES: Final = re.compile(r'["$`\\!]')
 

@@ -16,7 +16,7 @@ _EXIT_BASE: Final = 128
 
 @contextmanager
 def deferred_signals() -> Iterator[Callable[[], None]]:
-    """Defer signals, raising Failed when the yielded function is called or the block exits.
+    """Defer signals until the yielded function is called or the block exits, then raise Failed.
 
     A second Ctrl-C raises immediately. Other signals stay deferred even when repeated, because they
     are often sent twice.

@@ -89,7 +89,7 @@ def status(settings: Settings, location: str) -> None:
         if names:
             with Notes():
                 notes, more = archive.check_location(source, set(damaged), archived)
-            # Retention may have deleted a backup after it was listed.
+            # Ignore errors for backups that were deleted by retention after being listed.
             problems = [damaged[it] for it in archive.full_backups(source) if it in damaged] + more
             for note in notes:
                 click.echo(note, err=True)
@@ -125,7 +125,7 @@ COMMANDS: Final = (snapshot,)
 async def _save(settings: Settings, path: Path) -> tuple[str, bool]:
     """Save a backup from the first endpoint that can send one.
 
-    Returns the version of the server, and whether the cluster has a leader.
+    Returns the server's version and whether the cluster has a leader.
     """
     from pyetcd.maintenance import backup
     from pyetcd.maintenance.errors import BackupError

@@ -1,8 +1,8 @@
-"""Maps commands and flags of etcd 3 and other tools to those of pyetcdctl."""
+"""Suggestions for users who type a command or flag from another tool or API version."""
 
 from typing import Final
 
-# Maps a command, including its group, to the v2 command to suggest.
+# Maps an unknown command (including any group name) to the v2 command to suggest instead.
 V2_COMMANDS: Final = {
     **dict.fromkeys(("put", "write"), "set KEY VALUE"),
     **dict.fromkeys(("del", "delete", "remove", "unset"), "rm KEY"),
@@ -34,7 +34,7 @@ V2_COMMANDS: Final = {
     "role revoke-permission": "revoke",
 }
 
-# Maps a command, including its group, to the v3 command to suggest.
+# Maps an unknown command (including any group name) to the v3 command to suggest instead.
 V3_COMMANDS: Final = {
     **dict.fromkeys(("delete", "remove", "unset"), "del KEY"),
     **dict.fromkeys(("create", "add", "write"), "put KEY VALUE"),
@@ -52,7 +52,7 @@ V3_COMMANDS: Final = {
     "role remove": "delete",
 }
 
-# Maps a flag name to the flag or command to suggest, for v2 commands.
+# Maps an unknown flag on a v2 command to the flag or command to suggest instead.
 V2_FLAGS: Final = {
     "prefix": "ls --recursive KEY",
     "from-key": "ls --recursive KEY",
@@ -61,7 +61,7 @@ V2_FLAGS: Final = {
     "lease": "--ttl",
 }
 
-# Maps a flag name to the flag or command to suggest, for all other commands.
+# Maps an unknown flag on a non-v2 command to the flag or command to suggest instead.
 V3_FLAGS: Final = {
     "prefix": "get --prefix KEY",
     "from-key": "get --from-key KEY",

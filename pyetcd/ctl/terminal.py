@@ -10,7 +10,7 @@ _CONTROL: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
 class TerminalText(io.TextIOWrapper):
-    """A stream on which a stored value cannot manipulate what the user sees."""
+    """A stream that escapes control characters, so that values cannot manipulate the terminal."""
 
     def write(self, text: str, /) -> int:
         return super().write(_CONTROL.sub(_escape, text))

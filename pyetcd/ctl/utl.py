@@ -25,7 +25,7 @@ OLDEST_VERSION: Final = (3, 5)
 
 
 class Utility(Program):
-    """The commands of etcdutl."""
+    """The root command of etcdutl."""
 
     synonyms: ClassVar[Mapping[str, str]] = {
         "save": "etcdctl snapshot save",

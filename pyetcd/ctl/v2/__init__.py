@@ -1,4 +1,4 @@
 """The commands of etcdctl 2, built on `pyetcd.client.v2`.
 
-`connection` provides their client and maps errors to etcdctl 2's messages and exit codes.
+The `connection` module creates the client and maps errors to etcdctl 2's messages and exit codes.
 """

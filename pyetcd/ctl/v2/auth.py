@@ -45,7 +45,7 @@ def enable(settings: Settings) -> None:
 
 
 async def _are_guests_admitted(client: Client) -> bool:
-    """Return whether the guest role has full access, or will be created with it."""
+    """Return whether the guest role can write all keys, or will be created with that access."""
     try:
         return "/*" in (await client.auth.role("guest")).write
     except Refused as error:

@@ -40,9 +40,9 @@ def with_client(
 ) -> None:
     """Run an action with a client for the cluster.
 
-    `sync` replaces the endpoints with those that the members advertise. `limited` applies the total
-    timeout; without it, the action runs in an event loop. `failing` converts the action's
-    exceptions to Failed, and defaults to `server_error`.
+    If `sync` is true, the client switches to the endpoints that the members advertise. If `limited`
+    is true, the total timeout applies; otherwise the action runs in an asyncio event loop.
+    `failing` converts the action's exceptions to Failed, and defaults to `server_error`.
     """
 
     endpoints, user = _find(settings)
@@ -86,14 +86,14 @@ def client_command(
 ) -> Callable[[Callable[..., Awaitable[None]]], Any]:
     """Turn a coroutine into a member, user or role command; see `coroutine_command`.
 
-    `limited` applies the total timeout, which is too short for commands that prompt for a password.
+    Pass `limited=False` if the command prompts for a password, which may outlast the total timeout.
     """
     run = partial(with_client, limited=limited, failing=plain_error)
     return coroutine_command(usage, refuse(wrong), run)
 
 
 def _find(settings: Settings) -> tuple[Sequence[str], tuple[str, str]]:
-    """Return the endpoints and the credentials. Raises Failed."""
+    """Return the endpoints and credentials. Raises Failed if either cannot be determined."""
     # TLS flags apply to the default endpoints too.
     defaults = [it.replace("http:", f"{settings.default_scheme}:") for it in DEFAULT_ENDPOINTS]
     finding = settings.find_endpoints(defaults)
@@ -191,7 +191,7 @@ def describe(error: Exception) -> str:
 
 
 def error_text(error: Exception) -> str:
-    """Return an error as etcdctl prints it, with one line for each endpoint."""
+    """Format an error as etcdctl prints it. An Unavailable error gets one line per endpoint."""
     if isinstance(error, Unavailable):
         return "Error:  " + "\n".join(error.lines) + "\n\n"
     return f"Error:  {describe(error)}\n{_hint(error)}"

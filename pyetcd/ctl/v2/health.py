@@ -82,8 +82,8 @@ async def wait_healthy(settings: Settings, client: Client) -> None:
     looks: set[asyncio.Task[bool]] = set()
     try:
         while True:
-            # Start a new poll even if earlier ones are pending, since they may be stuck on a
-            # connection that a rebooted machine has forgotten.
+            # Start a new poll even if earlier ones are pending, since they may be stuck on a stale
+            # connection to a machine that has rebooted.
             looks.add(asyncio.create_task(look()))
             ended, looks = await asyncio.wait(
                 looks, timeout=LOOK_SECONDS, return_when=asyncio.FIRST_COMPLETED
@@ -102,7 +102,7 @@ async def list_members(settings: Settings, client: Client) -> Sequence[Member]:
     try:
         return await client.members.list()
     except NotEtcd:
-        # Don't prompt again. A password that was entered at the prompt is not available here.
+        # A password typed at the prompt is not saved, so connect anonymously rather than ask again.
         user = settings.find_user() if settings.has_password else ("", "")
         async with ClusterClient(settings, client.endpoints, user) as cluster:
             answer = await cluster.call(MemberListRequest(), MemberListResponse)

@@ -34,7 +34,7 @@ TTL_TEXT: Final = "seconds until the key expires"
 
 
 def _write_command(name: str, usage: str) -> Callable[[Callable[..., Awaitable[Event]]], Any]:
-    """Make a command that runs a write coroutine and prints the key, unless it is a directory."""
+    """Turn a write coroutine into a command that prints the result, except for directories."""
 
     def decorate(write: Callable[..., Awaitable[Event]]) -> Any:
         @raw_arguments(usage)
@@ -199,7 +199,7 @@ COMMANDS: Final = (get, set_, mk, update, rm, ls, mkdir, setdir, updatedir, rmdi
 
 
 def _on_key(settings: Settings, command: str, key: str, action: Action) -> None:
-    """Run an action. If the key is missing, mention whether it exists in the v3 API."""
+    """Run an action. If the key is not found but exists in the v3 API, print a note."""
 
     async def act(client: Client) -> None:
         try:

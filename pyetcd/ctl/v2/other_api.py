@@ -29,9 +29,9 @@ def v3_command(command: str, key: str) -> str:
 
 
 async def note_on_v3(settings: Settings, endpoints: Sequence[str], command: str, name: str) -> str:
-    """Return a note if the key of a v2 command exists in the v3 API, or else ""."""
+    """Return a note for the user if the key `name` exists in the v3 API, or "" otherwise."""
     path = "/" + name.strip("/")
-    # Don't prompt again. A password that was entered at the prompt is not available here.
+    # A password typed at the prompt is not saved, so connect anonymously rather than ask again.
     user = settings.find_user() if settings.has_password else ("", "")
     try:
         async with connect_directly(settings, endpoints, user) as cluster:

@@ -69,7 +69,7 @@ async def remove(client: Client, name: str) -> None:
 
 
 def _add_command(name: str, text: str, done: str) -> None:
-    """Register `grant` or `revoke`. `done` describes the state if there is nothing to change."""
+    """Register the `grant` or `revoke` command. `done` is "granted" or "revoked"."""
 
     @role.command(name, help=text)
     @string("--path", text="a key, or a prefix followed by *")

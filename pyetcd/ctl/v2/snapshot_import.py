@@ -28,17 +28,17 @@ from pyetcd.errors import EtcdError
 CLIENTS: Final = 10
 # Shorter TTLs are raised to this value, so that keys don't expire during the import.
 MIN_TTL_SECONDS: Final = 300
-# The expiration time of a key that does not expire.
+# The ExpireTime value that marks a key as never expiring
 PERMANENT: Final = "0001-01-01T00:00:00Z"
 
 
 class BadSnapshot(Exception):
-    """The file is damaged, or not a snapshot of etcd 0.4."""
+    """The file is damaged or is not an etcd 0.4 snapshot."""
 
 
 @dataclass(frozen=True, slots=True)
 class Copy:
-    """A key to set."""
+    """A key to copy from the snapshot into the cluster."""
 
     key: str
     value: str
@@ -86,7 +86,7 @@ COMMANDS: Final = (import_,)
 
 
 async def copy_keys(client: Client, source: Iterator[Copy]) -> None:
-    """Write the keys from an iterator that several concurrent calls share."""
+    """Write the keys from `source`, an iterator that is shared by concurrent workers."""
     for copy in source:
         click.echo(f"copying key: {copy.key}", err=True)
         ttl = copy.ttl

@@ -90,7 +90,7 @@ def _add_command(name: str, text: str) -> None:
         async def action(client: Client) -> None:
             if name == "grant":
                 for role in roles:
-                    # Check the role first: the server refuses to show a user with a missing role.
+                    # Check that the role exists; otherwise `user get` would fail after the grant.
                     await client.auth.role(role)
                 await client.auth.grant_user(user_name, roles)
             else:

@@ -107,6 +107,6 @@ async def _wait(program: list[str], process: asyncio.subprocess.Process) -> None
 
 
 def run_until_interrupt(settings: Settings, action: Action) -> None:
-    """Run an action without a timeout until Ctrl-C, which exits with status 0."""
+    """Run an action with no timeout, treating Ctrl-C as a successful exit."""
     with suppress(KeyboardInterrupt):
         with_client(settings, action, limited=False)

@@ -7,7 +7,7 @@ from pyetcd.ctl.v3.connection import bad_arguments
 from pyetcd.ctl.v3.output import quoted
 from pyetcd.v3.messages.message import INT64, UINT64
 
-# Integer syntax by base. It is stricter than `int`, which accepts whitespace, underscores and 0x.
+# Integer patterns by base. Unlike `int`, they reject whitespace, underscores and a 0x prefix.
 _INTEGERS: Final = {10: r"[+-]?[0-9]+", 16: r"[+-]?[0-9a-fA-F]+"}
 
 
@@ -39,7 +39,7 @@ def selected(
 ) -> tuple[bytes, bytes]:
     """Return the range for a single key, a prefix, or all keys from a key onward."""
     if from_key or (prefix and not key):
-        # There is no empty key, so the range of all keys starts at a zero byte.
+        # Keys cannot be empty, so a range that covers all keys starts at a zero byte.
         return key or b"\0", b"\0"
     if not prefix:
         return key, end

@@ -137,7 +137,7 @@ def passwd(settings: Settings, name: str, interactive: bool) -> None:
 
 
 def _new_password(name: str, interactive: bool) -> str:
-    """Read a new password. If `interactive` is true, ask for it twice. Raises Failed."""
+    """Read a new password, twice if `interactive` is true. Raises Failed on invalid input."""
     if not interactive:
         line = read_line()
         if not line:
@@ -302,7 +302,7 @@ COMMANDS: Final = (auth, user, role)
 
 
 def _permitted(keys: tuple[str, ...], prefix: bool, from_key: bool) -> tuple[bytes, bytes]:
-    """Return the key range of a permission. Raises Failed."""
+    """Return the key range that a permission covers. Raises Failed if the arguments conflict."""
     if len(keys) == 2 and (prefix or from_key):
         flag = "--prefix" if prefix else "--from-key"
         raise bad_arguments(f"unexpected endkey argument with {flag} flag")

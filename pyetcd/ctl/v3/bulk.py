@@ -25,7 +25,7 @@ from pyetcd.v3.messages.kv import KeyValue
 
 
 class Planned(NamedTuple):
-    """The planned change to one key. None stands for a missing key."""
+    """A planned change to one key. `before` is None for a create; `after` is None for a delete."""
 
     key: bytes
     before: KeyValue | None
@@ -41,14 +41,14 @@ class _Scope(NamedTuple):
 
 @dataclass
 class Batch:
-    """The changes of one transaction."""
+    """The operations and conditions that make up one transaction."""
 
     puts: list[rpc.PutRequest]
     deletions: list[rpc.DeleteRangeRequest] = field(default_factory=list)
     conditions: list[rpc.Compare] = field(default_factory=list)
 
     def operations(self, *, with_values: bool = True) -> list[rpc.RequestOp]:
-        """Return the operations. Without `with_values`, the puts are reduced to their keys."""
+        """Return the operations. If `with_values` is false, the puts contain only their keys."""
         puts = self.puts if with_values else [rpc.PutRequest(it.key) for it in self.puts]
         return [
             *(rpc.RequestOp(request_put=it) for it in puts),
@@ -133,7 +133,7 @@ def _may_be_applied(error: BaseException) -> bool:
 
 
 def common_folder(keys: Sequence[bytes]) -> bytes:
-    """Return the deepest folder that contains all keys, or b""."""
+    """Return the deepest folder that contains all the keys, or b"" if there is none."""
     common = _common_prefix(keys)
     return common[: common.rfind(b"/") + 1]
 
@@ -144,7 +144,7 @@ def _common_prefix(keys: Sequence[bytes]) -> bytes:
 
 
 async def _validate(cluster: ClusterClient, batches: Sequence[Batch]) -> None:
-    """Have the cluster check sizes and permissions, so that a change does not stop halfway.
+    """Have the cluster check sizes and permissions up front, to avoid failing halfway through.
 
     Each batch is sent with a condition that is never true. This works because members validate a
     transaction before they evaluate its condition.
@@ -168,7 +168,7 @@ def _size(put: rpc.PutRequest) -> int:
 
 
 async def _has_undo(cluster: ClusterClient, key: bytes, revision: int) -> bool:
-    """Return False if the server is etcd, or a release without `revert --only`."""
+    """Return whether the server supports `revert --only`, which etcd and older releases lack."""
     try:
         await cluster.call(RevertRequest(key, dry_run=True, only=[revision]), RevertResponse)
     except (ClientError, TimeoutError) as error:
@@ -177,7 +177,7 @@ async def _has_undo(cluster: ClusterClient, key: bytes, revision: int) -> bool:
 
 
 async def _undo_scopes(cluster: ClusterClient, batches: Sequence[Batch]) -> list[_Scope]:
-    """Return the keys or prefixes to revert in order to undo the batches, one per command."""
+    """Return the keys or prefixes that an undo must revert, one for each undo command."""
     written = [put.key for batch in batches for put in batch.puts]
     # The bounds of the deleted ranges. Each range end is its last key plus a zero byte.
     deleted = [key for it in batches for d in it.deletions for key in (d.key, d.range_end[:-1])]
@@ -187,8 +187,8 @@ async def _undo_scopes(cluster: ClusterClient, batches: Sequence[Batch]) -> list
         return [scope._replace(name=common_folder([scope.name])) if scope.is_prefix else scope]
     if deleted and not await _is_denied(cluster, scope.name):
         return [scope]
-    # If the user lacks permission for a common prefix, split it into longer prefixes. List the old
-    # names first, because revert keeps a key's new name until its old name is restored.
+    # If the user lacks permission for a common prefix, split it into longer prefixes. List a move's
+    # source first, because revert won't delete a renamed key until its old name is restored.
     scopes = [_scope(deleted)] if deleted else []
     pending = [sorted(written)]
     while pending:

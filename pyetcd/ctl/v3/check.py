@@ -22,7 +22,7 @@ from pyetcd.ctl.v3.output import quoted
 
 # The request timeout, which is long because deleting or compacting many keys is slow.
 _TIMEOUT_SECONDS: Final = 60
-# If pyetcdctl uses more than this share of a CPU core, the cluster may be faster than measured.
+# The fraction of a CPU core above which pyetcdctl itself is reported as the bottleneck
 _BUSY: Final = 0.8
 _MEMORY: Final = re.compile(rb"^process_resident_memory_bytes (\S+)", re.MULTILINE)
 
@@ -49,7 +49,7 @@ _LONG_NAMES: Final = {"small": "s", "medium": "m", "large": "l", "xLarge": "xl"}
 @dataclass(slots=True)
 class Writes:
     total_seconds: float = 0
-    # CPU time of pyetcdctl
+    # The CPU time that pyetcdctl itself used
     cpu_seconds: float = 0
     # The latency of each successful write
     seconds: list[float] = field(default_factory=list)

@@ -232,7 +232,7 @@ async def disarm(cluster: ClusterClient) -> None:
     """Disarm all alarms."""
     active = (await cluster.execute(maintenance.AlarmRequest())).alarms
     ended = maintenance.AlarmResponse()
-    # Each request disarms only the alarm that it names.
+    # A request can disarm only one alarm, so send a separate request for each.
     for each in active:
         request = maintenance.AlarmRequest(AlarmAction.DEACTIVATE, each.memberID, each.alarm)
         answer = await cluster.execute(request)

@@ -24,9 +24,9 @@ from pyetcd.version import major_minor
 log = logging.getLogger(__name__)
 
 MAX_ID: Final = 2**64 - 1
-# The largest ID that survives as a JSON number in JavaScript, and in jq before 1.7
+# The largest ID that JavaScript, and jq before 1.7, can read from JSON without losing precision
 MAX_EXACT_ID: Final = 2**53 - 1
-# The limit on removed members. Their IDs are kept forever, and this many need about 30 MB.
+# The maximum number of removed members. Their IDs are kept forever; this many take about 30 MB.
 MAX_REMOVED: Final = 100_000
 
 
@@ -112,7 +112,7 @@ class Member(NamedTuple):
     name: str
     # Sorted, and never empty.
     peer_urls: Urls
-    # Empty until the member publishes them.
+    # Empty until the member starts and publishes its client URLs.
     client_urls: Urls = ()
     # The highest command version that the member understands; 0 until it is published.
     command_version: int = 0
@@ -158,7 +158,7 @@ class Member(NamedTuple):
 
     @staticmethod
     def decode(value: object) -> "Member":
-        """Rebuild a member from the result of `encode`. Raises BadMembers."""
+        """Rebuild a member from the result of `encode`. Raises BadMembers if it is malformed."""
         match value:
             case [
                 int(member),
@@ -191,16 +191,16 @@ class Membership:
     id: int
     members: dict[int, Member] = field(default_factory=dict)
     removed: set[int] = field(default_factory=set)
-    # The etcd version in `/version`, such as "2.3.0"; None until a leader sets it.
+    # The etcd version that `/version` reports, such as "2.3.0"; None until a leader sets it.
     version: str | None = None
-    # Commands up to this version may be proposed. It decreases when a member is rolled back, but
-    # never below a version that has been used.
+    # The highest command version that may be proposed. It decreases when a member is downgraded,
+    # but never below a version that has already been used.
     command_version: int = 1
-    # None until a command above `UNRECORDED_VERSION` is applied
+    # The first use of the highest command version, or None until one exceeds `UNRECORDED_VERSION`.
     used_feature: UsedFeature | None = None
-    # For display only, so not in snapshots: the names of the members removed since startup.
+    # The names of members removed since startup. For display only, so not saved in snapshots.
     former_names: dict[int, str] = field(default_factory=dict, compare=False)
-    # Also for display only: the replacements since startup, from the new ID to the lost ID.
+    # Maps new IDs to old IDs for the members replaced since startup. For display only.
     replaced: dict[int, int] = field(default_factory=dict, compare=False)
 
     @staticmethod
@@ -241,14 +241,14 @@ class Membership:
         return b"[%b]\n" % b",".join(m.peer_json() for m in self.in_order())
 
     def add(self, member: Member) -> None:
-        """Add a member. Raises MembershipError."""
+        """Add a member. Raises MembershipError if its ID or a peer URL is already taken."""
         self._check_is_new(member.id, member.peer_urls)
         self.members[member.id] = member
         kind = "learner" if member.is_learner else "member"
         log.log(NOTICE, "added %s %x %s to cluster %x", kind, member.id, _go(member), self.id)
 
     def add_learner(self, member_id: int, peer_urls: Urls, max_learners: int) -> Member:
-        """Add a learner and return it. Raises MembershipError."""
+        """Add a learner and return it. Raises MembershipError on a conflict or at the limit."""
         learner = Member(member_id, "", peer_urls, is_learner=True)
         self._check_is_new(member_id, peer_urls)
         if sum(member.is_learner for member in self.members.values()) >= max_learners:
@@ -257,7 +257,7 @@ class Membership:
         return learner
 
     def promote(self, member: int) -> None:
-        """Turn a learner into a voting member. Raises MembershipError."""
+        """Turn a learner into a voter. Raises MembershipError if `member` is not a learner."""
         self._check_is_member(member)
         if not self.members[member].is_learner:
             raise NotLearner(member)
@@ -265,7 +265,7 @@ class Membership:
         log.log(NOTICE, "promoted member %x in cluster %x", member, self.id)
 
     def remove(self, member: int) -> None:
-        """Remove a member permanently. Raises MembershipError."""
+        """Remove a member permanently. Raises MembershipError if there is no such member."""
         self._check_is_member(member)
         self.former_names[member] = self.members.pop(member).name
         self.removed.add(member)
@@ -275,7 +275,7 @@ class Membership:
     def replace(self, replaced: int, new_id: int, command_version: int) -> Member:
         """Remove a member that has lost its data, and return the learner that takes its place.
 
-        Raises MembershipError.
+        Raises MembershipError if `replaced` is not a member or `new_id` is already taken.
         """
         self._check_is_member(replaced)
         old = self.members[replaced]
@@ -298,7 +298,7 @@ class Membership:
         return learner
 
     def update(self, member: int, peer_urls: Urls) -> None:
-        """Replace a member's peer URLs without changing its ID. Raises MembershipError."""
+        """Replace a member's peer URLs. Raises MembershipError if the change is invalid."""
         self._check_is_member(member)
         self._check_urls_are_free(member, peer_urls)
         changed = self.members[member]._replace(peer_urls=peer_urls)
@@ -365,7 +365,7 @@ class Membership:
 
     @staticmethod
     def decode(value: object) -> "Membership":
-        """Rebuild a membership from the result of `encode`. Raises BadMembers."""
+        """Rebuild a membership from the result of `encode`. Raises BadMembers if malformed."""
         match value:
             case [int() as cluster, str() as version, int() as commands, [*members], [*removed]]:
                 decoded = [Member.decode(member) for member in members]
@@ -414,8 +414,8 @@ def member_id(peer_urls: Iterable[str], token: str, *, added_at_seconds: int | N
     """Compute a member's ID.
 
     For a member added to a running cluster, the hash includes the Unix time, so a machine that is
-    removed and added again becomes a new member. Only the proposer computes such an ID, so it can
-    be truncated to `MAX_EXACT_ID`. Initial IDs stay whole, since all releases must agree on them.
+    removed and added again becomes a new member. Only the proposer computes that ID, so it can be
+    truncated to `MAX_EXACT_ID`. Initial IDs keep all 64 bits, as all releases must agree on them.
     """
     text = "".join(sorted(peer_urls)) + token
     if added_at_seconds is not None:
@@ -430,7 +430,7 @@ def cluster_id(member_ids: Iterable[int]) -> int:
 
 
 def members_from_peer_json(body: bytes) -> list[Member]:
-    """Parse the body of a peer's `/members` response. Raises BadMembers."""
+    """Parse the body of a peer's `/members` response. Raises BadMembers if it is malformed."""
     try:
         parsed = json.loads(body)
     except (ValueError, RecursionError) as error:

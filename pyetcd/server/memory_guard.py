@@ -5,8 +5,8 @@ The top quarter of the limit is headroom. The process, its data and its history 
     | process | data and history | connections | history | slack | requests being processed |
                                  ^ ceiling: 1/2      1/8     1/8    1/4 of the headroom
 
-The quota charges a key little more than its size, which is accurate for large values. Small keys
-need up to 50% more, and so can a fragmented heap. Rather than always assume the worst case, the
+The quota counts each key at slightly more than its size, which is accurate for large values. Small
+keys or a fragmented heap can need up to 50% more. Rather than always assume the worst case, the
 guard measures the process whenever the data has grown. If the process has reached the ceiling, the
 budgets are capped at what the member currently holds. Only writes trigger this check, and it
 excludes connection memory, so readers cannot lower the quota.
@@ -25,10 +25,10 @@ from pyetcd.system.memory import anonymous_memory, release_free_memory
 log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 2.0
-# The minimum headroom, capped at half of the limit. Small containers get large requests too.
+# The minimum headroom, because even small containers get large requests. Capped at half the limit.
 MIN_HEADROOM_BYTES: Final = 64 << 20
-# The memory set aside for the process itself. Slightly less than an empty member needs, so that the
-# plan never refuses data that would fit.
+# The memory set aside for the process itself. This is slightly less than an empty member needs, so
+# that the plan never rejects data that would fit.
 PROCESS_BYTES: Final = 24 << 20
 # The process is measured whenever data and history have grown by this much.
 MEASURED_BYTES: Final = 1 << 20
@@ -41,7 +41,7 @@ class Plan(NamedTuple):
     ceiling: int
     # The part of the ceiling that is available to data and history
     capacity: int
-    # The history's extra allowance above the ceiling, and also the size of its slack
+    # How far the history may exceed the ceiling, and also the cap on `StateBudget.slack`
     margin: int
     # The memory guaranteed to connections, even if the data has reached the ceiling
     connections: int
@@ -72,11 +72,11 @@ class MemoryGuard:
         self._read_limit = read_limit
         self._measure = measure
         self._plan = plan_for(UNLIMITED)
-        # The planned capacity, or less if the data was measured to use more memory than estimated
+        # The bytes available to data and history. Lower than planned if they outgrow the estimate.
         self._capacity = UNLIMITED
         # The memory usage at which the capacity will next be lowered
         self._mark = UNLIMITED
-        # The lowest size of data and history since the process was last measured
+        # The smallest combined size of data and history since the process was last measured
         self._measured_at = 0
         # The peak size of data and history since `_recover` last returned memory to the kernel
         self._largest = 0
@@ -130,7 +130,7 @@ class MemoryGuard:
         self._connections.resize(self._connection_limit(max(self._plan.ceiling - own_memory, 0)))
 
     def _connection_limit(self, unused: int) -> int:
-        """Return the connection budget, which borrows half of the unused memory."""
+        """Return the connection budget, which includes half of the `unused` memory."""
         config = self._config
         if config.is_connection_quota_given:
             return config.connection_quota_bytes
@@ -140,7 +140,7 @@ class MemoryGuard:
     # ----------------------------------------------------------------------------- measurements
 
     def _own_memory(self) -> int:
-        """Return the memory that the process needs during a snapshot, excluding connections."""
+        """Return the memory the process would use during a snapshot, excluding connections."""
         copied = sum(state.copied_size for state in self._server.applier.states)
         return self._measure() - self._connections.used + copied
 
@@ -180,7 +180,7 @@ class MemoryGuard:
     def _on_timer(self) -> None:
         self._server.call_later(CHECK_SECONDS, self._on_timer)
         if not self._measure():
-            return  # The process is out of file descriptors, so it cannot read the limit either.
+            return  # Probably out of file descriptors, in which case the limit is unreadable too.
         self._follow_limit()
         if self._budget.memory_limit != UNLIMITED:
             if self._capacity < self._plan.capacity:
@@ -189,7 +189,7 @@ class MemoryGuard:
         self._budget.update()
 
     def _recover(self) -> None:
-        """Raise a lowered capacity by the memory that has become free."""
+        """Raise a previously lowered capacity to make use of memory that has been freed."""
         budget, plan = self._budget, self._plan
         total = budget.size + budget.history_size
         # Releasing memory blocks the event loop, so do it only when it is likely to help.

@@ -16,7 +16,7 @@ from pyetcd.server.waiters import Done, Result
 
 
 class PermissionChanges:
-    """Proposes this member's user and role changes for one API."""
+    """Proposes changes to one API's users and roles, and retries them one at a time."""
 
     def __init__(self, server: MemberServer) -> None:
         self._server = server
@@ -48,6 +48,6 @@ class PermissionChanges:
         # If the cluster is unresponsive, start the remaining retries together, so that they do not
         # time out one after another.
         waits = not isinstance(result, RaftInternal)
-        # Deferred, so that writes invalidated by this change are retried before the next change.
+        # Defer the next change, so that any writes invalidated by this change are retried first.
         self._server.call_later(0, partial(self._continue, waits=waits))
         done(result)

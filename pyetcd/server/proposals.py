@@ -13,8 +13,8 @@ applied:
   applied never will be.
 
 The retry has a new request ID, so a late rejection of the original does not affect it. A member
-that installs a snapshot from the leader cannot tell which proposals it contains. Those requests
-time out, which tells their clients that the outcome is unknown.
+that installs a snapshot from the leader cannot tell which proposals the snapshot includes. Those
+requests time out, which tells their clients that the outcome is unknown.
 
 A proposal is never retried after its deadline or after its client has disconnected. Otherwise, a
 write could take effect long after its client was told that it failed.
@@ -54,18 +54,18 @@ from raft import (
 log = logging.getLogger(__name__)
 
 SWEEP_SECONDS: Final = 0.25
-# How long requests wait on a member that has lost its quorum. Longer than an election takes.
+# How long requests wait on a member that has lost its quorum. Long enough to cover an election.
 PATIENCE_SECONDS: Final = 3.0
 # Proposals that never reached a log are retried at this interval until they time out.
 RETRY_SECONDS: Final = 0.05
-# How many bytes of proposals are kept for disconnected clients, which no memory budget covers. They
-# are kept at all because a client that has only half-closed can still read its result.
+# The maximum total size of proposals kept for disconnected clients, which no memory budget covers.
+# Some are kept because a client that has only half-closed its connection can still read a result.
 MAX_ABANDONED_BYTES: Final = 16 << 20
 
-# How many timed-out reads Raft may still hold. Further reads are not sent to Raft, and time out.
+# How many timed-out reads may be pending in Raft. Beyond that, new reads are left to time out.
 MAX_ABANDONED_READS: Final = 100_000
 
-# The overhead that a proposal reserves on top of its data: enough for a lease or a key
+# The bytes that a proposal reserves in addition to its data, enough to store a lease or a key
 _PROPOSAL_BYTES: Final = 600
 
 # A deadline that is never reached
@@ -134,7 +134,7 @@ class Pending:
         self.slow = SlowRequests(waiters, self._readers, node, self._ids, wall_clock, slow_seconds)
         self._sweep_timer: asyncio.TimerHandle | None = None
         self._retry_timer: asyncio.TimerHandle | None = None
-        # The error for all further requests once the member has failed, been removed or stopped
+        # The error returned to every request once the member has failed, stopped or been removed
         self._ended: RaftInternal | None = None
 
     def start(self) -> None:
@@ -180,8 +180,8 @@ class Pending:
     ) -> None:
         """Propose a command; see `MemberServer.propose`.
 
-        `last_sweep` is the original deadline if this is a retry. With `may_wait`, a client's
-        command is held back until the budget admits it.
+        `last_sweep` is the original deadline if this is a retry. If `may_wait` is true, a client's
+        command is held back until the budget has room for it.
         """
         if self._ended is not None:
             self._loop.call_soon(done, self._ended)
@@ -209,7 +209,7 @@ class Pending:
     def read_index(
         self, done: ReadDone, client: Client | None = None, request: object = None
     ) -> None:
-        """Call `done` once every write that any member has acknowledged is applied here.
+        """Call `done` once this member has applied every write acknowledged by any member.
 
         `client` and `request` are recorded if the read is slow.
         """
@@ -226,7 +226,7 @@ class Pending:
         except Stopped:
             pass  # `end` will fail the read shortly.
 
-    # ---------------------------------------------------------------------- events of the log
+    # ------------------------------------------------------------------------------ log events
 
     def on_rejected(self, rejected: Rejected) -> None:
         """Retry a proposal that the leader rejected, or fail it if a retry cannot help."""
@@ -260,7 +260,7 @@ class Pending:
                 self._start(proposal)
 
     def on_restored(self) -> None:
-        """Rule out retries of the proposals in flight, which the snapshot may already contain."""
+        """Prevent retries of in-flight proposals, since the new snapshot may include them."""
         for proposal in self._waiters.values():
             if proposal.place is Place.PROPOSED:
                 proposal.place = Place.UNKNOWN
@@ -272,7 +272,7 @@ class Pending:
         elif self._retry_timer is not None:
             self._retry()
 
-    # ---------------------------------------------------------------------------------- inside
+    # ------------------------------------------------------------------------------- internals
 
     def _reserve_and_start(self, proposal: Proposal) -> None:
         self._start(proposal)
@@ -317,7 +317,7 @@ class Pending:
     def _drop(self, proposal: Proposal, reason: str) -> None:
         """Retry or fail a proposal that did not reach any log."""
         if reason == NO_ROOM:
-            # If this member's disk has space, then several other disks are full, because a single
+            # If this member's disk has space, several other disks must be full, because a single
             # full disk would not block writes.
             is_own = self._node.core.disk_full
             owner = f"member {self._member_id:x}" if is_own else "too many members"
@@ -392,7 +392,7 @@ class Pending:
             self._refuse_unsent()
 
     def _drop_abandoned(self) -> None:
-        """Free the proposals of disconnected clients, which pile up while nothing commits."""
+        """Drop disconnected clients' proposals, which would pile up while nothing commits."""
         size = 0
         for proposal in list(self._waiters.values()):
             if proposal.place is Place.QUEUED:
@@ -424,7 +424,7 @@ class Pending:
             pass  # The handler had already responded, or hit the same bug again.
 
     def _timed(self, done: Done) -> Done:
-        """Wrap `done` to measure this proposal's latency, as the only sample of this sweep."""
+        """Wrap `done` to measure the proposal's latency. One proposal is timed per sweep."""
         self._sample_due = False
         started = time.perf_counter()
 
@@ -436,7 +436,7 @@ class Pending:
 
 
 def _client_has_left() -> RaftInternal:
-    """Return the error for a disconnected client, which may still read it after a half-close."""
+    """Return the error for a disconnected client. A half-closed client can still receive it."""
     return RaftInternal("etcdserver: the client has left before a leader could execute the request")
 
 

@@ -1,8 +1,8 @@
-"""The interface between both APIs' stores and responses that stream a point-in-time view.
+"""Lets the v2 and v3 stores interrupt responses that stream a point-in-time view.
 
-Such a response pins old data in memory until its client has read it, so a store can interrupt it.
-The most expendable readers are interrupted first: stalled clients as soon as they delay a write,
-then the member's own backup, and only then clients that are making progress.
+A streaming response pins old data in memory until its client has read it, which can delay writes.
+Stalled clients are interrupted first, as soon as they delay a write. The member's own backup comes
+next, and clients that are making progress come last.
 """
 
 from collections.abc import Callable
@@ -12,8 +12,8 @@ from typing import Final, Protocol, TypeAlias
 BACKUP_SECONDS: Final = 3.0
 PACING_SECONDS: Final = 30.0
 
-# Asks a reader to stop. The arguments are one of the reasons below, logged as "client, which ...",
-# and the seconds for which writes have been delayed (infinity if the reader must stop).
+# A callback that asks a reader to stop. It receives one of the reasons below, which is logged after
+# "client, which", and how many seconds writes have been delayed (infinity if the reader must stop).
 Interrupt: TypeAlias = Callable[[str, float], None]
 KEEPS_HISTORY: Final = "keeps more history in memory than its budget allows"
 KEEPS_REPLACED_KEYS: Final = "reads keys that a snapshot from the leader is replacing"
@@ -31,5 +31,5 @@ class PastReader(Protocol):
         """Tell the store that the response is finished. Further calls have no effect."""
 
 
-# Registers a response as a reader of a store's current state
+# A function that registers a response as a reader of the store's current state
 AddReader: TypeAlias = Callable[[Interrupt], PastReader]

@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 # How long a request waits for readiness: less than most client timeouts, so clients see the reason.
 PATIENCE_SECONDS: Final = 3.0
-# How often the reason for having no leader is logged.
+# How often to repeat the warning that explains why there is no leader.
 COMPLAINT_SECONDS: Final = 30.0
 
 
@@ -55,9 +55,9 @@ class Readiness:
         self._cluster = cluster
         self._loop = asyncio.get_running_loop()
         self._waiting: list[ReadDone] = []
-        # The reason why each peer rejects this member's connections, by peer ID
+        # Why each peer rejects this member's connections, by peer ID
         self._rejections: dict[int, str] = {}
-        # The error for all requests once PATIENCE_SECONDS have passed
+        # The error returned to requests while the member is not ready, set after PATIENCE_SECONDS
         self._refusal: RaftInternal | None = None
         self._has_ended = False
         # The timer for `_lose_patience`
@@ -113,7 +113,7 @@ class Readiness:
         self._rejections.pop(peer_id, None)
 
     def on_leader(self, leader: int) -> None:
-        """Track the leader (0 for none), and log the reason if the member stays without one."""
+        """Record the new leader (0 for none). If there is still none after a while, log why."""
         if leader:
             self._stop_complaining()
         elif self._complaint is None and not self._has_ended:
@@ -164,7 +164,7 @@ class Readiness:
         self._timer = self._loop.call_later(PATIENCE_SECONDS, self._lose_patience)
 
     def _missing(self) -> str:
-        """Describe what this member is waiting for, naming unreachable or rejecting peers."""
+        """Describe what this member is waiting for, naming the peers responsible, if any."""
         leader = self._node.leadership.leader
         if leader and self._node.core.disk_full:
             return "its disk has no space for the entries that it has missed; free some (see df)"

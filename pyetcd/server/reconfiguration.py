@@ -30,7 +30,7 @@ def check_change(change: MemberChange, members: Iterable[Member], connected: Set
     connected = connected & voters
     match change:
         case AddMember() | AddLearner() if len(voters) == 1:
-            pass  # Recovery rebuilds a cluster by adding members to its sole survivor.
+            pass  # Always allowed, because recovery rebuilds a cluster from a single member.
         case AddMember(member_id):
             _require_started(len(started), len(voters) + 1, member_id)
             _require_connected(len(connected), len(voters) + 1, member_id)

@@ -2,10 +2,10 @@
 
 from typing import Final
 
-# The reason with which a member rejects a peer from another cluster
+# The reason that a member gives when it rejects a peer from another cluster
 CLUSTER_MISMATCH: Final = "cluster ID mismatch"
 
-# Advice, keyed by the start of the rejection message in `raft.transport`
+# Advice for the operator, keyed by a substring of the rejection message from `raft.transport`
 _FLAGS: Final = {
     CLUSTER_MISMATCH: (
         "--initial-cluster and --initial-cluster-token must be the same on all members, and"
@@ -25,8 +25,8 @@ _PEER_URLS: Final = (
 def name_flags(refusal: str, *, is_list_of_flags: bool) -> str:
     """Return advice on which flags to correct, or "" if there is none.
 
-    `is_list_of_flags` is whether the membership still comes from `--initial-cluster`. Otherwise, an
-    ID mismatch only means that a lagging member has dialed a peer that has since been replaced.
+    `is_list_of_flags` is true while the membership still comes from `--initial-cluster`. Later on,
+    an ID mismatch only means that a lagging member dialed a peer that has since been replaced.
     """
     if _ID_MISMATCH in refusal:
         return _PEER_URLS if is_list_of_flags else ""

@@ -8,9 +8,9 @@ from pyetcd.server.interfaces import Peers, RaftNode
 
 log = logging.getLogger(__name__)
 
-# A removed member keeps running for at least this long, and until a peer knows of the removal.
+# How long a removed member keeps running. Extended until a peer knows of the removal.
 REMOVAL_SECONDS: Final = 1.0
-# Requests that have no result this long after the removal will never get one.
+# How long a removed member waits for in-flight requests before failing them.
 LAST_RESULTS_SECONDS: Final = 0.1
 
 _REMOVED: Final = "the member has been permanently removed from the cluster"
@@ -59,7 +59,7 @@ class Removal:
         self.begin()
 
     def _shut_down_if_known(self) -> None:
-        """Shut down if another member knows that the removal is committed.
+        """Shut down if another member knows that the removal is committed, or else check again.
 
         If this member was the leader, it may be the only one that knows. The remaining members may
         then be unable to elect a leader until they learn the commit index from this member's

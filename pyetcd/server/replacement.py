@@ -1,4 +1,4 @@
-"""Replaces a member that has lost its data, with `--initial-cluster-state=auto`.
+"""Replaces a member that has lost its data, if `--initial-cluster-state=auto` is set.
 
 The member starts with an empty directory and a new ID, and asks the leader to replace its previous
 ID. One log entry removes the old ID and adds the new one as a learner, which copies the data and
@@ -12,22 +12,22 @@ No acknowledged write is lost in any of these scenarios:
   one change through joint consensus.
 - **The new member also loses its disk.** It is replaced like the old one. Until its log exists, its
   ID is only stored in a file and has not been used in any message.
-- **A copy of the directory brings that file back.** A saved ID is reused only if all members
-  respond and none has started operating. Otherwise, the member generates another.
+- **That file is restored from an old copy.** A saved ID is reused only if all members confirm that
+  the cluster has never had a quorum. Otherwise, the member generates a new ID.
 - **`member add` has already assigned an ID.** The member still generates its own, because that ID
   may have voted. The exception is the second voter, without which nothing can be committed.
 - **Two members have lost their disks.** Each change needs a quorum of the current voters, so a
   cluster of three does nothing, and a cluster of five replaces both.
-- **The old member is still running.** The leader is connected to it and rejects the request. If
-  only the leader cannot reach it, it is removed, and can then neither commit nor confirm a read.
-- **A member that is cut off has a stale member list.** The new member asks each member about the
-  entry in that member's own list, so the leader's list decides.
-- **All members are empty.** One of them bootstraps the cluster, once it has seen all the others
-  empty and without a competing claim for three consecutive seconds (`bootstrap/founding.py`).
+- **The old member is still running.** The leader rejects the request while connected to it.
+  Otherwise, the old member is removed, and can then neither commit a write nor confirm a read.
+- **A member that is cut off has a stale member list.** The new member asks each member to replace
+  the ID in that member's own list. Only the leader can accept, so stale lists have no effect.
+- **All members are empty.** One of them bootstraps the cluster after three consecutive seconds in
+  which all the others are empty and none claims that role (`bootstrap/founding.py`).
 - **Members see different backups.** Only the member with the most recent backups restores them, and
   the others receive its snapshot through Raft.
-- **A directory is corrupt or outdated.** The member is replaced as if it were empty, but counts as
-  having data in the decision to bootstrap. An old copy is marked on disk, so it never votes again.
+- **A directory is corrupt or outdated.** The member is replaced as if it were empty, but still
+  prevents a bootstrap. An outdated copy is marked on disk, so that it never votes again.
 - **A member with data is not in `--initial-cluster`.** It dials its former peers, and an empty
   member that has been dialed does not bootstrap. A partition can defeat this, so a second cluster
   stops when the first one reaches it (`bootstrap/succession.py`).
@@ -48,7 +48,7 @@ from pyetcd.server.waiters import Done, Result
 
 log = logging.getLogger(__name__)
 
-# The prefixes of a response. LATER and REFUSED are followed by a reason.
+# Prefixes of the responses to a replacement request. LATER and REFUSED are followed by a reason.
 ACCEPTED: Final = "accepted"
 LATER: Final = "later: "
 REFUSED: Final = "refused: "
@@ -95,7 +95,7 @@ def hash_token(token: str) -> int:
 
 
 class LocalMember(Protocol):
-    """The part of `MemberServer` that a replacement uses, on the leader and on the learner."""
+    """The part of `MemberServer` that the leader and the learner use during a replacement."""
 
     config: Config
     member_id: int
@@ -122,7 +122,7 @@ class Replacements:
 
     def __init__(self, server: LocalMember) -> None:
         self._server = server
-        # The ID of the new member whose change is in flight, or 0
+        # The new member's ID while a replacement is in flight, or 0
         self._adding = 0
         # Why the last change was rejected; cleared after RETRY_SECONDS
         self._problem = ""
@@ -185,7 +185,7 @@ class Replacements:
 
 
 def request_promotion(server: LocalMember) -> None:
-    """Propose this member's promotion to voter, retrying until it has caught up and succeeds."""
+    """Propose this learner's promotion to voter, and retry until the promotion succeeds."""
     retry = partial(request_promotion, server)
 
     def done(result: Result) -> None:

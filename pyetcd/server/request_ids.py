@@ -4,7 +4,7 @@ from struct import Struct
 from typing import Final
 
 _unpack_uint64: Final = Struct(">Q").unpack_from
-# msgpack's type byte for a uint64. Request IDs are that wide because of their member ID prefix.
+# msgpack's type byte for a uint64. The member ID prefix makes request IDs large enough to need it.
 _UINT64_TAG: Final = 0xCF
 
 
@@ -17,7 +17,7 @@ class RequestIds:
     __slots__ = ("_counter", "_prefix")
 
     def __init__(self, member: int, first: int) -> None:
-        """`first` seeds the counter. It must be random, as the clock can repeat across starts."""
+        """`first` seeds the counter. It must be random, since a timestamp could repeat."""
         self._prefix = (member & 0xFFFF) << 48
         self._counter = first
 
@@ -33,7 +33,7 @@ class RequestIds:
 
 
 def peek_request_id(data: bytes) -> int:
-    """Read the request ID of an encoded command without decoding it, or return 0 on failure.
+    """Read an encoded command's request ID without decoding the rest. Return 0 on failure.
 
     The result is arbitrary for data that did not come from `commands.encode`, so callers must also
     compare the data.

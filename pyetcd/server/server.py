@@ -103,9 +103,9 @@ class MemberServer:
     ) -> None:
         """`connect` receives the partially constructed server, and may only read `applier`.
 
-        `known_members` are the members at the first start, which a joining member needs because it
-        has no log yet. `wall_clock` returns nanoseconds since the epoch. `on_removed` must stop the
-        member. See `RequestIds` for `first_request`.
+        `known_members` is the member list from this member's first start, which a joining member
+        needs because it has no log yet. `wall_clock` returns nanoseconds since the epoch.
+        `on_removed` must stop the member. See `RequestIds` for `first_request`.
         """
         self.config = config
         self.member_id = member
@@ -116,9 +116,9 @@ class MemberServer:
         self.started_at = wall_clock()
         self.applier = Applier(states, cluster, self)
         self.traffic = Traffic()
-        # Set while the web UI is displaying this member.
+        # Receives Raft events while the web UI is displaying this member; None otherwise.
         self.observer: RaftObserver | None = None
-        # The event-loop time at which the latest leader became known, or 0 if there was none yet
+        # The event-loop time when this member last learned of a new leader, or 0 if it never has
         self.leader_since = 0.0
         self.leader_changes = 0
         self.is_learner = False
@@ -148,7 +148,7 @@ class MemberServer:
         # Set once this member is ready to serve clients.
         self.ready = self._readiness.opened
         self._expiry = Expiry(self.applier, self.pending, self.node)
-        # Returns the cluster time in nanoseconds, which can pause while idle; see `Expiry.now`.
+        # Returns the cluster time in nanoseconds. That clock can pause when idle; see `Expiry.now`.
         self.cluster_time = self._expiry.now
         self._snapshots = MemberSnapshots(
             self.applier,
@@ -191,7 +191,7 @@ class MemberServer:
         self.pending.start()
         self._expiry.start()
         self._snapshots.start()
-        # Enable reports only now: the entries replayed from disk were reported before the restart.
+        # Enable digest reports only after log replay, whose entries have already been reported.
         self.applier.consistency_check.report = self._report_digest
         self._first_election.check()
         self._readiness.start(self._publish)
@@ -220,7 +220,7 @@ class MemberServer:
             await self._transfer_to(max(active)[-1])
 
     async def _transfer_to(self, transferee: int) -> bool:
-        """Return whether `transferee` took over, which a third member may do instead."""
+        """Transfer leadership, and return whether `transferee` actually became the leader."""
         try:
             await self.node.transfer_leadership(
                 transferee, self.config.election_milliseconds / 1000
@@ -315,13 +315,13 @@ class MemberServer:
         Instead of the command's own result, `done` may receive:
 
         - RaftInternal if the request timed out, in which case the command may still be applied. If
-          too many disks are full, it arrives immediately and nothing was written.
+          too many disks are full, this error is returned immediately and nothing is written.
         - PermissionsChanged if permissions changed in the meantime. The caller must recheck them
           and retry with the same `last_sweep`, which preserves the original deadline.
         - OverBudget if a client's command exceeds the quota or waits too long for the budget.
 
-        A command that has not reached a leader is dropped when its `client` disconnects. The
-        history records `user` if all members support that.
+        A command that has not reached a leader is dropped when its `client` disconnects. `user` is
+        recorded in the history, provided that all members support this.
         """
         if not self._is_understood(command, done):
             return
@@ -345,7 +345,7 @@ class MemberServer:
     def read_index(
         self, done: ReadDone, client: Client | None = None, request: object = None
     ) -> None:
-        """Call `done` once every write that any member has acknowledged is applied here."""
+        """Call `done` once this member has applied every write acknowledged by any member."""
         self.pending.read_index(done, client, request)
 
     def add_member(
@@ -386,7 +386,7 @@ class MemberServer:
     def update_member(
         self, member: int, peer_urls: Urls, done: Done, client: Client | None = None
     ) -> None:
-        """Replace the peer URLs of a member; `done` receives None or a MembershipError."""
+        """Replace a member's peer URLs; `done` receives None or a MembershipError."""
         self.propose(UpdateMember(member, peer_urls), done, client=client)
 
     def move_leader(self, transferee: int, done: Callable[[bool], None]) -> None:
@@ -415,14 +415,14 @@ class MemberServer:
         self._loop.call_later(seconds, _call, self._calls, self._last_call)
 
     def close(self) -> None:
-        """Drop pending `call_later` callbacks, which would keep this member in memory."""
+        """Drop pending `call_later` callbacks, so that this member can be garbage-collected."""
         self._is_closed = True
         self._calls.clear()
 
     def _is_understood(self, command: Command, done: Done) -> bool:
         """Return whether all members understand a command. If not, fail it through `done`."""
         if self.cluster.command_version >= COMMAND_VERSION:
-            return True  # Only an unfinished upgrade needs the check below.
+            return True  # The check below only matters during an upgrade.
         try:
             self.applier.check_version(command)
         except ValueError as error:
@@ -449,7 +449,7 @@ class MemberServer:
                 return
         self.pending.propose_change(change, done, client)
 
-    # ----------------------------------------------------------------------------- own commands
+    # ------------------------------------------------------------------------ internal commands
 
     def _publish(self) -> None:
         client_urls = self.config.advertise_client_urls
@@ -462,8 +462,8 @@ class MemberServer:
         if isinstance(result, EtcdError):
             if NO_ROOM not in result.cause:
                 log.error("publish error: %s", result.cause)
-            # This member has caught up, so it can serve reads, unless it has since dropped its keys
-            # to install a snapshot.
+            # Publishing failed, but this member has caught up. It can therefore serve reads, unless
+            # it has since dropped its keys to install a snapshot.
             if not self.node.core.restoring:
                 self._readiness.open()
             self.call_later(PUBLISH_SECONDS, self._publish)
@@ -475,7 +475,7 @@ class MemberServer:
             " ".join(self.config.advertise_client_urls),
             self.cluster_id,
         )
-        # Startup scripts for etcd 2 wait for the message above; those for etcd 3, for this one.
+        # Startup scripts wait for the message above (etcd 2) or the one below (etcd 3).
         log.info("published local member to cluster through raft")
         self._readiness.open()
         if self.config.initial_cluster_state == AUTO:
@@ -490,10 +490,10 @@ class MemberServer:
         try:
             self.node.propose(encode(0, command))
         except RaftError as error:
-            # There is no need to retry, because the next block produces another report.
+            # No need to retry: another digest is reported after the next block of entries.
             log.debug("did not report the digest of entry %d: %s", raft_index, error)
 
-    # ---------------------------------------------------------------------- events of the applier
+    # -------------------------------------------------------------------------- applier events
 
     def on_applied(self) -> None:
         self._expiry.on_applied()
@@ -514,7 +514,7 @@ class MemberServer:
         if member_id == self.member_id:
             self._leave()
         elif self.transport.active_since(member_id) is None:
-            # Block the removed member now, because a successor may already be running at its URLs.
+            # Block the removed member now, since its replacement may already be using its URLs.
             self.transport.mark_removed([member_id])
         else:
             # Wait, so that the removed member still receives the entry that removes it.
@@ -542,7 +542,7 @@ class MemberServer:
 
     def on_term_began(self, term: int) -> None:
         self.pending.on_term_began(term)
-        # Only now has a new leader applied all committed entries, which may include a SetVersion.
+        # Check the version only now, because an entry from an earlier term may have set it.
         if self.is_leader:
             if self.cluster.version is None:
                 self.propose(SetVersion(CLUSTER_VERSION), lambda _: None)
@@ -552,7 +552,7 @@ class MemberServer:
         if not self._stopping:
             self._removal.begin()
 
-    # ------------------------------------------------------------------------- events of raft
+    # ----------------------------------------------------------------------------- raft events
 
     def on_leadership(self, leadership: Leadership) -> None:
         self.traffic.on_leadership_changed()

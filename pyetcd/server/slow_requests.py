@@ -19,16 +19,16 @@ from pyetcd.server.waiters import Done, Proposal, Result, Waiter
 
 log = logging.getLogger(__name__)
 
-# Bounds on the scan interval. A request is tracked only after it has waited for a whole interval.
+# The maximum and minimum scan interval. A request is only tracked after waiting a whole interval.
 LOOK_SECONDS: Final = 0.1
 MIN_LOOK_SECONDS: Final = 0.01
-# How many requests are kept, in total and per second. Without the second limit, one slow disk write
-# could evict all other records.
+# How many slow requests are recorded, in total and per second. Without the per-second limit, one
+# slow disk write could evict all other records.
 MAX_REMEMBERED: Final = 100
 MAX_PER_SECOND: Final = 5
 # If disk writes take longer than this on average, delays are attributed to the disk.
 _SLOW_WRITE_SECONDS: Final = 0.02
-# If the timer fires this late, the event loop was busy with other work.
+# If the scan timer fires this late, delays are attributed to a busy event loop.
 _LATE_SECONDS: Final = 0.05
 
 
@@ -78,9 +78,9 @@ class SlowRequests:
         """
         self.slow_seconds = slow_seconds
         self._look_seconds = min(max(slow_seconds, MIN_LOOK_SECONDS), LOOK_SECONDS)
-        # Oldest first
+        # The most recent slow requests, oldest first
         self.latest: deque[SlowRequest] = deque(maxlen=MAX_REMEMBERED)
-        # The total number of slow requests since startup, and of those that were slow to apply
+        # How many requests have been slow since startup, and how many of them were slow to apply
         self.count = 0
         self.slow_applies = 0
         self._waiting = writes, reads
@@ -92,7 +92,7 @@ class SlowRequests:
         self._looked_at = self._loop.time()
         # The ID of the newest request at the last scan
         self._last_id = ids.newest
-        # The current second, and the number of slow requests in it, for MAX_PER_SECOND
+        # The current second and how many requests were slow in it, used to enforce MAX_PER_SECOND
         self._second = 0
         self._of_second = 0
         self._last_writes = (0, 0.0)

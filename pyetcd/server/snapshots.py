@@ -15,19 +15,19 @@ from raft import SnapshotPolicy
 # keeps snapshot I/O proportional to client writes, however large the state is. The cost is that a
 # restart reads that whole log into memory.
 LOG_SHARE: Final = 1 / 3
-# The log size at which a snapshot is due regardless of `--snapshot-count`, because large values
-# could exhaust memory long before the log has that many entries
+# The log size at which a snapshot is due regardless of `--snapshot-count`. With large values, the
+# log could otherwise exhaust memory long before it reaches that count.
 MAX_LOG_BYTES: Final = 64 << 20
-# Unless `--snapshot-count` is given, a snapshot also waits until the log has MIN_LOG_BYTES, or
-# MAX_COUNTS times the default number of entries. Otherwise, a small state that changes quickly
-# would be written every second.
+# Unless `--snapshot-count` is set, a snapshot is also delayed until the log reaches MIN_LOG_BYTES
+# or MAX_COUNTS times the default count. Otherwise, a small state that changes quickly would be
+# saved every second.
 MIN_LOG_BYTES: Final = 16 << 20
 MAX_COUNTS: Final = 10
 # How much of the log stays in memory for followers that briefly disconnect: this size or this
 # fraction of the last snapshot, whichever is larger
 KEPT_LOG_BYTES: Final[StepSize] = 48 << 20
 KEPT_LOG_SHARE: Final = 0.05
-# A single-member cluster keeps less, since a joining member can start from a snapshot.
+# A single-member cluster keeps only this much log, as a joining member can start from a snapshot.
 KEPT_ALONE_BYTES: Final[StepSize] = 256 << 10
 # In a small container, MAX_LOG_BYTES and KEPT_LOG_BYTES are capped at this fraction of the memory
 # limit. A log of twice that size triggers a snapshot regardless of LOG_SHARE, so that a member
@@ -38,7 +38,7 @@ POLL_SECONDS: Final = 0.25
 
 
 class MemberSnapshots(SnapshotPolicy):
-    """Starts a snapshot when the log has grown enough since the last one, or fills the disk."""
+    """Starts a snapshot when the log fills the disk or has grown enough since the last snapshot."""
 
     def __init__(
         self,

@@ -25,7 +25,7 @@ class Table(NamedTuple):
         return Table(self.items.copy(), self.row)
 
     def rows(self) -> Iterator[Any]:
-        """Yield the rows, sorting all names before the first one."""
+        """Yield the rows in name order. All names are sorted up front."""
         for name in sorted(self.items):
             yield self.row(name, self.items[name])
 

@@ -37,7 +37,10 @@ class Timeouts:
         return RaftInternal(cause)
 
     def _was_connected(self, leader: int, *, since: float) -> bool:
-        """Return whether a remote leader, or else a quorum, has been connected since `since`."""
+        """Return whether this member has been connected to the leader since the given time.
+
+        If there is no leader, or this member is the leader, check for a quorum instead.
+        """
         own = self._member_id
 
         def is_reached(member: int) -> bool:

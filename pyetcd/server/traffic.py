@@ -12,11 +12,11 @@ from typing import Final
 from pyetcd.system import real_time as time
 from raft import Append, Durations, Envelope, Transport
 
-# etcd computes rates from this many messages.
+# How many recent messages a rate is computed from, as in etcd
 RATE_MESSAGES: Final = 200
 # The rate drops to 0 after a peer has been silent for this long.
 RATE_SECONDS: Final = 1.0
-# The minimum latency that etcd reports before the first measurement
+# The placeholder that etcd reports as the minimum latency until the first measurement
 NO_MINIMUM: Final = float(1 << 63)
 
 
@@ -38,7 +38,7 @@ class Traffic:
         self.received_rate.add(size_bytes, now)
 
     def on_append_sent(self, follower: int, last_index: int, size_bytes: int, now: float) -> None:
-        """Count an Append to a follower. `last_index` is 0 if it has no entries."""
+        """Count an Append sent to a follower. `last_index` is 0 if the Append is empty."""
         self.sent += 1
         self.sent_rate.add(size_bytes, now)
         latency = self.latencies.get(follower)
@@ -56,7 +56,7 @@ class Traffic:
             latency.add((now - latency.timed_since) * 1000)
 
     def on_leadership_changed(self) -> None:
-        """Abandon the timed Appends, whose acknowledgements may be lost or from another term."""
+        """Stop timing in-flight Appends, as their responses may be lost or from another term."""
         for latency in self.latencies.values():
             latency.timed_index = 0
 

@@ -1,13 +1,13 @@
 """Records the first use of a new command version, after which a rollback is impossible.
 
-Upgrading all members only permits new commands. Until one of them is applied, the previous release
-can still read the log and the snapshots.
+Upgrading all members allows new commands, but does not by itself prevent a rollback. Until a new
+command is applied, the previous release can still read the log and the snapshots.
 """
 
 from typing import Final, NamedTuple
 
-# Versions up to this one are not recorded, because release 1.2 keeps no record. They count as used
-# once all members understand them.
+# The highest command version whose use is not recorded, because release 1.2 did not track it.
+# Versions up to this one count as used once all members understand them.
 UNRECORDED_VERSION: Final = 3
 
 
@@ -15,13 +15,13 @@ class UsedFeature(NamedTuple):
     """The first log entry with the highest command version so far."""
 
     version: int
-    # The name of the command, for releases that do not know it
+    # The command's name, stored so that older releases can report a command they do not know
     command: str
     raft_index: int
 
     @staticmethod
     def decode(value: object) -> "UsedFeature":
-        """Parse a record from a decoded msgpack value. Raises ValueError."""
+        """Parse a record from a decoded msgpack value. Raises ValueError if it is malformed."""
         match value:
             case [int(version), str(command), int(raft_index), *_]:
                 return UsedFeature(version, command, raft_index)

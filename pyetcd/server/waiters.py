@@ -8,8 +8,8 @@ from pyetcd.scheduler import Client
 from pyetcd.server.budget import StateBudget
 from pyetcd.server.commands import Command
 
-# The result of `ApiState.execute`; None or a MembershipError for a membership change;
-# PermissionsChanged; or an EtcdError if the request timed out.
+# What a request completes with: the result of `ApiState.execute`, None or a MembershipError for a
+# membership change, PermissionsChanged, or an EtcdError if the request timed out.
 Result: TypeAlias = Any
 Done: TypeAlias = Callable[[Result], None]
 
@@ -60,9 +60,9 @@ class Waiter:
 
 
 class Place(Enum):
-    """What is known about a proposal's presence in the log."""
+    """What is known about whether a proposal has reached a log."""
 
-    # The proposal may be in the log of the leader of `Proposal.term`.
+    # The proposal may be in the log of the member that was the leader in `Proposal.term`.
     PROPOSED = 1
     # The proposal is not in any log, and is waiting for a leader.
     QUEUED = 2
@@ -98,7 +98,7 @@ class Proposal(Waiter):
         Waiter.__init__(self, done, on_bug, sweep, client, command)
         self.command = command
         self.auth_revision = auth_revision
-        # The sender of the command; see `commands.ProposedCommand`
+        # The user who sent the command; see `commands.ProposedCommand`
         self.user = user
         # The Raft entry kind: NORMAL or CONFIG
         self.kind = kind

@@ -1,8 +1,8 @@
 """Simulates whole clusters deterministically: `python -m pyetcd.sim`; see tests/faults.md.
 
-`raft.sim` simulates time, disks, networks and crashes. The members are the production code without
-sockets: HTTP/1.1, HTTP/2, gRPC, handlers, server and store. Simulated clients exchange bytes with
-them, and check everything that they decode.
+`raft.sim` simulates time, disks, networks and crashes. The members run the production code for
+everything except sockets: HTTP/1.1, HTTP/2, gRPC, handlers, server and store. Simulated clients
+exchange raw bytes with the members and check every response.
 
     world = draw_world(8812)
     outcome = simulate_world(world)

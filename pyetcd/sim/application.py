@@ -1,4 +1,4 @@
-"""A pyetcd cluster as an application of `raft.sim`: members, clients and operators.
+"""Runs a pyetcd cluster, with its clients and operators, as a `raft.sim` application.
 
 It checks these properties in addition to Raft's:
 
@@ -11,8 +11,8 @@ It checks these properties in addition to Raft's:
    was not (`rights.py`, `v3_rights.py`).
 4. A watcher receives every matching event exactly once and in order, even if it reads slowly or
    resumes on another member (`watchers.py`, `v3_watchers.py`).
-5. No key or lease expires before its TTL. While there is a leader, it expires soon afterwards
-   (`ttl_checker.py`).
+5. No key or lease expires before its TTL has elapsed, and each expires soon afterwards if there is
+   a leader (`ttl_checker.py`).
 6. A running member responds within the request timeout. After starting, it never serves state older
    than what was committed at that moment.
 7. Whatever a v3 client decodes is correct, however it stalls, retries or disconnects. A stream is a
@@ -20,8 +20,8 @@ It checks these properties in addition to Raft's:
    `v3_downloads.py`). A watch can resume from the revision in any header (`v3_watchers.py`). A key
    that is written once has version 1, and a write that fails with a retryable error is never
    applied (`v3_writer.py`).
-8. A greedy client causes no errors or long waits for well-behaved ones, even on its own connection
-   (`v3_bystanders.py`).
+8. A greedy client causes no errors or long waits for well-behaved clients, even those that share
+   its connection (`v3_bystanders.py`).
 9. At the end, all members have identical snapshots, and no watcher or proposal is left over.
 """
 
@@ -74,7 +74,7 @@ class Etcd:
         self.directory = Directory()
         self.clocks: dict[int, WallClock] = {}
         self._machines = count(world.options.servers + 1)
-        # All members that were ever added.
+        # Every member that has ever been added, by ID.
         self.known: dict[int, Member] = {}
         self._clients: list[AuthAdmin | Client | V2Watcher] = []
         self._is_calm = False
@@ -144,7 +144,7 @@ class Etcd:
         if overdue := self.v3_history.find_overdue(lease.id for lease in leases):
             return f"{overdue} has not expired"
         for server_id in leader.core.configuration.servers:
-            # Proposals with an unknown outcome stay pending until they time out, so wait for them.
+            # Wait for proposals with an unknown outcome, which stay pending until they time out.
             server = self.members[server_id].server
             if server.pending.count:
                 return f"{server_id:x} still has proposals"
@@ -157,7 +157,7 @@ class Etcd:
 
     def verify(self, leader: Process) -> None:
         for member in self.members.values():
-            # Finish pending compactions, or members could encode the same state as different bytes.
+            # Finish pending compactions; otherwise, equal states could be encoded differently.
             member.v3_state.store.discard(sys.maxsize)
         own = self.members[leader.server_id]
         state = list(own.capture())

@@ -1,4 +1,4 @@
-"""Clients that read and write keys. Each sticks to one member until that member fails."""
+"""Simulated clients that read and write keys. Each usually stays with one member until it fails."""
 
 from collections.abc import Callable
 from functools import partial
@@ -107,8 +107,8 @@ class Client(Actor):
     ) -> None:
         """Abandon a request that timed out. Raises Unsafe if the member should have responded.
 
-        The timeout is excused if the member was paused or has exited, or if permissions have
-        changed, since the member then has to check them again.
+        A timeout is acceptable if the member was paused or has exited, or if permissions have
+        changed, which forces the member to check the request again.
         """
         if attempt != self._attempt or call.is_over:
             return

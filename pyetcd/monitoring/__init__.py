@@ -2,9 +2,9 @@
 
 `pages.py` serves `/version`, `/members`, `/debug/vars`, the log level and the peer port's pages.
 `health_checks.py` serves `/health`, `/livez` and `/readyz`. `metric.py` defines the metric types,
-`metrics.py` collects a member's core metrics, and each API adds its own. `prometheus.py` and
-`exposition.py` render them for Prometheus, also in the proxy. `alerts.yaml` and `dashboard.py`
-provide alerts and a Grafana dashboard. `activity.py` defines the API counters for the web UI.
+`metrics.py` collects a member's core metrics, and each API adds its own. Members and proxies render
+metrics with `prometheus.py` and `exposition.py`. `alerts.yaml` and `dashboard.py` provide alerts
+and a Grafana dashboard. `activity.py` defines the API counters for the web UI.
 
 `cluster_health.py` serves `/health/cluster` by collecting each member's report (`report.py`), which
 `quorum.py` and `verdict.py` evaluate. `tolerance.py` computes one member's view of the failure

@@ -6,7 +6,7 @@ from typing import NamedTuple
 class Activity(NamedTuple):
     """Cumulative read and write counts, and the current number of watches."""
 
-    # Writes applied, whichever member received them
+    # Writes applied, regardless of which member received them
     writes: int
     # Reads served by this member since it started
     reads: int

@@ -17,12 +17,12 @@ from pyetcd.server.membership import Member
 from pyetcd.server.server import MemberServer
 from raft.transport.dialing import StepTimeout, step_timeout
 
-# How long a member may take to report, unless the election timeout is longer
+# How long to wait for a member's report. The election timeout is used instead if it is longer.
 REPORT_SECONDS: Final = 2.0
-# A disconnected member is only probed to diagnose the cause, so it gets a shorter timeout.
+# The shorter timeout for a disconnected member, which is probed only to diagnose the problem
 _CAUSE_SECONDS: Final = 1.0
-# The steps of a request in which a timeout suggests a frozen process. The kernel completes the
-# earlier steps without the process.
+# The request steps in which a timeout suggests a frozen process. Earlier steps are handled by the
+# kernel, so they succeed even if the process is frozen.
 _STEPS_OF_THE_PROCESS: Final = ("TLS handshake", "HTTP request")
 # The pause between two rounds of reports, so that clients cannot flood the peers through this page
 _PAUSE_SECONDS: Final = 0.25
@@ -30,7 +30,6 @@ _PAUSE_SECONDS: Final = 0.25
 
 class ClusterHealth:
     def __init__(self, server: MemberServer, reporter: Reporter, get: Get) -> None:
-        """`get` sends requests to peer URLs."""
         self._server = server
         self._reporter = reporter
         self._get = get

@@ -41,7 +41,7 @@ class HealthChecks:
     def __init__(self, server: MemberServer, alarms: Alarms) -> None:
         self._server = server
         self._alarms = alarms
-        # The number of `/health` responses, by whether the member was healthy
+        # The number of `/health` responses, keyed by whether the member was healthy
         self._answers = {True: 0, False: 0}
         # The last result and the result counts of each `/livez` and `/readyz` check
         self._last: dict[tuple[str, str], bool] = {}
@@ -141,10 +141,10 @@ class HealthChecks:
         elif not server.is_ready:
             respond(RaftInternal(f"etcdserver: {server.start_problem}"))
         elif not server.leader:
-            # Fail immediately, because a probe gives up before the request timeout.
+            # Fail immediately, because the probe would give up before the request timed out.
             respond(RaftInternal("etcdserver: no leader"))
         elif not server.node.core.can_commit:
-            # The read needs no disk and would succeed, but probes expect it to fail as in etcd.
+            # A read would succeed without the disks, but probes expect a failure here, as in etcd.
             respond(RaftInternal(f"etcdserver: {_NO_PROGRESS}"))
         else:
             server.read_index(respond)

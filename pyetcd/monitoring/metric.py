@@ -1,6 +1,6 @@
 """The metric types and their constructors.
 
-Metrics are computed only when they are scraped, from counters that their owners keep anyway.
+Metrics are computed only when they are scraped, from counters that each component keeps anyway.
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -8,7 +8,7 @@ from typing import NamedTuple, TypeAlias
 
 from raft import Durations
 
-# Pairs of label values and the corresponding metric value
+# A metric's samples, as (label values, value) pairs
 Rows: TypeAlias = Iterable[tuple[tuple[str, ...], float]]
 
 

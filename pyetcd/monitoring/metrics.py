@@ -1,6 +1,6 @@
 """A member's core metrics, which cover its log, its process and its peer connections.
 
-Most are exported under two names: that of etcd 2.3 and that of etcd 3.6.
+Most are exported under both their etcd 2.3 and etcd 3.6 names.
 
 etcd 2.3 also times every request (`etcd_http_successful_duration_second`) and every message
 (`etcd_rafthttp_message_sent_latency_seconds`). pyetcd avoids that overhead, and samples a few

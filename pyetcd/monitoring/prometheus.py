@@ -28,7 +28,7 @@ class MetricsPage:
         self._importing: Thread | None = None
 
     def get(self, request: Request) -> None:
-        """Serve a request with any method, as etcd's Prometheus handler does.
+        """Serve the metrics regardless of the HTTP method, as etcd does.
 
         Rendering takes milliseconds, so all requests in one event-loop iteration share the result.
         """

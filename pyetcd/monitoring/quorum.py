@@ -1,4 +1,4 @@
-"""Determines from the members' reports which members can commit writes, and how many can fail."""
+"""Uses the members' reports to determine which members can commit writes and how many can fail."""
 
 from collections.abc import Sequence
 from typing import NamedTuple
@@ -30,7 +30,7 @@ class Observed(NamedTuple):
 
 
 class Quorum(NamedTuple):
-    """The members' IDs, grouped by state."""
+    """The state of the quorum, with the member IDs grouped by condition."""
 
     # The leader's report if available, otherwise that of the best-informed member
     newest: Report
@@ -79,7 +79,7 @@ def assess(own: Report, members: Sequence[Observed]) -> Quorum:
     writes = {it.writes for it in reports if it.leader == leader and it.writes}
     if not leader or writes == {STOPPED} or _tolerance(quorum, quorum.working, reports) < 0:
         return quorum
-    # The leader may be the next to fail, so count only voters fast enough to elect another.
+    # The leader may fail next, so count only the voters that are fast enough to elect a new one.
     electors = quorum.working - {it.id for it in reports if it.is_too_slow_to_vote}
     return quorum._replace(tolerance=max(_tolerance(quorum, electors, reports), 0))
 
@@ -90,7 +90,7 @@ def _leader_of(report: Report) -> int:
 
 
 def _tolerance(quorum: Quorum, working: set[int], reports: Sequence[Report]) -> int:
-    """Return how many voters can fail while one of the others can still reach a quorum."""
+    """Return how many voters can fail while some surviving voter can still reach a quorum."""
     voters = len(quorum.voters)
     reached = {member: set(working) for member in working}
     for report in reports:

@@ -34,7 +34,7 @@ class Report:
     leader: int = 0
     # Why the member is not serving clients, or "" if it is
     problem: str = ""
-    # Whether a quorum is making entries durable; "" from releases that do not measure it
+    # `WORKING` if a quorum is making entries durable, else `STOPPED`; "" from older releases
     writes: str = ""
     # The IDs of the members in each state, as `tolerance.Members` defines them
     responsive: list[int] = field(default_factory=list)
@@ -108,7 +108,7 @@ def _is_valid(value: object, kind: type) -> bool:
 
 class Reporter:
     def __init__(self, server: MemberServer, alarms: OwnedAlarms, metrics: Collect) -> None:
-        """`metrics` yields the certificate and backup metrics, which the alerts also use."""
+        """Create a reporter that reads the certificate and backup status from `metrics`."""
         self._server = server
         self._alarms = alarms
         self._metrics = metrics

@@ -16,7 +16,7 @@ def failure_tolerance(voters: int, working: int) -> int:
 
 
 class Members(NamedTuple):
-    """One member's view of all members. Only the leader knows the state of the others' disks."""
+    """One member's view of the cluster. Only the leader knows the state of its peers' disks."""
 
     # The member itself and its connected peers, except followers that have stopped responding
     responsive: set[int]
@@ -48,7 +48,7 @@ def tolerance_metrics(server: MemberServer) -> Iterator[Metric]:
     voters = {it.id for it in server.cluster.in_order() if not it.is_learner}
     tolerance = failure_tolerance(len(voters), len(voters & observe_members(server).working))
     if not server.is_leader:
-        # The leader may reach a quorum even if this member cannot.
+        # Don't go below 0, because the leader may reach a quorum even if this member cannot.
         tolerance = max(tolerance, 0)
     yield gauge("pyetcd_server_voters", "Voting members of the cluster.", len(voters))
     yield gauge(

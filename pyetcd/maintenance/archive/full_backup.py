@@ -1,10 +1,10 @@
-"""What a scheduled backup holds in addition to the file that `snapshot save` writes.
+"""Reads and writes the data that a scheduled backup adds to the `snapshot save` format.
 
-Two more buckets, which etcd and earlier releases of pyetcd ignore:
+The data is stored in two extra buckets, which etcd and earlier pyetcd releases ignore:
 
     pyetcdSummary   one row with a `Summary`, which can be read without downloading the file
     pyetcdState     the rest of the replicated state, in numbered pieces: the members, the alarms,
-                    and the times and users of revisions. Replaying log entries requires it.
+                    and each revision's time and user. This is needed to replay log entries.
 """
 
 import operator
@@ -43,22 +43,22 @@ from pyetcd.v3.store import FrozenStore
 _SUMMARY: Final = b"pyetcdSummary"
 _STATE: Final = b"pyetcdState"
 _UNICODE: Final = "surrogateescape"
-# The generation in the `End` of an unreadable backup, for which only the name is known
+# The placeholder for `End.generation` when a backup is unreadable and only its name is known
 UNREADABLE: Final = -1
 
 
 class End(NamedTuple):
-    """How far a history reaches in a location."""
+    """The latest point that a history's backups and change files have reached."""
 
     cluster_id: int
     generation: int
-    # The index of its last change
+    # The index of the last log entry that was backed up
     raft_index: int
-    # The timestamp of its latest full backup, which advances even if the cluster is idle
+    # The timestamp of the latest full backup. This advances even if the cluster is idle.
     time: int
 
     def includes(self, other: "End") -> bool:
-        """Return whether `other` belongs to the same history and reaches no further than this."""
+        """Return whether `other` is in the same history and ends at or before this point."""
         if self.cluster_id != other.cluster_id or other.time > self.time:
             return False
         is_within = self.generation == other.generation and other.raft_index <= self.raft_index
@@ -66,7 +66,7 @@ class End(NamedTuple):
 
 
 class Beginning(NamedTuple):
-    """When the first backup of a history was saved, and what the location held then."""
+    """When a history's first backup was saved, and where the other histories ended at that time."""
 
     time: int
     others: tuple[End, ...]
@@ -78,11 +78,11 @@ class Summary(NamedTuple):
     # The position of the last entry in the backup
     position: Position
     revision: int
-    # The key count across both APIs. For a file without a summary, it is 1 if keys may exist.
+    # The key count across both APIs. Backups without a summary report 1 if they may have keys.
     keys: int
     # Increases whenever a cluster branches or starts from scratch under the same cluster ID.
     generation: int = 0
-    # Whether it was saved with continuous backup enabled
+    # Whether continuous backup was enabled when this backup was saved
     has_changes: bool = False
     peer_urls: tuple[str, ...] = ()
     # The offset from cluster time to Unix time when the backup's revision was written, or 0 if it
@@ -91,7 +91,7 @@ class Summary(NamedTuple):
     # Release 1.2 neither saves nor reads the following fields.
     ancestry: Ancestry | None = None
     beginning: Beginning | None = None
-    # The ranges of changes before this backup that retention keeps; see `retention.Span`
+    # The log ranges before this backup whose change files are retained; see `retention.Span`
     kept_changes: tuple[tuple[int, int], ...] = ()
     # The offset from cluster time to Unix time for the changes after the backup; 0 if unknown
     offset: int = 0
@@ -126,10 +126,10 @@ def summarize(server: MemberServer, v3: V3State, generation: int, *, has_changes
 def capture_backup(
     server: MemberServer, v3: V3State, frozen: FrozenStore, summary: Summary
 ) -> DatabaseFile:
-    """Capture the current state of a member. The caller releases `frozen`."""
+    """Capture a member's current state. The caller must release `frozen`."""
     encoded = msgpack.packb(summary, unicode_errors=_UNICODE)
     head = [encode_head(server.cluster), encode_alarms(v3.alarms)]
-    # The file is written in two passes, and each pass consumes one capture.
+    # Create two iterators, because the file is written in two passes and each pass exhausts one.
     captures = iter([chain(head, v3.revision_times.capture()) for _ in range(2)])
     file = capture(server, frozen, v3.auth)
     file.add_bucket(_SUMMARY, lambda: numbered_rows([encoded]))
@@ -142,7 +142,10 @@ def count_keys(v2: V2State, v3: V3State) -> int:
 
 
 def read_summary(read_part: Callable[[int, int], bytes], size: int) -> Summary:
-    """Read the summary from a few pages of a file. Raises ValueError or `read_part`'s errors."""
+    """Read a backup's summary, fetching only a few pages of the file.
+
+    Raises ValueError if the file is invalid. Errors from `read_part` propagate.
+    """
     database = Database(read_part, size)
     for _, row in database.rows(_SUMMARY):
         match msgpack.unpackb(row, unicode_errors=_UNICODE):

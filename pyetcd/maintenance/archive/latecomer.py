@@ -20,8 +20,8 @@ def find_awaiting(
 ) -> int | None:
     """Return the first known revision of the cluster that is waiting for member `name`, or None.
 
-    `id_at_revision` returns the cluster ID that this restore gives to a cluster with that revision.
-    Raises OSError.
+    `id_at_revision` maps a starting revision to the cluster ID that this restore would assign.
+    Raises OSError if the storage fails.
     """
     branches = Branches(location, Catalog(location).read())
     for history in current_histories(branches, lambda _: False):

@@ -21,7 +21,7 @@ class Upload(Protocol):
         """Make the file durable and visible."""
 
     def abort(self) -> None:
-        """Discard the data, unless it is committed."""
+        """Discard the data, unless it has already been committed."""
 
 
 class Location(Protocol):
@@ -32,10 +32,10 @@ class Location(Protocol):
     """
 
     def files(self, folder: str = "", after: str = "") -> dict[str, int]:
-        """Map file names in `folder` to sizes, including only the names that sort after `after`."""
+        """Return a name-to-size map of the files in `folder` whose names sort after `after`."""
 
     def folders(self, folder: str) -> list[str]:
-        """Return the names of the folders in a folder."""
+        """Return the names of the subfolders of `folder`."""
 
     def read(self, name: str, offset: int, size: int) -> bytes:
         """Return up to `size` bytes of a file, starting at `offset`."""
@@ -71,7 +71,7 @@ def open_location(where: Path | S3Url, writer: str = "") -> Location:
 
 
 def write_file(upload: Upload, pieces: Iterable[bytes]) -> None:
-    """Write a file atomically. Raises OSError."""
+    """Write a file atomically. Raises OSError if the storage fails."""
     try:
         for piece in pieces:
             upload.write(piece)

@@ -1,4 +1,4 @@
-"""Describes the branches in a location, and their restorable periods, for `snapshot status`."""
+"""Describes the backup histories and their restorable time ranges for `snapshot status`."""
 
 from collections.abc import Iterator
 from functools import cache
@@ -12,7 +12,7 @@ from pyetcd.parsers.moment import show_moment
 
 
 def describe_branches(verified: Verified) -> Iterator[str]:
-    """Yield the lines that describe each history, oldest first. Raises OSError."""
+    """Yield lines describing each history, oldest first. Raises OSError if the storage fails."""
     branches = verified.branches
     histories = {it[0].history_id: it for it in branches.listing.histories}
     is_empty_id = cache(lambda history_id: has_no_keys(branches, histories[history_id]))
@@ -52,7 +52,7 @@ def _origin(history: History) -> str:
 
 
 def _is_chosen(branches: Branches, history: History, period: Period, is_empty: IsEmpty) -> bool:
-    """Return whether `--at` alone selects a history throughout a period."""
+    """Return whether `--at` selects `history` at every moment of `period`, without `--from`."""
     # The choice can change only when another history begins, so check just those moments.
     others = map(began_at, branches.listing.histories)
     moments = {period.first, *(it for it in others if period.first < it <= period.last)}

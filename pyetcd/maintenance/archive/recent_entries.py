@@ -1,4 +1,4 @@
-"""The most recently applied log entries of a member, from which changes are shipped.
+"""Buffers a member's most recently applied log entries until continuous backup ships them.
 
 The Raft log cannot serve this purpose, because it is discarded at each snapshot regardless of
 backups. This buffer has a fixed size. If it fills up while the backup storage is failing, the
@@ -80,16 +80,16 @@ class RecentEntries:
         return entries[: _count_for(entries, max_bytes)[0]]
 
     def own_history(self, listing: Listing, state: V3State) -> list[Backup]:
-        """Return the backups of the history that this member continues; empty if there is none.
+        """Return the backups in this member's own history, or an empty list if there are none.
 
-        The member must have applied all entries that were committed before the listing.
+        The member must have applied all entries that were committed before `listing` was read.
         """
         plausible: list[Backup] = []
         own = self._server.applier.ancestry
         for history in reversed(listing.histories):
             newest = history[-1].summary
             position = newest.position
-            # Neither the state nor the backups have an ancestry if release 1.2 wrote them.
+            # State and backups written by release 1.2 have no ancestry.
             is_same_branch = own is None or own == ancestry_of(history)
             is_before_branch = own is not None and position.index <= own.raft_index
             if newest.revision > state.store.revision or (is_before_branch and not is_same_branch):
@@ -97,8 +97,8 @@ class RecentEntries:
             if self.contains(position):
                 return history
             if position.index < self.start.index and position.time <= self.start.time:
-                # Any short history passes the test above, including one that began while the disks
-                # were detached. Only a matching clock offset proves that the history is ours.
+                # Any short history passes the test above, even one begun while our data disks were
+                # detached. Only a matching clock offset proves that the history is ours.
                 if newest.clock and newest.clock == state.revision_times.offset_of(newest.revision):
                     return history
                 if is_same_branch:
@@ -115,7 +115,7 @@ class RecentEntries:
 
 
 def _count_for(entries: list[Entry], wanted_bytes: int) -> tuple[int, int]:
-    """Return how many leading entries are needed to reach a size, and their total size."""
+    """Return the count and total size of the leading entries needed to reach `wanted_bytes`."""
     count = size = 0
     for entry in entries:
         count += 1

@@ -1,7 +1,7 @@
 """Point-in-time restore: reads a full backup, and applies the log entries shipped after it.
 
-The entries go through the state machine of a member, so the result is exactly a state that the
-cluster had. A damaged or missing file ends the replay before the gap, with an error in the log.
+The entries go through the same state machine as on a member, so the result is a state that the
+cluster really had. If a file is damaged or missing, the replay stops there and reports the gap.
 """
 
 import logging
@@ -43,8 +43,8 @@ log = logging.getLogger(__name__)
 # How far the clocks of two members may differ without a warning
 _SKEW_SECONDS: Final = 5
 _SECOND: Final = 1_000_000_000
-# How many recent writes are tracked so that their times can be corrected. This is more than a
-# leader commits between a clock step and the entry that publishes the step.
+# How many recent writes are tracked so that their times can be corrected. This exceeds the number
+# of writes that a leader can commit between a clock jump and the entry that announces the jump.
 _RECENT_WRITES: Final = 10_000
 
 
@@ -59,7 +59,7 @@ class Restored(NamedTuple):
     time: int
     # Warnings about data that is missing or in doubt because of damage, gaps or clock errors
     problems: list[str]
-    # By how much the highest revision in the location exceeds the restored one
+    # An estimate of how far the highest backed-up revision is ahead of the restored revision
     later_revisions: int
 
     @property
@@ -77,9 +77,10 @@ def read_archive(
     skip_hash_check: bool = False,
     progress: Progress = ignore,
 ) -> Restored:
-    """Return the state at the end of the second `moment`, or by default the newest state.
+    """Return the state at the end of the Unix second `moment`, or the newest state by default.
 
-    `start` names the full backup to begin with. Raises BackupError or OSError.
+    `start`, if given, names the newest full backup to consider. Raises BackupError if no backup can
+    be restored, and OSError if the storage fails.
     """
     branches = Branches(location, Catalog(location).read())
     history, candidates = _choose(branches, moment, start)
@@ -94,7 +95,7 @@ def read_archive(
             continue
         if not replay.is_past_moment or backup is candidates[-1]:
             break
-        del replay.state  # to free its memory first
+        del replay.state  # Free the memory before loading the next backup.
     else:
         raise BackupError(next(damaged[it.name] for it in candidates if it.name in damaged))
     replay.run(*_change_files(branches, history, backup))
@@ -118,7 +119,7 @@ def read_archive(
         )
     # Alarms belong to the members of the old cluster.
     v3.alarms.clear()
-    # The extra nanosecond keeps the new cluster from continuing the old chain of changes.
+    # Add a nanosecond, so that the new cluster cannot continue the old cluster's chain of changes.
     meta = raft.SnapshotMeta(last.index, last.term, raft.Configuration(), last.time + 1)
     following = next((it for it in history if it.name.time > moment), None)
     count = last.index - backup.summary.position.index
@@ -151,12 +152,12 @@ def has_no_keys(branches: Branches, history: History) -> bool:
 
 
 def newest_members(branches: Branches, history: History) -> list[Member]:
-    """Return the members at the end of a history. Raises BackupError or OSError."""
+    """Return a history's final member list. Raises BackupError or OSError if it is unreadable."""
     return list(_replay_newest(branches, history).state.applier.cluster.in_order())
 
 
 def _choose(branches: Branches, moment: float, start: str) -> tuple[History, list[Backup]]:
-    """Call `choose`, and tell the operator about the histories that it passed over."""
+    """Call `choose`, and log a warning for each empty history that it skipped."""
     empty: list[History] = []
 
     def is_empty(history: History) -> bool:
@@ -199,8 +200,8 @@ def _replay_newest(branches: Branches, history: History) -> "_Replay":
 def _prefer_continuous(location: Location, candidates: list[Backup]) -> list[Backup]:
     """Move an earlier backup to the front if its changes reach past the newest backup.
 
-    This happens when a member without continuous backup, such as one of release 1.1, saved the
-    newest backup, while other members keep shipping to the folder of an earlier one.
+    This happens when the newest backup was saved by a member without continuous backup (for
+    example, one running release 1.1) and the other members keep shipping to the earlier folder.
     """
     newest = candidates[0]
     earlier = next((it for it in candidates if it.summary.has_changes), newest)
@@ -220,7 +221,7 @@ def _change_files(
     if not backup.summary.has_changes:
         return [], max((it.last.index for it in newest_chain(location, history[:place])), default=0)
     others = {it.name for each in branches.listing.histories for it in each}
-    # Folders of changes whose full backup is damaged, deleted or incomplete
+    # Change folders whose full backup is damaged, deleted or incomplete
     orphans: list[Name] = [
         name
         for name in list_folders(location)
@@ -253,8 +254,8 @@ class _Replay:
         self._moment = moment
         self._progress = progress
         self._skip_hash_check = skip_hash_check
-        # The index of the last entry to apply, and the corrected time of the next entry, which is
-        # past the target. Both are set when a clock correction shows that the replay went too far.
+        # If a clock correction shows that the replay went past the target time, these hold the
+        # index of the last entry to apply and the corrected time of the entry after it.
         self._last_index, self._late_second = math.inf, 0
         self._load()
 
@@ -272,10 +273,10 @@ class _Replay:
         return offset is not None and (self.state.last.time + offset) // _SECOND > self._moment
 
     def run(self, files: Sequence[ChangeFile], known_index: int) -> None:
-        """Apply the files. Entries up to `known_index` are known to have existed."""
+        """Apply the files, and report a gap if the entries run out before `known_index`."""
         damage = self._apply_files(files)
         if self._last_index < self.position.index:
-            del self.state  # to free its memory first
+            del self.state  # Free the memory before reloading the backup.
             self._load()
             damage = self._apply_files(files)
         if self._next is not None and not self.problems:
@@ -301,13 +302,13 @@ class _Replay:
         self.problems: list[str] = []
         # The first entry after the target time and its timestamp, once the replay has reached it
         self._next: tuple[raft.Entry, int] | None = None
-        # The first entries of a term, before its leader has published its clock
+        # The entries at the start of a term, collected until the new leader publishes its clock
         self._undated: list[raft.Entry] | None = None
         # The index and resulting revision of each recent entry that raised the revision
         self._writes: deque[tuple[int, int]] = deque(maxlen=_RECENT_WRITES)
 
     def _apply_files(self, files: Sequence[ChangeFile]) -> str:
-        """Apply the files in order. Return the error of a file that ended the replay, or ""."""
+        """Apply the files in order. Return an error message if a bad file ended the replay."""
         damage = ""
         with closing(read_ahead(self._location, files)) as contents:
             for file, content in contents:
@@ -360,10 +361,10 @@ class _Replay:
         self.state = self.state._replace(last=last)
 
     def _date_again(self, entry: raft.Entry, before: int | None, offset: int | None) -> None:
-        """Recheck the first entries of a term against the target time, once they can be dated.
+        """Recheck a term's first entries against the target time, once their times are known.
 
-        Cluster time stands still without a leader, so these entries seem too early until the new
-        leader publishes its clock.
+        Cluster time stands still without a leader, so these entries appear older than they are
+        until the new leader publishes its clock.
         """
         assert self._undated is not None, "all entries are dated"
         if offset is None:
@@ -387,7 +388,7 @@ class _Replay:
         Cluster time never runs faster than real time, so the time at which that file was shipped
         gives an upper bound for the entry's timestamp.
         """
-        with suppress(ValueError):  # Damage after the moment does not concern this restore.
+        with suppress(ValueError):  # Damage after the target time does not affect this restore.
             shipped_at = read_changes(self._location, newest).shipped_at
             latest = shipped_at - (newest.last.time - entry.time) / _SECOND
             if latest <= self._moment and second > latest + _SKEW_SECONDS:

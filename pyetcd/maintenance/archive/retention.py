@@ -22,14 +22,14 @@ Span: TypeAlias = tuple[int, int]
 def retained(
     history: Sequence[Backup], config: BackupConfig, now: float
 ) -> tuple[set[Name], set[Name]]:
-    """Return the backups to keep, and those of them whose changes are kept as well.
+    """Return the backups to keep, and the subset whose change files are also kept.
 
     Nothing expires by age, because a clock that jumps ahead would expire everything. Instead, the
     rules count backups in log order, and skip days and weeks that have no backup.
     """
     if not config.max_files:
         return {it.name for it in history}, {it.name for it in history}
-    # Future timestamps mean that some clock is wrong, so these backups neither count nor expire.
+    # A future timestamp means that a clock is wrong, so keep those backups but don't count them.
     future = {it.name for it in history if it.name.time > now + 1}
     names = [it.name for it in history if it.name not in future]
     # Keep the scheduled backups as well as the newest, so that a burst of unscheduled backups
@@ -42,11 +42,11 @@ def retained(
 
 
 def most_scheduled(config: BackupConfig) -> int:
-    """Return the most scheduled backups that `retained` can keep when retention is limited."""
+    """Return the maximum number of scheduled backups kept, assuming `--max-backups` is not 0."""
     seconds = config.interval_seconds
 
     def periods(count: int, step: float, period: int) -> int:
-        """Return the fewest days or weeks that this many successive backups fall into."""
+        """Return the fewest periods that `count` backups taken `step` seconds apart can span."""
         return min(count, int((count - 1) * step // period) + 1)
 
     days = periods(config.max_files, seconds, _DAY)
@@ -72,7 +72,7 @@ def describe_retention(config: BackupConfig) -> str:
 def kept_changes(
     history: Sequence[Backup], shipped: Sequence[Span], config: BackupConfig, now: float
 ) -> tuple[Span, ...]:
-    """Return the parts of `shipped` that pruning keeps. A gap within them indicates data loss."""
+    """Return the parts of `shipped` that survive pruning and should therefore have no gaps."""
     with_changes = retained(history, config, now)[1]
     kept: list[Span] = []
     for backup, following in pairwise(history):
@@ -89,16 +89,16 @@ def kept_changes(
 def prune(
     location: Location, listing: Listing, history: list[Backup], config: BackupConfig, now: float
 ) -> Iterator[str]:
-    """Delete the files of a history that are not retained, and yield their names.
+    """Delete the files in a history that are not retained, and yield their names.
 
-    Blocks, and raises OSError.
+    Blocks, and raises OSError if the storage fails.
     """
     location.delete_abandoned(now - _ABANDONED_SECONDS)
     if not history:
         return
     kept, with_changes = retained(history, config, now)
     own, existing = {it.name for it in history}, listing.names
-    # A failed full backup leaves a folder of changes without a file.
+    # A failed full backup leaves behind a change folder with no matching backup file.
     orphaned_before = min(now - _ABANDONED_SECONDS, history[-1].name.time)
     for name in list_folders(location):
         is_own_cluster = name.cluster_id == history[-1].name.cluster_id
@@ -115,13 +115,13 @@ def prune(
 
 
 def _scheduled(names: Sequence[Name], config: BackupConfig) -> list[Name]:
-    """Return the first backup of each of the most recent slots of the schedule."""
+    """Return the first backup in each of the last `max_files` schedule slots that have one."""
     slots = groupby(names, key=lambda it: it.time // config.interval_seconds)
     return [next(backups) for _, backups in slots][-config.max_files :]
 
 
 def _last_of_periods(names: Sequence[Name], count: int, seconds: int, offset: int) -> set[Name]:
-    """Return the last backup of each of the most recent days or weeks."""
+    """Return the last backup in each of the last `count` days or weeks that have one."""
     last: dict[int, Name] = {}
     for name in reversed(names):
         if len(last) < count:

@@ -37,8 +37,8 @@ _CONFIG: Final = Config(
     request_checksum_calculation="when_required",
     response_checksum_validation="when_required",
 )
-# boto3 raises ValueError for an invalid endpoint, and RuntimeError for credentials that were
-# already expired when it refreshed them.
+# The exceptions that boto3 can raise. ValueError means an invalid endpoint, and RuntimeError means
+# that the credentials were still expired after a refresh.
 _FAILURES: Final = (BotoCoreError, ClientError, ValueError, RuntimeError)
 # Maps the S3 errors that concern a single object to errno values. All other errors become EIO.
 _ERRNOS: Final = {
@@ -60,7 +60,7 @@ _REJECTED: Final = {
 
 
 class Bucket:
-    """Implements `Location`."""
+    """A `Location` in an S3 bucket."""
 
     def __init__(self, url: S3Url) -> None:
         self._url = url
@@ -120,10 +120,10 @@ class Bucket:
         """Do nothing: a prefix disappears with its last object."""
 
     def delete_abandoned(self, before: float) -> None:
-        """Do nothing: a lifecycle rule of the bucket removes incomplete multipart uploads."""
+        """Do nothing: incomplete multipart uploads are left to the bucket's lifecycle rules."""
 
     def call(self, operation: str, name: str, **arguments: Any) -> Any:
-        """Return the response to a request for one object. Raises OSError."""
+        """Run an S3 operation on one object and return the response. Raises OSError on failure."""
         arguments |= self._object(name)
         # Object Lock requires Content-MD5, but directory buckets do not support it.
         if "Body" in arguments and not self._url.bucket.endswith("--x-s3"):
@@ -132,7 +132,7 @@ class Bucket:
         return self._request(name, lambda client: getattr(client, operation)(**arguments))
 
     def _request(self, name: str, send: Callable[[Any], T]) -> T:
-        """Call `send` with the client, and turn the errors of boto3 into OSError."""
+        """Call `send` with the S3 client, and convert boto3 errors to OSError."""
         try:
             try:
                 return send(self._client)

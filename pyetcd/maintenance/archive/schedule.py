@@ -49,7 +49,7 @@ log = logging.getLogger(__name__)
 # The retry delay doubles after each failure, within these bounds.
 _FIRST_RETRY_SECONDS: Final = 2.0
 _LAST_RETRY_SECONDS: Final = 60.0
-# The minimum time after a backup before an unscheduled backup may follow
+# The minimum time between a backup and the next unscheduled backup
 _SPACING_SECONDS: Final = 30.0
 # How long each follower waits for the previous member to save a backup. The wait is shortened if
 # needed, so that _FOLLOWERS_PER_SLOT followers fit into one interval.
@@ -66,7 +66,7 @@ _DIGEST_BYTES: Final = 32
 
 
 class ScheduledBackups:
-    """The full and continuous backups of one member, and their metrics."""
+    """Runs a member's full and continuous backups, and exports their metrics."""
 
     def __init__(
         self,
@@ -76,7 +76,7 @@ class ScheduledBackups:
         location: Location | None = None,
         new_worker: Callable[[], Worker] = ThreadWorker,
     ) -> None:
-        """`location` and `new_worker` can be replaced by tests that run in virtual time."""
+        """Set up the backups. Virtual-time tests can override `location` and `new_worker`."""
         self._config = config
         self._server = server
         self._state = state
@@ -86,7 +86,7 @@ class ScheduledBackups:
         # Unlike `_catalog`, this catalog includes the backups of other clusters.
         self._whole_catalog = Catalog(self._location)
         self._ambiguity = AmbiguityCheck(self._whole_catalog)
-        # The history of this member's backups, once there are any
+        # The ID of this member's backup history, or None until that history has a backup
         self._history_id: tuple[int, int] | None = None
         self._worker = new_worker()
         buffer_bytes = recent_entries.MAX_BYTES if config.changes_seconds else 0
@@ -104,7 +104,7 @@ class ScheduledBackups:
         self._failures = Failures(f"could not save a backup in {self._location}")
 
     def start(self) -> None:
-        """Start the backup tasks. The first backup comes soon, to expose wrong flags early."""
+        """Start the backup tasks. The first backup runs early, to reveal any misconfiguration."""
         log.info("%s", describe_retention(self._config))
         self._tasks.append(asyncio.create_task(self._run()))
         if self._config.changes_seconds:
@@ -202,7 +202,7 @@ class ScheduledBackups:
     # ------------------------------------------------------------------------------ one backup
 
     async def _back_up(self, slot: float, *, is_needed: bool) -> None:
-        """Save a backup unless the slot already has one. Raises BackupError or OSError."""
+        """Save a backup unless the slot has one. Raises BackupError or OSError on failure."""
         listing, history = await self._list()
         slot_start, now = slot * self._config.interval_seconds, self._now()
         in_slot = [it.name.time for it in history if slot_start <= it.name.time <= now + 1]
@@ -221,7 +221,7 @@ class ScheduledBackups:
         try:
             await self._save(backup._replace(summary=backup.summary._replace(kept_changes=kept)))
         except BackupError:
-            # Pruning can free space on a full disk if --max-backups was lowered.
+            # Prune anyway: if --max-backups was lowered, this can free space on a full disk.
             await self._prune(listing, history, now)
             raise
         await self._prune(*await self._list(), now)
@@ -237,7 +237,7 @@ class ScheduledBackups:
         return Branches(self._location, self._whole_catalog.read()).ends()
 
     def _next_backup(self, listing: Listing, history: History, others: tuple[End, ...]) -> Backup:
-        """Describe a backup of the current state. An empty `history` starts a new history."""
+        """Return the metadata for a new backup. If `history` is empty, start a new history."""
         server, taken = self._server, listing.names
         # Round the time up, so that the backup contains no later writes. Skip names that are taken,
         # so that no backup is overwritten.
@@ -272,7 +272,7 @@ class ScheduledBackups:
         return other.summary.generation + 1
 
     def _shipped(self, history: History, chain: list[ChangeFile], summary: Summary) -> list[Span]:
-        """Return the ranges of changes before a new backup that are shipped or about to be."""
+        """Return the log ranges before a new backup that have been shipped or soon will be."""
         spans = list(history[-1].summary.kept_changes) if history else []
         if continuous := [it.summary.position for it in history if it.summary.has_changes]:
             end = max([continuous[-1], *(it.last for it in chain)])
@@ -301,7 +301,7 @@ class ScheduledBackups:
         log.info("saved the backup %s/%s with %d bytes", self._location, name.file, size)
 
     def _give_way(self, frozen: FrozenStore, reason: str, seconds: float) -> None:
-        """Abandon a backup that holds up writes, even while its storage hangs."""
+        """Abandon the backup if it is holding up writes. This works even if the storage hangs."""
         if reason == KEEPS_HISTORY and seconds >= BACKUP_SECONDS:
             self._is_abandoned = True
             frozen.release()

@@ -68,7 +68,7 @@ class Shipper:
         self._next_chain: _Chain | None = None
         # Pairs of a Unix time and an index that covers all writes acknowledged by that time
         self._checkpoints: deque[tuple[float, int]] = deque(maxlen=_CHECKPOINTS)
-        # When another member was last seen to ship a file, in event-loop time
+        # When this member last noticed a new file from another member, in event-loop time
         self._other_shipped_at = -math.inf
         self._is_stopping = False
         self._wake = asyncio.Event()

@@ -1,4 +1,4 @@
-"""Verifies the change files of a location and finds the periods that they can restore."""
+"""Verifies the change files in a backup location and finds the restorable time ranges."""
 
 import math
 from collections.abc import Callable, Container, Iterator
@@ -15,7 +15,7 @@ from pyetcd.maintenance.errors import Archived, BackupError
 T = TypeVar("T")
 
 _SECOND: Final = 1_000_000_000
-# A failed check is retried, because members may modify the files while it runs.
+# The maximum number of times to run a check, which can fail spuriously while members modify files
 _MAX_ATTEMPTS: Final = 4
 
 
@@ -38,13 +38,13 @@ class Verified(NamedTuple):
 def verify_changes(location: Location, damaged: Container[str] = ()) -> tuple[Verified, list[str]]:
     """Verify all change files. Return the result, and a message for each damaged file or gap.
 
-    `damaged` names the full backups that cannot be restored. Raises OSError.
+    `damaged` names the full backups that cannot be restored. Raises OSError if the storage fails.
     """
     return _until_stable(_Verification(location, damaged).run)
 
 
 def rehearse_restore(location: Location) -> list[str]:
-    """Restore the newest state in memory, and return what would make a real restore fail."""
+    """Restore the newest state in memory, and return the problems a real restore would hit."""
 
     def restore() -> tuple[None, list[str]]:
         try:
@@ -56,7 +56,7 @@ def rehearse_restore(location: Location) -> list[str]:
 
 
 def _until_stable(check: Callable[[], tuple[T, list[str]]]) -> tuple[T, list[str]]:
-    """Repeat a check until it finds no problems, or the same ones again."""
+    """Repeat a check until it passes or reports the same problems twice in a row."""
     result, problems = check()
     for _ in range(_MAX_ATTEMPTS - 1):
         if not problems:
@@ -132,8 +132,8 @@ class _Verification:
             if reached >= known_index:
                 last = max(last, newest.name.time)
             elif last_file is not None:
-                # End the period before the second of the last entry, because the gap may begin
-                # within that second, long before the file was shipped.
+                # End the period one second before the last entry. The gap may begin in the same
+                # second as that entry, long before the file was shipped.
                 offset = newest.summary.offset or newest.summary.clock
                 last = min(last, (last_file.last.time + offset) // _SECOND) - 1
             if first.name.time < last:
@@ -156,7 +156,7 @@ def _gaps(
         (max(after, _index(backup)), min(last, _index(following)))
         for backup, following in pairwise(history)
         for after, last in history[-1].summary.kept_changes
-        # A span that starts later belonged to a backup that an operator has deleted.
+        # Skip spans that start later: they belonged to a backup that an operator has deleted.
         if after <= _index(backup)
     ]
     reached, remaining = 0, iter(files)

@@ -1,4 +1,4 @@
-"""Helpers for a member's backup tasks: running blocking storage calls and catching up."""
+"""Helpers that let backup tasks run blocking storage calls and catch up with the leader."""
 
 import asyncio
 import logging
@@ -88,7 +88,6 @@ class Failures:
     """Counts the failures of a repeated task, and logs them when the reason changes."""
 
     def __init__(self, message: str) -> None:
-        """`message` begins each log line, and is followed by the reason."""
         self.count = 0
         self._message = message
         self._reason = ""

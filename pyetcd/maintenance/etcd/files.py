@@ -13,7 +13,7 @@ from typing import BinaryIO, Final, TypeAlias
 try:
     import fcntl
 except ImportError:
-    pass  # on Windows
+    pass  # Not available on Windows
 
 from crc32c import crc32c
 
@@ -52,7 +52,7 @@ from pyetcd.v3.services.guard import check_permission
 from raft import Configuration, SnapshotMeta
 
 _DIGEST_BYTES: Final = hashlib.sha256().digest_size
-# A database's size is a multiple of this, so the remainder shows whether a file has a digest.
+# A database's size is always a multiple of this, so the remainder reveals an appended digest.
 _SECTOR_BYTES: Final = 512
 _READ_BYTES: Final = 1 << 20
 _PAGE_BYTES: Final = 4096
@@ -60,7 +60,7 @@ _PAGE_BYTES: Final = 4096
 _NORMAL: Final = 0
 
 
-# The last applied entry, whose time is the base for all expirations, and the data of both APIs
+# The last applied entry, and the v2 and v3 states. Expirations are relative to the entry's time.
 Data: TypeAlias = tuple[SnapshotMeta, V2State, V3State]
 
 
@@ -81,7 +81,11 @@ def is_snapshot_file(path: Path) -> bool:
 def read_snapshot_file(
     path: Path, *, skip_hash_check: bool = False, progress: Callable[[int], None] = ignore
 ) -> Data:
-    """Read a snapshot of etcd 3 or pyetcd. Raises ValueError, BackupError or OSError."""
+    """Read an etcd 3 or pyetcd snapshot.
+
+    Raises BackupError if a required checksum is missing, and ValueError or OSError if the file is
+    unreadable.
+    """
     has_digest = path.stat().st_size % _SECTOR_BYTES == _DIGEST_BYTES
     if not has_digest and not skip_hash_check:
         # The message starts with etcd's wording.
@@ -102,7 +106,7 @@ def read_snapshot_file(
 def open_snapshot_file(
     path: Path, *, skip_hash_check: bool = False, progress: Callable[[int], None] = ignore
 ) -> Iterator[Database]:
-    """Open a snapshot and verify its checksum, if it has one. Raises ValueError or OSError.
+    """Open a snapshot and verify any checksum. Raises ValueError or OSError if it is unreadable.
 
     `progress` is called with the size of each chunk read.
     """
@@ -119,7 +123,7 @@ def open_snapshot_file(
 
 
 def read_data_dir(directory: Path, progress: Callable[[int], None] = ignore) -> Data:
-    """Read the data directory of a stopped member. Raises ValueError or OSError."""
+    """Read a stopped member's data directory. Raises ValueError or OSError if it is unusable."""
     log, snapshots = directory / "member" / "wal", directory / "member" / "snap"
     if not log.is_dir():
         raise ValueError(
@@ -135,7 +139,7 @@ def read_data_dir(directory: Path, progress: Callable[[int], None] = ignore) -> 
 
 
 def _replay(log: Path, snapshot: Snapshot, database: Database | None) -> Data:
-    """Replay the log on top of the member's saved state. Raises ValueError or OSError.
+    """Replay the log over the saved state. Raises ValueError or OSError if either is unreadable.
 
     Like the v2 snapshot, the database can lag behind the log if the member was killed.
     """
@@ -150,8 +154,8 @@ def _replay(log: Path, snapshot: Snapshot, database: Database | None) -> Data:
             continue
         request = LoggedRequest.decode(entry.data)
         if request.v2:
-            # etcd 3 may wrap a v2 request in an outer message. If the `v2` field starts with the
-            # tag of a request's ID field, it is such a request; otherwise the whole entry is.
+            # etcd 3 may wrap a v2 request in an outer message. If `request.v2` starts with the tag
+            # of the ID field, it holds the request; otherwise the whole entry is the request.
             data = request.v2 if request.v2.startswith(b"\x08") else entry.data
             v2_replay.apply(V2Request.decode(data), entry.index)
         elif entry.index > applied:
@@ -162,7 +166,7 @@ def _replay(log: Path, snapshot: Snapshot, database: Database | None) -> Data:
     time = v2_replay.time or v2.next_expiration() or FIRST_TIME
     is_empty = all(node.path == "/" for node in v2.store.nodes())
     if database is not None and is_empty and (extra := read_extra(database)):
-        # etcd was started from a pyetcd snapshot, and has ignored the v2 data in it.
+        # etcd was started from a pyetcd snapshot and ignored the v2 data, so restore that data now.
         time = extra[0].time
         finish(v2.restore_in_steps(extra[1]))()
     v3 = V3State() if database is None else _read_state(database, Extra("", time, 0, {}))
@@ -203,7 +207,7 @@ def _is_permitted(sender: RequestHeader | None, message: Message, state: V3State
 
 
 def _changes(request: LoggedRequest) -> Iterator[tuple[Message, Command]]:
-    """If a request modifies the state, yield it with its command. Raises ValueError."""
+    """Yield the message and command for a write request. Raises ValueError if it is invalid."""
     if request.put:
         put = PutRequest.decode(request.put)
         yield put, put
@@ -232,7 +236,7 @@ def _changes(request: LoggedRequest) -> Iterator[tuple[Message, Command]]:
 
 def _password_hash(request: AuthUserAddRequest | AuthUserChangePasswordRequest) -> str:
     if request.password and not request.hashedPassword:
-        # Each member would compute a different hash of the password, so their data would diverge.
+        # Hashing the password here would give each member a different hash, so data would diverge.
         raise ValueError(
             "its log has a new password that etcd 3.4 has not saved yet: start and stop etcd, and"
             " try again"
@@ -279,7 +283,7 @@ def _check_stopped(log: Path) -> None:
 
 
 def _find_snapshot(directory: Path) -> Snapshot:
-    """Return the newest undamaged snapshot of the v2 store; an empty one if there is none."""
+    """Return the newest undamaged v2 store snapshot, or an empty snapshot if there is none."""
     for path in sorted(directory.glob("*.snap"), reverse=True):
         try:
             file = SnapshotFile.decode(path.read_bytes())

@@ -1,7 +1,7 @@
-"""Reads the log of an etcd member.
+"""Reads an etcd member's write-ahead log.
 
-A file is a sequence of records: a size (7 bytes, little-endian), a byte whose lowest bits are the
-size of the padding, a `LogRecord` of that size, and the padding. Zeros follow the last record.
+Each record consists of its length (7 bytes, little-endian), a byte whose low bits give the padding
+length, the encoded `LogRecord`, and the padding. Zeros follow the last record in a file.
 """
 
 import re
@@ -29,7 +29,7 @@ def read_entries(directory: Path, index: int) -> list[LogEntry]:
     """Return the entries after `index`, possibly preceded by some earlier ones.
 
     The result may include entries that no quorum acknowledged, because the log does not record
-    which of the last entries are committed. Raises ValueError or OSError.
+    which of the last entries are committed. Raises ValueError or OSError if the log is unreadable.
     """
     entries: list[LogEntry] = []
     for record in _read_records(_find_files(directory, index)):
@@ -64,7 +64,7 @@ def _read_records(files: list[Path]) -> Iterator[LogRecord]:
             end = start + _HEAD_BYTES + (head & (1 << 56) - 1)
             record = _decode(data[start + _HEAD_BYTES : end])
             if record is not None and record.type == _CHECKSUM and checksum == 0:
-                checksum = record.crc  # the running checksum of the earlier files
+                checksum = record.crc  # Resume the running checksum from the earlier files.
             if record is None or record.crc != crc32c(record.data, checksum):
                 if path == files[-1] and _has_empty_sector(data, start, end):
                     return

@@ -21,7 +21,7 @@ from pyetcd.v3.messages.storage import MemberChange, V2Request
 
 # The `MemberChange` type that removes a member
 _REMOVE: Final = 1
-# The expiration of a node that does not expire
+# The expiration time that etcd records for nodes without a TTL
 _PERMANENT: Final = "0001-01-01T00:00:00Z"
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
@@ -30,7 +30,7 @@ class V2Replay:
     """Replays logged requests on top of an etcd 2 store."""
 
     def __init__(self, snapshot: bytes, index: int) -> None:
-        """`snapshot` is the store's JSON as of the entry `index`, or empty. Raises ValueError."""
+        """Load a JSON `snapshot` taken at `index`, if any. Raises ValueError if it is invalid."""
         self._first_index = index + 1
         # The time up to which keys have expired, in nanoseconds since the epoch
         self.time = 0
@@ -66,7 +66,7 @@ class V2Replay:
                 self._keys.advance_index()
 
     def finish(self) -> V2State:
-        """Return the keys and users. Raises ValueError."""
+        """Return a state with the keys and users. Raises ValueError if the auth data is invalid."""
         state = V2State()
         state.store.install(self._keys)
         enabled, users, roles = False, [], []
@@ -87,7 +87,7 @@ class V2Replay:
 
 
 def _write(store: Store, path: str, request: V2Request) -> bool:
-    """Execute a request; return whether it is a write. Raises EtcdError."""
+    """Execute a request and return whether it is a write. Raises EtcdError if it is rejected."""
     value, prev_value = _text(request.value), _text(request.prev_value)
     prev_index, directory, refresh = request.prev_index, request.dir, request.refresh
     expiration = Expiration(request.expiration, request.expiration) if request.expiration else None
@@ -121,14 +121,14 @@ def _write(store: Store, path: str, request: V2Request) -> bool:
 
 
 def _create_store(index: int, root: object) -> Store:
-    """Return a store with the nodes below `root`. Raises ValueError."""
+    """Return a store with the nodes below `root`. Raises ValueError if a node is malformed."""
     history = [None] * min(index, CAPACITY)
     counters = Store().stats.writes()
     return Store.restore(Capture(index, _nodes(root), [*history], counters).encode())
 
 
 def _nodes(root: object) -> Iterator[KeyNode]:
-    """Yield all nodes except the root, each directory before its content."""
+    """Yield all nodes except the root, with each directory before its children."""
     pending = [("", root)]
     for path, node in pending:  # The list grows during the loop.
         children = node.get("Children") if isinstance(node, dict) else None

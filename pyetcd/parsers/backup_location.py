@@ -1,4 +1,4 @@
-"""Parses the location of backups: a directory, or `s3://bucket/prefix`."""
+"""Parses a backup location, which is either a directory or `s3://bucket/prefix`."""
 
 import re
 from pathlib import Path
@@ -12,7 +12,7 @@ class S3Url(NamedTuple):
     """A prefix in a bucket of an S3-compatible object store."""
 
     bucket: str
-    # Without a slash at either end; may be empty
+    # The key prefix, without a leading or trailing slash; may be empty
     prefix: str
 
     def __str__(self) -> str:
@@ -20,7 +20,7 @@ class S3Url(NamedTuple):
 
 
 def parse_backup_location(text: str) -> Path | S3Url:
-    """Return the directory or the S3 prefix. Raises ValueError for any other URL."""
+    """Parse a directory path or an S3 URL. Raises ValueError for an invalid or non-S3 URL."""
     scheme = _SCHEME.match(text)
     if scheme is None:
         return Path(text)

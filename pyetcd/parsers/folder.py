@@ -2,5 +2,5 @@
 
 
 def as_folder(prefix: bytes) -> bytes:
-    """Return a prefix with a final slash, unless it is empty or ends in another separator."""
+    """Append a slash to `prefix`, unless it is empty or already ends in a separator."""
     return prefix if not prefix or prefix[-1] in b"/:.-_|#=,; " else prefix + b"/"

@@ -1,4 +1,4 @@
-"""Reads and writes durations as Go does, such as 1h30m or 500ms."""
+"""Parses and formats durations in Go's syntax, such as 1h30m or 500ms."""
 
 import re
 from typing import Final
@@ -11,7 +11,7 @@ _GO_SYNTAX: Final = re.compile(r"(?:[0-9.]+(?:ns|us|µs|μs|ms|s|m|h))+")
 
 
 def to_seconds(text: str) -> float:
-    """Parse a duration into seconds. Raises ValueError with an example of valid input."""
+    """Parse a duration into seconds. Raises ValueError if it is not in Go's syntax."""
     digits = text[1:] if text.startswith(("-", "+")) else text
     if digits == "0":
         return 0.0
@@ -36,7 +36,7 @@ def to_text(nanoseconds: int) -> str:
 
 
 def _fixed(value: int, scale: int) -> str:
-    """Return value / scale exactly, without trailing zeros."""
+    """Format value / scale as an exact decimal, without trailing zeros."""
     whole, rest = divmod(value, scale)
     digits = len(str(scale)) - 1
     return f"{whole}.{rest:0{digits}d}".rstrip("0").rstrip(".") if rest else str(whole)

@@ -18,11 +18,11 @@ class _UnclearTime(ValueError):
 
 
 def parse_moment(text: str, now: float | None = None) -> float:
-    """Return the Unix time of a point in the past.
+    """Parse a point in the past, and return it as a Unix time.
 
     Accepts a date with or without a time, a time of day (its most recent occurrence), a duration
     before now, or a Unix time prefixed with @. Times without an offset are in the local time zone.
-    Raises ValueError.
+    Raises ValueError if the time is invalid, ambiguous or in the future.
     """
     now = time.time() if now is None else now
     text = text.strip()
@@ -40,7 +40,7 @@ def parse_moment(text: str, now: float | None = None) -> float:
 
 
 def seconds_ago(text: str) -> float | None:
-    """Return the length of a duration such as "1h30m" or "1.5 days ago"; None for anything else."""
+    """Parse a duration such as "1h30m" or "1.5 days ago" into seconds; return None if invalid."""
     rest = re.sub(r"^[-+]| +ago$", "", text.strip(), flags=re.IGNORECASE)
     if rest == "0":
         return 0.0
@@ -82,7 +82,7 @@ def _parse(text: str, now: float) -> float:
 
 
 def _resolve(local: datetime, now: float, *, most_recent: bool) -> float:
-    """Return the Unix time of a local time, which can be after `now`."""
+    """Convert a local time to a Unix time. The result may be later than `now`."""
     past = [it for it in _occurrences(local) if it <= now]
     if len(past) == 1 or (past and most_recent):
         return past[-1]

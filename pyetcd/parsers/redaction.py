@@ -23,7 +23,7 @@ def redacted_value(name: str, value: str) -> str:
 
 
 def redacted_command_line(words: Iterable[str]) -> list[str]:
-    """Return a command line without passwords, whether they follow "=" or are the next word."""
+    """Hide the passwords in a command line, in both `--flag=value` and `--flag value` forms."""
     shown = []
     flag = ""  # the previous word, if it is a flag that may take this word as its value
     for word in words:

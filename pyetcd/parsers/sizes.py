@@ -1,4 +1,4 @@
-"""Sizes in bytes, formatted as etcdctl prints them."""
+"""Formats byte counts the way etcdctl does."""
 
 from typing import Final
 

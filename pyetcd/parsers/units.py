@@ -3,7 +3,7 @@
 import re
 from typing import Final
 
-# The nanoseconds in each unit of time
+# Time units, in nanoseconds
 MILLISECOND: Final = 10**6
 SECOND: Final = 10**9
 YEAR: Final = 365 * 86_400 * SECOND
@@ -57,7 +57,10 @@ def parse_size(text: str) -> int:
 
 
 def parse_time(text: str, unit: int) -> int:
-    """Return a duration as a count of `unit` (MILLISECOND, SECOND or YEAR). Raises ValueError."""
+    """Parse a duration into a count of `unit` (MILLISECOND, SECOND or YEAR).
+
+    Raises ValueError if the duration is invalid or is not a whole number of units.
+    """
     total = nanoseconds(text)
     if total is None or total % unit:
         is_ambiguous = re.fullmatch(r"[0-9.]+\s?M", text)
@@ -67,7 +70,7 @@ def parse_time(text: str, unit: int) -> int:
 
 
 def nanoseconds(text: str) -> int | None:
-    """Return the length of a duration such as "1h30m" or "1.5 days"; None for anything else."""
+    """Parse a duration such as "1h30m" or "1.5 days" into nanoseconds; return None if invalid."""
     total = position = 0
     while found := _AMOUNT.match(text, position):
         # Reject "M", which could mean minutes or months.

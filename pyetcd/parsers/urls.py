@@ -10,17 +10,17 @@ from collections.abc import Iterable, Mapping
 from ipaddress import AddressValueError, IPv6Address
 from typing import Final, TypeAlias
 
-# A sorted list of canonical URLs, as `parse_urls` returns it
+# A sorted tuple of canonical URLs, as returned by `parse_urls`
 Urls: TypeAlias = tuple[str, ...]
-# The peer URLs of each member by name, as in `--initial-cluster`
+# Maps each member's name to its peer URLs, as in `--initial-cluster`
 UrlsMap: TypeAlias = dict[str, Urls]
 
 MAX_PORT: Final = 65535
-# The maximum number of URLs in a list, because validating a long list blocks other requests
+# The maximum number of URLs in a list. Validating a much longer list would block other requests.
 MAX_URLS: Final = 500
 
 _SCHEME: Final = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*):(.*)", re.DOTALL)
-# Characters that are invalid in a host. Users paste spaces and control characters by mistake.
+# Characters that are invalid in a host, including spaces and control characters pasted by mistake
 _NOT_IN_HOST: Final = re.compile(r"[\x00-\x20\x7f%\\^`{|}]")
 _CREDENTIALS: Final = re.compile(r"//[^/?#]*@")
 _LAST_SLASH: Final = re.compile(r"(?<=[^/])/(?=\s*(?:,|$))")
@@ -35,11 +35,10 @@ class UrlError(ValueError):
 
 
 def parse_urls(texts: Iterable[str], *, allow_unix: bool = False) -> Urls:
-    """Check each URL, and return them sorted and in canonical form.
+    """Validate the URLs, and return them sorted and in canonical form.
 
-    With `allow_unix`, unix://PATH and unixs://PATH are valid, too. The path may be relative.
-
-    Raises UrlError for the first invalid URL, and if there are none or more than `MAX_URLS`.
+    If `allow_unix` is true, unix://PATH and unixs://PATH are also valid, and PATH may be relative.
+    Raises UrlError if a URL is invalid, or if the list is empty or longer than `MAX_URLS`.
     """
     texts = [*texts]
     if len(texts) > MAX_URLS:
@@ -53,7 +52,7 @@ def parse_urls(texts: Iterable[str], *, allow_unix: bool = False) -> Urls:
 def parse_url_list(text: str) -> Urls:
     """Parse a flag's comma-separated list of URLs, which may include unix sockets.
 
-    The list may end with a comma, and each URL with the trailing slash that browsers add.
+    A trailing comma is ignored, as is the trailing slash that browsers add to a URL.
     """
     words = (word for word in without_slashes(text).split(",") if word.strip())
     return parse_urls(words, allow_unix=True)
@@ -67,7 +66,7 @@ def without_slashes(text: str) -> str:
 def parse_urls_map(text: str) -> UrlsMap:
     """Parse `NAME=URL,NAME=URL`. A name may be repeated, and URLs may be unix sockets.
 
-    Raises UrlError for an invalid URL, and for a name without one.
+    Raises UrlError if a URL is invalid or a name has no URL.
     """
     texts: dict[str, list[str]] = {}
     for pair in text.split(","):
@@ -76,7 +75,7 @@ def parse_urls_map(text: str) -> UrlsMap:
         if not equals:
             if name:
                 raise UrlError(f'"{name}" is not of the form NAME=URL')
-            continue  # etcd also ignores an empty part between two commas
+            continue  # Like etcd, ignore empty items.
         texts.setdefault(name, []).append(url)
     return {name: parse_urls(texts[name], allow_unix=True) for name in sorted(texts)}
 
@@ -87,7 +86,7 @@ def format_urls_map(urls_map: Mapping[str, Iterable[str]]) -> str:
 
 
 def duplicate_url(urls_map: Mapping[str, Iterable[str]]) -> str | None:
-    """Return a URL that occurs twice in the map, under any names, or None."""
+    """Return a URL that occurs more than once in the map, or None if all URLs are unique."""
     seen: set[str] = set()
     for _, urls in sorted(urls_map.items()):
         for url in urls:
@@ -98,9 +97,9 @@ def duplicate_url(urls_map: Mapping[str, Iterable[str]]) -> str | None:
 
 
 def address(url: str) -> tuple[str, int]:
-    """Return the host and port of a URL from `parse_urls`. An IPv6 host has no brackets.
+    """Return the host and port of a URL from `parse_urls`, without brackets around an IPv6 host.
 
-    For a unix socket, return its path and 0. A path always contains a slash, and a host never does.
+    For a unix socket, return its path and port 0. Unlike a host, the path always contains a slash.
     """
     if is_unix(url):
         path = url.partition("://")[2]
@@ -112,7 +111,7 @@ def address(url: str) -> tuple[str, int]:
 
 
 def with_plain_zone(url: str) -> str:
-    """Return a URL with the IPv6 zone that aiohttp expects: "%eth0" instead of "%25eth0"."""
+    """Unescape the IPv6 zone in a URL, because aiohttp expects "%eth0" rather than "%25eth0"."""
     return _ZONE.sub(r"\1%", url, count=1)
 
 

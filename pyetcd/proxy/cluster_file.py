@@ -1,9 +1,9 @@
-"""Stores the peer URLs of the members in DATA/proxy/cluster, in the format of etcd.
+"""Stores the members' peer URLs in DATA/proxy/cluster, in the same format as etcd.
 
     {"PeerURLs":["http://10.0.1.10:2380","http://10.0.1.11:2380"]}
 
-With this file, a proxy can restart without discovery, even if all members in its flags were
-replaced. After a crash, the file has either the old or the new content.
+The file lets a proxy restart without discovery, even if all the members named in its flags have
+been replaced. After a crash, the file has either the old or the new content.
 """
 
 import json
@@ -24,7 +24,10 @@ class ClusterFile:
         self.path = data_dir / DIRECTORY / _FILE
 
     def read(self) -> Urls | None:
-        """Return the URLs, or None if there is no file. Raises BootstrapError."""
+        """Return the saved URLs, or None if there is no file.
+
+        Raises BootstrapError if the file is unreadable or malformed.
+        """
         try:
             parsed = json.loads(self.path.read_bytes())
             if not isinstance(parsed, dict) or not isinstance(parsed.get(_FIELD), list):
@@ -39,7 +42,7 @@ class ClusterFile:
             ) from None
 
     def write(self, peer_urls: Urls) -> None:
-        """Replace the file. Raises OSError."""
+        """Replace the file atomically. Raises OSError if it cannot be written."""
         self.path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         unfinished = self.path.with_suffix(".bak")
         text = json.dumps({_FIELD: list(peer_urls)}, separators=(",", ":"))

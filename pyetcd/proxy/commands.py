@@ -36,7 +36,7 @@ class TcpGateway:
 
     @classmethod
     async def start(cls, config: GatewayConfig) -> "TcpGateway":
-        """Start accepting connections. Raises ListenError."""
+        """Start accepting connections. Raises ListenError if discovery or binding fails."""
         endpoints = ListedEndpoints(
             await _client_urls(config.endpoints, config.discovery),
             failure_wait_seconds=config.retry_seconds,
@@ -54,11 +54,11 @@ class TcpGateway:
 
 
 async def start_grpc_proxy(config: GrpcProxyConfig) -> Proxy:
-    """Run `pyetcd grpc-proxy start`. Raises TlsError, ListenError or OSError."""
+    """Start the gRPC proxy. Raises TlsError, ListenError or OSError if startup fails."""
     clients, members = Certificates(config.client_tls), Certificates(config.member_tls)
     urls = await _client_urls(config.endpoints, config.discovery)
     if any(map(is_secure, urls)):
-        members.client("h2")  # raises TlsError for an unusable certificate
+        members.client("h2")  # Fail early if the certificate is unusable.
     endpoints = ListedEndpoints(
         urls,
         partial(_list_members, members) if config.sync_seconds else None,
@@ -81,7 +81,10 @@ async def _connect(endpoint: Endpoint) -> Connection:
 
 
 async def _client_urls(listed: Urls, discovery: Discovery | None) -> Sequence[str]:
-    """Return the URLs that DNS lists, or `listed` without discovery. Raises ListenError."""
+    """Return the client URLs found through DNS discovery, or `listed` if `discovery` is None.
+
+    Raises ListenError if discovery fails or finds no usable URL.
+    """
     if discovery is None:
         return listed
     try:

@@ -35,7 +35,7 @@ class Endpoint:
     url: str
     # The event-loop time until which this endpoint is skipped.
     retry_at: float = 0.0
-    # Whether the last request to this endpoint failed, so that only state changes are logged.
+    # Whether the last request to this endpoint failed. Used to log only changes in availability.
     failing: bool = False
 
 
@@ -45,7 +45,7 @@ class Endpoints(ABC):
 
     # How long a failed member is skipped
     failure_wait_seconds: float
-    # The interval between refreshes of the list
+    # How often the endpoint list is refreshed
     refresh_seconds: float
     clock: Callable[[], float] = time.monotonic
     rng: Random = field(default_factory=Random)
@@ -117,7 +117,7 @@ class MemberEndpoints(Endpoints):
     peer_urls: Urls
     network: Network
     file: ClusterFile
-    # Whether the last refresh failed. Only the first of several failures is logged.
+    # Whether the last refresh failed. Repeated failures are logged only at debug level.
     _refresh_failed: bool = field(default=False, init=False)
 
     async def refresh(self) -> None:
@@ -153,7 +153,7 @@ class MemberEndpoints(Endpoints):
 
 @dataclass(eq=False)
 class ListedEndpoints(Endpoints):
-    """The endpoints given on the command line, or the members that they report."""
+    """The endpoints given on the command line, optionally refreshed from the member list."""
 
     initial_urls: Sequence[str]
     # Asks the given URLs for the client URLs of all members. It must not raise.
@@ -163,7 +163,10 @@ class ListedEndpoints(Endpoints):
         self.update(self.initial_urls)
 
     def available(self) -> list[Endpoint]:
-        """Return the available endpoints, or else all of them, since one may have recovered."""
+        """Return the available endpoints.
+
+        If there are none, return all endpoints, because some of them may have recovered.
+        """
         return super().available() or self._endpoints
 
     async def refresh(self) -> None:

@@ -55,7 +55,8 @@ BUFFER_CHECK_SECONDS: Final = 0.02
 
 # The v2 API's watch parameter, in every spelling that Go parses as true
 _WAITS: Final = re.compile(rb"(?:^|&)wait=(?:1|t|T|true|True|TRUE)(?:&|$)")
-# Paths that, like v2 watches, are cancelled on disconnect because they block or are expensive
+# The paths of blocking or expensive requests. Like v2 watches, these requests are cancelled even if
+# the client only half-closes its connection.
 _CANCELED: Final = re.compile(
     rb"/ui/live|/v3(?:beta)?/(?:watch|lock/lock|election/(?:campaign|observe)|auth/authenticate)"
 )
@@ -82,9 +83,9 @@ class TimeLimits:
     """Timeouts in seconds, where 0 means no limit."""
 
     connect_seconds: float
-    # Applies to each chunk of a request body.
+    # The timeout for sending each chunk of a request body
     write_seconds: float
-    # Applies to each chunk of a response.
+    # The timeout for receiving each chunk of a response
     read_seconds: float
 
 
@@ -94,7 +95,7 @@ class Relay:
     def __init__(
         self, limits: TimeLimits, certificates: Certificates | None = None, *, unix_socket: str = ""
     ) -> None:
-        """With `unix_socket`, all requests go to the server at that path."""
+        """Create a client. If `unix_socket` is set, all requests are sent to that socket."""
         self._limits = limits
         self._certificates = certificates
         self._session = aiohttp.ClientSession(
@@ -137,7 +138,10 @@ class Relay:
     async def send(
         self, method: str, url: str, headers: Headers, body: bytes = b""
     ) -> ClientResponse:
-        """Send a request, and return the response without its body. Raises NotSent or MaybeSent."""
+        """Send a request, and return the response as soon as its headers arrive.
+
+        On failure, raises MaybeSent if the server may have received the request, otherwise NotSent.
+        """
         certificates = self._certificates
         pairs = list(headers)
         if body:
@@ -182,7 +186,7 @@ class Relay:
 
 
 async def answer(request: Request, response: ClientResponse, *, drops_cors: bool = False) -> None:
-    """Forward a response to the client. `drops_cors` strips its CORS headers.
+    """Forward a response to the client, stripping its CORS headers if `drops_cors` is true.
 
     Raises MaybeSent if the response is truncated before anything was forwarded. If a stream breaks
     midway, the client's connection is closed so that the client notices.
@@ -216,7 +220,7 @@ def request_headers(request: Request) -> list[tuple[str, str]]:
         if name in _NOT_SENT_ON or name in named:
             continue
         if name == b"origin" and request.method not in SAFE_METHODS:
-            continue  # The proxy has checked it, and the server would expect a different host.
+            continue  # The proxy has checked Origin, which would not match the server's host.
         text = value.strip().decode("utf-8", "replace")
         if name == b"x-forwarded-for":
             forwarded.append(text)
@@ -278,7 +282,7 @@ def _reschedule(limit: asyncio.Timeout, when: float | None) -> None:
     try:
         limit.reschedule(when)
     except RuntimeError:
-        pass  # The response arrived before the whole body was sent, so the timeout has exited.
+        pass  # The response arrived before the body was fully sent, so no timeout is active.
 
 
 def _named_by_connection(headers: Iterable[tuple[bytes, bytes]]) -> frozenset[bytes]:

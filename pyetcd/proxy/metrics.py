@@ -29,9 +29,9 @@ _METHODS: Final = frozenset(("GET", "HEAD", "OPTIONS", "PUT", "POST", "DELETE"))
 @dataclass(slots=True)
 class Counts:
     received: Counter[str] = field(default_factory=Counter)
-    # Requests that a member responded to.
+    # The number of requests that a member responded to, by method
     handled: Counter[str] = field(default_factory=Counter)
-    # Requests that the proxy failed with an error, by method and reason.
+    # The number of requests for which the proxy returned its own error, by method and reason
     dropped: Counter[tuple[str, str]] = field(default_factory=Counter)
 
 

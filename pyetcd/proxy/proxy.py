@@ -69,7 +69,7 @@ class Forwarder:
         self._relay = relay
         self._proxy_id = proxy_id
         self._readonly = readonly
-        # Whether the proxy writes the CORS headers itself, instead of the members.
+        # Whether to strip the members' CORS headers, because the proxy adds its own
         self._drops_cors = drops_cors
         self._counts = metrics.Counts()
         self._metrics = MetricsPage(
@@ -77,7 +77,7 @@ class Forwarder:
             partial(metrics.proxy_metrics, self._counts, endpoints),
             partial(certificate_metrics, *certificates),
         )
-        # The tasks of writes in flight.
+        # The tasks that are currently forwarding write requests
         self._writes: set[asyncio.Task[None]] = set()
 
     def handle(self, request: Request) -> None:
@@ -110,7 +110,7 @@ class Forwarder:
         except NotSent as error:
             raise OSError(str(error)) from error
         except MaybeSent:
-            return False  # Some etcd ports only speak gRPC.
+            return False  # Not a loop; the port may be one that only speaks gRPC.
         response.close()
         return _is_from_loop(response)
 
@@ -198,7 +198,7 @@ class Proxy:
         cors_origins: frozenset[str] = frozenset(),
         host_whitelist: frozenset[str] = frozenset(),
     ) -> None:
-        """`clients` and `members` are the certificates for each side of the proxy."""
+        """Create a proxy with separate certificates for client and member connections."""
         self._endpoints = endpoints
         self._certificates = clients, members
         self._relay = Relay(limits, members)
@@ -280,7 +280,7 @@ class Proxy:
         await self._relay.close()
 
     async def _connect(self, endpoint: Endpoint) -> Connection:
-        """Open an HTTP/2 connection to a member. Raises OSError or TlsError."""
+        """Open an HTTP/2 connection to a member. Raises OSError or TlsError on failure."""
         if await self._forwarder.leads_back(endpoint):
             raise OSError("the URL leads back to this proxy")
         host, port = address(endpoint.url)
@@ -289,7 +289,7 @@ class Proxy:
 
 
 async def _find_endpoints(config: Config, peers: Certificates) -> Endpoints:
-    """Find the members from the previous run's cluster file, or else from the flags."""
+    """Find the members through the saved cluster file or, if there is none, through the flags."""
     network = real_network(peers.client)
     file = ClusterFile(config.data_dir)
     peer_urls = file.read()
@@ -327,12 +327,12 @@ def _log_cluster_file(config: Config, file: ClusterFile, peer_urls: Urls) -> Non
 
 
 def _is_from_loop(response: Relayed) -> bool:
-    """Return whether a response is a proxy's refusal of a request that looped back to it."""
+    """Return whether a response is the error that a proxy sends when it detects a loop."""
     return response.status == 508 and PROXY_HEADER.decode() in response.headers
 
 
 def _passed(request: Request) -> list[str]:
-    """Return the IDs of the proxies that the request has passed."""
+    """Return the IDs of the proxies that the request has passed through."""
     values = (value for name, value in request.headers if name == PROXY_HEADER)
     return [word.strip() for value in values for word in value.decode("latin-1").split(",")]
 

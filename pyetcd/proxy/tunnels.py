@@ -30,11 +30,11 @@ class Tunnels:
     """The open client connections, each paired with its own connection to a member."""
 
     def __init__(self, endpoints: Endpoints, connect: Connect, *, connect_seconds: float) -> None:
-        """`connect_seconds` is the connect timeout per endpoint, or 0 for no limit."""
+        """Set up tunneling. `connect_seconds` is the timeout per endpoint, or 0 for no limit."""
         self._endpoints = endpoints
         self._connect = connect
         self._connect_seconds = connect_seconds or None
-        # The connection count, used to rotate through the endpoints round-robin.
+        # The number of connections so far, used to pick endpoints in round-robin order
         self._count = 0
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -76,7 +76,7 @@ class Tunnels:
                 to_member.close()
 
     async def _connect_first(self) -> Connection | None:
-        """Connect to the first reachable endpoint, or log why not and return None."""
+        """Connect to the first reachable endpoint. On failure, log the reason and return None."""
         endpoints = self._endpoints.available()
         self._count += 1
         first = self._count % len(endpoints) if endpoints else 0

@@ -4,5 +4,5 @@ import os
 
 
 def hook_directories() -> list[str]:
-    """Return the directory of the hook. PyInstaller finds this function by its entry point."""
+    """Return the hook directory. PyInstaller calls this function through an entry point."""
     return [os.path.dirname(__file__)]

@@ -1,8 +1,8 @@
-"""Records where a cluster branched from its predecessor, to tell whose backups are current.
+"""Records the point at which a cluster branched from its predecessor.
 
-A restore writes the record into the new cluster's first snapshot, and the log entries of
-`--force-new-cluster` replace it. Other members receive the record with the rest of the replicated
-state.
+The record is used to tell which cluster's backups are current. A restore writes it into the new
+cluster's first snapshot, and `--force-new-cluster` replaces it through log entries. Other members
+receive it with the rest of the replicated state.
 """
 
 from collections.abc import Iterator
@@ -13,9 +13,9 @@ import msgpack
 
 # The request ID that marks the log entries of --force-new-cluster. Earlier releases ignore it.
 FORCED: Final = int.from_bytes(b"force")
-# The start of the record's chunk. Release 1.2 rejects unknown chunks, so the chunk is disguised as
-# an empty table of revision times. It must directly precede the v3 state, whose real table then
-# overwrites the empty one.
+# The prefix of the snapshot chunk that holds the ancestry. Release 1.2 rejects unknown chunks, so
+# this chunk is disguised as an empty table of revision times. It must directly precede the v3
+# state, whose real table then overwrites the empty one.
 _PREFIX: Final = msgpack.packb(("times", (), (("ancestry", None),)))[:-1]
 
 
@@ -32,7 +32,7 @@ class Ancestry(NamedTuple):
 
     @staticmethod
     def decode(value: object) -> "Ancestry | None":
-        """Parse a record from a decoded msgpack or JSON value. Raises ValueError."""
+        """Parse a record from decoded msgpack or JSON. Raises ValueError if it is malformed."""
         match value:
             case None:
                 return None
@@ -47,7 +47,10 @@ def capture_ancestry(ancestry: Ancestry | None) -> list[bytes]:
 
 
 def take_ancestry(chunks: Iterator[bytes]) -> tuple[Ancestry | None, Iterator[bytes]]:
-    """Return the record, if it comes next, and the remaining chunks. Raises ValueError."""
+    """Return the ancestry record (None unless it is the next chunk) and the remaining chunks.
+
+    Raises ValueError if the record is malformed.
+    """
     chunk = next(chunks, None)
     if chunk is None:
         return None, chunks

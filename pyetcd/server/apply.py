@@ -69,9 +69,10 @@ log = logging.getLogger(__name__)
 # snapshots during an upgrade and after a rollback, so a newer format is written only once the
 # feature that needs it is in use.
 SNAPSHOT_FORMAT = "pyetcd/6"
-# Adds the time and user of each revision. Earlier releases would mistake those for corruption.
+# This format adds each revision's time and user, which earlier releases would treat as corruption.
 DATED_FORMAT = "pyetcd/7"
-# Adds a `UsedFeature` to the header. Its version determines which releases can read the snapshot.
+# This format adds a `UsedFeature` to the header. The feature's version determines which releases
+# can read the snapshot.
 FEATURE_FORMAT = "pyetcd/8"
 # The Unicode error handler, needed because names and URLs may contain invalid UTF-8
 _UNICODE = "surrogateescape"
@@ -119,33 +120,33 @@ class ApiState(SizedState, Protocol):
     def restore_in_steps(self, chunks: Iterator[bytes]) -> Steps[Callable[[], None]]:
         """Decode a captured state, and return a function that installs it.
 
-        Consumes only the chunks that belong to this state. Raises ValueError.
+        Consumes only this state's own chunks. Raises ValueError if they are malformed.
         """
 
 
 class Observer(Protocol):
-    """Receives the events whose effects reach beyond the replicated state."""
+    """Callbacks for the events that the rest of the server must react to."""
 
     def on_member_added(self, member: Member) -> None: ...
 
     def on_member_removed(self, member_id: int) -> None:
-        """A member, possibly this one, was removed."""
+        """Handle the removal of a member, which may be the local member."""
 
     def on_member_updated(self, member: Member) -> None:
-        """A member's peer URLs have changed."""
+        """Handle a change to a member's peer URLs."""
 
     def on_cluster_replaced(self) -> None:
-        """A snapshot has replaced the state, including the membership."""
+        """Handle a snapshot restore, which has replaced both the state and the membership."""
 
     def on_configured(self, configuration: Configuration) -> None: ...
 
     def on_term_began(self, term: int) -> None:
-        """The first entry of a leader's term was applied."""
+        """Handle the start of a leader's term, once its first entry has been applied."""
 
     def on_applied(self) -> None: ...
 
     def on_proposal_rejected(self, rejected: Rejected) -> None:
-        """One of this member's proposals was rejected before it reached any log."""
+        """Handle a proposal from this member that was rejected before it reached any log."""
 
 
 class Applier:
@@ -202,8 +203,8 @@ class Applier:
         """
         self.before_apply()
         waiters = self.waiters
-        # A sole member skips the digest, as it has no peers to compare it with. `apply_config`
-        # never skips it, because every cluster passes through one member while it is bootstrapped.
+        # A sole member skips the digest, as it has no peers to compare with. `apply_config` always
+        # updates the digest, because every cluster briefly has a single member during bootstrap.
         is_alone = len(self.cluster.members) == 1
         check = self.consistency_check
         used_version = self.cluster.used_version
@@ -270,7 +271,7 @@ class Applier:
         return count
 
     def apply_config(self, entry: Entry, change: ConfigChange) -> bool:
-        """Apply a membership change, or return False to reject it and make Raft ignore it."""
+        """Apply a membership change. Return False if it is rejected, so that Raft ignores it."""
         self.raft_index, self.time = entry.index, entry.time
         if not change.changes:
             # The leader is leaving the joint configuration that a `ReplaceMember` entered.
@@ -299,7 +300,10 @@ class Applier:
         return result is None
 
     def _record_use(self, command: Command) -> None:
-        """Record a command version's first use. Rejected commands count: they stay in the log."""
+        """Record the first use of a command version.
+
+        Rejected commands count too, because they stay in the log.
+        """
         version = version_of(command)
         if version > self.cluster.used_version:
             self.cluster.record_use(UsedFeature(version, type(command).__name__, self.raft_index))
@@ -337,7 +341,7 @@ class Applier:
         besides = command.replaced_id if isinstance(command, ReplaceMember) else 0
         self.cluster.check_command_version(version_of(command, user), besides=besides)
 
-    # ------------------------------------------------------------------- the members' own commands
+    # ------------------------------------------------------------------------ internal commands
 
     def _execute(self, command: Command) -> MembershipError | None:
         row = _COMMANDS.get(type(command))
@@ -420,7 +424,7 @@ class Applier:
         finish(self.restore_in_steps(meta, chunks))
 
     def restore_in_steps(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> Steps[None]:
-        """Restore a snapshot in short steps, of which only the last changes the state."""
+        """Restore a snapshot in short steps. Only the last step changes the state."""
         name = f"snapshot {meta.id}"
         counted = self._counted(chunks)
         cluster = decode_head(next(counted, b""), name)
@@ -453,7 +457,7 @@ class Applier:
 
 
 def _decode(entry_index: int, data: bytes) -> ProposedCommand:
-    """Decode the command in an entry. Raises BadCommand, which stops the member.
+    """Decode the command in an entry. If it is invalid, raise BadCommand to stop the member.
 
     Skipping the entry instead would make this member diverge from the others.
     """

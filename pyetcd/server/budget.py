@@ -65,19 +65,22 @@ _EXPLANATIONS: Final = {
 
 
 class OverBudget(RaftInternal):
-    """The budget rejected a write before it was proposed, with NO_SPACE or TOO_MANY_REQUESTS."""
+    """The budget rejected a write before it was proposed.
+
+    The message is either NO_SPACE or TOO_MANY_REQUESTS.
+    """
 
 
 class StateBudget:
-    """The size of the replicated state and its history on this member, and their limits."""
+    """Tracks the sizes of this member's replicated state and history against their limits."""
 
     def __init__(
         self, quota_bytes: int, states: Sequence[SizedState], clock: Callable[[], float]
     ) -> None:
-        """A negative `quota_bytes` means no quota. `clock` returns seconds."""
+        """Create a budget. A negative `quota_bytes` means no quota; `clock` returns seconds."""
         self._states = states
         self.clock = clock
-        # The throttled log shared by all requests that exceed a limit
+        # A throttled logger for warnings about requests that exceed a limit
         self.refusals = ThrottledLog(log, clock)
         # The number of rejected writes, by cause
         self.refused_writes = dict.fromkeys(_EXPLANATIONS, 0)
@@ -92,14 +95,15 @@ class StateBudget:
         self.memory_limit = UNLIMITED
         self.size = 0
         self.history_size = 0
-        # The size of this member's writes in flight. Above the limit, new writes may have to wait.
+        # The total size of this member's writes in flight. While it exceeds `in_flight_limit`, new
+        # writes may have to wait.
         self.in_flight = 0
         self.in_flight_limit = 0
         # This member's share of the free space, which can exceed `in_flight_limit`
         self._share = 0
         # The number of writes waiting for the budget
         self.waiting = 0
-        # The number of members that share the free space. Learners do not accept writes.
+        # How many members share the free space. Learners are excluded, as they accept no writes.
         self.voter_count = 1
         # The unused part of the quota; negative if the state exceeds it
         self.room = 0
@@ -109,8 +113,8 @@ class StateBudget:
         # The combined limit on state and history
         self._total = 0
         self._configured_history = 0
-        # `history_allowance` is the most history that fits beside the state. `history_limit` is how
-        # much history is kept if no retention period is set.
+        # `history_allowance` is the maximum history size, given the current size of the state.
+        # `history_limit` is how much history is kept if no retention period is set.
         self.history_allowance = 0
         self.history_limit = 0
         self.slack = 0
@@ -124,9 +128,9 @@ class StateBudget:
         self.limit_to(UNLIMITED, UNLIMITED)
 
     def limit_to(self, capacity: int, margin: int) -> None:
-        """Limit the state to `capacity`, and the history to the remainder plus `margin`.
+        """Limit the state to `capacity` bytes, and the history to the remainder plus `margin`.
 
-        The slack is capped at another `margin`. UNLIMITED lifts these limits.
+        The slack may add at most another `margin` bytes. Pass UNLIMITED to remove these limits.
         """
         self.quota = min(self.configured_quota, capacity)
         history = min(max(self.quota // 4, MIN_HISTORY_BYTES), MAX_HISTORY_BYTES)

@@ -11,7 +11,7 @@ from typing import Final
 
 from raft import MAX_CHUNK_BYTES
 
-# No other chunk has this prefix, because 0xC1 is not a valid msgpack type byte.
+# The prefix of a marker chunk. It is unambiguous because 0xC1 is not a valid msgpack type byte.
 _MARKER: Final = b"\xc1parts "
 _PART_BYTES: Final = 1 << 20
 
@@ -29,7 +29,7 @@ def split(chunks: Iterable[bytes], limit: int = MAX_CHUNK_BYTES) -> Iterator[byt
 
 
 def join(chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """Reassemble the chunks that were passed to `split`. Raises ValueError."""
+    """Reassemble the chunks that `split` divided. Raises ValueError if parts are missing."""
     remaining = iter(chunks)
     for chunk in remaining:
         if not chunk.startswith(_MARKER):

@@ -38,7 +38,7 @@ class Binary(Protocol):
 
     @staticmethod
     def decode(data: bytes) -> "Binary":
-        """Parse the binary encoding. Raises ValueError."""
+        """Parse the binary encoding. Raises ValueError if `data` is invalid."""
 
 
 # An instance of a class registered with `declare`: either a NamedTuple or a `Binary`.
@@ -65,10 +65,10 @@ class BadCommand(ValueError):
 
 
 def declare(*rows: CommandRow, parts: tuple[type, ...] = ()) -> dict[type[Command], CommandRow]:
-    """Register the commands of one state, and return their rows by class.
+    """Register a table of commands, and return the rows keyed by command class.
 
-    Raises ValueError if a row is inconsistent, or if a module defines a NamedTuple that has no row.
-    `parts` lists the NamedTuples in those modules that are not commands.
+    Raises ValueError if a row is inconsistent, or if a NamedTuple in the commands' modules has no
+    row. `parts` lists the NamedTuples that are exempt because they are not commands.
     """
     table = {row.kind: row for row in rows}
     for module in {kind.__module__ for kind in table if issubclass(kind, tuple)}:
@@ -93,7 +93,7 @@ def declare(*rows: CommandRow, parts: tuple[type, ...] = ()) -> dict[type[Comman
 
 
 def check_command(command: Command) -> None:
-    """Run the command's declared check, and convert any API's error to BadCommand."""
+    """Run the command's declared check, and re-raise any error as BadCommand."""
     try:
         if (check := DECLARED[type(command)].check) is not None:
             check(command)
@@ -104,7 +104,7 @@ def check_command(command: Command) -> None:
 class Sync(NamedTuple):
     """Remove everything that has expired by this entry's cluster time, earliest first."""
 
-    # The most keys to remove per API version, since removal blocks all other requests
+    # The maximum number of keys to remove per API version. Removing keys blocks all other requests.
     limit: int
 
 
@@ -144,7 +144,7 @@ class AddMember(NamedTuple):
     """Add a voting member. Carried in the context of a configuration entry."""
 
     member_id: int
-    # Empty for a member that joins a running cluster, which publishes its name when it starts
+    # Empty if the member is joining a running cluster; it publishes its name once it starts.
     name: str
     peer_urls: Urls
 
@@ -171,10 +171,10 @@ class PromoteMember(NamedTuple):
 
 
 class ReplaceMember(NamedTuple):
-    """Replace a member that has lost its data with a learner.
+    """Add a learner in place of a member that has lost its data.
 
-    The learner inherits the name and URLs of that member, which is removed permanently. Carried in
-    the context of a configuration entry.
+    The learner inherits the old member's name and URLs, and the old member is removed permanently.
+    Carried in the context of a configuration entry.
     """
 
     member_id: int
@@ -197,12 +197,13 @@ _RAFT_CHANGES: Final = {
 class ProposedCommand(NamedTuple):
     """A command together with the metadata of its proposal."""
 
-    # 0 if no request is waiting for the result
+    # Identifies the request that is waiting for the result; 0 if there is none.
     request_id: int
     command: Command
-    # The revision of users and roles that authorized the command; 0 if auth was disabled
+    # The auth revision at which the command was authorized; 0 if auth was disabled
     auth_revision: int = 0
-    # The sender; "" if auth was disabled, or if the cluster was below `USERS_VERSION`
+    # The user who sent the command; "" if auth was disabled or the cluster's command version was
+    # below `USERS_VERSION`
     user: str = ""
 
 
@@ -223,7 +224,7 @@ def encode(request_id: int, command: Command, auth_revision: int = 0, user: str 
 
 
 def decode(data: bytes) -> ProposedCommand:
-    """Decode the payload of a log entry. Raises BadCommand."""
+    """Decode the payload of a log entry. Raises BadCommand if it is invalid or too new."""
     fields = _unpack(data)
     if fields[2] > COMMAND_VERSION:
         raise BadCommand(
@@ -258,9 +259,9 @@ def config_change(request_id: int, command: MemberChange) -> ConfigChange:
 
 
 def _unpack(data: bytes) -> tuple[Any, ...]:
-    """Unpack an encoded command into its fields, whatever its version. Raises BadCommand."""
+    """Unpack a command of any version into its fields. Raises BadCommand if it is malformed."""
     try:
-        # Lists are decoded as tuples, because the fields of commands are tuples.
+        # Decode arrays as tuples, because commands use tuples rather than lists.
         fields = msgpack.unpackb(data, use_list=False, unicode_errors="surrogateescape")
     except (ValueError, TypeError, RecursionError, msgpack.UnpackException) as error:
         raise BadCommand(f"not a command: {data[:60]!r} ({error})") from None

@@ -24,10 +24,10 @@ log = logging.getLogger(__name__)
 # only compare digests of the same version; otherwise, the first member to be upgraded would exit.
 DIGEST_VERSION: Final = 2
 BLOCK_ENTRIES: Final = 1_000
-# How many blocks' digests are kept. Reports arrive late if thousands of entries are in flight.
+# How many block digests to keep. Reports can lag behind when thousands of entries are in flight.
 BLOCKS_KEPT: Final = 16
-# For speed, a digest covers only the two ends of a long entry, and only the start of an outcome's
-# string. A long string is a replaced value, which was already hashed when it was written.
+# For speed, a digest covers only the two ends of a long entry and the start of an outcome string. A
+# long outcome string is usually an overwritten value, which was hashed when it was stored.
 _END_BYTES: Final = 2_048
 _LONG_BYTES: Final = 2 * _END_BYTES
 _TEXT_CHARACTERS: Final = 64

@@ -1,4 +1,4 @@
-"""The row type of the tables that declare replicated commands.
+"""Defines `CommandRow`, a row in the tables that declare replicated commands.
 
 The tables are at the end of `pyetcd/v3/machine/state.py`, `pyetcd/v2/state.py` and `apply.py`.
 """
@@ -12,10 +12,11 @@ class BlockedBy(Enum):
     """The alarms that block a command. NOSPACE never blocks a command that needs no space."""
 
     NO_ALARM = 1
-    # For v3 commands. The alarms are part of the v3 state, so every member checks them on apply.
+    # CORRUPT and ANY_ALARM are for v3 commands. Alarms are part of the v3 state, so every member
+    # checks them when it applies a command.
     CORRUPT = 2
     ANY_ALARM = 3
-    # For other commands. Only the proposing member checks the alarm.
+    # NOSPACE is for non-v3 commands, where only the proposing member checks the alarm.
     NOSPACE = 4
 
 
@@ -32,7 +33,7 @@ class CommandRow(NamedTuple):
     number: int
     # The command's class: a NamedTuple, or a class with its own binary encoding
     kind: type[Any]
-    # The command version that introduced the command
+    # The `COMMAND_VERSION` in which this command was introduced
     version: int
     # The handler, called with the state, the command, the cluster time and the user ("" if
     # unknown). It returns the result, or raises its API's error before changing anything.

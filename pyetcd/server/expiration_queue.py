@@ -1,8 +1,8 @@
 """A priority queue of expiration times, for v2 paths and v3 leases.
 
-A dictionary holds each item's expiration. A heap orders them, and may also contain stale entries.
-Ties are broken by the items' natural order, so that all members remove them in the same order. The
-heap is rebuilt when more than half of it is stale, so renewals cannot grow it without bound.
+A dictionary holds each item's expiration. A heap orders the items, and may contain stale entries.
+Ties are broken by comparing the items, so that all members expire them in the same order. The heap
+is rebuilt when more than half of it is stale, so renewals cannot grow it without bound.
 """
 
 from collections.abc import Iterable, Iterator
@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T", str, int)
 
-# Up to this many stale entries are tolerated, however small the queue is.
+# The number of stale heap entries that are always tolerated, however small the queue is
 _SMALLEST_REBUILD = 1000
 
 
@@ -41,7 +41,7 @@ class ExpirationQueue(Generic[T]):
         return self._expirations.copy()
 
     def put(self, item: T, expiration: int | None) -> None:
-        """Set or replace the expiration of an item; None removes it."""
+        """Set or replace an item's expiration. If `expiration` is None, remove the item."""
         if expiration is None:
             self._expirations.pop(item, None)
         else:

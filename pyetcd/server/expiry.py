@@ -22,9 +22,9 @@ from pyetcd.step_size import StepSize
 
 CHECK_SECONDS: Final = 0.25
 IDLE_SECONDS: Final = 5.0
-# The most keys that one Sync removes, which is a few milliseconds of work per member. Watchers can
-# multiply that cost by thousands, so the limit starts at FIRST_LIMIT and doubles with each Sync, or
-# halves if the previous one took longer than SYNC_SECONDS.
+# SYNC_LIMIT caps the keys that one Sync removes, keeping it to a few milliseconds per member.
+# Watchers can multiply that cost by thousands, so the limit starts at FIRST_LIMIT. It doubles after
+# each Sync, or halves if that Sync took longer than SYNC_SECONDS.
 SYNC_LIMIT: Final[StepSize] = 1_000
 FIRST_LIMIT: Final[StepSize] = 32
 SYNC_SECONDS: Final = 0.004

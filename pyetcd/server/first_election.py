@@ -23,7 +23,7 @@ class FirstElection:
         self._node = node
         self._peers = peers
         self._loop = asyncio.get_running_loop()
-        # How many checks have found a quorum. Each campaign subtracts from this to delay the next.
+        # Counts the checks that found a quorum. Each campaign lowers the count to delay a retry.
         self._checks = 0
         self._stopped = False
         self._timer: asyncio.TimerHandle | None = None
@@ -42,7 +42,7 @@ class FirstElection:
         connected = [
             voter for voter in voters if voter == self._member_id or self._peers.is_connected(voter)
         ]
-        # Do not restart a campaign in progress: its votes may only be delayed by slow disks.
+        # Do not restart a campaign in progress: the votes may just be delayed by slow disks.
         if 2 * len(connected) > len(voters) and leadership.role != "candidate":
             if self._checks >= connected.index(self._member_id) * CHECKS_APART:
                 self._node.campaign()

@@ -31,7 +31,7 @@ class HeldWrites:
         start: Callable[[Proposal], None],
         refuse: Callable[[Proposal, OverBudget], None],
     ) -> None:
-        """Each write is passed to either `start` or `refuse`, unless `take_all` returns it."""
+        """Create a queue. Each write goes to `start` or `refuse`, unless `take_all` removes it."""
         self._budget = budget
         self._start = start
         self._refuse = refuse
@@ -39,10 +39,11 @@ class HeldWrites:
         budget.listeners.append(self._start_oldest)
 
     def add(self, proposal: Proposal, client: Client) -> None:
-        """Start a write that needs space, now or as soon as the budget allows it."""
-        # Discard the encoding, which would double the memory that a waiting write uses.
+        """Start a write that needs space. If the budget does not allow it yet, queue it."""
+        # Keep only the size: storing the encoding would double a waiting write's memory use.
         size = len(encode(0, proposal.command))
-        # A v3 command is the decoded request itself, which its transport has already charged for.
+        # Don't charge for a v3 command: it is the decoded request, which the transport has already
+        # charged to the client.
         charge = size if isinstance(proposal.command, tuple) else 0
         if self._budget.can_start(size):
             self._begin(proposal)
@@ -55,7 +56,7 @@ class HeldWrites:
         """Reject overdue writes, and let small writes overtake a large one that is waiting."""
         if not self._queue:
             return
-        # No other event updates the budget when time passes or a reader finishes.
+        # Update the budget here, because nothing else does when time passes or a reader finishes.
         self._budget.update()
         for held in self._take_all():
             if held.client.has_left:

@@ -59,10 +59,10 @@ class RaftObserver(Protocol):
     """
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:
-        """Messages from other members have arrived."""
+        """Handle messages that have arrived from other members."""
 
     def on_leadership(self, leadership: Leadership) -> None:
-        """The term, the leader or the role has changed."""
+        """Handle a change of term, leader or role."""
 
 
 class Peers(Protocol):

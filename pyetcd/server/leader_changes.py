@@ -14,7 +14,7 @@ REPLACED: Final = "the last leader has handed over, or was too slow"
 class LeaderChange(NamedTuple):
     """The start of a leader's tenure, as observed by one member."""
 
-    # Nanoseconds since the epoch
+    # When the change was observed, in nanoseconds since the epoch
     at: int
     term: int
     leader: int
@@ -30,7 +30,7 @@ class LeaderChanges:
         wall_clock: Callable[[], int],
         now: Callable[[], float],
     ) -> None:
-        # Oldest first
+        # The most recent changes, oldest first
         self.latest: deque[LeaderChange] = deque(maxlen=MAX_REMEMBERED)
         self._is_reachable = is_reachable
         self._wall_clock = wall_clock

@@ -18,9 +18,9 @@ log = logging.getLogger(__name__)
 
 # A member must be healthy for this many election timeouts before it is made the leader.
 WAIT_ELECTION_TIMEOUTS: Final = 5
-# A member's waiting period doubles each time it fails to take over, or leads for less than this
-# many seconds. Otherwise, each crash in a crash loop would interrupt writes twice. The waiting
-# period never exceeds this value.
+# How long a member must lead to count as stable. Each time a member fails to take over or loses
+# leadership sooner, its waiting period doubles, up to this same limit. Otherwise, each crash in a
+# crash loop would interrupt writes twice.
 STABLE_SECONDS: Final = 600.0
 # How long priorities are suspended after an operator overrides them with `move-leader`.
 SUSPENSION_SECONDS: Final = 600.0
@@ -37,7 +37,7 @@ def introduce(priority: int) -> str:
 
 
 class _Streak(NamedTuple):
-    """An uninterrupted period that a member has spent in one state, on one connection."""
+    """A period during which a peer has stayed connected and in the same state, such as healthy."""
 
     connected_at: float | None
     began: float
@@ -65,13 +65,13 @@ class LeaderPriority:
         # The last known leader, and when it took over
         self._leader = 0
         self._leader_since = 0.0
-        # The extended waiting period, in seconds, of each member that has failed as a leader
+        # Maps each member that has failed as a leader to its extended waiting period, in seconds.
         self._waits: dict[int, float] = {}
         # The followers that were healthy at the last check, and the commit index at that time.
         self._healthy: dict[int, _Streak] = {}
         self._commit_index = 0
-        # The previous leader, if it handed over to this member although its own priority is at
-        # least as high; otherwise 0
+        # The previous leader, if it handed over to this member despite having an equal or higher
+        # priority; otherwise 0
         self._predecessor = 0
         self._suspension = _Streak(None, 0.0)
         self._is_moving = False
@@ -81,7 +81,7 @@ class LeaderPriority:
         self._cancel_check()
 
     def rank(self, follower: int) -> int:
-        """Return a follower's priority as a successor, or 0 if it is not healthy."""
+        """Return a follower's leader priority, or 0 if the follower is not healthy."""
         return self._priority_of(follower) if follower in self._healthy else 0
 
     def on_leadership(self) -> None:
@@ -116,7 +116,7 @@ class LeaderPriority:
         core = self._node.core
         predecessor = core.status().followers.get(self._predecessor)
         if predecessor is not None and predecessor.is_impaired:
-            self._predecessor = 0  # The handover was due to its disk, not to an operator.
+            self._predecessor = 0  # The handover was caused by a disk problem, not by an operator.
         if self._is_moving or self._is_suspended(now) or not core.can_commit:
             return
         candidates = [
@@ -150,7 +150,7 @@ class LeaderPriority:
     def _is_suspended(self, now: float) -> bool:
         """Return whether this member leads because of a recent `move-leader`.
 
-        A leader that is shutting down also hands over, but then disconnects.
+        The previous leader must still be connected, which rules out a handover during shutdown.
         """
         connected_at, began = self._suspension
         return (

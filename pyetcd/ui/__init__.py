@@ -1,8 +1,8 @@
 """The web UI at `/ui/`.
 
-`static` contains the browser's files: plain HTML, CSS and ES modules. Start with `static/app.js`.
-`files.py` serves them, and `live.py` streams a member's activity. Everything else comes from the
-regular client API, with the user's own permissions.
+`static` contains the front end: plain HTML, CSS and ES modules. Start with `static/app.js`.
+`files.py` serves these files, and `live.py` streams a member's activity. The UI fetches all other
+data through the regular client API, with the user's own permissions.
 """
 
 from pyetcd.ui.files import Files, greet

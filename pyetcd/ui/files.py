@@ -36,7 +36,7 @@ _POLICY: Final = (
 
 @dataclass(eq=False)
 class Files:
-    """Serves the static files, and `settings.js`, which describes the server to the UI."""
+    """Serves the static files and a generated `settings.js` that describes the server."""
 
     # Returns the client URLs of all members.
     member_urls: Callable[[], Iterable[str]]
@@ -46,7 +46,7 @@ class Files:
     has_buttons: bool = False
 
     def add_slash(self, request: Request) -> None:
-        """Redirect `/ui` to `/ui/`, against which the files' relative links resolve."""
+        """Redirect `/ui` to `/ui/`, so that relative links resolve correctly."""
         redirect(request, b"/ui/")
 
     def settings(self, request: Request) -> None:
@@ -66,7 +66,7 @@ class Files:
             not_found(request)
             return
         try:
-            # Unlike opening a file, `get_data` also works in a program bundled into one executable.
+            # Unlike `open`, `get_data` also works when pyetcd is bundled into one executable.
             body = pkgutil.get_data("pyetcd.ui", f"static/{name}")
         except OSError:
             body = None
@@ -82,7 +82,7 @@ class Files:
 def _source(url: str) -> str:
     """Return the CSP source expression that lets the UI connect to a member.
 
-    A policy cannot name an IPv6 address, so in that case it allows the URL's whole scheme.
+    CSP has no syntax for IPv6 addresses, so an IPv6 URL is reduced to its scheme.
     """
     return url.partition("//")[0] if "[" in url else url
 

@@ -1,6 +1,6 @@
-"""The commands of the v2 API, which change keys, users and roles.
+"""The v2 API's commands, which change keys, users and roles.
 
-The table in `state.py` declares them. A TTL counts from the cluster time of the command's entry.
+They are registered in `state.py`. A TTL starts at the cluster time in the command's log entry.
 """
 
 from typing import Final, NamedTuple, TypeAlias
@@ -12,14 +12,14 @@ _UINT64: Final = 1 << 64
 # A list of names in the order that the client sent them. None stands for JSON null, which etcd
 # distinguishes from [].
 Names: TypeAlias = tuple[str, ...] | None
-# A role's key patterns: first those that it may read, then those that it may write
+# The key patterns that a role may access, as (readable, writable)
 Permissions: TypeAlias = tuple[Names, Names]
 
 
 class Ttl(NamedTuple):
     seconds: int  # as sent by the client, from 0 to 2**64 - 1
-    # The wall clock of the member that received the request, as Unix time in nanoseconds. It is
-    # used only to show clients an expiration time, and does not affect when the key expires.
+    # The wall-clock time on the member that received the request, in Unix nanoseconds. It is used
+    # only to show clients an expiration time, and does not affect when the key expires.
     wall_time: int
 
 
@@ -57,7 +57,7 @@ class Update(NamedTuple):
 
 
 class CompareAndSwap(NamedTuple):
-    """Update a key if it has `prev_value` and `prev_index`. "" and 0 match anything."""
+    """Update a key if it matches `prev_value` and `prev_index` ("" and 0 match anything)."""
 
     path: str
     value: str
@@ -74,7 +74,7 @@ class Delete(NamedTuple):
 
 
 class CompareAndDelete(NamedTuple):
-    """Remove a key if it has `prev_value` and `prev_index`. "" and 0 match anything."""
+    """Remove a key if it matches `prev_value` and `prev_index` ("" and 0 match anything)."""
 
     path: str
     prev_value: str
@@ -82,7 +82,7 @@ class CompareAndDelete(NamedTuple):
 
 
 class CreateUser(NamedTuple):
-    """Create a user, or set the password of an existing one if `may_exist`."""
+    """Create a user. If the user exists and `may_exist` is true, set the password instead."""
 
     name: str
     # An empty hash keeps the password of an existing user, and is rejected for a new one.

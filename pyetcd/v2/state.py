@@ -53,7 +53,7 @@ class V2State:
             return error.with_traceback(None)
 
     def outcome(self, result: object) -> tuple[int, str]:
-        """Return the values that the consistency check digests for this result.
+        """Return the number and string that represent `result` in the consistency digest.
 
         They are derived from the store's index and from either the replaced value or the error
         code. Increment DIGEST_VERSION if you change how they are computed.
@@ -69,7 +69,7 @@ class V2State:
         return index, ""
 
     def on_membership_changed(self, hidden_keys: int) -> None:
-        """Advance the store's index, because etcd keeps the members in hidden keys."""
+        """Advance the store's index once for each hidden member key that etcd would write."""
         for _ in range(hidden_keys):
             self.store.advance_index()
 
@@ -179,7 +179,7 @@ def _unless_refresh(command: Any) -> int:
 
 # fmt: off
 _COMMANDS: Final = declare(
-    # Number, class, command version, handler, check, space, blocking alarms
+    # Columns: number, class, command version, handler, validator, size estimate, blocking alarms
     CommandRow(1, commands.Set, 1, _set, _check_path, _unless_refresh, NOSPACE),
     CommandRow(2, commands.Create, 1, _create, _check_path, _key_size, NOSPACE),
     CommandRow(3, commands.CreateInOrder, 1, _append, _check_path, _key_size, NOSPACE),

@@ -1,6 +1,6 @@
-"""The documents of `/v2/stats/self` and `/v2/stats/leader`, in etcd 2.3.8's format.
+"""Builds the responses for `/v2/stats/self` and `/v2/stats/leader`, in etcd 2.3.8's format.
 
-The store has its own counters, which `/v2/stats/store` shows.
+The counters for `/v2/stats/store` are kept by the store itself.
 """
 
 from collections import Counter
@@ -17,7 +17,7 @@ from raft.transport import PeerStats
 
 @dataclass(slots=True)
 class KeyRequests:
-    """Counters of key requests, for `/metrics`."""
+    """Counts requests to `/v2/keys`. The counts are exported at `/metrics`."""
 
     # Only valid, authorized requests are counted. `gets` includes HEAD requests but not watches.
     gets: int = 0

@@ -1,10 +1,10 @@
-"""Keeps the event history of the v2 API within its share of the history budget.
+"""Keeps the v2 event history within its share of the history budget.
 
-The history always covers the last 1000 indexes, however large their values are. To drop events
-early, the leader advances the index with a command that changes nothing else and that members of
-every release understand. Watchers that fall behind get the usual error for a cleared index.
+The history always covers the last 1000 indexes, regardless of the size of the events. To drop
+events early, the leader advances the index with a command that has no other effect and that every
+release understands. Watchers that fall behind get the usual error for a cleared index.
 
-On every member, the rest of the history budget limits the old nodes that slow clients retain.
+Every member also uses the rest of the budget as a limit on the old nodes that slow clients retain.
 """
 
 import logging
@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 
 
 class EventTrimming:
-    """Drops the oldest events while this member is the leader."""
+    """Drops the oldest events when the history is too large. Only the leader does this."""
 
     def __init__(self, server: MemberServer, store: Store) -> None:
         self._server = server

@@ -1,7 +1,7 @@
-"""Users, roles and permissions, with the rules and messages of etcd 2.3.8.
+"""Users, roles and permissions, following etcd 2.3.8's rules and error messages.
 
-Replicated commands call the mutating methods and pass only password hashes. Hashing and verifying
-passwords is left to the API.
+The mutating methods are called by replicated commands, and only ever see password hashes. Hashing
+and verifying passwords is left to the API.
 
 etcd 2 stores users and roles in hidden keys. We reproduce the visible side effects: each change
 advances the store's index (`on_key`), the first change advances it by four more, and listings omit
@@ -16,13 +16,13 @@ from pyetcd.server.sizes import text_size
 from pyetcd.server.tables import Table, pack_in_steps
 from pyetcd.v2.commands import Names, Permissions
 
-# The user that must exist to enable auth, and the role with all permissions.
+# The name of the root user, which must exist to enable auth, and of the role with all permissions
 ROOT: Final = "root"
-# The role of requests without credentials.
+# The role that applies to requests without credentials
 GUEST: Final = "guest"
 
 _EVERYTHING: Final[Permissions] = (("/*",), ("/*",))
-# The hidden keys that etcd creates before the first change: three directories and the enabled flag
+# How many hidden keys etcd creates before the first change: three directories and the enabled flag
 _KEYS_AT_FIRST: Final = 4
 # The memory overhead of a name or pattern, excluding its characters
 _STRING_BYTES: Final = 150
@@ -49,7 +49,7 @@ class User:
     roles: Names
 
     def document(self) -> dict[str, object]:
-        """Return the JSON object sent in response to a change to the user."""
+        """Return the JSON object that is sent after the user is created or updated."""
         return {"user": self.name, "roles": self.roles}
 
 
@@ -97,7 +97,7 @@ class Access(NamedTuple):
     write: _Rules
 
     def allows(self, key: bytes, *, write: bool, recursive: bool) -> bool:
-        """Return whether the key may be read or, with `write`, written.
+        """Return whether the key may be written (if `write` is true) or read (otherwise).
 
         Pass the key exactly as it was requested, including any trailing slash, because "/*" permits
         "/" but not the empty key. Recursive requests need a permission that ends with `*`.
@@ -164,7 +164,7 @@ class V2Auth:
         return None if found is None else found.password_hash
 
     def access_of(self, user: str) -> Access:
-        """Return the permissions of a user. Raises AuthError."""
+        """Return a user's permissions. Raises AuthError if the user does not exist."""
         return _compile(self.roles_of(self.user(user)))
 
     @property
@@ -292,7 +292,7 @@ class V2Auth:
 
     @staticmethod
     def decode(value: object) -> "V2Auth":
-        """Rebuild the state from an unpacked capture. Raises BadAuth."""
+        """Decode the unpacked output of `capture`. Raises BadAuth if it is malformed."""
         match value:
             case [int() as revision, bool() as enabled, bool() as prepared, [*users], [*roles]]:
                 auth = V2Auth()
@@ -326,7 +326,7 @@ class V2Auth:
 
 
 def size_of(value: object) -> int:
-    """Return the size of all strings in a user, a role or a command."""
+    """Estimate the memory used by the strings in a user, role or command, in bytes."""
     match value:
         case str():
             return _STRING_BYTES + text_size(value)

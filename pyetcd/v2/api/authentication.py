@@ -1,8 +1,7 @@
-"""Checks the permissions of requests.
+"""Checks whether requests are permitted.
 
 These rules follow etcd 2.3.8:
-
-- An Authorization header that is not a Basic credential is rejected, not treated as a guest's.
+- A request with a non-Basic Authorization header is rejected rather than treated as a guest.
 - `recursive` is ignored when checking a guest's permissions.
 - A watch is checked only when it starts, so it continues after its permission is revoked.
 """
@@ -69,10 +68,10 @@ class Guard:
         return False
 
     def admits_root(self, request: Request, again: Handler) -> bool:
-        """Return whether the sender has the root role or authentication is disabled.
+        """Return True if authentication is disabled or the sender has the root role.
 
         False means that the request has been rejected, or that its password is still being checked
-        and `again` will be called if it is correct.
+        and `again` will be called if the password is correct.
         """
         sessions: Sessions[Rights] = self.sessions
         if self.checks_v3:

@@ -1,8 +1,8 @@
 """Serves `GET /v2/admin/snapshot`, which streams a backup of the running cluster.
 
 The backup includes every write that was acknowledged before the request. The state is captured at
-one point in time and encoded as the client reads. The format is that of a snapshot file, whose
-checksums show whether the backup is complete.
+one point in time, then encoded incrementally during the download. The backup uses the snapshot file
+format, so its checksums show whether it is complete.
 """
 
 from collections.abc import Iterator
@@ -47,7 +47,7 @@ class Backups:
         server = self._server
         core, applier = server.node.core, server.applier
         raft_index = applier.raft_index
-        # The state cannot be captured during a snapshot install, when it does not match the log.
+        # We cannot capture the state during a snapshot install, because it does not match the log.
         if self._running >= MAX_BACKUPS or core.restoring or core.applied_index != raft_index:
             answer_message(request, 503, "the member is busy with snapshots, try again later")
             return

@@ -48,8 +48,8 @@ from pyetcd.v2.store import Event, Store
 PREFIX: Final = "/v2/keys"
 _PREFIX_BYTES: Final = len(PREFIX)
 _SLASH: Final = 0x2F
-# A body larger than this takes several tenths of a millisecond to handle, so its request goes
-# through the scheduler.
+# Bodies larger than this take several tenths of a millisecond to handle, so we pass those requests
+# to the scheduler.
 _LARGE_BYTES: Final[StepSize] = 64 << 10
 
 
@@ -123,7 +123,7 @@ class Keys:
         self._write(request, _put_command(path, wanted, self._ttl(wanted)), wanted)
 
     def post(self, request: Request) -> None:
-        """Handle POST: create a key that is named after its index."""
+        """Handle POST: create a key in a directory, using the new store index as its name."""
         if is_long(request):
             self._scheduler.add(decode_first(request, self._post), request)
         elif len(request.body) > _LARGE_BYTES:
@@ -169,7 +169,7 @@ class Keys:
     def _write(
         self, request: Request, command: Command, wanted: Parameters, last_sweep: int = 0
     ) -> None:
-        """Propose a command if it is permitted. A retry passes its deadline as `last_sweep`."""
+        """Propose a command if permitted. On a retry, `last_sweep` is the original deadline."""
         if self._auth.enabled:
             again = partial(self._write, command=command, wanted=wanted, last_sweep=last_sweep)
             if not self._is_permitted(request, wanted, again):
@@ -305,7 +305,7 @@ class Keys:
 
 
 def key_path(request: Request) -> str:
-    """Return the key of a request, without a trailing slash."""
+    """Return the key that a request refers to, without a trailing slash."""
     path = request.path[_PREFIX_BYTES:]
     if not path or path[-1] == _SLASH:
         path = path.rstrip(b"/") or b"/"

@@ -17,7 +17,7 @@ def answer_in_pieces(
     pieces: Iterator[bytes],
     sources: Sequence[AddReader] = (),
 ) -> None:
-    """Send a single piece as an ordinary response, or stream several with `send_pieces`."""
+    """Send `pieces` as an ordinary response if there is only one, and stream them otherwise."""
     first, second = next(pieces, b""), next(pieces, None)
     if second is None:
         request.respond(status, head, first)
@@ -36,8 +36,8 @@ def send_pieces(
 ) -> None:
     """Send the pieces in later time slices, and then finish the response.
 
-    Each function in `sources` registers the response as a reader of one store, which can abort the
-    response if it keeps too much old data in memory.
+    Each function in `sources` registers the response as a reader of one store. That store can then
+    abort a response that keeps too much old data in memory.
     """
     readers: list[PastReader] = []
     rest = _then_release(pieces, readers)

@@ -129,7 +129,7 @@ class Members:
         match = re.fullmatch(_HEX, text)
         member = int(match[1], 16) if match is not None else 0
         if member == 0:
-            # The ID is malformed or 0, which no member has.
+            # The ID is either malformed or 0, and 0 is never a valid member ID.
             shown = text.decode("utf-8", "surrogateescape") if match is None else "0"
             self._answer_message(request, 404, f"No such member: {shown}")
             return None

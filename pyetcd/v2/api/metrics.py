@@ -1,4 +1,4 @@
-"""The metrics of the v2 store and of key requests."""
+"""Metrics for the v2 store and for requests to `/v2/keys`."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -9,7 +9,7 @@ from pyetcd.v2.store import Store
 
 # The prefixes of the store's metrics in etcd 2.3 and etcd 3, respectively
 _PREFIXES: Final = ("etcd_store_", "etcd_debugging_store_")
-# Maps each `action` label to the stem of the corresponding counter names in the store
+# Maps each `action` label to the name of its store counter, minus the "Success" or "Fail" suffix
 _READS: Final = {"get": "gets"}
 _WRITES: Final = {
     "set": "sets",

@@ -25,7 +25,7 @@ _BOOLEANS: Final[Mapping[bytes, bool]] = {
     **dict.fromkeys((b"0", b"f", b"F", b"FALSE", b"false", b"False"), False),
 }
 _UINT64_MAX: Final = (1 << 64) - 1
-# The special characters of a form, as ints because `in` is ten times slower with a one-byte string
+# Special characters in a form. They are ints because `in` is ten times slower with a bytes operand.
 _PERCENT: Final = 0x25
 _AMPERSAND: Final = 0x26
 _PLUS: Final = 0x2B
@@ -39,7 +39,7 @@ class Parameters:
     value: str
     prev_value: str
     prev_index: int
-    # None if the parameter is missing
+    # None if the request has no `prevExist` parameter
     prev_exist: bool | None
     ttl_seconds: int | None
     wait_index: int
@@ -71,12 +71,12 @@ class Parameters:
         self.no_value = False
 
 
-# Shared by all requests without parameters, so it must not be modified.
+# The default parameters. Requests without parameters share this object, so do not modify it.
 NONE: Final = Parameters()
 
 
 def read_plain_value(request: Request) -> str | None:
-    """Return the value of a PUT that has no other parameters, or None for any other request.
+    """Return the value if it is the PUT request's only parameter, or None otherwise.
 
     This is a fast path that lets most writes skip `read_parameters`.
     """
@@ -91,7 +91,7 @@ def read_plain_value(request: Request) -> str | None:
 
 
 def read_parameters(request: Request) -> Parameters:
-    """Parse and validate the form of a request. Raises EtcdError."""
+    """Parse a request's parameters. Raises EtcdError if they are invalid."""
     try:
         fields = read_form(request)
     except FormError as error:

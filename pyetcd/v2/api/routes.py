@@ -1,4 +1,4 @@
-"""The routing table of the v2 API, which matches that of etcd 2.3.8."""
+"""The v2 API's routing table, which follows etcd 2.3.8."""
 
 import asyncio
 from collections.abc import Iterator
@@ -49,7 +49,7 @@ class V2Api:
             Route(b"/v2/admin/snapshot", {b"GET": guard.root_only(backups.snapshot)}, b"GET"),
         )
         self.routes = [
-            # Keys come first, because the router tries the prefixes in this order.
+            # The router tries prefixes in order, so put the frequently used key routes first.
             *_after_start(server, *_keys_routes(self._keys)),
             *self.administration,
             *_after_start(server, *_users_routes(Accounts(server, guard))),
@@ -92,7 +92,7 @@ def _after_start(server: MemberServer, *routes: Route) -> list[Route]:
 def _go_on(handler: Handler, request: Request, refused: EtcdError | None) -> None:
     """Resume a request once the member has caught up, or fail it if the wait was unsuccessful."""
     if refused is None and request.has_left:
-        # Fail the request, because a watch would never learn that its client has disconnected.
+        # Fail the request: a watch started now would never learn that its client has disconnected.
         refused = RaftInternal("etcdserver: the client has left before the member was ready")
     if refused is not None:
         request.respond(refused.status, JSON_HEAD, refused.body())

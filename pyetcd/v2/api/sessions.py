@@ -19,7 +19,8 @@ from pyetcd.http import Handler, Request
 
 log = logging.getLogger(__name__)
 
-# The maximum number of sessions (a few megabytes in total). An evicted client must wait for bcrypt.
+# The maximum number of sessions (a few megabytes in total). If a session is evicted, its client has
+# to wait for bcrypt again.
 MAX_SESSIONS: Final = 10_000
 
 _SCHEME: Final = b"basic "
@@ -58,7 +59,7 @@ class Sessions(Generic[A_co]):
 
     Invariants:
       1. Each session belongs to a password that bcrypt has accepted.
-      2. At least one request waits for each check.
+      2. Every check has at least one request waiting for it.
     """
 
     def __init__(self, users: Users[A_co], passwords: Passwords) -> None:
@@ -67,7 +68,7 @@ class Sessions(Generic[A_co]):
         self._mac = blake2b(key=secrets.token_bytes(32), digest_size=32)
         # Keyed by the digest of the Authorization header, oldest first
         self._sessions: dict[bytes, _Session[A_co]] = {}
-        # Keyed by the header's digest and the stored hash that the password is checked against
+        # Checks in progress, keyed by (header digest, stored password hash)
         self._checks: dict[tuple[bytes, str], _Check] = {}
 
     def access(
@@ -145,7 +146,7 @@ class _Session(Generic[A_co]):
     def __init__(self, name: str, password_hash: str) -> None:
         self.name = name
         self.password_hash = password_hash
-        # The revision is never 0 while auth is enabled, so the first use calls `renew`.
+        # `users.revision` is never 0 while auth is enabled, so 0 forces a `renew` on first use.
         self.revision = 0
         self.access: A_co
 
@@ -164,7 +165,7 @@ class _Check:
 
 
 def read_credential(header: bytes) -> tuple[str, bytes] | None:
-    """Return the user and password of a Basic credential, or None if it is malformed."""
+    """Parse a Basic Authorization header into (user, password), or return None if malformed."""
     if header[: len(_SCHEME)].lower() != _SCHEME:
         return None
     # Match Go's decoder, which ignores line breaks and is stricter about padding than Python's.

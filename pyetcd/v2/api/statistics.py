@@ -16,7 +16,7 @@ class Statistics:
         self._loop_time = loop_time
 
     def machines(self, request: Request) -> None:
-        """Handle `/v2/machines`, which lists all client URLs for clients of etcd 0.4."""
+        """Handle `/v2/machines`, the etcd 0.4 endpoint that lists all client URLs."""
         urls = ", ".join(self._server.cluster.client_urls())
         request.respond(200, TEXT_PLAIN, urls.encode("utf-8", "replace"))
 

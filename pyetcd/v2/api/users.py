@@ -58,7 +58,7 @@ _NOTICES: Final[Mapping[type[tuple[Any, ...]], str]] = {
 
 
 class Accounts:
-    """The handlers of `/v2/auth`. Each one serves all HTTP methods of its path."""
+    """The handlers for `/v2/auth`. Each one serves one path, whatever the HTTP method."""
 
     def __init__(self, server: MemberServer, guard: Guard) -> None:
         self._changes = PermissionChanges(server)
@@ -122,7 +122,7 @@ class Accounts:
         self._answer(request, 200, self._user_document(user))
 
     def _user_document(self, user: User) -> dict[str, object]:
-        """Return the JSON object of a user, including the permissions of each existing role."""
+        """Return a user as a JSON object, with the permissions of each role that exists."""
         roles = [role.document() for role in self._auth.roles_of(user)]
         return {"user": user.name, "roles": roles} if roles else {"user": user.name}
 
@@ -195,7 +195,7 @@ class Accounts:
         created_status: int = 201,
         last_sweep: int = 0,
     ) -> None:
-        """Propose a command if the sender is root. A retry passes its deadline as `last_sweep`."""
+        """Propose a command if the sender is root. On a retry, `last_sweep` is the deadline."""
         again = partial(
             self._propose, command=command, created_status=created_status, last_sweep=last_sweep
         )
@@ -234,7 +234,7 @@ class Accounts:
             log.warning("auth: %s", V3_IS_OPEN)
 
     def _has_form(self, request: Request) -> bool:
-        """Return whether the form parses, and reject the request if not, as etcd does."""
+        """Return whether the request's form is valid. If not, respond with 500, as etcd does."""
         try:
             read_form(request)
         except FormError:

@@ -1,8 +1,8 @@
-"""Serves watches, whose responses wait for events.
+"""Serves watch requests, which wait for events.
 
 A poll (`wait=true`) finishes with its first event, whereas a stream (`stream=true`) stays open. The
-response headers are sent after a short delay even without an event, because Go's clients time out
-waiting for them. An event that arrives sooner is sent together with the headers.
+response headers are sent after a short delay even without an event, because Go clients would
+otherwise time out. An event that arrives sooner is sent together with the headers.
 
 Thousands of watchers can wait for the same event, so its chunk is formatted once for all of them.
 Each time slice writes to only some of the watchers, so that other requests need not wait for
@@ -28,13 +28,13 @@ from pyetcd.v2.store.history import CAPACITY
 
 # How long a poll waits for an event before it sends the response headers alone
 HEAD_SECONDS: Final = 0.01
-# The maximum number of watchers that are written to per step (about 0.5 ms of work)
+# The maximum number of watchers to write to in one step (about 0.5 ms of work)
 WATCHERS_PER_STEP: Final[StepSize] = 64
 # A step finishes early once it has written this many bytes (a few milliseconds of work).
 BYTES_PER_STEP: Final[StepSize] = 1 << 20
 # A stream is flushed immediately once its queued events exceed this size.
 WAITING_BYTES: Final = 1 << 20
-# The bytes charged to the client's budget per watch, in addition to its path
+# The number of bytes charged to the client's budget for each watch, excluding the path
 WATCH_BYTES: Final = 1000
 
 
@@ -54,7 +54,7 @@ class Watches:
         self._format_head = format_head
         self._refuse = refuse
         self.queue = WatcherQueue(scheduler)
-        # The last event and its chunk. The next watcher is likely to receive the same event.
+        # The most recently encoded event and its chunk, cached for the next watcher to reuse
         self._framed_event: Event | None = None
         self._framed = b""
         # The last large event and its pieces. The pieces can take a hundred megabytes, so they are
@@ -104,7 +104,7 @@ class Watches:
             stream.finish_with(self.frame(event) + LAST_CHUNK)
 
     def pieces(self, event: Event) -> Iterator[bytes]:
-        """Return the JSON of an event in pieces, which are encoded once for all watchers."""
+        """Return an event's JSON in pieces. Each piece is encoded once for all watchers."""
         if event is not self._long_event:
             self._long_event = event
             self._pieces = event.chunks()
@@ -117,7 +117,7 @@ class Watches:
         self._pieces = iter(())
 
     def frame(self, event: Event) -> bytes:
-        """Return the chunk of an event, or b"" if it must be sent in pieces."""
+        """Encode an event as an HTTP chunk, or return b"" if it must be sent in pieces."""
         if event is not self._framed_event:
             self._framed_event = event
             self._framed = chunk(event.body()) if event.is_small else b""
@@ -155,7 +155,7 @@ class _Poll:
 
     def on_event(self, event: Event) -> None:
         assert self._request is not None, "a poll received a second event"
-        # The response no longer depends on further events, so let a graceful shutdown wait for it.
+        # The poll has its event now, so a graceful shutdown should wait for the response.
         self._request.on_disconnect = None
         self._watcher = None
         self._event = event
@@ -224,7 +224,7 @@ class _Stream:
         self._waiting: list[bytes] = []
         self.waiting_bytes = 0
         # The events to send after `_waiting`, as (size, pieces). Once a large event is queued here,
-        # all later events follow it to preserve their order.
+        # all later events are queued here too, so that they stay in order.
         self._long: deque[tuple[int, Iterator[bytes]]] = deque()
         self._long_size = 0
         # The part of `_long_size` that has been charged to the client's budget
@@ -242,7 +242,7 @@ class _Stream:
             self._crash(bug)
 
     def _crash(self, bug: Exception) -> None:
-        """Abort only this stream. The store may be applying a write, which must not fail."""
+        """Abort only this stream. Raising instead could fail the write that sent the event."""
         self._stream.reset()
         self._request.crash(bug)
 
@@ -327,7 +327,7 @@ class _Stream:
 
 
 class WatcherQueue:
-    """Writes to a limited number of watchers in each time slice.
+    """A queue of watches with data to send. Each time slice serves a limited number of them.
 
     Invariants:
       1. While the queue is not empty, `_send_all` is draining it.

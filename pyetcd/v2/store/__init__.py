@@ -1,11 +1,11 @@
 """etcd 2's key store: a deterministic tree of keys with history, watchers and snapshots.
 
     store.py                     `Store`, with one method for each operation
-    tree.py, node.py             the nodes, and which of them expires next
-    event.py, listing.py         the results of operations, and their JSON
-    watch.py, history.py         watchers, and the last 1000 events
+    tree.py, node.py             the nodes and their expiration order
+    event.py, listing.py         operation results and their JSON encoding
+    watch.py, history.py         watchers and the last 1000 events
     readers.py                   limits the old nodes that slow clients keep in memory
-    snapshot.py                  the encoded store
+    snapshot.py                  encodes and restores the store
 
 Nothing here reads a clock or does I/O. Begin with `store.py`.
 """

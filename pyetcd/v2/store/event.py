@@ -74,7 +74,7 @@ class Event:
 
     @property
     def is_created(self) -> bool:
-        """Whether the key is new, so that the response has status 201."""
+        """Whether the change created the key, in which case the response status is 201."""
         return self.action == CREATE or (self.action == SET and self.prev_node is None)
 
     @property
@@ -88,7 +88,7 @@ class Event:
 
     @property
     def size(self) -> int:
-        """The number of characters in the new and the previous value."""
+        """The combined length of the new and previous values."""
         size = 0
         if self.node is not None and self.node.value is not None:
             size = len(self.node.value)

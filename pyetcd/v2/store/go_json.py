@@ -23,5 +23,5 @@ def _second_text(seconds: int) -> str:
 
 
 def ttl_seconds(expiration: int, now: int) -> int:
-    """Return the seconds until `expiration`, rounded up. Negative if it has passed."""
+    """Return the seconds until `expiration`, rounded up. The result can be negative."""
     return -((now - expiration) // _NANOSECONDS)

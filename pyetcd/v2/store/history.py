@@ -18,9 +18,9 @@ class EventHistory:
     """A ring buffer of the most recent events.
 
     Invariants:
-      1. There is an entry for each index from `first_index` to `last_index`, at most CAPACITY.
+      1. Each index from `first_index` to `last_index` has an entry. There are at most CAPACITY.
       2. Both indexes are 0 if there are no entries.
-      3. `size` is the size of the nodes in all events.
+      3. `size` is the total size of the nodes in all events.
     """
 
     __slots__ = ("_ring", "first_index", "last_index", "size")
@@ -43,7 +43,7 @@ class EventHistory:
             self.first_index = 1
 
     def events(self, since: int) -> Iterator[Event | None]:
-        """Yield the entries from index `since` on, which must be at least `first_index`."""
+        """Yield the entries starting at index `since`, which must be at least `first_index`."""
         assert since >= self.first_index, f"{since} lies before {self.first_index}"
         for index in range(since, self.last_index + 1):
             yield self._ring[index % CAPACITY]
@@ -57,10 +57,11 @@ class EventHistory:
         return count
 
     def scan(self, path: str, since: int, *, recursive: bool) -> Event | None:
-        """Return the first event from `since` on that matches a watch of this path, or None.
+        """Return the first event at or after index `since` that matches `path`, or None.
 
         As in etcd, the rules differ from those of a live watch: recursive watches see hidden keys,
-        and the removal of /foo matches a watch of /foobar. Raises EventIndexCleared.
+        and removing the directory /foo matches a watch on /foobar. Raises EventIndexCleared if
+        `since` is older than the history.
         """
         if since < self.first_index:
             cause = f"the requested history has been cleared [{self.first_index}/{since}]"

@@ -35,7 +35,7 @@ class Listing:
     sort: bool
     # The cluster time, which determines the TTL that clients see
     now: int
-    # Directory -> path -> node: either the tree's own mapping or a view from `Tree.lend`
+    # Each directory's children by path: either `Tree.children` itself or a view from `Tree.lend`
     _children: dict[str, dict[str, KeyNode]] = field(init=False)
 
     def body(self) -> bytes:
@@ -43,7 +43,7 @@ class Listing:
         return b"".join(self.chunks())
 
     def chunks(self) -> Iterator[bytes]:
-        """Yield the JSON in chunks of about PIECE_BYTES, or shorter ones between sorting steps."""
+        """Yield the JSON in chunks of about PIECE_BYTES. Each sorting step also ends a chunk."""
         self._children = self.tree.children
         is_lent = False
         texts: list[str] = []
@@ -65,7 +65,7 @@ class Listing:
                 self.tree.end_loan()
 
     def _texts(self) -> Iterator[str]:
-        """Yield the JSON node by node, without recursion because paths can be hundreds deep."""
+        """Yield the JSON node by node. Paths can be hundreds of levels deep, so don't recurse."""
         now = self.now
         yield f'{{"action":"{GET}","node":{self.directory.opening_text(now)}'
         stack = [_Level(self.directory)]
@@ -123,7 +123,8 @@ def lent_nodes(tree: Tree) -> Iterator[KeyNode]:
 class _Level:
     directory: KeyNode
     children: Iterator[KeyNode] | None = None
-    # The text before the next child. The initial value opens `nodes`, which empty directories omit.
+    # The text to emit before the next child. The first child opens the `nodes` array, so that an
+    # empty directory has no such field.
     separator: str = ',"nodes":['
 
 

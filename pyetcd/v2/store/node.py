@@ -1,4 +1,4 @@
-"""A key or directory of the store, and its JSON encoding.
+"""A key or directory in the store, and its JSON encoding.
 
 Nodes are immutable, and an update replaces the node. Snapshots, listings and events can therefore
 keep references to nodes and render them later.
@@ -20,8 +20,8 @@ NODE_BYTES: Final = 200
 
 class Expiration(NamedTuple):
     time: int  # cluster time in nanoseconds
-    # The expiration shown to clients, in nanoseconds since the epoch: the wall clock of the member
-    # that received the request, plus the TTL. It does not affect when the key expires.
+    # The expiration shown to clients, in Unix nanoseconds: the wall-clock time on the member that
+    # received the request, plus the TTL. It does not affect when the key expires.
     shown: int
 
 
@@ -35,11 +35,11 @@ class KeyNode:
     """
 
     path: str
-    # None for a directory.
+    # The key's value, or None for a directory
     value: str | None
     created_index: int
     modified_index: int
-    # None for a node that does not expire.
+    # When the node expires, or None if it has no TTL
     expiration: Expiration | None
     # Whether the path and the value are known to need no escaping
     _has_plain_path: bool = field(compare=False, repr=False)

@@ -1,8 +1,8 @@
 """Limits the memory that clients retain while they read a past state of the store.
 
 A large response keeps its nodes in memory until the client has read it, even if the store replaces
-or removes them. The store does not track which nodes a response holds, so it assumes that the
-response retains every node displaced since it began, up to the response's total size.
+or removes them. The store does not track which nodes a response holds. Instead, a response is
+assumed to retain every node replaced or removed since it began, up to its own total size.
 """
 
 import math
@@ -13,26 +13,26 @@ from pyetcd.server.readers import KEEPS_HISTORY, Interrupt
 
 
 class _Entry(NamedTuple):
-    # `Readers.displaced_size` when the reader began, and the total size of the nodes that it reads
+    # The value of `Readers.displaced_size` when the reader was registered
     displaced_size: int
     size: int
     interrupt: Interrupt
 
 
 class Readers:
-    """The clients that read a past state of one store."""
+    """Tracks the clients that are reading a past state of one store."""
 
     def __init__(self) -> None:
         # The maximum memory that all readers together may retain
         self.limit = sys.maxsize
         # The cumulative size of everything that was replaced, removed, or copied for `Tree.lend`
         self.displaced_size = 0
-        # Keyed by `id(reader)`, oldest first
+        # The registered readers, keyed by `id(reader)`, oldest first
         self._entries: dict[int, _Entry] = {}
         self._size = 0
 
     def add(self, size: int, interrupt: Interrupt) -> "ListingPin":
-        """Register a client that starts to read `size` bytes of nodes."""
+        """Register a client that is about to read nodes totaling `size` bytes."""
         self.enforce_limit()
         reader = ListingPin(self)
         self._entries[id(reader)] = _Entry(self.displaced_size, size, interrupt)

@@ -1,8 +1,8 @@
 """Captures, encodes and restores a store.
 
-A capture holds the immutable nodes of one point in time, and is encoded in chunks while the store
-keeps changing. All members encode the same state as the same bytes, because their nodes are in the
-same order (see `tree.py`).
+A capture holds the store's immutable nodes at one point in time, and is encoded in chunks while the
+store keeps changing. All members encode the same state as the same bytes, because their nodes are
+in the same order (see `tree.py`).
 
 The format is a stream of msgpack arrays, which may be split into chunks at any byte. It begins with
 ["store", index, write counters], followed by any number of these records, in this order:
@@ -11,7 +11,7 @@ The format is a stream of msgpack arrays, which may be split into chunks at any 
     ["events", [[action, refresh, now, node, prev_node] | nil, ...]]    (node: five fields | nil)
 
 The last record is ["end", number of nodes]. The last event has the index given in the first record.
-The event of an invisible change, the value of a directory and a missing expiration are nil. An
+An invisible change, a directory's value and a missing expiration are all encoded as nil. An
 expiration is [time, shown]. The root is not encoded. Strings preserve invalid UTF-8.
 """
 
@@ -81,7 +81,7 @@ class Capture:
 
 
 class Restorer:
-    """Builds the parts of a store from the chunks of a snapshot."""
+    """Rebuilds a store's tree, history and statistics from the chunks of a snapshot."""
 
     def __init__(self) -> None:
         self.tree = Tree()
@@ -95,7 +95,7 @@ class Restorer:
         )
 
     def feed(self, chunk: bytes) -> None:
-        """Add the next chunk. Raises CorruptSnapshot."""
+        """Decode the next chunk. Raises CorruptSnapshot if it is invalid."""
         try:
             self._unpacker.feed(chunk)
             for record in self._unpacker:
@@ -146,7 +146,7 @@ class Restorer:
         _require(set(map(type, created + deltas)) <= {int}, "not a number")
         _require(min(created, default=1) >= 1, "a node without an index")
         _require(min(deltas, default=0) >= 0, "a node changed before it was created")
-        # For a node that was never modified, share one int object to save memory.
+        # If a node was never modified, use the same int object for both indexes to save memory.
         modified = [
             index if delta == 0 else index + delta
             for index, delta in zip(created, deltas, strict=True)
@@ -170,7 +170,7 @@ class Restorer:
                 tree.expirations.put(path, node.expiration.time)
 
     def _siblings(self, path: str, cut: int) -> dict[str, KeyNode]:
-        """Return the children of the parent of this path, whose last slash is at `cut`."""
+        """Return the dict of `path` and its siblings. `cut` is the index of its last slash."""
         parent = self.tree.find(path[:cut] or "/") if path.startswith("/") else None
         if parent is None or parent.value is not None:
             raise CorruptSnapshot("a path without a directory")

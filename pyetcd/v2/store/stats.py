@@ -1,6 +1,6 @@
-"""The counters of `/v2/stats/store`.
+"""The counters reported by `/v2/stats/store`.
 
-They match those of etcd 2.3.8, including its mistakes (see `store.py`). Only the write counters are
+They match etcd 2.3.8, including its counting bugs (see `store.py`). Only the write counters are
 replicated and included in snapshots. Each member counts its own reads.
 """
 
@@ -28,7 +28,7 @@ class StoreStats:
     expire_count: int = 0
 
     def as_dict(self, *, watchers: int) -> dict[str, int]:
-        """Return the counters with etcd's names."""
+        """Return the counters, keyed by the names that etcd uses."""
         counters = {_camel_case(name): count for name, count in asdict(self).items()}
         return {**counters, "watchers": watchers}
 

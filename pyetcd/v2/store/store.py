@@ -1,4 +1,4 @@
-"""The operations of etcd 2's key store.
+"""Implements the operations of etcd 2's key store.
 
 Applying the same operations in the same order yields the same state on every member. `now` is
 cluster time in nanoseconds, a signed 64-bit number.
@@ -6,8 +6,8 @@ cluster time in nanoseconds, a signed 64-bit number.
 Paths are normalized: "/" or "/part/part". Strings may contain invalid UTF-8 as surrogate escapes. A
 rejected operation raises an EtcdError and changes only the statistics. The statistics match those
 of etcd 2.3.8, which counts some rejections as successes: `update`, `compare_and_swap` and `delete`
-of the root, an `update` that gives a value to a directory, and every rejected `compare_and_delete`
-of an existing key.
+on the root, an `update` that sets a value on a directory, and every rejected `compare_and_delete`
+on an existing key.
 """
 
 import json
@@ -44,8 +44,8 @@ from pyetcd.v2.store.stats import StoreStats
 from pyetcd.v2.store.tree import Tree
 from pyetcd.v2.store.watch import PathWatcher, WatcherHub
 
-# The year 2000. As in etcd, `set` and `create` ignore an earlier expiration, which can result from
-# an overflowing TTL.
+# The start of the year 2000. As in etcd, `set` and `create` ignore any earlier expiration time.
+# Such times occur when a TTL overflows.
 _EARLIEST_EXPIRATION = 946_684_800 * 1_000_000_000
 # The length above which a value takes several tenths of a millisecond to encode
 _LONG_CHARACTERS: StepSize = 32 << 10
@@ -74,14 +74,14 @@ class Store:
     # -- reading
 
     def is_long(self, path: str) -> bool:
-        """Return whether reading `path` can be slow, because it is a directory or a large value."""
+        """Return whether `path` may be slow to read: a directory or a key with a large value."""
         node = self._tree.find(path)
         return node is not None and (node.value is None or len(node.value) > _LONG_CHARACTERS)
 
     def get(
         self, path: str, now: int, *, recursive: bool = False, sort: bool = False
     ) -> Event | Listing:
-        """Return a key with its value, or the listing of a directory. Raises EtcdError.
+        """Return a key's value or a directory's listing. Raises EtcdError if `path` is missing.
 
         The caller must start rendering a listing before the store next changes.
         """
@@ -119,10 +119,11 @@ class Store:
         since_index: int = 0,
         on_lost: Callable[[], None] = _ignore,
     ) -> PathWatcher:
-        """Return a watcher for the events from `since_index` on, where 0 means the next index.
+        """Create a watcher that starts at `since_index`, or at the next index if that is 0.
 
         If the history already has a matching event, that event becomes the watcher's
-        `history_event`, and the watcher is not registered. Raises EventIndexCleared.
+        `history_event`, and the watcher is not registered. Raises EventIndexCleared if
+        `since_index` is older than the history.
         """
         since = since_index or self.index + 1
         watcher = PathWatcher(
@@ -146,7 +147,7 @@ class Store:
 
     @property
     def size(self) -> int:
-        """The approximate size of all keys and directories."""
+        """The approximate memory used by all keys and directories, in bytes."""
         return self._tree.size
 
     @property
@@ -235,7 +236,7 @@ class Store:
         directory: bool = False,
         expiration: Expiration | None = None,
     ) -> Event:
-        """Create a key in a directory, named after the new index padded to 20 digits."""
+        """Create a key in directory `path`. Its name is the new index, padded to 20 digits."""
         parent = "" if path == "/" else path
         name = f"{parent}/{self.index + 1:020d}"
         return self.create(name, value, now, directory=directory, expiration=expiration)
@@ -286,7 +287,7 @@ class Store:
         expiration: Expiration | None = None,
         refresh: bool = False,
     ) -> Event:
-        """Update a key if it has `prev_value` and `prev_index`. "" and 0 match anything."""
+        """Update a key if it matches `prev_value` and `prev_index` ("" and 0 match anything)."""
         if path == "/":
             self.stats.compare_and_swap_success += 1
             raise self._root_read_only()
@@ -305,7 +306,7 @@ class Store:
     def delete(
         self, path: str, now: int, *, directory: bool = False, recursive: bool = False
     ) -> Event:
-        """Remove a key. `directory` also allows an empty directory, and `recursive` any other."""
+        """Remove a key. `directory` also allows empty directories; `recursive` allows all."""
         if path == "/":
             self.stats.delete_success += 1
             raise self._root_read_only()
@@ -327,7 +328,7 @@ class Store:
     def compare_and_delete(
         self, path: str, now: int, *, prev_value: str = "", prev_index: int = 0
     ) -> Event:
-        """Remove a key if it has `prev_value` and `prev_index`. "" and 0 match anything."""
+        """Remove a key if it matches `prev_value` and `prev_index` ("" and 0 match anything)."""
         try:
             prev_node = self._compared(path, prev_value, prev_index)
         except EtcdError:
@@ -377,12 +378,12 @@ class Store:
 
     @classmethod
     def restore(cls, chunks: Iterable[bytes]) -> "Store":
-        """Decode a snapshot, consuming no chunks beyond its end. Raises CorruptSnapshot."""
+        """Decode a snapshot without reading past its end. Raises CorruptSnapshot if invalid."""
         return finish(cls.restore_in_steps(chunks))
 
     @classmethod
     def restore_in_steps(cls, chunks: Iterable[bytes]) -> "Steps[Store]":
-        """Like `restore`, but in short steps."""
+        """Like `restore`, but yield between chunks."""
         restorer = Restorer()
         for chunk in chunks:
             restorer.feed(chunk)
@@ -467,7 +468,7 @@ class Store:
         if node is None:
             raise self._missing(path)
         if node.value is None:
-            # For the root, etcd shows an empty cause.
+            # etcd reports an empty cause if the path is the root.
             raise NotFile("" if path == "/" else path, self.index)
         failures = []
         if prev_value not in ("", node.value):

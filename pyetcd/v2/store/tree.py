@@ -19,13 +19,13 @@ from pyetcd.v2.store.readers import Readers
 # The maximum depth of a key. Each directory stores its whole path, so memory grows with the square
 # of the depth.
 MAX_DEPTH: Final = 256
-# If a removed directory has this many times more children than the tree has directories, its
-# subdirectories are found by set intersection rather than by testing each child.
+# To find the subdirectories of a removed directory, we use set intersection instead of testing each
+# child if its children outnumber the tree's directories by more than this factor.
 _FILES_PER_DIRECTORY: Final = 8
-# The number of nodes that `free_removed` frees per call, which is more than one command can add.
-# Freeing a large directory all at once would block the event loop.
+# The number of nodes that `free_removed` frees per call. It exceeds the number that one command can
+# add. Freeing a large directory all at once would block the event loop.
 _FREED_NODES: Final[StepSize] = 1000
-# The memory per item in a copied dictionary
+# The approximate number of bytes per item in a copied dictionary
 _ITEM_BYTES: Final = 40
 
 
@@ -40,8 +40,8 @@ class Tree:
       2. In `nodes`, children come after their directory.
       3. `expirations` holds exactly the nodes that expire.
       4. While there are loans, `_copied` lists the directories that share no dict with any loan.
-      5. `size` is the size of all nodes except the root, and `_sizes` holds the size of each entry
-         of `children`.
+      5. `size` is the total size of all nodes except the root, and `_sizes` holds the subtotal for
+         each entry in `children`.
     """
 
     __slots__ = (
@@ -91,7 +91,7 @@ class Tree:
         return directory not in self.children
 
     def obstacle(self, path: str, index: int) -> EtcdError | None:
-        """Return the error for the first ancestor that is missing or is a file, or else None."""
+        """Return an error for the first ancestor that is missing or is a file, if any."""
         end = path.find("/", 1)
         while end != -1:
             part = path[:end]
@@ -134,12 +134,15 @@ class Tree:
             self.expirations.put(path, new.expiration.time if new.expiration else None)
 
     def add_size(self, directory: str, change: int) -> None:
-        """Record that the children of a directory have grown or shrunk."""
+        """Add `change` bytes to the size of the tree and of `directory`."""
         self.size += change
         self._sizes[directory] = self._sizes.get(directory, 0) + change
 
     def make_directories(self, path: str, index: int) -> None:
-        """Create a directory and any missing parents. Raises NotDirectory or InvalidField."""
+        """Create a directory and any missing parents.
+
+        Raises NotDirectory if a file is in the way, or InvalidField if the path is too deep.
+        """
         if path.count("/") >= MAX_DEPTH:
             raise InvalidField(f"a key has at most {MAX_DEPTH} parts", index - 1)
         missing = []
@@ -181,9 +184,9 @@ class Tree:
         while level:
             paths: Iterable[str] = chain.from_iterable(level)
             if len(level) == 1 and _FILES_PER_DIRECTORY * len(children) < len(level[0]):
-                # Most children are files, which an intersection skips without visiting them. It
-                # does scan the dict slots of removed directories, so use it only if the level has a
-                # single directory.
+                # Most children are files, which an intersection skips without visiting them.
+                # However, an intersection also scans the dict slots left by removed directories, so
+                # use it only if this level has a single directory.
                 paths = sorted(children.keys() & level[0].keys())
             directories = list(filter(children.__contains__, paths))
             self.size -= sum(map(self._sizes.pop, directories))
@@ -228,7 +231,7 @@ class Tree:
             self._copied.clear()
 
     def _changeable(self, directory: str) -> dict[str, KeyNode] | None:
-        """Return a directory's children, copied if a loan shares them, or None if it has none."""
+        """Return a directory's children, or None. Copy the dict first if a loan shares it."""
         nodes = self.children.get(directory)
         if self._loans and nodes is not None and directory not in self._copied:
             nodes = self.children[directory] = nodes.copy()

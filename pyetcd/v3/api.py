@@ -22,8 +22,8 @@ from pyetcd.v3.transport.call import Methods
 from pyetcd.v3.transport.gateway import Gateway
 from pyetcd.v3.transport.grpc import GrpcServer
 
-# Up to this data size, a running member keeps serving its old data while it restores a snapshot,
-# which means holding two copies in memory.
+# The largest store that a running member keeps serving while it restores a snapshot. The limit
+# exists because the old and new data must then be in memory at the same time.
 MAX_DOUBLED_BYTES: Final = 32 << 20
 
 

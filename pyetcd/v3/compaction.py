@@ -1,4 +1,4 @@
-"""Compacts the history of the keys, so that it stays within its retention and its budget.
+"""Compacts the key history to keep it within the retention policy and the memory budget.
 
 Compactions go through the log, so that all members drop the same revisions. Each member then frees
 the memory at its own pace.
@@ -40,7 +40,7 @@ _EXAMINED_CHANGES: Final[StepSize] = 2000
 
 
 class AutoCompaction:
-    """Proposes compactions while this member is leader, and frees compacted versions when idle."""
+    """Proposes compactions while this member is the leader, and frees compacted versions."""
 
     def __init__(self, server: MemberServer, state: V3State, config: Config) -> None:
         self._server = server
@@ -99,7 +99,7 @@ class AutoCompaction:
             self._begin_compaction()
 
     def _reclaim(self) -> None:
-        """Free compacted versions, and interrupt the readers that keep writes waiting for them."""
+        """Free compacted versions, and interrupt readers if writes are waiting for memory."""
         store = self._store
         if store.can_discard and not self._is_freeing:
             self._is_freeing = True
@@ -130,13 +130,13 @@ class AutoCompaction:
         return size > 0 and size > self._room_for_pins()
 
     def _limit(self) -> int:
-        """Return the limit for all history except recent deletions."""
+        """Return the size limit on the history, not counting recent deletions."""
         return min(self._config.history_bytes, self._budget.history_limit) or UNLIMITED
 
     def _free(self) -> None:
         """Free compacted versions, one step per event-loop iteration.
 
-        This bypasses the scheduler, which would fill whole time slices with freeing and thus delay
+        This bypasses the scheduler, which would spend whole time slices on this work and delay
         writes. A busy member still keeps up, because each write also frees a batch.
         """
         if self._store.can_discard:
@@ -150,7 +150,7 @@ class AutoCompaction:
             self._budget.update()
 
     def _begin_compaction(self) -> None:
-        # Wait until the previous compaction has freed its memory, as the size only drops then.
+        # Wait until the previous compaction has freed its memory. Only then does the size drop.
         if self._is_compacting or self._store.is_discarding:
             return
         server, budget = self._server, self._budget
@@ -172,7 +172,7 @@ class AutoCompaction:
         pinned = store.pinned_size
         over_budget = _excess(budget.history_size - pinned, budget.history_allowance - pinned)
         if over_budget > 0:
-            # Stalled clients must not pin more memory than the history that is still readable.
+            # Don't let stalled clients pin more memory than the uncompacted history uses.
             store.interrupt_pins(store.history_size, 0.0)
         overwritten = _excess(store.history_size - store.deleted_size, limit)
         unprotected = _excess(store.history_size, limit)

@@ -65,7 +65,7 @@ USER_WITHOUT_PASSWORD: Final = (
     UNKNOWN,
     "auth: authentication failed, password was given for no password user",
 )
-# This member has no signing key, so clients must log in through another member.
+# Returned by a member that has no signing key. Clients must log in through another member.
 ONLY_PUBLIC_KEY: Final = (UNKNOWN, "auth: token signing attempted with verify-only key")
 INVALID_TOKEN: Final = (UNAUTHENTICATED, "etcdserver: invalid auth token")
 OLD_AUTH_REVISION: Final = (INVALID_ARGUMENT, "etcdserver: revision of auth store is old")
@@ -88,7 +88,7 @@ PERMISSION_NOT_GRANTED: Final = (
 )
 NO_ROOT_USER: Final = (FAILED_PRECONDITION, "etcdserver: root user does not exist")
 NO_ROOT_ROLE: Final = (FAILED_PRECONDITION, "etcdserver: root user does not have root role")
-# A change that would lock out root, or a permission for an empty range
+# Returned for a change that would lock out root, and for a permission on an empty range
 INVALID_AUTH_CHANGE: Final = (INVALID_ARGUMENT, "etcdserver: invalid auth management")
 
 NOT_SUPPORTED_BY_LEARNERS: Final = (

@@ -9,7 +9,7 @@ from pyetcd.v3.machine.commands import SetClock
 from pyetcd.v3.machine.state import V3State
 
 CHECK_SECONDS: Final = 0.25
-# A drift this large means that the clock was adjusted or the machine was suspended.
+# The drift at which we assume that the clock was adjusted or the machine was suspended
 _JUMP_NANOSECONDS: Final = SECOND
 _COMMAND_VERSION: Final = version_of(SetClock(0, 0))
 
@@ -38,7 +38,7 @@ class LeaderClock:
         self.check()
 
     def _begin(self) -> None:
-        """Set the clock for a new term, because cluster time stood still without a leader."""
+        """Set the clock for a new term, because cluster time stops while there is no leader."""
         self._term = self._server.term
         self._since = self._state.store.revision
         self._is_set = False
@@ -47,7 +47,7 @@ class LeaderClock:
     def check(self) -> None:
         """Propose `SetClock` if it is needed and all members support it."""
         server = self._server
-        # Wait for `_begin`, or a new leader would change the timestamps of earlier revisions.
+        # Wait for `_begin`. Otherwise a new leader would change the timestamps of old revisions.
         if self._is_waiting or not server.is_leader or server.term != self._term:
             return
         if server.cluster.command_version < _COMMAND_VERSION:

@@ -1,7 +1,7 @@
 """The traffic of the last minute, by client and key, for `pyetcdctl top`.
 
-Memory is bounded whatever clients send, because the sampler limits the number of entries per
-second, and keys and user names are truncated.
+Memory use is bounded no matter what clients send, because the sampler limits the number of entries
+per second, and keys and user names are truncated.
 """
 
 from collections import deque
@@ -21,9 +21,9 @@ class Source(NamedTuple):
     """The client and key that traffic is attributed to."""
 
     user: str
-    # `host:port`; "" for a unix socket
+    # The client's `host:port`, or "" for a Unix socket
     address: str
-    # b"" for traffic without a key
+    # The request's key, or b"" if it has none
     key: bytes
 
 
@@ -34,7 +34,7 @@ class Load:
         self.sampler = Sampler(self._record)
         # Returns a call's user. Must have no side effects, as it runs while commands are applied.
         self.user_of: Callable[[Call], str] = lambda call: ""
-        # For each second, newest last: the estimated requests, received bytes and sent bytes
+        # One bucket per second, newest last, with estimates of (requests, bytes in, bytes out)
         self.seconds: deque[dict[Source, tuple[float, float, float]]] = deque(maxlen=WINDOW_SECONDS)
 
     def start(self, call_later: CallLater) -> None:

@@ -1,8 +1,8 @@
 """The table of all v3 methods, one row each.
 
 Routes, permission checks, metrics and the paths that pyetcdctl calls are all derived from it.
-`row.py` explains the columns, and ARCHITECTURE.md shows how to add a method. pyetcdctl imports this
-module, so a row names its function instead of importing it.
+`row.py` explains the columns, and ARCHITECTURE.md shows how to add a method. Rows refer to handlers
+by name, so that pyetcdctl can import this module without loading them.
 """
 
 from typing import Final
@@ -238,5 +238,5 @@ METHODS: Final = by_name(
 )
 # fmt: on
 
-# Includes `WatchCreateRequest`, because each watch on a stream gets its own permission check.
+# Rows by request class. Includes `WatchCreateRequest`, as permissions are checked for each watch.
 BY_REQUEST: Final = by_request(METHODS.values()) | {rpc.WatchCreateRequest: METHODS["Watch.Watch"]}

@@ -167,7 +167,7 @@ def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | H
 
 
 def _store_metrics(store: Store, counted: int) -> Iterator[Metric | Histogram]:
-    # The total size excludes the history, as does the quota that alerts compare it with.
+    # Leave the history out of the total size, because alerts compare that size with the quota.
     yield gauge(
         "etcd_mvcc_db_total_size_in_bytes",
         "Size of the data that counts towards the quota.",
@@ -330,7 +330,7 @@ def _grpc_metrics(by_name: Mapping[str, CallCounts]) -> Iterator[Metric | Histog
         "RPCs completed, by method and status code.",
         (*labels, "grpc_code"),
         (
-            # Export zeros too, or `rate` would miss the first failures of a series.
+            # Export zeros too. Otherwise Prometheus's `rate` would miss a series' first failures.
             ((*names, code_name), counts.ended.get(code, 0))
             for names, counts in rows.items()
             for code, code_name in enumerate(codes)

@@ -12,7 +12,7 @@ _DEFINED = {method.name: method for method in SERVICES.values()}
 
 
 class Proto(Enum):
-    """Marks a method whose messages and paths are defined under its name in `pyetcd/v3/proto`."""
+    """Marks a method whose messages and paths are defined in `pyetcd/v3/proto`."""
 
     PROTO = 1
 
@@ -44,8 +44,8 @@ class Unchecked(Enum):
 class Touches(Enum):
     """What a method reads or changes.
 
-    As in etcd, a signed token from before a password change is accepted only by methods marked
-    NEITHER. That exception keeps leases from expiring while their holder logs in again.
+    As in etcd, only methods marked NEITHER accept a signed token that was issued before a password
+    change. That exception keeps leases from expiring while their holder logs in again.
     """
 
     # Key names or values
@@ -63,7 +63,7 @@ class Effect(Enum):
 
 
 class Served(Enum):
-    """Which members serve a method. Except for STARTING, a member must have caught up first."""
+    """Which members serve a method. A member must catch up first, unless the value is STARTING."""
 
     VOTERS = 1
     # Voters, even while they are still starting
@@ -83,7 +83,7 @@ class Lifetime(Enum):
 
 
 class Row(NamedTuple):
-    """Everything about one method. No column has a default, so none can be forgotten."""
+    """The definition of one method. No column has a default, so none can be forgotten."""
 
     name: str
     messages: Proto | Json
@@ -92,7 +92,7 @@ class Row(NamedTuple):
     # The rule for users without the root role
     permission: Rule | Unchecked
     touches: Touches
-    # If the effect depends on the request, a function that returns whether the request only reads
+    # A fixed effect, or a function that returns whether a given request is read-only
     effect: Effect | Callable[[Any], bool]
     served: Served
     lifetime: Lifetime

@@ -1,16 +1,16 @@
 """Watchers, and the hub that notifies them of events.
 
 The store calls watchers synchronously during a write, so no event can slip in between searching the
-history and registering. A callback must not write to the store, but it may remove any watcher,
-which takes constant time.
+history and registering a watcher. A callback must not write to the store, but it may remove any
+watcher. Removal takes constant time.
 
 The rules follow etcd 2.3.8:
 
-- A watcher receives the events of its own path.
+- A watcher receives events for its own path.
 - A recursive watcher also receives events below its path, unless a name in between begins with "_".
 - If a directory is removed, the watchers of all nodes in it are notified. Streams that watch the
   directory itself receive this event twice.
-- No watcher receives a refresh.
+- TTL refreshes do not notify any watcher.
 """
 
 from bisect import bisect_left
@@ -33,10 +33,10 @@ class PathWatcher:
     stream: bool
     # The index of the first event that the watcher receives
     since_index: int
-    # The index of the store when the watch started, for the response headers
+    # The store's index when the watch started, which is reported in the response headers
     start_index: int
     on_event: Callable[[Event], None]
-    # Called if installing a snapshot has skipped events that are no longer in the history
+    # Called when a snapshot is installed whose history lacks events that the watcher missed
     on_lost: Callable[[], None]
     hub: "WatcherHub"
     # A matching event from the history, if any. A watcher with such an event is never registered,
@@ -71,10 +71,10 @@ class PathWatcher:
 
 
 class WatcherHub:
-    """The registered watchers by path, and the history of events.
+    """The registered watchers, grouped by path, and the event history.
 
     Invariants:
-      1. No path has an empty group.
+      1. No group is empty.
       2. `count` is the number of watchers in all groups.
     """
 
@@ -92,7 +92,10 @@ class WatcherHub:
         return chain.from_iterable(groups)
 
     def watch(self, watcher: PathWatcher) -> None:
-        """Register a watcher unless the history has an event for it. Raises EventIndexCleared."""
+        """Register a watcher, unless the history already contains a matching event.
+
+        Raises EventIndexCleared if its `since_index` is older than the history.
+        """
         watcher.history_event = self.history.scan(
             watcher.path, watcher.since_index, recursive=watcher.recursive
         )

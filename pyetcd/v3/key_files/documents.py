@@ -53,7 +53,7 @@ class Node(NamedTuple):
 
 
 def parse(data: bytes, warn: Callable[[str], None] = lambda _: None) -> Steps[Node | None]:
-    """Return the document in a file, or None if it is empty. Raises InvalidFile.
+    """Parse a file and return its root, or None if it is empty. Raises InvalidFile if malformed.
 
     `warn` is called for constructs that probably don't mean what the author intended.
     """
@@ -109,7 +109,7 @@ def _decoded(data: bytes) -> str:
 
 
 def _likely_cause(text: str, line: int) -> str:
-    """Return a hint to append to a syntax error, whose own message rarely names the mistake."""
+    """Return a hint to append to a syntax error, because parsers rarely name the actual mistake."""
     lines = text.split("\n", line)
     for number in (line, line - 1, 1):
         for pattern, cause in _MISTAKES.items() if 0 < number <= len(lines) else ():
@@ -198,7 +198,7 @@ class _Yaml:
             value = yield from self._node(next(self._events), depth)
             plain = event.value if isinstance(event, yaml.ScalarEvent) and not event.style else ""
             if plain.startswith("\N{NO-BREAK SPACE}"):
-                # YAML would treat these spaces, common in text from the web, as part of the name.
+                # Text copied from the web often has these spaces. YAML would add them to the name.
                 raise InvalidFile("the line is indented with no-break spaces", name.line)
             if plain == "<<" and isinstance(value.content, dict | list):
                 merged += value.content if isinstance(value.content, list) else [value]

@@ -49,7 +49,7 @@ class KeyFileReader:
         self.warnings: list[str] = []
 
     def read(self) -> list[KeyValue]:
-        """Return all keys at once. Raises InvalidFile."""
+        """Read the whole file and return its keys. Raises InvalidFile if it cannot be imported."""
         for _ in self.steps():
             pass
         return self.kvs
@@ -92,7 +92,7 @@ class KeyFileReader:
             self.warnings[_MAX_WARNINGS:] = ["further warnings are not shown"]
 
     def _warn_if_ambiguous(self, name: str, record: Node) -> None:
-        """Warn about `name: {text: x}`, which `export` never writes and may be nested data."""
+        """Warn about `name: {text: x}`. It may be nested data, since `export` never writes it."""
         if isinstance(record.content, dict) and record.content.keys() == {"text"}:
             self._warn(
                 f'line {record.line}: "text" is taken as the value of {excerpt(name)}; to store it'
@@ -174,9 +174,9 @@ def _record(name: str, node: Node) -> KeyValue | None:
 
 
 def _binary_name(name: str, node: Node) -> bytes:
-    """Decode a record's `key` field. Raises InvalidFile unless `name` is its escaped form."""
+    """Decode a record's `key` field. Raises InvalidFile if the key does not match `name`."""
     try:
-        # Truncate the key, because a longer one cannot match and would be slow to escape.
+        # A key longer than `name` cannot match, so truncate it to keep escaping fast.
         key = from_base64(node)[: len(name) + 1]
     except InvalidFile:
         key = b""

@@ -1,4 +1,4 @@
-"""Turns keys into the content of a file."""
+"""Formats keys as a YAML or JSON file."""
 
 import binascii
 import json

@@ -39,7 +39,7 @@ def encode_alarms(alarms: Iterable[Alarm]) -> bytes:
 
 
 def decode_alarms(chunk: bytes) -> set[Alarm]:
-    """Return the alarms in a chunk. Raises ValueError."""
+    """Decode the alarms in a snapshot chunk. Raises ValueError if it is malformed."""
     try:
         value = msgpack.unpackb(chunk)
     except (TypeError, msgpack.UnpackException) as error:

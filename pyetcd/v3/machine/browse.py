@@ -53,7 +53,7 @@ def children(keys: Keys, request: ChildrenRequest, readable: KeyRanges) -> Child
 def outline(
     keys: Keys, request: ChildrenRequest, readable: KeyRanges, response: OutlineResponse
 ) -> bytes:
-    """Count one page of children in `response`. Return the start of the next page, or b""."""
+    """Add a page of children to the outline, and return the next page's start, or b"" if none."""
     names = [name for name, _ in islice(_children(keys, request, readable), PAGE_CHILDREN + 1)]
     following = names.pop() if len(names) > PAGE_CHILDREN else b""
     response.starts += names[:1]
@@ -141,7 +141,7 @@ class Search:
         values: bool = False,
         has_lease: Callable[[int], bool] = bool,
     ) -> None:
-        """Search the given ranges. If `values` is set, a word may also match the value.
+        """Prepare to search `ranges`. If `values` is true, words are also matched against values.
 
         `has_lease` returns whether a lease still exists. Raises V3Error if the query is too long.
         """
@@ -158,9 +158,9 @@ class Search:
         self._deleted = deleted
         self._values = values
         self._has_lease = has_lease
-        # The first matches in key order or, for deleted keys, the latest deletions, newest first. A
-        # deleted key whose lease no longer exists has `lease` set and sorts last, because expired
-        # locks leave many such keys behind.
+        # The first matches in key order. When searching deleted keys, this holds the latest
+        # deletions instead, newest first. Deleted keys whose lease no longer exists have `lease`
+        # set and sort last, because expired locks leave many of them behind.
         self.found: list[KeyValue] = []
 
     def step(self, keys: Keys, compact_revision: int) -> bool:

@@ -21,7 +21,7 @@ class Clock(NamedTuple):
     revision: int
     # Unix time minus cluster time, in nanoseconds
     offset: int
-    # The Unix time of `revision`: a lower bound that keeps timestamps monotonic despite small skew
+    # The Unix time of `revision`. Used as a lower bound to keep times monotonic under small skew.
     earliest: int
 
     def unix_time(self, cluster_second: int) -> int:
@@ -33,8 +33,8 @@ class Clock(NamedTuple):
 def trusted(clocks: Sequence[Clock]) -> list[bool]:
     """Return whether each clock's timestamps can be trusted. Clocks are ordered oldest first.
 
-    Users compare timestamps with the current clock, so any clock ahead of that one is untrusted. If
-    two of the remaining clocks contradict each other, neither is trusted.
+    A clock that is ahead of the current one is not trusted, because users read timestamps relative
+    to the current clock. If two of the remaining clocks contradict each other, neither is trusted.
     """
     limit = clocks[-1].offset + _MAX_SKEW if clocks else 0
     result = [clock.offset <= limit for clock in clocks]

@@ -64,7 +64,7 @@ class Revert(NamedTuple):
 
 
 class Undo(NamedTuple):
-    """Undo the changes of the given revisions in a range, skipping keys that have changed since."""
+    """Undo the given revisions within a key range, skipping keys that have changed since."""
 
     key: bytes
     range_end: bytes
@@ -118,7 +118,7 @@ class DeleteRole(NamedTuple):
 
 
 class GrantPermission(NamedTuple):
-    """Add a permission to a role, or change the type of an existing one for the same range."""
+    """Add a permission to a role, replacing any existing permission for the same range."""
 
     role: str
     key: bytes

@@ -1,15 +1,15 @@
 """Converts between the state of the v3 API and the buckets of an etcd 3 database file.
 
-    key      revision (8 bytes), "_", number of the change in that revision (8), "t" for a deletion;
+    key      revision (8 bytes), "_", sub-revision (8 bytes), and "t" if it is a deletion;
              the value is a `KeyValue`
-    lease    id (8); the value is a `Lease`
-    meta     the last applied entry of the log, and the compacted revision
+    lease    lease ID (8 bytes); the value is a `Lease`
+    meta     the index and term of the last applied entry, and the compacted revision
     auth, authUsers, authRoles
              whether auth is enabled, and its revision; a `User` or `Role` by name
     members, members_removed
              member IDs in hexadecimal; the value for a current member is JSON
-    pyetcd   state that etcd cannot represent, in numbered pieces (8): first an `Extra`, then the
-             state of the v2 API. etcd and its tools ignore this bucket.
+    pyetcd   state that etcd cannot represent, keyed by position (8 bytes): first an `Extra`, then
+             the state of the v2 API. etcd and its tools ignore this bucket.
 
 Numbers in keys are big-endian.
 """
@@ -93,7 +93,7 @@ class DatabaseFile:
         """Prepare to encode a frozen store, which the caller must release afterwards.
 
         `v2` holds two captures of the v2 state, one for measuring the file and one for writing it.
-        Without `v2`, the result is a plain etcd database.
+        If `v2` is None, the result is a plain etcd database.
         """
         self._store = store
         # The key versions at the compacted revision and all later changes, by `mod_revision`
@@ -137,7 +137,7 @@ class DatabaseFile:
     def prepare(self) -> Iterator[None]:
         """Sort the keys and determine the size, in steps of about 1 ms.
 
-        Afterwards, the file refers to its versions, and the frozen store may be released.
+        The frozen store may then be released, because this object holds on to the versions.
         """
         yield from self._sort()
         yield from self._writer.measure()
@@ -224,7 +224,7 @@ def _hex(member_id: int) -> bytes:
 
 
 def read_applied(database: Database) -> tuple[int, int]:
-    """Return the index and term of the last applied entry. Raises ValueError.
+    """Return the index and term of the last applied entry. Raises ValueError on corrupt data.
 
     Either may be 0; for example, etcd 3.4 does not store the term.
     """
@@ -234,7 +234,7 @@ def read_applied(database: Database) -> tuple[int, int]:
 
 
 def read_compact_revision(database: Database) -> int:
-    """Return the compacted revision, or -1 if never compacted. Raises ValueError."""
+    """Return the compacted revision, or -1 if there is none. Raises ValueError on corrupt data."""
     meta = dict(database.rows(b"meta"))
     # Include a compaction that is only scheduled, because etcd would resume it at startup.
     compactions = [meta[name] for name in _COMPACTIONS if name in meta]
@@ -242,7 +242,7 @@ def read_compact_revision(database: Database) -> int:
 
 
 def read_revision(database: Database) -> int:
-    """Return the latest revision, reading only a few pages. Raises ValueError."""
+    """Return the latest revision, reading only a few pages. Raises ValueError on corrupt data."""
     row = database.last_row(b"key")
     return max(_read_revision(row[0])[0] if row else 1, read_compact_revision(database))
 
@@ -263,7 +263,7 @@ def key_of_row(row: bytes, value: bytes) -> tuple[bytes, bool]:
 
 
 def read_auth(database: Database) -> V3Auth:
-    """Return the users and roles. Raises ValueError."""
+    """Return the users and roles. Raises ValueError on corrupt data."""
     meta = dict(database.rows(b"auth"))
     users, roles = [], []
     for key, value in database.rows(b"authUsers"):
@@ -281,7 +281,7 @@ def read_auth(database: Database) -> V3Auth:
 def read_extra(database: Database) -> tuple[Extra, Iterator[bytes]] | None:
     """Return pyetcd's extra data and the v2 state, or None for a plain etcd database.
 
-    Raises ValueError, or UnknownFormat if a newer release wrote the database.
+    Raises ValueError on corrupt data, and UnknownFormat if a newer release wrote the database.
     """
     pieces = (piece for _, piece in database.rows(EXTRA))
     if not (first := next(pieces, b"")):
@@ -299,7 +299,7 @@ def read_extra(database: Database) -> tuple[Extra, Iterator[bytes]] | None:
 
 
 def read_store(database: Database, now: int, expirations: Mapping[int, int] | None = None) -> Store:
-    """Load the leases and the latest version of each key. Raises ValueError.
+    """Load the leases and the latest version of each key. Raises ValueError on corrupt data.
 
     The store has no history. A lease without a recorded expiration gets its full TTL, counted from
     the cluster time `now`.
@@ -309,7 +309,7 @@ def read_store(database: Database, now: int, expirations: Mapping[int, int] | No
     revision = 1
     for key, value in database.rows(b"key"):
         revision, is_deletion = _read_revision(key)
-        # `etcdutl snapshot restore --bump-revision` adds a revision without a key.
+        # Skip the empty row that `etcdutl snapshot restore --bump-revision` adds.
         if value:
             kv = KeyValue.decode(value)
             newest.pop(kv.key, None)
@@ -321,10 +321,10 @@ def read_store(database: Database, now: int, expirations: Mapping[int, int] | No
 
 
 def read_store_with_history(database: Database, extra: Extra) -> Store:
-    """Return the exact store that `DatabaseFile` saved. Raises ValueError.
+    """Return the exact store that `DatabaseFile` saved. Raises ValueError on corrupt data.
 
-    Log entries can be applied to the store, including those that read old revisions. Its history
-    size is not computed, so it must go through a capture and restore before a member serves it.
+    Any log entry can be applied to the store, even one that reads old revisions. The history size
+    is not computed, so the store must be captured and restored before a member serves it.
     """
     compact_revision = read_compact_revision(database)
     newest: dict[bytes, Version] = {}
@@ -334,7 +334,7 @@ def read_store_with_history(database: Database, extra: Extra) -> Store:
         revision, _ = _read_revision(row)
         kv = KeyValue.decode(value)
         created, previous = kv.create_revision, newest.get(kv.key)
-        # The row of a deletion has only a key, which makes this a tombstone.
+        # A deletion row contains only the key, so the version built from it is a tombstone.
         version = Version(kv.key, created, revision, kv.version, kv.value, kv.lease, previous)
         newest[kv.key] = version
         if revision >= compact_revision:

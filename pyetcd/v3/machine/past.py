@@ -30,7 +30,7 @@ from pyetcd.v3.store.version import Version
 STEP: Final[StepSize] = 2000
 # The maximum number of items in a response, regardless of the requested limit
 MAX_ITEMS: Final = 10_000
-# A response is truncated once it exceeds this size.
+# The size in bytes beyond which a response is truncated
 MAX_BYTES: Final = 2 << 20
 
 
@@ -231,7 +231,7 @@ class Reversion:
             return
         if now is not None and now.lease and (old is None or now.lease != old.lease):
             # Leave the key on its current lease, which a program is probably using. An undo may
-            # detach any key but a lock key, because nobody has written it since the undone change.
+            # detach any key except a lock key, as the key is unchanged since the undone revision.
             if not self._undone or key.endswith(b"/%x" % now.lease):
                 self._left_out.append(Reverted(key, Outcome.IN_USE))
                 return
@@ -251,7 +251,7 @@ class Reversion:
             self._puts.append((old, lease_id if lease else 0))
 
     def _before_undone(self, newest: Version) -> Version | None:
-        """Return the content of a key before its latest uninterrupted series of undone changes."""
+        """Return the version of a key from before its latest run of consecutive undone changes."""
         first = 0
         version: Version | None = newest
         while version is not None and version.mod_revision > self._revision:

@@ -72,11 +72,11 @@ class KeyRanges:
         return parts
 
     def first_outside(self, keys: set[bytes]) -> bytes | None:
-        """Return any one of `keys` that is not in the set, or None if it contains them all."""
+        """Return a key from `keys` that is not in this set, or None if there is no such key."""
         if not keys:
             return None
         first, last = min(keys), max(keys)
-        # Most users have only a few ranges, so this usually avoids checking every key.
+        # Fast path: most users have only a few ranges, so one range usually covers all the keys.
         if self.contain(first, last) and self.contain(last):
             return None
         return next((key for key in (first, last, *keys) if not self.contain(key)), None)
@@ -93,7 +93,7 @@ class Lease(Protocol):
 
 
 class Leases(Protocol):
-    """The store's leases, as a protocol because pyetcdctl cannot import the store."""
+    """The store's leases. This is a protocol because pyetcdctl cannot import the store."""
 
     def get(self, id: int) -> Lease | None: ...
 
@@ -135,7 +135,7 @@ def may_put(access: Access, request: PutRequest, leases: Leases) -> bool:
     return (
         access.writable.contain(request.key)
         and (not request.prev_kv or access.readable.contain(request.key))
-        # Attaching a key can interfere with a lease, so require the permission to revoke it.
+        # Attaching a key can interfere with a lease, so require permission to revoke that lease.
         and (not request.lease or _owns_lease(access, request.lease, leases))
     )
 
@@ -148,7 +148,7 @@ def may_delete_range(access: Access, request: DeleteRangeRequest, _: Leases) -> 
 
 
 def may_txn(access: Access, request: TxnRequest, leases: Leases) -> bool:
-    """Return whether both branches are permitted, so that a refusal reveals nothing about keys."""
+    """Check both branches, so that a denial does not reveal the outcome of the comparisons."""
     return all(
         access.readable.contain(compare.key, compare.range_end) for compare in request.compare
     ) and all(

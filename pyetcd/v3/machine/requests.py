@@ -28,11 +28,11 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.messages.wire import MAX_DEPTH, read_field
 
-# Requests up to this size take well under a millisecond to decode.
+# The size up to which a request counts as small (well under a millisecond to decode)
 _SMALL_BYTES: Final[StepSize] = 4 << 10
 # The field limit for requests other than transactions
 _SINGLE_FIELDS: Final = 9_000
-# The tags of the operations in a transaction, and of a nested transaction in an operation
+# The protobuf tags of a transaction's two branches, and of a transaction nested in an operation
 _SUCCESS: Final = 18
 _FAILURE: Final = 26
 _REQUEST_TXN: Final = 34
@@ -49,7 +49,7 @@ def max_fields(max_operations: int) -> int:
 def check_fields(request: type[Message], data: bytes, limit: int) -> int:
     """Count the fields of an encoded request. Small requests are not scanned and count as 0.
 
-    This runs before decoding, because each field can expand to an object of a hundred bytes. Raises
+    This runs before decoding, because each field can decode to an object of about 100 bytes. Raises
     V3Error if the count exceeds `limit`, and DecodeError if the data is malformed.
     """
     # Each field takes at least two bytes.
@@ -119,12 +119,12 @@ def check_txn(request: TxnRequest, max_operations: int) -> TxnContent:
     """Validate a transaction and return a summary of its operations.
 
     Raises V3Error if it is invalid or has too many operations. Unlike etcd, this also limits the
-    total cost of all nested transactions, with a range read costing as much as many writes.
-    Otherwise a single request could stall all others for seconds.
+    total cost of all nested transactions, because a single request could otherwise stall the member
+    for seconds. One range read costs as much as many writes.
     """
     content = TxnContent()
-    # A range read costs more than other operations, but a transaction without nesting may still
-    # consist entirely of range reads.
+    # A range read costs more than other operations, but little enough that a transaction without
+    # nesting can consist entirely of range reads.
     range_cost = max_operations // 8 + 1
     _check_operations(request, max_operations, range_cost, content)
     if content.cost > _max_cost(max_operations):
@@ -157,7 +157,7 @@ def _branch_bytes(operations: list[RequestOp]) -> int:
 
 
 def count_operations(request: TxnRequest) -> int:
-    """Sum the length of the longest list in this transaction and in each nested one."""
+    """Count the operations in the longest list of each transaction, including nested ones."""
     nested = [it.request_txn for it in (*request.success, *request.failure)]
     longest = max(len(request.compare), len(request.success), len(request.failure))
     return longest + sum([count_operations(it) for it in nested if it is not None])
@@ -165,7 +165,7 @@ def count_operations(request: TxnRequest) -> int:
 
 def _max_cost(max_operations: int) -> int:
     # Allow for the comparisons and both branches, plus the most writes that one branch can hold
-    # with one level of nesting. 4,096 writes take about 20 ms.
+    # with one level of nesting. By default that is 4,096 writes, which take about 20 ms.
     return 3 * max_operations + max_operations * max_operations // 4
 
 
@@ -260,7 +260,7 @@ class _Deleted:
     def add_all(self, other: "_Deleted") -> None:
         """Merge in the ranges of `other`, which must not be used afterwards."""
         if len(self._starts) < len(other._starts):
-            # Merge the smaller into the larger, or each nesting level would re-add every range.
+            # Merge the smaller set into the larger to avoid re-adding ranges at each nesting level.
             self._starts, other._starts = other._starts, self._starts
             self._ends, other._ends = other._ends, self._ends
         for start, end in zip(other._starts, other._ends, strict=True):
@@ -270,9 +270,9 @@ class _Deleted:
 def _check_changed_keys(operations: list[RequestOp]) -> tuple[set[bytes], _Deleted]:
     """Reject operations that put a key twice, or that both put and delete it.
 
-    Returns the keys that the operations put and delete. As in etcd, there are two exceptions:
-    deleting a key that an earlier nested transaction puts, and putting a key that is deleted by an
-    unbounded range.
+    As in etcd, two cases are allowed: deleting a key that an earlier nested transaction puts, and
+    putting a key that an unbounded range deletes. Returns the keys that are put and the keys that
+    are deleted.
     """
     put: set[bytes] = set()
     deleted = _Deleted()

@@ -36,7 +36,7 @@ class RevertPlan(Reversion):
     def __init__(
         self, store: Store, command: Revert | Undo, writable: KeyRanges, readable: KeyRanges
     ) -> None:
-        """Prepare a plan. Only `readable` keys count as old names, so no other values leak."""
+        """Prepare a plan. To avoid leaking values, only `readable` keys count as old names."""
         super().__init__(store, command, writable)
         self._readable = readable
         # The existing keys that the plan changes, with the version that each had when examined
@@ -64,9 +64,9 @@ class RevertPlan(Reversion):
             self._examined[key] = now
 
     def _find_renames_of_left_out(self) -> Generator[None, None, Renames]:
-        """Find each skipped key's new name in the revision that first deleted the key.
+        """Find each skipped key's new name by searching the revision that first deleted the key.
 
-        Equal values in other revisions are usually a coincidence.
+        Other revisions are ignored, because an equal value there is usually a coincidence.
         """
         by_revision: dict[int, Renames] = {}
         renames: Renames = {}

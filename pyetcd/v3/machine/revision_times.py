@@ -19,7 +19,7 @@ from pyetcd.v3.machine.runs import Runs
 MAX_OLD_TIMES: Final = 10_000
 # How many clocks are kept (each leader adds one). Revisions before the oldest have no timestamp.
 _MAX_CLOCKS: Final = 1000
-# Once more authors than this are recorded, compaction drops those without a retained revision.
+# The number of recorded authors above which compaction drops those that have no revisions left
 _MAX_USERS: Final = 1000
 _LAST_SECOND: Final = 2**32 - 1
 _revision_of: Final = attrgetter("revision")
@@ -32,7 +32,7 @@ class UncertainTime(Exception):
 class Origin(NamedTuple):
     # Unix time in seconds, or 0 if unknown
     time: int
-    # "" if the user is unknown or auth was disabled, and None if the change was a lease expiration
+    # The author: "" if unknown or auth was disabled, and None if the change was a lease expiration
     user: str | None
 
 
@@ -64,7 +64,7 @@ class RevisionTimes:
     # --------------------------------------------------------------------------------- changes
 
     def note_change(self, now: int, before: int, user: str | None = "") -> None:
-        """Record the time and author of an entry's revisions, which follow revision `before`."""
+        """Record the time and author of the revisions that an entry added after `before`."""
         second = self._second_of(now)
         if second > self._seconds.last:
             # The first record also covers the preceding revision, which is at least as old.
@@ -198,7 +198,8 @@ class RevisionTimes:
     def capture(self) -> Iterator[bytes]:
         """Capture the current contents as snapshot chunks.
 
-        There are no chunks until a clock is set, because older members may not understand them.
+        Yields nothing until a clock is set, because until then the cluster may include older
+        members that cannot read these chunks.
         """
         if not self._clocks:
             return iter(())
@@ -209,7 +210,7 @@ class RevisionTimes:
     def take(self, record: Any) -> bool:
         """Load a decoded snapshot chunk, or return False if it belongs to another component.
 
-        Raises ValueError.
+        Raises ValueError if the chunk is malformed.
         """
         match record:
             case ["times", [*clocks], [*users]]:

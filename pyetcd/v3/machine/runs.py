@@ -8,12 +8,12 @@ from typing import Final, TypeAlias
 
 from pyetcd.step_size import StepSize
 
-# Two lists with the first revision and the number of each run, as deltas from the previous run
+# A batch of runs as two delta-encoded lists: their starting revisions and their numbers
 Page: TypeAlias = tuple[list[int], list[int]]
 
 # The number of runs encoded per step (about 1 ms of work)
 _PAGE_RUNS: Final[StepSize] = 10_000
-# The maximum distance between the first and the last run, as revisions are stored as 32-bit offsets
+# The largest revision offset that `Runs` can store, because its arrays hold 32-bit integers
 MAX_DISTANCE: Final = 2**32 - 1
 
 
@@ -32,7 +32,7 @@ class Runs:
         self._first = 0
         self._revisions = array("I")
         self._numbers = array("I")
-        # The number in the latest run, or -1 if there are no runs
+        # The number assigned to the latest run, or -1 if there are no runs
         self.last = -1
 
     def __len__(self) -> int:
@@ -92,7 +92,7 @@ class Runs:
         return _pages(self._first, self._revisions, self._numbers, len(self._revisions))
 
     def restore(self, page: Sequence[Sequence[int]]) -> int:
-        """Add a page of a capture, and return its highest number. Raises ValueError."""
+        """Append a captured page and return its highest number. Raises ValueError if invalid."""
         steps, differences = page
         try:
             if len(steps) != len(differences) or min(steps, default=1) < 1:

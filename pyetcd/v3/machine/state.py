@@ -100,7 +100,7 @@ class V3State:
                 self.discard(store.change_count - changes)
 
     def discard(self, added: int = 0) -> None:
-        """Free a batch of compacted versions, plus as many as the last command `added`.
+        """Free one batch of compacted versions, plus `added` more to keep up with new writes.
 
         Members may do this at different times, because no result depends on it.
         """
@@ -119,7 +119,7 @@ class V3State:
         return [(alarm.kind.name, alarm.member_id) for alarm in self.alarms]
 
     def outcome(self, result: object) -> tuple[int, str]:
-        """Return the values that the consistency check digests for this result.
+        """Return the values that the consistency check adds to its digest for a command's result.
 
         They cover the revisions, the value that the last change replaced, and the error. Members
         with equal state agree on them. Increment DIGEST_VERSION if you change the computation.

@@ -30,7 +30,7 @@ from pyetcd.v3.machine.permissions import ALL_KEYS, Access, KeyRanges
 from pyetcd.v3.messages.auth import Type
 from pyetcd.v3.store.leases import NANOSECONDS
 
-# The name of both the user that must exist to enable auth and the role with all permissions
+# The name of the user that must exist before auth is enabled, and of the role with all permissions
 ROOT: Final = "root"
 # The maximum number of tokens (a few megabytes in total). Beyond that, the oldest token is evicted
 # and its client logs in again. All members must evict the same tokens, so changing this limit
@@ -40,8 +40,8 @@ MAX_TOKENS: Final = 10_000
 MAX_NAME_BYTES: Final = 4096
 # The memory overhead of a user, role, role grant or permission, excluding its strings
 _ITEM_BYTES: Final = 300
-# The size limit of the `_ranges` cache, which holds another copy of a role's permissions for each
-# combination of roles that includes it
+# The size limit on the `_ranges` cache, which stores a separate copy of a role's permissions for
+# each role combination that includes the role
 _MAX_MERGED_BYTES: Final = 64 << 20
 
 
@@ -90,8 +90,8 @@ class V3Auth:
         self.size = 0
         self.revision = 1
         self.revision_in_force = 0
-        # The revision before which a user's signed tokens are invalid, and the default for users
-        # without an entry
+        # For each user, the auth revision before which signed tokens are invalid. Users without an
+        # entry default to `_all_valid_from`.
         self._valid_from: dict[str, int] = {}
         self._all_valid_from = 0
         # Cached permissions by user, cleared on every change
@@ -125,7 +125,7 @@ class V3Auth:
         return access
 
     def writable(self, user: str) -> KeyRanges:
-        """Return the keys that a user may write: all of them while auth is disabled."""
+        """Return the key ranges that a user may write, or all keys if auth is disabled."""
         access = self.access_of(user) if self.enabled else None
         return ALL_KEYS if access is None or access.is_root else access.writable
 
@@ -291,7 +291,7 @@ class V3Auth:
 
     def next_expiration(self) -> int | None:
         """Return the cluster time at which the oldest token expires, or None if there is none."""
-        # If members use different TTLs, a later token may expire first. It is then just freed late.
+        # If members' TTLs differ, a newer token may expire first and will simply be freed late.
         token = next(iter(self.tokens.values()), None)
         return None if token is None else token.expiration
 
@@ -316,7 +316,7 @@ class V3Auth:
 
     @staticmethod
     def decode(value: object) -> "V3Auth":
-        """Rebuild the state from an unpacked capture. Raises BadAuth."""
+        """Rebuild the state from an unpacked capture. Raises BadAuth if `value` is malformed."""
         match value:
             case [int() as revision, bool() as enabled, [*users], [*roles], [*tokens]]:
                 auth = V3Auth()

@@ -12,13 +12,14 @@
     rare.py              table-driven encoding for infrequent messages
     parts.py             large messages, which are encoded in steps
     wire.py              the protobuf wire format primitives
-    method.py            the class of the rows in `SERVICES`
+    method.py            `Method`, the type of each entry in `SERVICES`
     browse.py key_file.py
                          requests and responses that only the web UI uses
     candidates.py history.py slow_requests.py top.py
                          requests and responses that only have a JSON form
 
-The files above the empty line are generated: change `pyetcd/v3/proto` and run `make messages`.
+The files in the first group are generated. To change them, edit `pyetcd/v3/proto` and run
+`make messages`.
 """
 
 from pyetcd.v3.messages.message import Encoded, Message

@@ -1,6 +1,6 @@
 """The JSON requests and responses that only the web UI uses.
 
-Keys are shown as a tree, in which each part of a key up to a slash is a folder.
+Keys are shown as a tree, in which every prefix that ends in a slash is a folder.
 """
 
 from pyetcd.v3.messages.kv import KeyValue
@@ -14,7 +14,7 @@ class ChildrenRequest(RareMessage):
 
     folder: bytes = field(1, bytes)  # any prefix; empty for all keys
     start: bytes = field(2, bytes)
-    end: bytes = field(3, bytes)  # empty for the end of the folder
+    end: bytes = field(3, bytes)  # empty to list the rest of the folder
 
 
 class Child(RareMessage):
@@ -23,7 +23,7 @@ class Child(RareMessage):
     key: bytes = field(1, bytes)
     count: int = field(2, INT64)  # the number of keys in a folder; 0 for a key
     mod_revision: int = field(3, INT64)  # 0 for a folder
-    size: int = field(4, INT64)  # bytes counted towards the quota; only in `UsageResponse`
+    size: int = field(4, INT64)  # bytes counted towards the quota; only set in `UsageResponse`
 
 
 class ChildrenResponse(RareMessage):

@@ -17,15 +17,15 @@ class Candidate(RareMessage):
     name: bytes = field(1, bytes)  # the name of the lock or election
     key: bytes = field(2, bytes)
     value: bytes = field(3, bytes)  # truncated if it is long
-    create_revision: int = field(4, INT64)  # The lowest revision holds the lock.
+    create_revision: int = field(4, INT64)  # The oldest candidate holds the lock.
     lease: int = field(5, INT64)  # 0 if the key has no lease and so never expires
     # The `host:port` of the client that renews the lease through this member
     client: str = field(6, str)
-    # The age of the key, or None if it predates this member's timestamps
+    # The key's age, or None if this member does not know when the key was created
     seconds: int | None = field(7, INT64, is_optional=True)
 
 
 class CandidatesResponse(RareMessage):
-    """The candidates, in the order in which they acquire the lock."""
+    """The candidates, oldest first, which is the order in which they acquire each lock."""
 
     candidates: list[Candidate] = field(1, [Candidate])

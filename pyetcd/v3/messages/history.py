@@ -17,7 +17,7 @@ MAX_UNDONE_REVISIONS: Final = 50_000
 
 
 class MomentRequest(RareMessage):
-    """Asks for the revision that was current at `time`, or `seconds_ago` by the leader's clock."""
+    """Asks which revision was current at `time` or `seconds_ago`, using the leader's clock."""
 
     time: int = field(1, INT64)
     seconds_ago: int = field(2, INT64)
@@ -25,7 +25,7 @@ class MomentRequest(RareMessage):
 
 
 class MomentResponse(RareMessage):
-    """The revision, which is 0 if the time precedes the first known timestamp."""
+    """The revision at the requested time, or 0 if that time precedes the first known timestamp."""
 
     header: ResponseHeader | None = field(1, ResponseHeader)
     revision: int = field(2, INT64)
@@ -87,7 +87,7 @@ class Difference(RareMessage):
 
 
 class CompareResponse(RareMessage):
-    """The first differences in key order, and the total number of differences."""
+    """The differences in key order, up to a limit, and their total count."""
 
     header: ResponseHeader | None = field(1, ResponseHeader)
     differences: list[Difference] = field(2, [Difference])
@@ -103,7 +103,7 @@ class Outcome(IntEnum):
     IN_USE = 3  # The key is kept, because it is attached to a lease that is still in use.
     LOCK = 4  # The key stays deleted, because it would block a lock or an election.
     NOT_PERMITTED = 5  # The key stays as it is, because the user may not change its lease.
-    CHANGED_SINCE = 6  # The key stays as it is, because a revision outside `only` changed it.
+    CHANGED_SINCE = 6  # The key is left alone, because a revision not listed in `only` changed it.
 
 
 class Reverted(RareMessage):
@@ -111,7 +111,7 @@ class Reverted(RareMessage):
 
     key: bytes = field(1, bytes)
     outcome: int = field(2, Outcome)
-    # The key's former name, if the key is kept because its value cannot be restored to that name
+    # For a renamed key that is left in place, the old name that the revert cannot restore
     renamed_from: bytes = field(3, bytes)
 
 
@@ -129,7 +129,7 @@ class RevertRequest(RareMessage):
 
 
 class RevertResponse(RareMessage):
-    """How many keys were put, deleted and skipped, with a possibly truncated list of them."""
+    """Counts of the keys put, deleted and skipped, and a possibly truncated list of those keys."""
 
     header: ResponseHeader | None = field(1, ResponseHeader)
     put: int = field(2, INT64)

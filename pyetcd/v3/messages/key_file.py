@@ -1,4 +1,4 @@
-"""The web UI's request to parse a file of keys. etcd has no such messages."""
+"""Messages that let the web UI parse a file of keys and values. etcd has no such messages."""
 
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rare import RareMessage, field

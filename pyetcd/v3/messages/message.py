@@ -30,7 +30,7 @@ PREFIX_BYTES: Final = 5
 
 # What a field holds: a class (bytes, str, bool, an enum or a message) or a range of integers
 Kind: TypeAlias = type | range
-# Fields by name. A list with one kind describes a repeated field.
+# Maps each field name to its kind. A repeated field's kind is wrapped in a list.
 Fields: TypeAlias = dict[str, Kind | list[Kind]]
 
 # The ASCII encoder is five times faster, but escapes all non-ASCII characters. It suffices for most
@@ -52,7 +52,7 @@ _NUMBER: Final = re.compile(r"-?[0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?")
 _MAX_DIGITS: Final = 24
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)  # Infrequent messages are not compiled.
+@mypyc_attr(allow_interpreted_subclasses=True)  # for infrequent messages, which are not compiled
 class Message:
     """A message of the v3 API. `scripts/v3_messages.py` generates the subclasses."""
 
@@ -77,7 +77,7 @@ class Message:
 
     @staticmethod
     def decode(data: bytes) -> "Message":
-        """Decode the binary form, ignoring unknown fields. Raises `DecodeError`."""
+        """Decode the binary form, ignoring unknown fields. Raises `DecodeError` on bad input."""
         raise NotImplementedError
 
     def fields(self) -> Fields:
@@ -111,9 +111,9 @@ class Message:
 
     @classmethod
     def from_json(cls, value: object, depth: int = 0) -> Self:
-        """Build a message from the result of `json.loads`. Raises `DecodeError`.
+        """Build a message from the result of `json.loads`. Raises `DecodeError` on bad input.
 
-        Numbers may also be given as the bytes of their literal text.
+        A number may also be given as unparsed bytes, such as `b"12"`.
         """
         if not isinstance(value, dict):
             raise DecodeError(f"{cls.__name__} must be an object")
@@ -141,7 +141,7 @@ class Message:
 
 
 class Encoded(Message):
-    """A pre-encoded message, for bytes that many responses share.
+    """A message that is encoded in advance, so that many responses can share its bytes.
 
     Concatenating two encoded messages of the same type yields one message with the fields of both.
     """
@@ -176,7 +176,7 @@ class _JsonForm:
 
     def __init__(self, default: Message) -> None:
         self.fields = default.fields()
-        # The fields with their default values
+        # A (name, kind, default value) tuple for each field
         self.items = [(name, kind, getattr(default, name)) for name, kind in self.fields.items()]
         self.oneof = default.oneof()
         # Maps both the snake case and the camel case name of each field to its attribute
@@ -203,7 +203,7 @@ def _to_text(content: dict[str, object]) -> str:
 
 
 def _to_json(message: Message, long: list[bytes] | None) -> dict[str, object]:
-    """Return the fields for a JSON encoder, moving long byte strings to `long`."""
+    """Convert a message to a dict for JSON. If `long` is a list, move long byte strings into it."""
     form = _form_of(message)
     result: dict[str, object] = {}
     for name, kind, default in form.items:

@@ -1,4 +1,4 @@
-"""A method of a gRPC service."""
+"""The `Method` type, which describes one method of a gRPC service."""
 
 import sys
 from typing import NamedTuple
@@ -11,7 +11,7 @@ class Method(NamedTuple):
 
     request: type[Message]
     response: type[Message]
-    # Paths in the JSON gateway
+    # The URL paths at which the JSON gateway serves this method
     http_paths: tuple[str, ...] = ()
     client_streams: bool = False
     server_streams: bool = False
@@ -25,7 +25,7 @@ def method(
     client_streams: bool = False,
     server_streams: bool = False,
 ) -> Method:
-    """Return a method. The response type defaults to XResponse for a request type XRequest."""
+    """Build a `Method`. For a request class named XRequest, `response` defaults to XResponse."""
     if response is None:
         name = request.__name__.removesuffix("Request") + "Response"
         response = getattr(sys.modules[request.__module__], name)

@@ -38,7 +38,7 @@ class Parts(Message):
         self.name = name
         self.draw = draw
         self.collected_bytes = collected_bytes
-        # Whether the message is known to be at most a few megabytes, such as one value or event
+        # Whether the message is known to fit in a few megabytes, as a single value or event does
         self.is_short = False
         # Whether the caller has already reserved the memory for sending the message
         self.is_reserved = False
@@ -66,13 +66,13 @@ class Parts(Message):
 
 
 class Outer(Message):
-    """A wrapper message whose only field contains a large message, possibly nested deeper."""
+    """A message that wraps a large message in one or more levels of nested fields."""
 
     def __init__(self, path: tuple[tuple[str, int], ...], content: Parts) -> None:
-        """`path` lists the name and number of each enclosing field, outermost first."""
+        """Wrap `content`. `path` gives each enclosing field's name and number, outermost first."""
         self.path = path
         self.content = content
-        # Set by `measure`
+        # The encoded size of `content`, set by `measure`
         self.content_size = 0
 
     def head(self, size: int) -> bytes:
@@ -111,7 +111,7 @@ def measure(message: Message) -> Generator[None, None, int]:
 
 
 def binary_pieces(message: Message) -> Iterator[bytes]:
-    """Yield the binary form of a message that has been measured."""
+    """Yield a message's binary form in pieces. The caller must run `measure` first."""
     for part in message.draw_last() if isinstance(message, Parts) else [message]:
         if part is None:
             yield b""
@@ -166,7 +166,7 @@ def json_pieces(message: Message) -> Iterator[bytes]:
 
 
 def _json_items(part: Message, separator: bytes) -> Iterator[bytes]:
-    """Yield a separator, and then the items of the only list in a part."""
+    """Yield `separator`, followed by the JSON for the items in the part's only repeated field."""
     if isinstance(part, Outer):
         names = [name for name, _ in part.path[1:]]
         yield separator + "".join([f'{{"{name}":' for name in names]).encode()

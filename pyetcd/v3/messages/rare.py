@@ -38,7 +38,7 @@ class RareMessage(Message):
     """A message whose class lists its fields, such as `name: str = field(2, str)`."""
 
     _fields: ClassVar[Fields]
-    _rows: ClassVar[dict[int, _Row]]  # by tag
+    _rows: ClassVar[dict[int, _Row]]  # the fields, keyed by protobuf tag
     _lists: ClassVar[list[str]]  # the names of repeated fields
 
     def __init_subclass__(cls) -> None:

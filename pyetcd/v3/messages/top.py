@@ -1,4 +1,4 @@
-"""The busiest clients and key prefixes of a member. etcd has no such messages."""
+"""Messages that report a member's busiest clients and key prefixes. etcd has no such messages."""
 
 from typing import Final
 
@@ -10,7 +10,7 @@ FIGURES: Final = ("requests", "received_bytes", "sent_bytes", "watches", "leases
 
 
 class TopRequest(RareMessage):
-    # How many levels of a key form its prefix; 0 for the default
+    # How many path segments to use when grouping keys by prefix, or 0 for the default
     depth: int = field(1, INT64)
 
 
@@ -32,10 +32,10 @@ class TopRow(RareMessage):
 
 
 class TopResponse(RareMessage):
-    """The rows that rank highest in at least one figure, sorted by request count."""
+    """The highest-ranking rows for each field in `FIGURES`, sorted by request count."""
 
     clients: list[TopRow] = field(1, [TopRow])
     prefixes: list[TopRow] = field(2, [TopRow])
     member_id: int = field(3, UINT64)
-    # The cluster size, included because each member sees only its own clients
+    # The cluster size. In a multi-member cluster, the rows cover only this member's clients.
     members: int = field(4, INT64)

@@ -22,7 +22,7 @@ _FIXED_SIZES: Final = {1: 8, 5: 4}
 _WIRE_TYPES: Final = {_VARINT, _BYTES, *_FIXED_SIZES}
 _ONE_BYTE: Final = [bytes([number]) for number in range(256)]
 # Lookup tables for the varints below `SHORT_LIMIT`, and for the first two bytes of larger ones. The
-# tables take 2 MB, and halve the time that an uncompiled member needs to encode a list of keys.
+# tables take 2 MB, and halve the time needed to encode a list of keys in an uncompiled build.
 SHORT_LIMIT: Final = 1 << 14
 SHORT: Final = _ONE_BYTE[:128] + [a + b for b in _ONE_BYTE[1:128] for a in _ONE_BYTE[128:]]
 _LOW_BITS: Final = [a + b for b in _ONE_BYTE[128:] for a in _ONE_BYTE[128:]]
@@ -94,7 +94,7 @@ def read_field(data: bytes, at: int) -> tuple[int, int, int]:
     if behind <= end and _IS_USUAL[tag := data[at]]:
         number = data[at + 1]
         if number > 127:
-            if behind < end and data[behind] < 128:  # two bytes, as in most value lengths
+            if behind < end and data[behind] < 128:  # Most value lengths are two-byte varints.
                 number += (data[behind] << 7) - 128
                 behind += 1
             else:

@@ -3,22 +3,22 @@
     kv.py watch.py lease.py keep_alive.py lock.py election.py auth.py cluster.py maintenance.py
     health.py           one class per service, with a function for each method
     browse.py           the keys as the web UI shows them
-    history.py          who changed what and when, and reverts
+    history.py          lists past changes and reverts them
     key_file.py         parses the files that the web UI imports
     lock_listing.py     the holders and waiters of locks and elections
     slow_requests.py    the recent slow requests
-    watch_delivery.py   sends the events of watches; `watch_events.py` encodes them
+    watch_delivery.py   sends watch events; `watch_events.py` encodes them
     top.py              the busiest clients and prefixes
     snapshot.py         streams etcd's database file
     service.py          the base class: headers, writes, reads and cluster errors
-    waiting.py          what coroutine methods wait for, with the permission re-check and the retry
-    coroutines.py       runs those methods
+    waiting.py          helpers that let coroutine methods wait, recheck permissions and retry
+    coroutines.py       runs coroutine methods
     guard.py            checks permissions; `tokens.py` and `signatures.py` identify the user
     quota.py            raises and clears the NOSPACE alarm
     pagination.py       splits large responses
     contention.py       waits for a lock or an election
     candidate_queue.py  orders the waiters
-    checks.py           the checks before each method
+    checks.py           the checks that run before each method
     leader_check.py     fails calls that require a leader while there is none
 
 A write is checked and proposed, and completes once this member applies it. A read waits until the

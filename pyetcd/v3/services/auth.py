@@ -113,7 +113,7 @@ class AuthService(WaitingService):
                 return api.AuthenticateResponse(self.header(), token)
 
     async def _check_password(self, request: api.AuthenticateRequest, call: Call) -> str:
-        """Verify the password and return the stored hash that it matched. Raises V3Error."""
+        """Verify the password and return its stored hash. Raises V3Error if the login fails."""
         name = request.name
         known = self._auth.password_hash(name)
         if not self._auth.enabled:

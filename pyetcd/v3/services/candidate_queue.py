@@ -1,4 +1,4 @@
-"""The order of the candidates for a lock or an election."""
+"""Keeps the candidates for each lock or election in creation order."""
 
 from bisect import bisect_left, insort
 from weakref import WeakValueDictionary
@@ -7,15 +7,15 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import is_between
 
-# A queue is reloaded rather than updated once its missed changes outnumber its keys by this many.
+# How many changes a queue may replay, plus one per cached key. A queue further behind is reloaded.
 _CHANGES: StepSize = 1000
-# Together, the queues may cache this many more keys than the store holds. Only nested names such as
-# "a" and "a/b" can reach the limit, because their queues contain the same keys.
+# How far the total number of cached keys may exceed the store's key count. Only nested names such
+# as "a" and "a/b" can reach this limit, because their queues contain the same keys.
 _EXTRA_KEYS: StepSize = 10_000
 
 
 class _Total:
-    """The number of keys in all queues of a store."""
+    """A shared count of the keys cached by all of a store's queues."""
 
     keys = 0
 
@@ -56,7 +56,7 @@ class CandidateQueue:
         return key
 
     def _limit_memory(self) -> None:
-        """Drop the cached keys if the queues are over their limit. The next lookup reloads them."""
+        """If the queues cache too many keys in total, drop this cache until the next lookup."""
         others = self._total.keys - self._counted
         if others + len(self._order) > self._store.key_count + _EXTRA_KEYS:
             self._order, self._created, self._installs = [], {}, -1

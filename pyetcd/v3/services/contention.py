@@ -32,14 +32,14 @@ from pyetcd.v3.services.lease import LeaseService
 from pyetcd.v3.store import KeyChange, RangeWatcher
 from pyetcd.v3.transport.call import Call, UnaryMethod
 
-# The TTL of the lease that is granted if a request has none, as in etcd
+# The TTL in seconds of the lease granted to requests that specify no lease. etcd uses the same TTL.
 _TTL: Final = 60
 # The delay before retrying a failed read index request
 _RETRY_SECONDS: Final = 1.0
 
 
 class Winner(NamedTuple):
-    """A candidate whose key is the oldest one."""
+    """The candidate that has the oldest key, and therefore holds the lock or is the leader."""
 
     key: bytes
     create_revision: int
@@ -61,8 +61,8 @@ class Contention:
     ) -> Any:
         """Call another service's method with the client's permissions, and return the response.
 
-        Raises V3Error with the code UNKNOWN, as etcd does. Pass `scheduler` if the request may
-        examine thousands of keys.
+        If the method fails, this raises V3Error with code UNKNOWN, as etcd does. Pass `scheduler`
+        if the request may examine thousands of keys.
         """
         method = self.kv.guard.guarded(method)
         result = await until(lambda done: _InnerCall(call, done, scheduler).invoke(method, request))

@@ -24,7 +24,7 @@ Resume: TypeAlias = Callable[..., None]
 Running: TypeAlias = Coroutine[Any, Any, Message | None]
 # Completes a call with the method's response
 Answer: TypeAlias = Callable[[Call, Message], None]
-# The bytes charged to the client's budget for a suspended method, such as a waiting lock
+# The bytes charged to the client's budget for each suspended method, such as a pending lock call
 METHOD_BYTES: Final = 4000
 
 
@@ -60,8 +60,8 @@ async def until_or_cancel(
 ) -> Any:
     """Like `until`, but raise ClientLeft as soon as the client disconnects.
 
-    `start` returns a cleanup function, which is called no matter how the wait finishes. With
-    `is_finite`, the wait starts even if the client has half-closed the connection.
+    `start` returns a cleanup function, which is called no matter how the wait finishes. If
+    `is_finite` is true, the wait starts even if the client has half-closed the connection.
     """
     stops: list[Callable[[], object]] = []
     try:
@@ -93,9 +93,9 @@ class _Runner:
         self._method = method
         self._answer = answer
         self._call = call
-        # The only wait that may resume the method, or None if it is running or has finished
+        # The only wait that may resume the method, or None if the method is running or finished
         self._wait: _Wait | None = None
-        # Set while `start` runs, to collect a result that it delivers synchronously
+        # Collects a result that is delivered synchronously by `_Wait.start`. None at other times.
         self._early: list[object] | None = None
 
     def advance(self, result: object) -> None:

@@ -43,7 +43,7 @@ class Guard:
     def __init__(
         self, server: MemberServer, state: V3State, tokens: Tokens, token_seconds: int
     ) -> None:
-        """`token_seconds` is how long an unused token stays valid."""
+        """Create a guard. `token_seconds` is how long an unused token stays valid."""
         self.state = state
         self.auth = state.auth
         self._server = server
@@ -67,7 +67,10 @@ class Guard:
         method: Callable[[R, Call], None],
         fail: Callable[[V3Error], None],
     ) -> None:
-        """Call `method(request, call)` if the sender has permission, or else call `fail` later."""
+        """Call `method(request, call)` if the sender has permission.
+
+        Otherwise, catch up and check again. If the request is still rejected, call `fail`.
+        """
         try:
             self.check(request, call)
         except V3Error:
@@ -113,11 +116,11 @@ class Guard:
             auth.access_of(user).check(rule, request, self.state.store.leases)
 
     def login_of(self, call: Call) -> Login:
-        """Return the sender of an admitted request, for `check_login`."""
+        """Return the login behind an admitted request, so that `check_login` can recheck it."""
         if self.auth.enabled and _token_of(call):
             user, revision = self._identify(call)
             return Login(user, revision, self.auth.password_hash(user))
-        # Fall back to the certificate, which also identifies streams that predate enabling auth.
+        # Fall back to the certificate, which also covers streams opened before auth was enabled.
         return Login(call.common_name, None, None) if call.common_name else _ANONYMOUS
 
     def check_login(self, request: Message, login: Login) -> None:
@@ -139,7 +142,7 @@ class Guard:
         return self._identify(call).user if self.auth.enabled else ""
 
     def sender_of(self, call: Call) -> str:
-        """Return the sender of any call for display, or "" if unknown. Does not renew the token."""
+        """Return the user name to display for a call, or "" if unknown. Does not renew tokens."""
         token = _token_of(call) if self.auth.enabled else ""
         return self._tokens.owner(token.removeprefix("Bearer ")) if token else call.common_name
 
@@ -174,7 +177,7 @@ class Guard:
             pass  # The token was already invalid.
 
     def add_stream(self, call: Call) -> None:
-        """Keep the token of a stream valid, because the client needs it for other requests."""
+        """Keep a stream's token valid, because the client needs the token for other requests."""
         if self.auth.enabled and self._tokens.expire_unused:
             self._streams.add(call)
             self._schedule()

@@ -1,4 +1,4 @@
-"""The history of the keys: their changes, the revision at a given time, and reverts.
+"""A service that lists past changes, finds the revision at a given time, and reverts keys.
 
 etcd has no such service. `pyetcd/v3/messages/history.py` describes the messages.
 """
@@ -42,13 +42,13 @@ from pyetcd.v3.transport.call import Call, charge_work
 
 # The maximum number of keys per revert. A revert of this size blocks the member for about 0.5 s.
 MAX_REVERTED: Final = 100_000
-# A revert is rejected if planning it would examine more than this many changes or keys.
+# The maximum number of changes or keys that may be examined to plan a revert
 MAX_EXAMINED: Final = 500_000
 # The bytes charged to the client's budget for each change or key that a request collects
 ITEM_BYTES: Final = 150
 # The maximum size of a revert that is proposed as a transaction, including its keys and values
 MAX_TRANSACTION_BYTES: Final = 4 << 20
-# How many times a revert by transaction is attempted if other clients keep changing its keys
+# How many times to try a revert's transaction if other clients keep changing the affected keys
 _ATTEMPTS: Final = 5
 
 
@@ -148,7 +148,7 @@ class HistoryService(WaitingService):
         return plan
 
     async def _read_past(self, request: Message, call: Call, steps: Iterator[object]) -> None:
-        """Run steps that read old versions, preventing compaction from freeing them meanwhile."""
+        """Run `steps` while preventing compaction from freeing the old versions they read."""
         reader, installs = self.store.keep_history(), self.store.installs
         try:
             await self.in_steps(request, call, steps)
@@ -171,7 +171,7 @@ def _command_for(request: RevertRequest) -> Revert | Undo:
 
 
 def _needs_transaction(plan: RevertPlan, command: Revert | Undo) -> bool:
-    """Return whether to revert with a transaction, because `command` could lose a renamed value.
+    """Return whether the revert should use a transaction to avoid losing a renamed key's value.
 
     Even an undo that is safe now can lose a value if a client writes to the old name before the
     undo is applied. Raises V3Error if a value must be kept but the transaction would be too large.

@@ -26,7 +26,7 @@ class Fingerprint:
         self._sum = 0
 
     def restored(self) -> None:
-        """Reset the hash, because a snapshot has replaced the state."""
+        """Reset the hash after a snapshot has replaced the state."""
         self._last_index = 0
         self._history.clear()
         self._sum = 0

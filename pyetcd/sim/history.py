@@ -1,8 +1,8 @@
 """All committed events, and the value of every key at every index.
 
-Events are taken from whichever member applies an entry first, and `raft.sim` checks that the others
-reach the same state. Each event must be consistent with the previous state of its key. These checks
-are independent of the store's code.
+Events are taken from whichever member applies an entry first, and `raft.sim` checks that all other
+members reach the same state. Each event must be consistent with the previous state of its key.
+These checks are independent of the store's code.
 """
 
 from bisect import bisect_right
@@ -54,7 +54,7 @@ class History:
         return self._present
 
     def learn(self, store: Store, rights: Rights | None) -> None:
-        """Record new events from `store`. Pass `rights` if its last entry changed permissions."""
+        """Record new events from `store`, and the new `rights` if the permissions have changed."""
         if store.index <= self.last_index:
             return
         for event in store.history(self.last_index + 1):

@@ -1,4 +1,4 @@
-"""The client's end of an HTTP/2 connection. It checks that the member respects flow control.
+"""A simulated HTTP/2 client, which checks that the member respects flow control.
 
 The client ignores the member's receive windows, because its requests are too small to fill them.
 """

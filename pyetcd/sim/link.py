@@ -15,7 +15,7 @@ _EOF: Final = b""
 
 
 class Capacity(NamedTuple):
-    """The bandwidth and buffer sizes of each direction of a link."""
+    """A link's bandwidth and buffer sizes, which apply to each direction separately."""
 
     bytes_per_second: int = 1 << 40
     # The maximum number of bytes that one read returns.
@@ -138,7 +138,7 @@ class Link(asyncio.Transport):
         self._read_as_client()
 
     def hang_up(self, *, reset: bool = True) -> None:
-        """Close the client's end and discard its unsent data. Sends RST if `reset`, else FIN."""
+        """Discard unsent data and close the client's end. Sends FIN, or RST if `reset` is true."""
         if not self.is_over:
             self.is_over = True
             self._sends_reset = reset

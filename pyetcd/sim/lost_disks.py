@@ -28,7 +28,7 @@ class LostDisks:
         self._ids = count(_FIRST_ID)
 
     def plan(self, seconds: float) -> None:
-        """Schedule recurring disk losses, with a mean of `seconds` between them."""
+        """Schedule recurring disk losses, `seconds` apart on average."""
         delay = self._random.expovariate(1 / seconds)
         self._world.clock.after(round(delay * SECOND), partial(self._lose_one, seconds))
 
@@ -55,10 +55,10 @@ class LostDisks:
         self.plan(seconds)
 
     def _has_published(self, member: int) -> bool:
-        """Return whether a running member knows which command version `member` supports.
+        """Return whether any running member knows which command version `member` supports.
 
-        Only such members may lose their disks. If two members lost them before publishing their
-        versions, each would wait for the other until an operator removed one.
+        A member may only lose its disk after publishing its version. Otherwise, two members that
+        had lost their disks could wait for each other until an operator removed one of them.
         """
         known = (self._members[it.server_id].server.cluster for it in self._cluster.running())
         return any(member in it.members and it.members[member].command_version for it in known)

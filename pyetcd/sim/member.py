@@ -1,7 +1,7 @@
 """One simulated member: the real server and API, without sockets.
 
-`SimulatedMember` corresponds to `pyetcd.member.RunningMember`. It is also the state machine of its
-process in `raft.sim`.
+`SimulatedMember` is the counterpart of `pyetcd.member.RunningMember`. It also serves as the state
+machine for a `raft.sim` process.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ _NANOSECONDS: Final = 1_000_000_000
 _HASHING_US: Final = 3 * MILLISECOND
 # The mean simulated duration of a unit of work, such as sending a response
 _WORK_SECONDS: Final = 0.001
-# The name suffixes of the commands that change users and roles, in both APIs
+# Class name suffixes that identify the v2 and v3 commands for changing users and roles
 _AUTH_NAMES: Final = ("Auth", "Password", "Permission", "Role", "Token", "User")
 
 
@@ -71,7 +71,7 @@ class SimulatedMember:
         self._etcd = etcd
         world = etcd.world
         self._crash: BaseException | None = None
-        # The cluster's commit index when this member started. It must not serve any older state.
+        # The cluster's commit index at startup. This member must never serve an older state.
         self._first_answer_index = world.facts.last_committed
         # The open connections, oldest first. The dict serves as an ordered set.
         self._links: dict[Link, None] = {}

@@ -12,9 +12,9 @@ from raft.transport import MemberRemoved, PeerStats
 
 # How often a member dials its peers, so that an idle member also learns that it was removed
 _DIAL_US: Final = SECOND
-# How long after its arrival a request may be proposed although its client has disconnected, in
-# timeout sweeps (see `pyetcd.server.proposals`). This allows for a client that disconnects while
-# its password is being checked.
+# How many timeout sweeps (see `pyetcd.server.proposals`) may pass between receiving a request and
+# proposing it, if its client has disconnected. This allows for a client that disconnects while its
+# password is being checked.
 _SWEEPS_OF_PASSWORDS: Final = 1
 
 
@@ -88,7 +88,7 @@ class SimulatedPeers:
     """
 
     def __init__(self, process: Process, directory: "Directory", server: MemberServer) -> None:
-        """Create the transport for `server`, which is notified when a peer rejects it."""
+        """Create a transport that notifies `server` when a peer rejects this member."""
         self.removed: set[int] = set()
         self._process = process
         self._directory = directory
@@ -164,7 +164,7 @@ class Directory:
         self.blocked: set[tuple[int, int]] = set()
 
     def active_since(self, own: int, peer_id: int) -> float | None:
-        """Return when two members became connected, or None if they are not."""
+        """Return when two members became connected, or None if they are not connected."""
         if peer_id == own or peer_id not in self.running or own not in self.running:
             return None
         if (own, peer_id) in self.blocked or (peer_id, own) in self.blocked:

@@ -14,7 +14,7 @@ _LONGEST_STALL_SECONDS: Final = 1_000
 
 @dataclass(slots=True)
 class Load:
-    """The parameters of the pyetcd clients and members, in addition to Raft's `Options`.
+    """Parameters for the pyetcd clients and members, which supplement Raft's `Options`.
 
     A field for a recurring event holds the mean interval in seconds, and 0 disables the event.
     """
@@ -29,7 +29,7 @@ class Load:
     skew_seconds: float = 0.0
     jump_seconds: float = 0.0
     strict_reconfig_check: bool = False
-    # The number of v3 clients. Every other client also brings two watchers and a downloader.
+    # The number of v3 clients. Two watchers and a downloader are added for every second client.
     v3_clients: int = 0
     # The minimum size of the values that v3 clients write
     value_bytes: int = 0
@@ -48,7 +48,7 @@ class Load:
     # The mean interval between disk losses. An affected member rejoins as a learner and is promoted
     # automatically.
     disk_loss_seconds: float = 0.0
-    # Whether to check the health verdict under lasting faults at the end. See `verdicts.py`.
+    # Whether the run ends by checking health verdicts under persistent faults. See `verdicts.py`.
     checks_verdict: bool = False
 
 
@@ -148,8 +148,8 @@ def draw_world(seed: int) -> World:
         auth_seconds=choice((0.0, 0.0, 0.2, 1.0)),
         skew_seconds=choice((0.0, 0.0, 0.5, 5.0)),
         jump_seconds=choice((0.0, 0.0, 3.0)),
-        # Skip the strict check when bits are flipped, because it could block the removal of a
-        # member with a corrupt disk.
+        # Disable the strict check in runs that flip bits on disk, because the check could block the
+        # removal of a member whose disk is corrupt.
         strict_reconfig_check=not options.flip_seconds and rng.random() < 0.5,
         v3_clients=choice((0, 2, 4)),
         learners=choice((True, False)),
@@ -160,7 +160,7 @@ def draw_world(seed: int) -> World:
         checks_verdict=seed % 2 == 0,
     )
     if load.v3_clients and load.bad_clients:
-        # Choose the longest stall rarely, because it takes as much CPU time as several runs.
+        # Keep the longest stall rare, because simulating it takes as much CPU time as several runs.
         stall_seconds = choice((0, 0, 0, 0, 0, 40, 40, 40, 40, 40, 40, _LONGEST_STALL_SECONDS))
         load.stall_seconds = float(stall_seconds)
         options = replace(options, heal_seconds=options.heal_seconds + stall_seconds)

@@ -5,10 +5,10 @@ request took effect, and the checks need not search for a valid order:
 
 1. A write, a quorum read or a rejection takes effect after every request that completed before it.
 2. A client's reads from one member never go back in time.
-3. A rejected write has no event, and no write has two.
-4. The client had permission at that index.
+3. A rejected write produces no event, and any other write produces at most one.
+4. The client had permission at the index where its request took effect.
 
-For registers, `raft.sim` also checks that their values are linearizable.
+Operations on register keys are also checked for linearizability, using `raft.sim`.
 """
 
 from dataclasses import dataclass
@@ -34,7 +34,7 @@ REGISTERS = "/r/"
 
 @dataclass(slots=True)
 class Session:
-    """A client's session with one member, and the newest index that it has seen there."""
+    """A client's session with one member. Tracks the highest index seen in its responses."""
 
     member: SimulatedMember
     etcd_index: int = 0
@@ -46,8 +46,8 @@ class Entry:
 
     request: KeyRequest
     session: Session
-    # The highest index in any earlier response and the member's store index, both as of the moment
-    # when the request was sent
+    # Two indexes recorded when the request was sent: the highest index in any earlier response, and
+    # the member's store index
     answered_index: int
     member_index: int
     operation: Operation | None = None
@@ -65,7 +65,7 @@ class RequestChecker:
         self._by_value: dict[str, KeyRequest] = {}
         self._happened_values: set[str] = set()
         self._refused_values: set[str] = set()
-        # Maps each index to the write that was acknowledged with it, to detect duplicates
+        # The acknowledged write at each index. Used to detect two writes that claim the same index.
         self._owners: dict[int, KeyRequest] = {}
         self._histories: dict[str, list[Operation]] = {}
 
@@ -103,7 +103,7 @@ class RequestChecker:
         self.answered_index = max(self.answered_index, etcd_index)
 
     def find_overdue(self) -> str:
-        """Return a key that should have expired, or ""."""
+        """Return a key that should have expired by now, or "" if there is none."""
         for key, version in self.history.present.items():
             if version.expiration and self._ttls.is_overdue(version.modified_index):
                 return key

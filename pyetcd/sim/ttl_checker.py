@@ -21,8 +21,8 @@ class TtlChecker:
     def __init__(self, world: World) -> None:
         self._world = world
         self._until: dict[int, int] = {}
-        # When each key expired, by the index of its last write, if that write's TTL is not known
-        # yet. This happens if a key expires before the response to its refresh arrives.
+        # Expiration times that can't be checked until the TTL is known, by the index of the key's
+        # last write. Needed because a key can expire before the response to its refresh arrives.
         self._ends: dict[int, int] = {}
 
     def asked(self, request: KeyRequest) -> None:

@@ -1,4 +1,4 @@
-"""The interface through which v3 clients call a member, and etcd's Go client's retry rules."""
+"""The interface that v3 clients use to call a member, and the Go client's retry rules."""
 
 from collections.abc import Callable
 from typing import Any, Final, Protocol, TypeAlias
@@ -41,8 +41,8 @@ Find: TypeAlias = Callable[[], Channel | None]
 def is_retried(name: str, response: object) -> bool:
     """Return whether etcd's Go client would retry a call to `name` after this response.
 
-    Unlike that client, we don't retry lease requests, because the checker could then no longer tell
-    how long a lease must live.
+    Unlike the Go client, we don't retry a lease request that was sent and failed with UNAVAILABLE,
+    because the checker could then no longer tell how long the lease must live.
     """
     if not isinstance(response, V3Error):
         return False

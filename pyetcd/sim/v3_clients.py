@@ -49,7 +49,7 @@ from raft.sim import Unsafe, World
 
 # The only error codes that guarantee that a request was not applied
 _REFUSALS: Final = (INVALID_ARGUMENT, NOT_FOUND, FAILED_PRECONDITION, OUT_OF_RANGE)
-# Clients use only this many of the newest leases, because most older ones have expired.
+# How many of the newest leases a client chooses from. Most older leases have already expired.
 _LEASES: Final = 3
 
 
@@ -118,7 +118,7 @@ class V3Client(Actor):
         assert self._channel is not None, "no member"
         self._channel.ask(name, request, answered)
 
-    # -------------------------------------------------------------------------------- the writes
+    # ------------------------------------------------------------------------------------ writes
 
     def _new_value(self) -> bytes:
         self._values += 1
@@ -202,7 +202,7 @@ class V3Client(Actor):
         self._history.compact_revision = max(self._history.compact_revision, revision)
         self._ask("KV.Compact", CompactionRequest(revision), do_nothing)
 
-    # --------------------------------------------------------------------------------- the reads
+    # ------------------------------------------------------------------------------------- reads
 
     def _see(self, response: RangeResponse | TxnResponse, least: int) -> int:
         """Return the revision of a linearizable response. Raises Unsafe if it is below `least`.
@@ -257,7 +257,7 @@ class V3Client(Actor):
             revision, partial(self._history.require_contents, response.kvs, revision)
         )
 
-    # -------------------------------------------------------------------------------- the leases
+    # ------------------------------------------------------------------------------------ leases
 
     def _with_lease(self, action: Callable[[Random, int], None]) -> Callable[[Random], None]:
         """Wrap `action` to run on a recently granted lease, or to grant one if none exists."""
@@ -321,7 +321,7 @@ class V3Client(Actor):
         self._ask("Lease.LeaseRevoke", LeaseRevokeRequest(lease_id), revoked)
 
     def _check_unknown_lease(self, lease_id: int, error: V3Error) -> None:
-        """Check that `error` is "lease not found", and that the lease may be gone by now."""
+        """Check that `error` is "lease not found", and that the lease did not expire early."""
         if error.args != LEASE_NOT_FOUND:
             raise Unsafe(f"a request with lease {lease_id} is answered {error}")
         self._history.require_expired(lease_id)

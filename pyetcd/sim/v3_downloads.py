@@ -1,6 +1,6 @@
 """A client that downloads snapshots and lists keys.
 
-It must receive a gapless prefix of the correct response, and all of it if the status is OK.
+Every download must be a prefix of the correct response, and must be complete if its status is OK.
 """
 
 from functools import partial
@@ -43,7 +43,7 @@ class V3Downloader(Actor):
             self._list(channel)
 
     def _add(self, parts: list[T], part: T) -> None:
-        """Append `part` to `parts`. After the first part, often schedule a stall or disconnect."""
+        """Append `part` to `parts`. The first part may also trigger a stall or a disconnect."""
         if not parts and self._random.random() < 0.5:
             self._process.disturb_within(2 * MILLISECOND)
         parts.append(part)

@@ -30,8 +30,8 @@ class V3Lease:
     def __init__(self, ttl: int, asked_at: int) -> None:
         # The TTL, in seconds rather than microseconds
         self.ttl = ttl
-        # The send times of the latest grant or renewal, and of the latest one that was
-        # acknowledged. Until one is acknowledged, the lease might not exist.
+        # When the latest grant or renewal was sent, and when the latest acknowledged one was sent.
+        # The lease might not exist until a request has been acknowledged.
         self.asked = asked_at
         self.acknowledged: int | None = None
         self.is_revoked = False
@@ -123,7 +123,7 @@ class V3History:
             self._check_end(lease_id, contents)
 
     def _check_value(self, kv: KeyValue) -> None:
-        """Check that a put was permitted and not refused, and is applied for the first time."""
+        """Check that a put was authorized, was not reported as rejected, and is not a duplicate."""
         if kv.key.startswith(PRIVATE[0]):
             # Permissions may have changed since the put, so start from those in effect before it.
             first = self.rights.change_before(kv.mod_revision)
@@ -139,7 +139,7 @@ class V3History:
         self._written.add((kv.key, kv.value))
 
     def _check_end(self, lease_id: int, contents: dict[bytes, KeyValue]) -> None:
-        """Check that a lease whose keys were deleted was allowed to end, and has no keys left."""
+        """Check that a lease did not expire early, and that all its keys were deleted together."""
         self.require_expired(lease_id)
         self._world.count("v3 leases ended")
         left = [kv.key for kv in contents.values() if kv.lease == lease_id]
@@ -224,7 +224,7 @@ class V3History:
             raise Unsafe(f"the event {event} follows {previous}")
 
     def verify(self, store: Store) -> None:
-        """Check the final state of a member. Raises Unsafe."""
+        """Check that a member's store is consistent and has reached the final revision."""
         store.check()
         if store.revision != self.revision:
             raise Unsafe(f"the store is at revision {store.revision}, not {self.revision}")

@@ -87,7 +87,7 @@ class V3Load:
             process.heal()
 
     def stop(self) -> None:
-        """Send no new requests. Downloads and watches continue."""
+        """Stop sending new requests. Downloads and watches in progress continue."""
         for actor in (*self._actors, *self._downloaders):
             actor.stop()
         for watcher in self._watchers:
@@ -96,9 +96,9 @@ class V3Load:
             self._bystanders.stop()
 
     def unrest(self, members: tuple[int, ...]) -> str:
-        """Describe what the clients still wait for. If nothing, disconnect them and return "".
+        """Describe what is still pending. If nothing is, disconnect all clients and return "".
 
-        Connections to members that are not in `members` are cut first.
+        Connections to any member whose ID is not in `members` are cut first.
         """
         if any(process.is_stalled for process in self._processes):
             return "a client is stalled"

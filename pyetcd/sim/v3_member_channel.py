@@ -24,8 +24,8 @@ from pyetcd.v3.messages.rpc import (
 )
 from raft.sim import Clock, Unsafe, World
 
-# One in this many reads that end in the middle of a watch response makes the client send a request,
-# to test that the member does not interleave its responses.
+# How often the client sends a request while a watch response is only partly received: once in this
+# many opportunities. This tests that the member does not interleave its responses.
 _INTERRUPTED: Final = 10
 
 
@@ -45,9 +45,9 @@ class Profile(NamedTuple):
     dialect: Dialect
     delay_us: int
     capacity: Capacity
-    # The flow-control window of HTTP/2 streams
+    # The flow-control window for each HTTP/2 stream, in bytes
     window: int
-    # The deadline of a request, including its retries
+    # How long the client waits for a request to complete, including retries
     patience_us: int
 
 

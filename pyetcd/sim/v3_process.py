@@ -12,13 +12,13 @@ from pyetcd.sim.options import Load
 from pyetcd.sim.v3_member_channel import Dialect, MemberChannel, Profile
 from raft.sim import MILLISECOND, SECOND, Clock, World
 
-# The mean time between two faults
+# The mean interval between faults
 _FAULT_US: Final = 4 * SECOND
 _SHORT_STALL_US: Final = SECOND // 2
 
 
 class _StallingClock(Clock):
-    """The timers of a process, which are suspended while it is stalled."""
+    """A clock whose timers are suspended while its process is stalled."""
 
     def __init__(self, clock: Clock) -> None:
         self._clock = clock
@@ -98,9 +98,9 @@ class ClientProcess:
         )
 
     def find(self) -> MemberChannel | None:
-        """Return a channel to a running member, often the same one as last time, or None.
+        """Return a channel to a running member, or None if no member is available.
 
-        Reusing the member makes concurrent calls share a connection.
+        The previous member is often chosen again, so that concurrent calls share a connection.
         """
         member = self._current
         if member is None or member.process.ended or self._random.random() < 0.5:

@@ -40,7 +40,7 @@ class V3Rights:
         self._raft_index = 0
 
     def learn(self, raft_index: int, revision: int, auth: V3Auth) -> None:
-        """Record the permissions in `auth` as of `raft_index`, unless that index is not new."""
+        """Record the permissions in `auth` as of `raft_index`. Old indexes are ignored."""
         if raft_index > self._raft_index:
             self._raft_index = raft_index
             access = Access.of(auth)
@@ -49,18 +49,19 @@ class V3Rights:
 
     @property
     def last_change(self) -> int:
-        """The number of the latest change, which every new request must observe."""
+        """The sequence number of the latest change. Every new request must observe this change."""
         return len(self._changes) - 1
 
     def change_before(self, revision: int) -> int:
-        """Return the number of the last permission change made before `revision` was written."""
+        """Return the sequence number of the last change made before `revision` was written."""
         numbers = range(len(self._changes))
         return max(number for number in numbers if self._changes[number][0] < revision)
 
     def require(self, first: int, *, write: bool = False, permitted: bool) -> None:
-        """Raise Unsafe unless the permissions at some point since change `first` explain a result.
+        """Check a request's outcome against the permissions in effect since change `first`.
 
-        `permitted` says whether the request was allowed, and `write` whether it was a write.
+        `permitted` says whether the request was allowed, and `write` whether it was a write. Raises
+        Unsafe if the permissions never matched that outcome.
         """
         accesses = [access for _, access in self._changes[first:]]
         if all((it.write if write else it.read) != permitted for it in accesses):

@@ -36,8 +36,8 @@ class V3Watcher:
     ) -> None:
         """Start watching `key_range` on a member that `find` picks.
 
-        With `trusts_headers`, the watcher resumes after the revision in the last response header,
-        rather than after the last event.
+        If `trusts_headers` is true, the watcher resumes after the revision in the last response
+        header, rather than after the last event.
         """
         self._trusts_headers = trusts_headers
         self._is_staying = False
@@ -54,7 +54,7 @@ class V3Watcher:
         self._cancel: Callable[[], None] = do_nothing
         # Whether the current watch starts at the member's current revision, not at `next_revision`
         self._begins_now = False
-        # The number of the last permission change before the current watch was created
+        # The sequence number of the last permission change before the current watch was created
         self._last_change = 0
         self._connect(0)
 
@@ -146,7 +146,7 @@ class V3Watcher:
         self.next_revision = max(self.next_revision, last + 1)
 
     def _require_permission(self, first_change: int, *, permitted: bool, reason: str = "") -> None:
-        """Check that permissions since `first_change` explain why a watch was allowed or denied."""
+        """Check a watch's outcome against the permissions in effect since `first_change`."""
         if self._range == PRIVATE:
             self._history.rights.require(first_change, permitted=permitted)
         elif not permitted:

@@ -2,8 +2,8 @@
 
 1. A member that sees a leader reports that writes work if and only if a test write succeeds. If a
    test write succeeds, at least one member reports that writes work.
-2. Each verdict that sees a leader names the faulty members and the causes.
-3. If a verdict claims to tolerate a failure, writes survive the loss of another member.
+2. A member that sees a leader names each faulty member and the cause in its verdict.
+3. If a verdict reports that a failure can be tolerated, writes survive the loss of another member.
 4. Once the faults are healed, all verdicts are healthy again.
 """
 
@@ -66,11 +66,11 @@ class VerdictCheck:
         to test the claim.
         """
         self._etcd.world.trace(f"lasting faults: {faults}")
-        # Inject full disks first, because filling them requires writes.
+        # Fill disks first, because that requires writes, which the other faults could block.
         in_order = sorted(faults.items(), key=lambda it: it[1] != "full disk")
         faults = {victim: fault for victim, fault in in_order if self._inject(victim, fault)}
         if self._etcd.world.options.mixed_versions:
-            # Older heartbeats don't report disk state, so write once to expose disk faults.
+            # Old-protocol heartbeats omit the disk state, so write once to expose disk faults.
             self._is_writable()
         self._wait(_NOTICE_US)
         verdicts = self._verdicts()
@@ -116,7 +116,7 @@ class VerdictCheck:
         return True
 
     def _fill(self, victim: int) -> bool:
-        """Fill a member's disk, and write until it has used up its reserved space.
+        """Fill a member's disk, and keep writing until the member has used its reserved space.
 
         Returns False, and undoes the fault, if that takes too many writes.
         """
@@ -196,7 +196,7 @@ class VerdictCheck:
         return False
 
     def _write(self, member_id: int, succeeded: Callable[[], None]) -> None:
-        """Propose a no-op as a test write. The checkers would flag a change made by no client."""
+        """Propose a no-op as a test write, because the checkers would flag a real change."""
         member = self._etcd.members[member_id]
 
         def done(result: object) -> None:

@@ -1,8 +1,8 @@
 """Clients that watch v2 keys and check that their events are ordered, complete and unique.
 
-The checks are independent of the store's code. They allow two exceptions: a watcher below a removed
-directory may receive the removal even if its key did not exist, and the watcher of a removed key
-may receive the removal twice.
+The checks are independent of the store's code, and allow two exceptions. When a directory is
+removed, a watcher of a key inside it may be notified even if that key did not exist. When a key is
+removed, its watcher may be notified twice.
 """
 
 import json
@@ -61,7 +61,7 @@ class Wanted(NamedTuple):
         return (1, 1) if self.recursive and is_below else (0, 0)
 
     def is_in_history(self, event: Event | None) -> bool:
-        """Return whether the event matches when `wait_index` is looked up in the store's history.
+        """Return whether this watch would match `event` in a search of the store's history.
 
         The rules differ from those for live events, which `copies` implements.
         """
@@ -75,7 +75,7 @@ class Wanted(NamedTuple):
 
 
 class Watch:
-    """One watch on one member, which checks the events that it receives."""
+    """Checks the events that a single watch receives from one member."""
 
     def __init__(self, wanted: Wanted, member: SimulatedMember, history: History) -> None:
         self.wanted = wanted
@@ -205,13 +205,13 @@ class V2Watcher:
             self._world.clock.after(after, partial(self._leave, call, watch))
 
     def _leave(self, call: Call | None, watch: Watch | None) -> None:
-        """Move on to a new watch, and close `watch` after its pending events are due to arrive."""
+        """Start a new watch, and close `watch` once its pending events have had time to arrive."""
         if call is None or watch is None or watch is not self._watch:
             return
         self._watch = None
         if not call.is_over:
             close = partial(self._close, call, watch, watch.member.etcd_index)
-            # With `small_steps`, the member takes much longer to deliver the events.
+            # If `small_steps` is set, the member takes much longer to deliver the events.
             waits = SECOND if self._world.options.small_steps else _ON_THE_WAY_US
             self._world.clock.after(waits, close)
         self._next(self._draw(self._random))
@@ -258,8 +258,8 @@ class V2Watcher:
         if watch is not self._watch:
             return
         if not watch.member.process.ended:
-            # Check only a running member. One that exited may have applied a change without sending
-            # the event.
+            # Skip this check if the member has exited, because it may have applied a change without
+            # sending the event.
             watch.require_told(watch.member.etcd_index)
         self._world.count("watches cut off")
         last = watch.last

@@ -77,7 +77,7 @@ class Machine:
             self._supervisor = asyncio.create_task(self._supervise())
 
     async def kill(self, *, silently: bool = False) -> None:
-        """Stop the machine. With `silently`, peers are not notified, as in a power failure."""
+        """Stop the machine. If `silently` is true, peers get no notice, as in a power failure."""
         supervisor, self._supervisor = self._supervisor, None
         if supervisor is not None:
             self._network.disconnect(self.number, silently=silently)
@@ -92,7 +92,7 @@ class Machine:
         shutil.rmtree(self.directory, ignore_errors=True)
 
     async def save_disk(self) -> Path:
-        """Stop the machine and return a copy of its data directory."""
+        """Stop the machine, copy its data directory, and return the path to the copy."""
         await self.kill()
         copy = self.directory.with_suffix(f".{self._rng.getrandbits(32):x}")
         return shutil.copytree(self.directory, copy)
@@ -111,7 +111,7 @@ class Machine:
         path.write_bytes(content)
 
     async def _supervise(self) -> None:
-        """Restart the member after a failure, as `Restart=on-failure` does."""
+        """Restart the member after a failure, as systemd's `Restart=on-failure` does."""
         while (error := await self._run()) is not None:
             log.info("%s has exited: %s", self.name, error)
             self.errors.append(error)

@@ -6,7 +6,7 @@ from pathlib import Path
 
 
 def commit() -> str:
-    """Return the commit of this checkout or installed package, or "" for a release."""
+    """Return this installation's Git commit hash, or "" for a release or if it is unknown."""
     sources = Path(__file__).parents[2]
     try:
         if (sources / ".git").exists():

@@ -1,6 +1,6 @@
-"""Creates private files, and makes files and directories durable. All functions raise OSError.
+"""Creates private files, and makes files and directories durable. Failures raise OSError.
 
-`raft.storage.filesystem` has its own flushes, because raft and the client are packaged separately.
+`raft.storage.filesystem` has its own flush functions, because raft and the client ship separately.
 """
 
 import errno
@@ -9,7 +9,7 @@ import sys
 from pathlib import Path
 from typing import IO, Any, BinaryIO, Final
 
-# Errors with which file systems on macOS, such as network shares, refuse F_FULLFSYNC
+# On macOS, these errors mean that a file system, such as a network share, lacks F_FULLFSYNC.
 _UNSUPPORTED: Final = frozenset(
     (errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOTTY, errno.ENOSYS, errno.EINVAL, errno.EPERM)
 )
@@ -37,7 +37,7 @@ def flush_file(file: IO[Any]) -> None:
 
 
 def flush_directory(path: Path) -> None:
-    """Make the creation, renaming and removal of a directory's entries durable."""
+    """Make changes to a directory's entries (creations, renames and deletions) durable."""
     if sys.platform == "win32":
         return  # Windows cannot flush a directory.
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)

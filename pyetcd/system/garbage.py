@@ -1,7 +1,7 @@
 """Keeps garbage collection pauses short in a member's process.
 
 Most objects live only as long as a request. The rest belong to the store, which has no reference
-cycles, so the oldest generation is rarely collected. A collection visits every young object and
+cycles, so the oldest generation rarely needs collecting. A collection visits every young object and
 blocks all requests while it runs.
 """
 
@@ -11,9 +11,9 @@ from collections.abc import Callable
 from itertools import cycle
 from typing import Final
 
-# The values for `gc.set_threshold`. With a lower first value, a few hundred concurrent requests
-# would trigger a collection for every batch. The second value keeps a collection from visiting more
-# objects than about twice the first value.
+# The arguments to `gc.set_threshold`. If the first threshold were lower, a few hundred concurrent
+# requests would trigger a collection for every batch. The second limits the number of objects that
+# a collection visits to about twice the first threshold.
 THRESHOLDS: Final = (20_000, 0, 100_000)
 CHECK_SECONDS: Final = 0.1
 # The number of log entries between forced collections. Collecting more often would promote
@@ -24,9 +24,9 @@ ENTRIES_PER_COLLECTION: Final = 2_500
 async def collect_while_writing(applied_index: Callable[[], int]) -> None:
     """Collect young objects after every few thousand log entries, until cancelled.
 
-    The thresholds are not enough, because they count allocations minus deallocations. When
-    compactions free as many versions as writes create, no collection would run, and the whole
-    history would pile up in the young generation.
+    The GC thresholds are not enough, because they count allocations minus deallocations. If
+    compactions freed versions as fast as writes created them, no collection would run, and the
+    whole history would pile up in the young generation.
     """
     collected_at = applied_index()
     generations = cycle((0, 1))

@@ -11,7 +11,7 @@ def _check() -> None:
     """Raise ImportError with repair instructions if a conflicting package is installed."""
     # Avoid importing pathlib, which would slow down pyetcdctl's startup.
     directory = os.path.dirname(os.path.dirname(__file__))
-    # The client can be installed alone, and then does not need `raft`.
+    # `raft` may be missing, because the client can be installed without it.
     raft = os.path.exists(os.path.join(directory, "..", "raft")) and find_spec("raft")
     if os.path.exists(os.path.join(directory, "client.py")):
         name = "pyetcd"
@@ -27,7 +27,7 @@ def _check() -> None:
 
 
 def _is_another_library(path: str) -> bool:
-    """Return whether `raft/__init__.py` is another library's, or False if there is no source."""
+    """Return whether `path` is the readable source of another library's `raft/__init__.py`."""
     try:
         with open(path, "rb") as file:
             return path.endswith(".py") and b"Raft consensus" not in file.read(100)

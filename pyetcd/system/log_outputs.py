@@ -18,7 +18,7 @@ from pyetcd.system.logs import NOTICE, JsonHandler, LineHandler
 JOURNAL: Final = "systemd/journal"
 JOURNAL_SOCKET: Final = "/run/systemd/journal/socket"
 STREAMS: Final = ("stderr", "stdout")
-# Longer messages are truncated, because the socket rejects datagrams above 200 kB.
+# The size at which messages are truncated, because the socket rejects datagrams above 200 kB.
 _MAX_JOURNAL_BYTES: Final = 100_000
 _DAY_SECONDS: Final = 24 * 3600
 # Each syslog priority and the lowest log level that maps to it
@@ -36,11 +36,11 @@ class Rotation(NamedTuple):
 
     # The size in MiB at which a file is rotated.
     maxsize: int = 100
-    # Days after which old files are deleted; 0 keeps them.
+    # The number of days to keep rotated files, or 0 to keep them forever.
     maxage: int = 0
-    # Number of old files to keep; 0 keeps all.
+    # The number of rotated files to keep, or 0 to keep them all.
     maxbackups: int = 0
-    # Whether rotated files are named by local time instead of UTC.
+    # Whether the timestamps in rotated file names use local time instead of UTC.
     localtime: bool = False
     compress: bool = False
 
@@ -48,7 +48,7 @@ class Rotation(NamedTuple):
 def open_outputs(
     outputs: tuple[str, ...], *, as_json: bool = False, rotation: Rotation | None = None
 ) -> Iterator[LineHandler]:
-    """Open the streams and files of `--log-outputs`. Raises OSError."""
+    """Yield a handler for each `--log-outputs` entry. Raises OSError if one cannot be opened."""
     create = JsonHandler if as_json else LineHandler
     for output in outputs:
         if output == JOURNAL:
@@ -145,7 +145,7 @@ class LogFile:
 
 
 class JournalHandler(LineHandler):
-    """Sends each record to the journal, which adds the time."""
+    """Sends each record to the systemd journal, which adds its own timestamp."""
 
     def __init__(self, path: str = JOURNAL_SOCKET) -> None:
         """Connect to the journal. Raises OSError."""

@@ -31,8 +31,8 @@ _LEVELS: Final = {
 }
 _OTHER_LEVEL: Final = ("?", "info", "")
 
-# Maps Python loggers to etcd packages, for log lines and `--log-package-levels`. A logger without
-# an entry uses that of its nearest ancestor.
+# Maps Python loggers to the etcd package names used in log lines and `--log-package-levels`. A
+# logger without an entry inherits its nearest ancestor's package.
 PACKAGES: Final = {
     "pyetcd": "etcdmain",
     "pyetcd.v2.api": "etcdhttp",
@@ -83,7 +83,7 @@ class LineHandler(logging.Handler):
         try:
             line = self.line(record)
         except Exception:
-            self.handleError(record)  # reports a log call whose arguments don't match its format
+            self.handleError(record)  # The log call's arguments don't match its format.
             return
         try:
             self.write(line, record.levelno)
@@ -178,7 +178,7 @@ def one_line(text: str) -> str:
 def parse_package_levels(text: str) -> dict[str, int]:
     """Parse `PACKAGE=LEVEL,PACKAGE=LEVEL`, where `*` means all other packages.
 
-    Raises LevelsError.
+    Raises LevelsError if `text` is malformed or names an unknown level.
     """
     levels: dict[str, int] = {}
     for setting in text.split(",") if text else ():
@@ -190,7 +190,7 @@ def parse_package_levels(text: str) -> dict[str, int]:
 
 
 def parse_level(text: str) -> int:
-    """Return the level for any spelling that etcd accepts. Raises LevelsError."""
+    """Parse a level name in any spelling that etcd accepts. Raises LevelsError if it is unknown."""
     for level, (_, _, spellings) in _LEVELS.items():
         if text.strip().upper() in spellings.split():
             return level

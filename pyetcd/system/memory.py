@@ -9,11 +9,11 @@ from typing import Final
 
 # cgroup v1 shows "no limit" as a number just below 2^63.
 _NO_LIMIT: Final = 1 << 62
-# The parameters of glibc's mallopt
+# Parameter numbers for glibc's `mallopt`
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
-# The lowest memory limit at which glibc reuses large buffers. From this limit on, a member's
-# headroom is at least twice the free memory that glibc may retain.
+# The lowest memory limit at which we let glibc reuse large buffers. At or above this limit, a
+# member's headroom is at least twice the free memory that glibc may retain.
 _ROOMY_LIMIT_BYTES: Final = 512 << 20
 
 
@@ -45,8 +45,8 @@ def _limit_files(root: Path) -> Iterator[Path]:
             mount, names = "sys/fs/cgroup/memory", ["memory.limit_in_bytes"]
         else:
             continue
-        # Without a cgroup namespace, a container sees the host's path but has only its own group
-        # mounted, at the root. That root is the last ancestor tried here.
+        # Without a cgroup namespace, `group` is a path on the host, but the container has only its
+        # own cgroup mounted, at the root. Walking up the ancestors eventually reaches that root.
         path = PurePosixPath(group.lstrip("/"))
         if ".." not in path.parts:
             for ancestor in (path, *path.parents):
@@ -77,7 +77,7 @@ def keep_large_buffers(limit: int | None = None) -> None:
 
 
 def release_free_memory() -> None:
-    """Return freed memory to the kernel, which glibc does not do for the middle of its heap."""
+    """Return free memory to the kernel. On its own, glibc only trims the top of the heap."""
     _call_glibc("malloc_trim", 0)
 
 

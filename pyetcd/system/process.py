@@ -14,21 +14,21 @@ from typing import Final
 try:
     import resource
 except ImportError:
-    pass  # on Windows
+    pass  # Windows has no resource module.
 
 # The descriptor limit to assume if the real one is unknown: Linux's default, or on Windows the 512
 # sockets that Python's `select` supports.
 _USUAL_DESCRIPTORS: Final = 512 if sys.platform == "win32" else 1024
-# The highest soft limit that macOS accepts. It rejects "unlimited", its usual hard limit.
+# The highest soft limit that macOS accepts, even though the hard limit is usually "unlimited".
 _MACOS_DESCRIPTORS: Final = 10_240
 _UNLIMITED: Final = 2**64 - 1
-# A signal repeated within this time counts only once. The `timeout` command sends its signal twice:
-# to the process and to its group.
+# The interval within which a repeated signal is ignored. The `timeout` command sends its signal
+# twice: once to the process and once to the process group.
 _REPEAT_SECONDS: Final = 1.0
 
 
 def open_standard_streams() -> None:
-    """Open /dev/null in place of any standard stream that is closed, as by `pyetcd <&- >&-`.
+    """Open /dev/null in place of any closed standard stream, as in `pyetcd <&- >&-`.
 
     Otherwise, the next socket or file would reuse that descriptor and receive the stream's output.
     """
@@ -44,10 +44,9 @@ def open_standard_streams() -> None:
 
 
 def name_process() -> None:
-    """Rename the process after its command, such as `etcd`, for `pgrep` and `killall`.
+    """Set the process name to the command name, such as `etcd`, for `pgrep` and `killall`.
 
-    Its command line then starts with the command rather than the interpreter, like a compiled
-    program's.
+    The command line that `ps` shows then starts with the command rather than the interpreter.
     """
     command = os.path.abspath(sys.argv[0])
     if command.endswith("/__main__.py"):
@@ -56,7 +55,7 @@ def name_process() -> None:
     try:
         with open("/proc/self/comm", "wb", buffering=0) as file:
             file.write(os.fsencode(name[:15]))
-        # For a command found in PATH, the kernel has substituted the full path, so undo that.
+        # If the command was found in PATH, argv[0] holds its full path. Show only the name instead.
         first = name if directory in os.get_exec_path() else sys.argv[0]
         _replace_arguments([first, *sys.argv[1:]])
     except (OSError, ValueError, IndexError):
@@ -68,7 +67,7 @@ def _replace_arguments(words: list[str]) -> None:
     with open("/proc/self/stat", "rb") as file:
         # The second field is a name in parentheses, which may contain spaces.
         fields = file.read().rpartition(b")")[2].split()
-    start, end = int(fields[45]), int(fields[46])  # the arguments' addresses, or 0 if hidden
+    start, end = int(fields[45]), int(fields[46])  # address range of argv, or 0 if hidden
     line = b"\0".join(map(os.fsencode, words))
     if start and len(line) < end - start:
         with open("/proc/self/mem", "r+b", buffering=0) as memory:
@@ -89,9 +88,9 @@ def end_on_signals() -> None:
 
 @contextmanager
 def interrupted_by_signals() -> Iterator[None]:
-    """Make SIGTERM and SIGHUP act like Ctrl-C inside the block, so that it can clean up.
+    """Make SIGTERM and SIGHUP act like Ctrl-C inside the block, so that cleanup code runs.
 
-    After the block, the signal terminates the process. This has no effect outside the main thread.
+    The signal terminates the process once the block exits. This only works in the main thread.
     """
     received: dict[int, float] = {}
 
@@ -122,7 +121,7 @@ def interrupted_by_signals() -> Iterator[None]:
         if received:
             first = next(iter(received))
             signal.raise_signal(first)
-            _exit(first, None)  # Reached only as PID 1, for which the kernel drops the signal.
+            _exit(first, None)  # Only PID 1 gets here, because the kernel drops the signal.
 
 
 def _exit(signum: int, _frame: FrameType | None) -> None:
@@ -153,7 +152,7 @@ def _soft_limit(name: str, default: int) -> int:
 def raise_descriptor_limit() -> None:
     """Raise the open file limit to the maximum, because each connection needs a descriptor.
 
-    The usual limit of 1024 only protects programs that call `select`.
+    The usual limit of 1024 exists only to protect programs that call `select`.
     """
     if sys.platform == "win32":
         return

@@ -1,7 +1,7 @@
-"""The clocks of the `time` module, out of reach of freezegun and `mock.patch`.
+"""The `time` module's clock functions, unaffected by freezegun and `mock.patch`.
 
-Servers and clients run inside their users' test processes, where a replaced clock would stop their
-timers or expire their leases. They use `from pyetcd.system import real_time as time` instead.
+Servers and clients can run inside a user's test process, where a fake clock would stop their timers
+or expire their leases. To avoid that, use `from pyetcd.system import real_time as time`.
 """
 
 from collections.abc import Callable
@@ -10,8 +10,8 @@ from importlib.util import module_from_spec
 from time import struct_time
 from typing import Final
 
-# Load a private instance of `time`, because the shared one may already be patched, and because
-# freezegun replaces its functions in every module that has imported them.
+# Load a private instance of `time`. The shared module may already be patched, and freezegun also
+# replaces any references to its functions that other modules hold.
 _time: Final = module_from_spec(ModuleSpec("time", BuiltinImporter()))
 BuiltinImporter.exec_module(_time)
 

@@ -5,8 +5,8 @@ import sys
 from collections.abc import Mapping
 from typing import Final
 
-# Fallbacks for constants that Python lacks if it was built against an old C library, as the builds
-# of conda-forge and uv are.
+# Fallback values for constants that are missing if Python was built against an old C library, as in
+# the conda-forge and uv builds.
 _NUMBERS: Final = {"TCP_NOTSENT_LOWAT": 25} if sys.platform == "linux" else {}
 
 
@@ -23,9 +23,9 @@ def try_options(connection: socket.socket, options: Mapping[str, int]) -> None:
 
 
 def detect_lost_peer(connection: socket.socket, idle_seconds: int = 30) -> None:
-    """Make the kernel probe an idle connection, and close it after 30 s without a response.
+    """Enable TCP keepalive, which closes an idle connection after 30 s of unanswered probes.
 
-    Sockets that are accepted on `connection` inherit the options.
+    If `connection` is a listening socket, the sockets that it accepts inherit these options.
     """
     # TCP_USER_TIMEOUT is left out, because Linux also applies it to a live peer that reads nothing.
     options = {

@@ -13,7 +13,7 @@ class ThrottledLog:
     def __init__(self, logger: logging.Logger, clock: Callable[[], float]) -> None:
         self._logger = logger
         self._clock = clock
-        # By format string: when it may be logged again, and how often it was suppressed
+        # Maps each format string to (earliest time to log it again, number of suppressed messages).
         self._kinds: dict[str, tuple[float, int]] = {}
 
     def warning(self, text: str, *arguments: object) -> None:

@@ -31,7 +31,7 @@ async def send_signs_of_life(
     seconds = watchdog_seconds(environ)
     if not seconds:
         return
-    # Dump every thread's stack to stderr on SIGABRT, with which systemd kills a hung process.
+    # Dump every thread's stack to stderr on SIGABRT, which systemd sends to kill a hung process.
     faulthandler.enable()
     while True:
         if wait_for_disk is not None:

@@ -2,12 +2,12 @@
 
     with Server() as etcd:
         connect(etcd.url)
-        etcd.advance(30)  # leases of 30 seconds expire now
+        etcd.advance(30)  # 30-second leases expire now
 
     with Cluster(3) as cluster:
         cluster.leader.kill()
 
-`pyetcd.pytest_plugin` has fixtures for them. docs/testing.md has examples.
+`pyetcd.pytest_plugin` provides pytest fixtures. See docs/testing.md for examples.
 """
 
 import pyetcd.system.installation  # noqa: F401 (checks it)

@@ -12,7 +12,7 @@ class Authority:
     """A certificate authority (CA) that writes the certificates it issues to files."""
 
     def __init__(self, directory: Path, name: str = "ca") -> None:
-        """Write the CA certificate into `directory`."""
+        """Create a CA, and write its certificate to `directory`."""
         try:
             # Imported here, because only tests with TLS need it.
             import trustme
@@ -27,7 +27,7 @@ class Authority:
     def issue(self, name: str, *hosts: str) -> tuple[str, str]:
         """Issue a certificate for this machine and `hosts`. Return the certificate and key paths.
 
-        It replaces any earlier certificate with the same name.
+        Any earlier certificate with the same name is overwritten.
         """
         leaf = self._ca.issue_cert(
             "127.0.0.1", "::1", *hosts, common_name=name, key_type=self._key_type
@@ -49,7 +49,7 @@ class Certificates:
         self.flags = [f"--cert-file={cert_file}", f"--key-file={key_file}"]
 
     def context(self) -> ssl.SSLContext:
-        """Return a TLS context for clients that trusts the CA."""
+        """Return a client-side TLS context that trusts the CA."""
         return client_context(self.ca_file)
 
 

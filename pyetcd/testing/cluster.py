@@ -27,13 +27,13 @@ _TERM_SECONDS: Final = (0.1, 0.5)
 
 
 class Cluster(Startable):
-    """A cluster of etcd servers for tests, which communicate over real sockets.
+    """A cluster of etcd test servers that communicate over real sockets.
 
         with Cluster(3) as cluster:
             connect(cluster.endpoints)
             cluster.leader.kill()
 
-    `async with` works too. `members` is the list of its `Server` objects.
+    `async with` works too. `members` lists the cluster's `Server` objects.
     """
 
     def __init__(self, size: int = 3, *flags: str, tls: bool = False, command: str = "") -> None:
@@ -75,7 +75,7 @@ class Cluster(Startable):
         return [member.url for member in self.members]
 
     def link(self) -> ClientLink:
-        """Return separate endpoints for one client, so that it can be crashed or cut off."""
+        """Return dedicated endpoints for one client, so that a test can crash it or cut it off."""
         return ClientLink(self.members)
 
     def start(self) -> None:
@@ -91,7 +91,7 @@ class Cluster(Startable):
     def close(self) -> None:
         """Stop all members and delete their data.
 
-        If a member has crashed, raises the error that caused it.
+        If a member has crashed, this raises the exception that caused the crash.
         """
         with ExitStack() as closing:
             for port in self._peer_ports:
@@ -167,9 +167,9 @@ class Cluster(Startable):
         self._network.partition([])
 
     def inject_faults(self, seed: int) -> None:
-        """Randomly delay or drop responses and change the leader, based on a seed.
+        """Randomly delay or drop responses and change the leader, using the given seed.
 
-        `endpoints` changes until `end_faults` is called, so connect after this call.
+        `endpoints` returns different URLs until `end_faults` is called, so connect after this call.
         """
         for number, member in enumerate(self.members):
             member.inject_faults(seed + number)

@@ -23,7 +23,7 @@ lost at the end. The command finds the server in these variables:
 
 The flags are those of pyetcd, such as --max-txn-ops=1000.
 """
-# The exit statuses with which shells report a command that they cannot run
+# The exit statuses that shells use for a command that cannot be run
 _NOT_EXECUTABLE: Final = 126
 _NOT_FOUND: Final = 127
 

@@ -57,8 +57,8 @@ class Executable(OtherProcess):
                 f"--initial-advertise-peer-urls={peer_url}",
                 f"--initial-cluster={name}={peer_url}",
             ]
-        # Save the directory and environment for restarts, because tests may change them later and
-        # etcd also reads its flags from environment variables.
+        # Save the working directory and environment for restarts, because tests may change them
+        # later. The environment matters because etcd also reads flags from it.
         self._working_directory = Path.cwd()
         self._variables = dict(os.environ)
         self._process: subprocess.Popen[bytes] | None = None

@@ -13,7 +13,7 @@ _MAX_DELAY_SECONDS: Final = 0.05
 
 
 class Faults(Relay):
-    """A relay whose faults on each connection are determined by a seed."""
+    """A relay that randomly delays or drops responses, reproducibly for a given seed."""
 
     def __init__(self, url: str, seed: int) -> None:
         self._seed = seed
@@ -27,7 +27,7 @@ class Faults(Relay):
 
 
 async def _disturb(link: Link, random: Random) -> None:
-    """Relay responses, delaying some, until one is dropped along with the connection."""
+    """Relay responses with random delays, and eventually drop one and close the connection."""
     while True:
         data = await read(link.answers)
         chance = random.random()

@@ -1,4 +1,7 @@
-"""API calls for controlling servers that run outside this process."""
+"""API calls for controlling servers that run outside this process.
+
+A failed request raises OSError, and a malformed URL or response raises ValueError.
+"""
 
 import json
 from collections.abc import Iterable
@@ -24,7 +27,7 @@ _SECONDS: Final = 5.0
 
 
 def call(url: str, method: str, *, token: str = "", **fields: object) -> Any:
-    """Call a method such as "kv/range", and return its response. Raises OSError or ValueError."""
+    """Call a v3 method such as "kv/range", and return the decoded JSON response."""
     return _send("POST", f"{url}/v3/{method}", json.dumps(fields).encode(), token)
 
 
@@ -55,7 +58,7 @@ def _tls() -> SSLContext:
 
 
 def _log_in(url: str, password: str) -> str:
-    """Return a token for root, or "" if there is no password. Raises OSError or ValueError."""
+    """Log in as root and return the auth token, or "" if there is no password."""
     if not password:
         return ""
     try:
@@ -66,21 +69,21 @@ def _log_in(url: str, password: str) -> str:
 
 
 def count_keys(url: str) -> int:
-    """Return the number of v3 keys plus top-level v2 keys. Raises OSError or ValueError."""
+    """Return the number of v3 keys plus the number of top-level v2 keys."""
     found = call(url, "kv/range", key=_ZERO, range_end=_ZERO, count_only=True)
     return int(found.get("count", 0)) + len(_keys_of_v2(url))
 
 
 def members(url: str) -> frozenset[str]:
-    """Return the IDs of all members. Raises OSError or ValueError."""
+    """Return the IDs of all members."""
     return frozenset(it["ID"] for it in call(url, "cluster/member/list")["members"])
 
 
 def delete_all(url: str, password: str, first_members: frozenset[str]) -> None:
-    """Delete all keys, leases, users, roles and alarms, and all but the initial members.
+    """Delete all keys, leases, users, roles and alarms, and remove all but the initial members.
 
-    `password` is root's password, if authentication is enabled. Raises OSError, ValueError or
-    ClientError.
+    `password` is root's password, if authentication is enabled. A failed request may raise
+    ClientError as well as OSError.
     """
     with client_of(url, password) as client:
         if password:
@@ -100,10 +103,7 @@ def delete_all(url: str, password: str, first_members: frozenset[str]) -> None:
 
 
 def expiring_leases(url: str, seconds: float, password: str = "") -> list[str]:
-    """Return the IDs of the leases that will expire within `seconds` unless they are renewed.
-
-    Raises OSError or ValueError.
-    """
+    """Return the IDs of the leases that will expire within `seconds` unless they are renewed."""
     token = _log_in(url, password)
     found = []
     for lease in _leases(url, token):
@@ -118,7 +118,7 @@ def _leases(url: str, token: str = "") -> list[str]:
 
 
 def revoke(url: str, leases: Iterable[str], password: str = "") -> None:
-    """Revoke the leases, ignoring any that no longer exist. Raises OSError or ValueError."""
+    """Revoke the leases, ignoring any that no longer exist."""
     token = _log_in(url, password)
     for lease in leases:
         try:
@@ -150,7 +150,7 @@ def client_of(url: str, password: str) -> "Client":
 
 
 def enable_auth(url: str, password: str) -> None:
-    """Create the root user and enable authentication. Raises OSError or ValueError."""
+    """Create the root user and enable authentication."""
     call(url, "auth/user/add", name="root", password=password)
     call(url, "auth/role/add", name="root")
     call(url, "auth/user/grant", user="root", role="root")
@@ -158,7 +158,7 @@ def enable_auth(url: str, password: str) -> None:
 
 
 def member_and_leader(url: str, password: str = "") -> tuple[int, int]:
-    """Return a member's ID and its leader's ID (0 if none). Raises OSError or ValueError."""
+    """Return the member's ID and its leader's ID, which is 0 if there is no leader."""
     status = call(url, "maintenance/status", token=_log_in(url, password))
     return int(status["header"]["member_id"]), int(status.get("leader", 0))
 

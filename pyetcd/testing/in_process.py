@@ -33,7 +33,7 @@ from raft import MemoryFiles, RaftError
 # A no-op used as a barrier: once it is applied, so are the member's earlier proposals.
 _NOTHING: Final = Sync(0)
 _TRANSFER_SECONDS: Final = 5.0
-# How many entries `advance` proposes at once.
+# How many entries `advance` proposes before it waits for them to be applied.
 _BATCH: Final[StepSize] = 1_000
 
 log = logging.getLogger(__name__)
@@ -62,11 +62,11 @@ class InProcess:
         self._network = network or Network()
         self.holders = holders or LeaseHolders()
         self._watch_streams = WatchStreams()
-        # Parsed once, at the first start, because tests may change the working directory later
+        # The parsed flags, kept across restarts in case a test changes the working directory.
         self._config: Config | None = None
         self._files = MemoryFiles()
         self.next_write = NextWrite()
-        # None while the server is not running.
+        # The thread that runs the member, or None while the server is stopped.
         self._thread: LoopThread | None = None
         # The error that crashed the member. It is kept across resets, so that `close` can raise it.
         self._failure: BaseException | None = None
@@ -192,8 +192,8 @@ class InProcess:
             self.erase()
             self.start()
             return
-        # A new cluster has written two hidden v2 keys per member (when it was added and when it
-        # published its URLs), and one for the cluster version.
+        # A new cluster writes two hidden v2 keys per member (one when the member is added and one
+        # when it publishes its URLs), plus one for the cluster version.
         hidden_keys = 2 * len(self._member.server.cluster.members) + 1
         self._running.call(self._reset(hidden_keys))
 
@@ -228,7 +228,7 @@ class InProcess:
             await self._propose(_NOTHING)
 
     async def _propose(self, command: Command) -> None:
-        """Propose a command, and wait until it is applied. Raises RuntimeError."""
+        """Propose a command, and wait until it is applied. Raises RuntimeError if it fails."""
         applied: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
         self._member.server.propose(command, applied.set_result)
         result = await applied

@@ -13,8 +13,8 @@ from pyetcd.testing.thread import sleep
 # How long clients get to close their watches and stop their threads before a leak is reported
 _GRACE_SECONDS: Final = 0.2
 _POLL_SECONDS: Final = 0.005
-# Name prefixes of threads that are not leaks: those of servers, and the thread pools that event
-# loops keep for reuse
+# Name prefixes of threads that are not leaks: server threads, and pool threads that event loops
+# keep for reuse
 _OTHER_THREADS: Final = ("etcd", "wal", "snapshot_", "bcrypt_", "asyncio_", "AnyIO ", "Trio ")
 
 # A watched key, or a thread
@@ -31,7 +31,7 @@ class LeakCheck:
     def __init__(self, server: Server) -> None:
         self._server = server
         self._before: list[Resource] = []
-        # Possible leaks, each with the first test after which it was found
+        # Maps each possible leak to the test that first left it behind.
         self._suspects: dict[Resource, str] = {}
 
     def begin_test(self) -> None:

@@ -15,7 +15,7 @@ class LeaseHolders:
     """Maps leases to links. A cluster's members share one instance, because clients fail over."""
 
     def __init__(self) -> None:
-        # The link of each connection, keyed by member name and source port
+        # Maps (member name, source port) to the link that opened the connection.
         self._connections: dict[tuple[str, str], ClientLink] = {}
         self._holders: dict[int, ClientLink] = {}
 

@@ -1,4 +1,4 @@
-"""A route from one client to the servers, which a test can break without affecting others."""
+"""A route from one client to the servers, which a test can break for that client alone."""
 
 import asyncio
 from asyncio import StreamReader
@@ -15,20 +15,20 @@ if TYPE_CHECKING:
 
 
 class ClientLink:
-    """Addresses for one client, which a test can then crash or cut off on its own.
+    """Dedicated endpoints for one client, so that a test can crash or cut off just that client.
 
-    Create one with `Server.link` or `Cluster.link`. It forwards TCP connections, so it works with
-    any library or process, and with TLS.
+    Create a link with `Server.link` or `Cluster.link`. A link forwards TCP connections, so it works
+    with any library or process, and with TLS.
     """
 
     def __init__(self, servers: Iterable["Server"]) -> None:
-        """Use `Server.link` or `Cluster.link` instead."""
+        """Do not call this directly; use `Server.link` or `Cluster.link`."""
         self._state: Literal["connected", "cut", "crashed", "closed"] = "connected"
         self._routes = [Route(self, server) for server in servers]
 
     @property
     def endpoints(self) -> list[str]:
-        """The URLs for the client, one for each server."""
+        """The URLs that the client should connect to, one per server."""
         return [route.url for route in self._routes]
 
     @property
@@ -68,7 +68,7 @@ class ClientLink:
         self._change("connected")
 
     def close(self) -> None:
-        """Remove the link. This also happens when its server is closed, or its test is over."""
+        """Close the link. This happens automatically when its server is closed or the test ends."""
         if self._state != "closed":
             self._state = "closed"
             for route in self._routes:
@@ -96,7 +96,7 @@ class Route(Relay):
         self.update()
 
     def update(self) -> None:
-        """Apply a change in the state of the link or the server."""
+        """Open, block or close the route to match the current state of the link and the server."""
         self._thread.call(self._update())
 
     def close(self) -> None:
@@ -130,7 +130,7 @@ class Route(Relay):
         return cast("StreamReader", _GatedReader(source, self._flowing))
 
     async def _identify(self, port: int) -> None:
-        """Record that the connection from `port` belongs to this link, until it is closed."""
+        """Attribute the connection from `port` to this link until the connection is closed."""
         with self._target._backend.holders.connection(self._target.name, port, self.link):
             await asyncio.Event().wait()
 

@@ -26,10 +26,10 @@ def loopback() -> str:
 
 
 class Port:
-    """A free local port, reserved against other `Port`s even while no server is bound to it.
+    """A free local port that no other `Port` can take, even while no server is bound to it.
 
-    The reservation is a UDP socket with the same number, which works across processes. Numbers are
-    chosen below the ephemeral range that the OS uses for outgoing connections and for port 0.
+    The port is reserved by binding a UDP socket, which also works across processes. It is chosen
+    from below the ephemeral range that the OS uses for outgoing connections and for port 0.
     """
 
     def __init__(self) -> None:
@@ -54,9 +54,9 @@ class Port:
 
 
 def client_flags(port: Port, flags: Iterable[str]) -> tuple[str, list[str]]:
-    """Return the client URL, and `flags` extended with the flags that set it.
+    """Return the client URL, and a copy of `flags` that makes the server use that URL.
 
-    The URL uses `port` unless `flags` specify one, and is https if they specify a certificate.
+    If `flags` specify no URL, one is built from `port`, using https if a certificate is configured.
     """
     flags = list(flags)
     scheme = "https" if _value_of("cert-file", flags) else "http"

@@ -66,7 +66,7 @@ class NextWrite:
         warnings.warn(text, RuntimeWarning, stacklevel=2)
 
     def take(self, request: Any) -> Plan | None:
-        """Return and clear the plan if this write matches it."""
+        """If `request` matches the plan, clear the plan and return it. Otherwise, return None."""
         plan = self._plan
         if plan is None or not any(map(plan.matches, _written(request))):
             return None
@@ -74,7 +74,7 @@ class NextWrite:
         return plan
 
     def wrap(self, methods: Methods) -> Methods:
-        """Return the methods, with the writes wrapped for fault injection."""
+        """Return `methods` with the write methods wrapped for fault injection."""
         writes = {name: cast("UnaryMethod", methods[name]) for name in WRITES}
         return methods | {name: partial(self._call, write) for name, write in writes.items()}
 
@@ -104,7 +104,7 @@ class _Disturbed:
 
 
 def _written(request: Any) -> Iterable[bytes]:
-    """Yield the keys that a request may set or delete, or for a range, its first key."""
+    """Yield the keys that a request may set or delete. For a range, yield only the start key."""
     if not hasattr(request, "success"):
         yield request.key
         return

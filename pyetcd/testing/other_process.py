@@ -48,10 +48,10 @@ class OtherProcess:
         self._password = password
 
     def advance(self, seconds: float, *, keep_alive: bool) -> None:
-        """Sleep in real time, because the clock of an external server cannot be advanced.
+        """Sleep in real time, because an external server's clock cannot be advanced.
 
-        Clients keep renewing their leases meanwhile. Unless `keep_alive` is set, the leases that
-        would otherwise have expired are therefore revoked afterwards.
+        Clients keep renewing their leases during the sleep. Unless `keep_alive` is true, this
+        method then revokes the leases that would have expired without those renewals.
         """
         try:
             leases = (

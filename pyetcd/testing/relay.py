@@ -79,13 +79,13 @@ class Relay:
 
 
 async def copy(source: StreamReader, target: StreamWriter) -> None:
-    """Copy until the connection is lost."""
+    """Copy data from `source` to `target` until the connection is lost."""
     while True:
         await write(target, await read(source))
 
 
 async def read(source: StreamReader) -> bytes:
-    """Return the next bytes. Raises EOFError at the end of the connection."""
+    """Return the next chunk of data. Raises EOFError if the connection has been closed."""
     if data := await source.read(READ_BYTES):
         return data
     raise EOFError

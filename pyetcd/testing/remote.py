@@ -9,19 +9,19 @@ from pyetcd.testing.other_process import OtherProcess
 
 
 class Remote(OtherProcess):
-    """The `pyetcd.testing.Server` backend for a server at a URL, which must start out empty."""
+    """The `pyetcd.testing.Server` backend for an existing server, which must start out empty."""
 
     name = "remote"
     log = ""
 
     def __init__(self, url: str) -> None:
         super().__init__(url.rstrip("/"))
-        # Once the server has been seen empty, all of its keys belong to the tests.
+        # Whether the server started out empty, in which case all of its keys belong to the tests.
         self._was_empty = False
         self._members: frozenset[str] = frozenset()
 
     def start(self) -> None:
-        """Raise RuntimeError if the server does not respond or is not empty."""
+        """Check that the server responds and is empty. Raises RuntimeError otherwise."""
         try:
             keys = gateway.count_keys(self.url)
             users = gateway.call(self.url, "auth/user/list").get("users", [])

@@ -37,9 +37,10 @@ class Server(Startable):
     ) -> None:
         """Create a server without starting it.
 
-        `flags` are `pyetcd` command-line flags, such as "--max-txn-ops=1000". With `tls`, the URL
-        is https and clients must trust `ca_file`. `command` runs an external server, such as
-        "/usr/bin/etcd", instead of one in this process. `backend` overrides all other arguments.
+        `flags` are `pyetcd` command-line flags, such as "--max-txn-ops=1000". If `tls` is true, the
+        URL is https and clients must trust `ca_file`. Set `command`, such as "/usr/bin/etcd", to
+        run an external server instead of an in-process one. `backend` overrides all other
+        arguments.
         """
         if tls:
             flags += (*certificates().flags,)
@@ -95,7 +96,7 @@ class Server(Startable):
         return self._client
 
     def link(self) -> ClientLink:
-        """Return a separate address for one client, so that it can be crashed or cut off."""
+        """Return a dedicated address for one client, so that a test can crash it or cut it off."""
         return ClientLink([self])
 
     # ------------------------------------------------------------------------------- start, stop
@@ -137,11 +138,11 @@ class Server(Startable):
     def close(self) -> None:
         """Stop the server if it is running, and delete its data.
 
-        If the server has crashed, raises the error that caused it.
+        If the server has crashed, this raises the exception that caused the crash.
         """
         try:
             self._warn_of_unused_fault()
-        finally:  # The warning raises if a filter turns warnings into errors.
+        finally:  # The call above can raise if warnings are treated as errors.
             self._close_links()
             self.end_faults()
             self._set_password("")
@@ -171,10 +172,10 @@ class Server(Startable):
         self._set_password(password)
 
     def advance(self, seconds: float, *, keep_alive: bool = False) -> None:
-        """Advance the clock for leases and TTLs. Anything that expires is gone on return.
+        """Advance the clock for leases and TTLs. Expired keys are deleted before this returns.
 
-        Clients get no chance to renew their leases in that time. With `keep_alive`, the server
-        itself renews every lease that was last granted or renewed through a connected `link`.
+        Clients get no chance to renew their leases in that time. If `keep_alive` is true, the
+        server itself renews every lease last granted or renewed through a connected `link`.
         """
         self._check_answers()
         self._backend.advance(seconds, keep_alive=keep_alive)
@@ -182,7 +183,7 @@ class Server(Startable):
     def inject_faults(self, seed: int) -> None:
         """Randomly delay or drop responses, reproducibly for a given seed.
 
-        `url` changes until `end_faults` is called, so connect after this call.
+        `url` returns a different URL until `end_faults` is called, so connect after this call.
         """
         self.end_faults()
         self._faults = Faults(self._backend.url, seed)
@@ -196,11 +197,11 @@ class Server(Startable):
         client sees a timeout. With "late", it is applied and the response is delayed by
         `delay_seconds`.
 
-        `key` restricts the fault to writes of exactly that key or, with `prefix`, of any key that
-        starts with it. If no write matches before the test ends, a RuntimeWarning is issued, unless
-        `end_faults` has cancelled the fault.
+        `key` restricts the fault to writes of exactly that key or, if `prefix` is true, of any key
+        that starts with it. If no write matches before the test ends, a RuntimeWarning is issued,
+        unless `end_faults` has cancelled the fault.
 
-        Skips the test with `--etcd-url`, and for an external server with TLS.
+        Skips the test if `--etcd-url` is set, or if the server is external and uses TLS.
         """
         next_write = self._backend.next_write
         if next_write is None:
@@ -252,7 +253,7 @@ class Server(Startable):
         return self._backend.leader_id
 
     def transfer_leadership(self, successor: "Server") -> None:
-        """Transfer leadership to `successor`. Raises RuntimeError if this is not the leader."""
+        """Make `successor` the leader. Raises RuntimeError if this server is not the leader."""
         self._check_answers()
         self._backend.transfer_leadership(successor.member_id)
 

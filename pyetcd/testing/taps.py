@@ -1,4 +1,4 @@
-"""Wrappers that let the fixtures observe calls of the v3 API without changing them."""
+"""Wrappers that let the fixtures observe v3 API calls without changing them."""
 
 from collections.abc import Callable
 from typing import Any, cast

@@ -1,7 +1,7 @@
-"""An event loop in a thread of its own, which can be paused.
+"""A pausable event loop that runs in its own thread.
 
-The thread is a native one even under gevent, where a greenlet would share asyncio's per-thread
-state with other event loops. It is therefore synchronized with native locks only.
+A native thread is used even under gevent, because a greenlet would share asyncio's per-thread state
+with other event loops. All synchronization with the thread therefore uses native locks.
 """
 
 import _thread
@@ -21,7 +21,7 @@ T = TypeVar("T")
 
 
 def sleep(seconds: float) -> None:
-    """Wait even if the test has mocked `time.sleep`. Under gevent, other greenlets run."""
+    """Sleep even if the test has mocked `time.sleep`. Under gevent, let other greenlets run."""
     threading.Event().wait(seconds)
 
 
@@ -31,7 +31,7 @@ def _has_gevent() -> bool:
 
 
 def _native(name: str) -> Any:
-    """Return a function of `_thread` as it was before gevent patched it."""
+    """Return the function `name` from `_thread`, bypassing any gevent patch."""
     monkey = sys.modules.get("gevent.monkey")
     return getattr(_thread, name) if monkey is None else monkey.get_original("_thread", name)
 
@@ -47,7 +47,7 @@ class _Signal:
         self._lock.release()
 
     def wait(self, seconds: float = PATIENCE_SECONDS) -> None:
-        """Wait for the signal, forever if `seconds` is -1. Raises TimeoutError."""
+        """Wait up to `seconds` (forever if -1) for the signal, or raise TimeoutError."""
         if not self._lock.acquire(timeout=seconds):
             raise TimeoutError(f"the thread of an etcd server did not respond in {seconds:g} s")
 
@@ -72,7 +72,7 @@ class LoopThread:
 
     @property
     def predates_gevent(self) -> bool:
-        """Whether gevent was activated after this thread started, which breaks its thread pools."""
+        """Whether gevent was activated after startup, which breaks this loop's thread pools."""
         return _has_gevent() and not self._had_gevent
 
     def call(self, coroutine: Coroutine[Any, Any, T]) -> T:
@@ -80,7 +80,7 @@ class LoopThread:
         return self._submit(coroutine)()
 
     def end(self, coroutine: Coroutine[Any, Any, None]) -> None:
-        """Run a final coroutine, even if paused, and wait for the thread to exit."""
+        """Run a final coroutine, even if the loop is paused, and wait for the thread to exit."""
         wait = self._submit(coroutine)
         if self.predates_gevent:
             self._loop.call_soon_threadsafe(self._yield_to_greenlets)

@@ -1,4 +1,4 @@
-"""Records the keys of open watch streams. A reset cancels watches but leaves their streams open."""
+"""Records the keys watched on each stream. Streams stay open when a reset cancels their watches."""
 
 from typing import Any
 
@@ -7,13 +7,13 @@ from pyetcd.v3.transport.call import Call, Methods
 
 
 class WatchStreams:
-    """The watch streams of one member. Use it only on that member's event loop."""
+    """Tracks one member's watch streams. Must only be used on that member's event loop."""
 
     def __init__(self) -> None:
         self._keys: dict[Call, set[bytes]] = {}
 
     def wrap(self, methods: Methods) -> Methods:
-        """Return the methods of the member, wrapped so that they record the streams."""
+        """Wrap a member's methods so that they record the keys watched on each stream."""
         return tap_stream(methods, "Watch.Watch", self._record)
 
     def keys(self) -> list[str]:

@@ -23,7 +23,7 @@ _REFUSAL: Final = (
     b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n"
     b'{"code":8,"message":"etcdserver: too many requests"}'
 )
-# The request class of each write, keyed by its gRPC path and by the suffix of its JSON path
+# The request class for each write method, keyed by gRPC path and by JSON path without "/v3"
 _REQUESTS: Final = {
     name: method.request
     for path, method in SERVICES.items()
@@ -97,9 +97,9 @@ class _Http2:
         self._next_write = next_write
         self._link = link
         self._decoder = Decoder()
-        # An incomplete header block
+        # The header block received so far, which may span several frames
         self._block = b""
-        # For each stream with a write: its request class and the bytes received so far
+        # Maps each stream that carries a write to its request class and the bytes received so far.
         self._writes: dict[bytes, tuple[type[Message], bytearray]] = {}
         self._plans: dict[bytes, Plan] = {}
 
@@ -140,7 +140,7 @@ class _Http2:
                 self._plans[stream] = plan
 
     async def _refuse(self, stream: bytes, size: int) -> None:
-        """Reset a stream before the server has the whole request.
+        """Refuse a write by resetting its stream before the server has the whole request.
 
         gRPC clients report the ENHANCE_YOUR_CALM error code as RESOURCE_EXHAUSTED.
         """

@@ -24,8 +24,8 @@ from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import PutRequest, PutResponse, RangeRequest
 from raft.testing.network import MemoryNetwork
 
-# How long a second cluster may keep acknowledging writes after a partition heals. This allows for
-# connection attempts made during the partition to time out.
+# How long a second cluster may keep acknowledging writes after a partition heals. This is long
+# enough for connection attempts made during the partition to time out.
 SPLIT_SECONDS: Final = 15.0
 _REQUEST_SECONDS: Final = 0.25
 _ALL_KEYS: Final = RangeRequest(key=b"\0", range_end=b"\0", keys_only=True)
@@ -77,7 +77,7 @@ class Site:
 
     @property
     def leader(self) -> Machine | None:
-        """The original cluster's leader with the highest term, or None if it has no leader."""
+        """The original cluster's leader, or None. If there are several, the highest term wins."""
         terms = {
             machine: server.term
             for machine in self.machines
@@ -86,12 +86,12 @@ class Site:
         return max(terms, key=terms.__getitem__, default=None)
 
     def is_member(self, machine: Machine) -> bool:
-        """Return whether a machine is a working voter of the original cluster."""
+        """Return whether `machine` is a voter in the original cluster and is ready to serve."""
         server = machine.server
         return machine.is_voter and server is not None and server.cluster_id == self.cluster_id
 
     def isolate(self, *machines: Machine) -> None:
-        """Cut these machines off from the others."""
+        """Cut `machines` off from the rest of the network."""
         self.network.partition([[it.number for it in machines]])
         self._connected_since = math.inf
 

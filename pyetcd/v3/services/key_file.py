@@ -14,8 +14,8 @@ from pyetcd.v3.transport.call import Call, charge_work
 
 # The maximum file size. `ui/static/keys/import.js` checks the same limit before uploading.
 MAX_FILE_BYTES: Final = 1536 << 10
-# The limit is lower without libyaml, because PyYAML then takes about a microsecond per byte of a
-# scalar and cannot pause midway.
+# The maximum file size if libyaml is unavailable. It is lower because pure-Python PyYAML takes
+# about a microsecond per byte and cannot pause in the middle of a scalar.
 _MAX_FILE_BYTES_WITHOUT_LIBYAML: Final = 64 << 10
 MAX_KEYS: Final = 50_000
 # The number of bytes parsed per step (about 1 ms of work)
@@ -27,7 +27,7 @@ _VALUE_BYTES: Final = 250
 class KeyFileService(WaitingService):
     async def parse(self, request: ParseFileRequest, call: Call) -> Message:
         """Return the keys in a file. This neither reads nor changes the store."""
-        # Imported here, so that a member starts faster.
+        # Import lazily to keep member startup fast.
         import yaml
 
         from pyetcd.v3.key_files.documents import InvalidFile, excerpt

@@ -45,7 +45,7 @@ from pyetcd.v3.store.branch import Branch
 from pyetcd.v3.store.ranges import PAGE_BYTES
 from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge
 
-# The bytes charged per key in a keys-only response, which must copy the store's versions
+# The bytes charged per key in a keys-only response, where each key-value pair has to be copied
 _COPY_BYTES: Final = 120
 
 
@@ -139,7 +139,7 @@ class KVService(Service):
         try:
             for _ in steps:
                 yield None
-            # The permission may have been revoked meanwhile.
+            # Check again, because the permission may have been revoked between steps.
             self.guard.admit(request, call, partial(self._execute, content), call.fail)
         except V3Error as error:
             call.fail(error)

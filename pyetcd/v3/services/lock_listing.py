@@ -1,7 +1,7 @@
 """Lists the holders and waiters of locks and elections, and any other keys that block them.
 
-etcd has no such service. `contention.py` describes the keys. A candidate waits for every older key
-under the lock's name, even a key that belongs to no candidate, such as a restored key without a
+etcd has no such service. See `contention.py` for the key layout. A candidate waits for every older
+key under the lock's name, even one that belongs to no candidate, such as a restored key without a
 lease.
 """
 
@@ -43,7 +43,7 @@ class CandidatesService(WaitingService):
     def _find(
         self, readable: KeyRanges, found: dict[tuple[bytes, bytes], Candidate]
     ) -> Iterator[None]:
-        """Add the candidates to `found`, keyed by name and key."""
+        """Add the candidates to `found`, which is indexed by (lock name, key)."""
         # The create revision of the newest candidate for each name
         newest: dict[bytes, int] = {}
         # The chain must be lazy, because `_keys_below` needs the names of all candidates.
@@ -63,9 +63,9 @@ class CandidatesService(WaitingService):
                 yield None
 
     def _keys_below(self, names: dict[bytes, int]) -> Iterator[tuple[bytes, bytes]]:
-        """Yield the keys under each name. `names` must be complete when iteration starts."""
+        """Yield (name, key) for the keys under each name. Fill `names` before iterating."""
         for name in [*names]:
-            start, end = name + b"/", name + b"0"  # "0" follows "/".
+            start, end = name + b"/", name + b"0"  # "0" follows "/" in ASCII.
             # Read in pages, because keys can be added and deleted between steps.
             while page := [*islice(self.store.keys.names(start, end), _STEP_KEYS)]:
                 for key in page:

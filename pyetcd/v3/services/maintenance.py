@@ -72,8 +72,8 @@ class MaintenanceService(WaitingService):
         alarms = []
         if request.action == api.AlarmAction.GET:
             await self.catch_up(request, call)
-            # Fail if writes cannot commit, because `endpoint health` uses this request to test
-            # writes (etcd sends it through Raft).
+            # etcd sends this request through Raft, and `endpoint health` relies on that to test
+            # writes, so fail if writes cannot commit.
             if not self.server.node.core.can_commit:
                 raise V3Error(*TIMED_OUT)
             alarms = [
@@ -98,7 +98,7 @@ class MaintenanceService(WaitingService):
     async def compact(self, request: CompactionRequest, call: Call) -> Message:
         """Drop the history before a revision.
 
-        `physical` is ignored, because the memory of old versions is always freed.
+        `physical` is ignored, because old versions are always freed from memory.
         """
         await self.apply(request, call, Compact(request.revision))
         return CompactionResponse(header=self.header())
@@ -110,7 +110,7 @@ class MaintenanceService(WaitingService):
 
     async def hash_kv(self, request: api.HashKVRequest, call: Call) -> Message:
         """Hash the keys at a revision, where 0 means the current one."""
-        # Create the header first, because older clients take its revision to be that of the hash.
+        # Build the header first: older clients assume that the hash is for the header's revision.
         header, store = self.header(), self.store
         store.check_revision(request.revision)
         compacted, revision = store.compact_revision, request.revision or store.revision

@@ -50,7 +50,7 @@ def whole_bytes(call: Call) -> int:
 
 
 def divided(response: Message, limit: int) -> Message:
-    """Return the response, in parts if its keys and values exceed `limit` bytes."""
+    """Return the response, split into parts if its keys and values exceed `limit` bytes."""
     if isinstance(response, RangeResponse):
         if is_large(response.kvs, limit):
             first = RangeResponse(response.header, None, response.more, response.count)
@@ -96,7 +96,7 @@ def paged_listing(
     size: Callable[[T], int],
     make: Callable[[list[T]], Message],
 ) -> Parts:
-    """Like `listing`, for items that are found in steps. `pages` is iterated more than once."""
+    """Like `listing`, but for items that are produced in steps. `pages` must be re-iterable."""
 
     def draw() -> Iterator[Message | None]:
         yield first
@@ -146,7 +146,7 @@ def range_in_parts(header: ResponseHeader, found: LargeRange) -> Parts:
 
 
 def divided_listing(response: Message, name: str) -> Message:
-    """Return the response, in parts if the keys listed in its field `name` are large in total."""
+    """Return the response, split into parts if the keys in its field `name` exceed PAGE_BYTES."""
     items = getattr(response, name)
     if sum(map(_key_size, items)) <= PAGE_BYTES:
         return response
@@ -183,7 +183,7 @@ def txn_with(response: TxnResponse, operations: list[ResponseOp | Outer], limit:
 
 
 def _lists_in(result: ResponseOp) -> list[list[KeyValue]]:
-    """Return one list of keys for each operation in `result` that returned any."""
+    """Return the key-value pairs in `result`, as one list per operation that returned any."""
     if result.response_txn is not None:
         return [kvs for nested in result.response_txn.responses for kvs in _lists_in(nested)]
     found: list[KeyValue] = []
@@ -197,7 +197,7 @@ def _are_small(results: list[ResponseOp], limit: int) -> bool:
 
 
 def _collect(results: list[ResponseOp], kvs: list[KeyValue]) -> int:
-    """Append all keys in `results` to `kvs`, and return the number of nested results."""
+    """Append the key-value pairs in `results` to `kvs`. Return the number of nested results."""
     nested = 0
     for result in results:
         if result.response_range is not None:

@@ -1,8 +1,8 @@
 """Raises and clears the NOSPACE alarm.
 
 The first write that exceeds the quota raises the alarm. All members then reject writes that need
-space, until enough keys are deleted or a user disarms the alarm. A member also raises the alarm
-when the data outgrows that member's memory, because it must apply every write that others accept.
+space, until enough keys are deleted or a user disarms the alarm. A member also raises the alarm if
+the data outgrows its own memory, because it cannot refuse writes that other members have accepted.
 """
 
 import logging
@@ -30,7 +30,7 @@ class Quota:
         self._max_request_bytes = config.max_request_bytes
         # Whether the previous check found enough free space while the alarm was active
         self._had_space = False
-        # `V3State.alarm_activations` at the last check
+        # The value of `V3State.alarm_activations` at the previous check
         self._activations = 0
         self._is_renewing = False
         self._has_started = False

@@ -1,4 +1,4 @@
-"""The base class of all services: response headers, writes, reads and cluster errors."""
+"""The base class of all services, with helpers for headers, reads, writes and cluster errors."""
 
 from collections.abc import Callable
 from functools import partial
@@ -74,7 +74,7 @@ class Service:
         self.config = context.config
         self.guard = context.guard
         self.scheduler = server.scheduler
-        # The part of all headers that never changes
+        # The cluster and member IDs are the same in every header, so encode them only once.
         self._encoded_ids = ResponseHeader(server.cluster_id, server.member_id).encode()
 
     def header(self) -> ResponseHeader:
@@ -95,7 +95,7 @@ class Service:
         call.answer(response)
 
     def crash_later(self, call: Call, error: Exception) -> None:
-        """Fail a call whose watcher raised an exception, once the current store write finishes."""
+        """Fail a call whose watcher raised `error`, but not until the current write finishes."""
         self.scheduler.call_later(0.0, partial(call.crash, error))
 
     def write(
@@ -114,7 +114,7 @@ class Service:
         self.server.propose(command, done, last_sweep, call, self.guard.user_of(call))
 
     def refusal(self, result: Result) -> V3Error | None:
-        """Return the error for the result of a command, or None if the command succeeded."""
+        """Convert a command's result to a V3Error, or return None if the command succeeded."""
         if isinstance(result, V3Error):
             return result
         if isinstance(result, PermissionsChanged):

@@ -1,7 +1,7 @@
 """Signs and verifies tokens with the keys given in `--auth-token`.
 
-The HMAC algorithms (HS256 and so on) use a secret that all members share, and the others use a key
-pair. A member that has only the public key accepts tokens but cannot issue them.
+The HMAC algorithms (HS256 and so on) use a secret that all members share. All other algorithms use
+a key pair. A member that has only the public key accepts tokens but cannot issue them.
 """
 
 import logging
@@ -19,10 +19,10 @@ log = logging.getLogger(__name__)
 
 # RFC 7518 requires a secret at least as long as the hash, which is 32 bytes for HS256.
 MIN_SECRET_BYTES: Final = 32
-# The bytes that count as blank in a key file. A script that writes an unset variable can leave
-# whitespace, quotes, and the byte order marks that Windows adds.
+# The bytes that count as blank in a key file. A script that writes an unset variable to the file
+# can still produce whitespace, quotes or, on Windows, a byte order mark.
 _BLANK: Final = b"\xef\xbb\xbf\xff\xfe\0\t\n\v\f\r \"'"
-# PEM markers of content that is public and therefore unfit as a secret
+# PEM markers that identify a public key or a certificate, which must not be used as a secret
 _PUBLIC: Final = (b"PUBLIC KEY-----", b"-----BEGIN CERTIFICATE")
 
 
@@ -30,7 +30,7 @@ class Signatures:
     def __init__(self, config: JwtConfig) -> None:
         """Load the keys. Raises TlsError if a key is invalid, and OSError if it is unreadable."""
         self._algorithm = jwt.get_algorithm_by_name(config.algorithm)
-        # None if this member issues no tokens.
+        # The signing key, or None if this member can only verify tokens
         self._private: Any = None
         self._public: Any = None
         if config.key_file is not None:
@@ -112,5 +112,5 @@ def _recipe(algorithm: str) -> str:
 
 def _reason(error: Exception) -> str:
     text = str(error).partition("\n")[0]
-    _, _, kind = text.partition(", got: ")  # Present if the key is for another algorithm
+    _, _, kind = text.partition(", got: ")  # Only present if the key has the wrong type
     return (f"it has an {kind}" if kind else text).partition(". ")[0]

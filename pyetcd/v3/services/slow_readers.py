@@ -19,12 +19,12 @@ from pyetcd.v3.transport.call import Call
 
 
 def keep_history_for(call: Call, store: ApiState) -> PastReader:
-    """Retain old versions until the reader is released, failing the call if it blocks writes."""
+    """Register a reader that retains old versions. The call fails if the reader blocks writes."""
     return store.add_reader(partial(_interrupt, call))
 
 
 def keep_versions_of(response: Parts, since: int, call: Call, store: Store) -> Sequence[PastReader]:
-    """Like `keep_history_for`, but pin only the response's versions from revision `since` on."""
+    """Pin the versions in a response that was read at revision `since` or later."""
     if response.sources is None:
         return [store.add_reader(partial(_interrupt, call))]
     pins: list[Pin] = []
@@ -42,7 +42,7 @@ def keep_snapshot(frozen: FrozenStore, call: Call, store: Store) -> Sequence[Pas
 def keep_events(
     key: bytes, range_end: bytes, revision: int, call: Call, store: Store
 ) -> Sequence[PastReader]:
-    """Pin the versions that the events of `revision` in a key range refer to.
+    """Pin the versions needed to send the events in a key range at `revision`.
 
     Later changes, which the watch also needs, are retained only until memory runs short.
     """

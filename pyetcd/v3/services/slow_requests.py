@@ -1,4 +1,4 @@
-"""Shows the recent slow requests of a member. etcd has no such service."""
+"""Reports a member's recent slow requests and leader changes. etcd has no such service."""
 
 from datetime import UTC, datetime
 

@@ -23,7 +23,7 @@ from pyetcd.version import CLUSTER_VERSION
 
 log = logging.getLogger(__name__)
 
-# The bytes charged to the client's budget per download, in addition to its list of versions
+# The fixed number of bytes charged to the client per download. Versions are charged separately.
 _ENCODER_BYTES: Final = 1 << 20
 
 
@@ -45,8 +45,8 @@ class SnapshotService(WaitingService):
             return
         store = self.store
         versions = store.key_count + store.history.count_since(store.compact_revision)
-        # Cap the charge, so that a small budget limits the downloads instead of refusing them all.
-        # The excess is tolerable, because a reference is much smaller than its version.
+        # Cap the charge, so that a small budget limits concurrent downloads instead of refusing all
+        # of them. Undercharging is tolerable, because references are much smaller than versions.
         charge(call, min(REFERENCE_BYTES * versions, call.account.budget.limit // 4))
         frozen = store.freeze()
         v2 = self.server.applier.states[0]
@@ -97,7 +97,7 @@ def with_digest(chunks: Iterator[bytes]) -> Iterator[bytes]:
 
 
 def _encode(file: DatabaseFile, frozen: FrozenStore) -> Iterator[SnapshotResponse | None]:
-    """Yield None after each preparation step, and then the messages of the snapshot."""
+    """Yield None after each preparation step, and then yield the snapshot's response messages."""
     for _ in file.prepare():
         yield None
     # Let compaction free versions that are written during the download. The snapshot's own versions

@@ -15,7 +15,7 @@ from pyetcd.v3.machine.commands import AddToken, RenewToken
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
 
-# A token is renewed only after this fraction of its TTL, so that few requests write to the log.
+# The fraction of the TTL that must elapse before a token is renewed. This limits Raft log writes.
 _RENEWED_AFTER: Final = 0.1
 # How many verified tokens are cached. Verifying a signature takes longer than serving a request.
 _MAX_VERIFIED: Final = 10_000
@@ -25,7 +25,7 @@ class Identity(NamedTuple):
     """The sender of a request."""
 
     user: str
-    # The revision of users and roles at which the user was authenticated
+    # The auth revision at which the user was authenticated
     revision: int
 
 
@@ -37,7 +37,7 @@ class Tokens(Protocol):
         """Whether tokens expire only when idle, so that using one keeps it valid."""
 
     def identify(self, token: str) -> Identity:
-        """Return the user of a token. Raises V3Error."""
+        """Return the identity behind a token. Raises V3Error if it is invalid or expired."""
 
     def owner(self, token: str) -> str:
         """Return the user of a token, even an expired one, or "" if unknown. Never renews it."""
@@ -98,8 +98,8 @@ class SimpleTokens:
 class JsonWebTokens:
     """Signed tokens (RFC 7519), which are stateless but require all members to share keys.
 
-    They have a fixed lifetime. A password change also invalidates them for requests on keys; see
-    `V3Auth.accepts_token_of`.
+    They have a fixed lifetime. Requests that access the store also reject a token that predates the
+    user's last password change; see `V3Auth.accepts_token_of`.
     """
 
     expire_unused: Final = False

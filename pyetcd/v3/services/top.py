@@ -18,7 +18,7 @@ from pyetcd.v3.transport.call import Call
 K = TypeVar("K")
 
 DEFAULT_DEPTH: Final = 2
-# For each figure, a response includes up to this many of the highest-ranking rows.
+# The maximum number of top-ranking rows that a response includes for each metric in `FIGURES`
 MAX_ROWS: Final = 50
 _ITEMS_PER_STEP: Final[StepSize] = 300
 
@@ -64,7 +64,7 @@ class TopService(WaitingService):
             response.prefixes.append(_row("", "", prefix, prefixes[prefix]))
 
     def _items(self) -> Iterator[tuple[Source, Sequence[float]]]:
-        """Yield each source with its `FIGURES`. Iterates over copies, because traffic continues."""
+        """Yield each source and its `FIGURES`. Uses copies, as the data changes between steps."""
         for second in [*self._load.seconds]:
             yield from [*second.items()]
         for stream in [*self._watch.streams]:
@@ -79,7 +79,7 @@ class TopService(WaitingService):
 
 
 def prefix_of(key: bytes, depth: int) -> bytes:
-    """Return a key's folder, at most `depth` levels deep, or the key itself if it has none."""
+    """Return a key's folder, at most `depth` levels deep, or the key if it is not in a folder."""
     key = key[:MAX_NAME_LENGTH]
     end = 0
     for _ in range(depth):
@@ -95,7 +95,7 @@ def _add(totals: list[float], figures: Sequence[float]) -> None:
 
 
 def _leaders(totals: dict[K, list[float]]) -> Generator[None, None, list[K]]:
-    """Return the names that rank highest in any figure, busiest first, yielding between steps."""
+    """Return the top MAX_ROWS names for each metric, busiest first. Yields between steps."""
     leaders: dict[K, None] = {}
     for column in range(len(FIGURES)):
         amounts = {name: it[column] for name, it in totals.items() if it[column]}

@@ -1,4 +1,4 @@
-"""The waits available to coroutine methods: a read index, a command, or long work done in steps.
+"""Lets coroutine methods wait for a read index, a command, or long work that runs in steps.
 
 Permissions can change during any wait. `wait` rechecks them afterwards, and `retrying` proposes a
 command again if a permission change invalidated it, so methods need not handle either case.
@@ -84,7 +84,7 @@ class WaitingService(Service):
     async def apply(self, request: Message, call: Call, command: Command) -> Result:
         """Propose a command, and return its result once this member has applied it.
 
-        The command's declared check, the quota and the alarms can reject it.
+        Raises V3Error if it fails, for example due to its declared check, the quota or an alarm.
         """
         if (check := DECLARED[type(command)].check) is not None:
             check(command)
@@ -101,7 +101,7 @@ class WaitingService(Service):
         propose: Callable[[Done, int], object],
         queue: Callable[[Resume], object] = lambda resume: resume(),
     ) -> Result:
-        """Call `propose(done, last_sweep)` and return its result, retrying if permissions change.
+        """Call `propose(done, last_sweep)` and await the result, retrying if permissions change.
 
         See `MemberServer.propose` for the arguments. Each retry waits until `queue` resumes it.
         """

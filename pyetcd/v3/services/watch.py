@@ -31,7 +31,7 @@ from pyetcd.v3.services.watch_delivery import Delivery, OneWatch
 from pyetcd.v3.services.watch_events import SharedResponses
 from pyetcd.v3.transport.call import Call, charge
 
-# The bytes charged to the client's budget per stream, and per watch in addition to its keys
+# The bytes charged to the client's budget per stream and per watch, excluding the watch's keys
 STREAM_BYTES: Final = 1200
 WATCH_BYTES: Final = 1400
 # The default and minimum intervals between progress notifications, as in etcd
@@ -70,7 +70,7 @@ class WatchService(Service):
 
 
 class WatchStream:
-    """The watches of one call. They keep running after the client half-closes the stream."""
+    """The watches on one stream. They keep running after the client half-closes the stream."""
 
     def __init__(self, service: WatchService, call: Call) -> None:
         self.service = service
@@ -161,7 +161,7 @@ class WatchStream:
         self.service.crash_later(self.call, error)
 
     def _admit(self, request: WatchCreateRequest) -> None:
-        """Create a watch if the client has the budget and the permission for it."""
+        """Create a watch if the client has enough budget and is permitted to read the keys."""
         if not self.call.hold(_size_of(request)):
             self._send_refusal(_reason(V3Error(*TOO_MANY_REQUESTS)))
             return
@@ -171,8 +171,8 @@ class WatchStream:
         if guard.auth.enabled or not self.call.metadata("token"):
             guard.admit(request, self.call, self._create, refuse)
             return
-        # The token suggests that auth was enabled and this member has not applied that yet. Catch
-        # up first, or the watch would be created without a user and cancelled later.
+        # The client sent a token, so auth may have been enabled without this member knowing yet.
+        # Catch up first, or the watch would be created without a user and cancelled later.
         admit = partial(guard.admit_now, request, self.call, self._create, refuse)
         service.server.read_index(admit)
 

@@ -31,7 +31,7 @@ from pyetcd.v3.transport.call import Call
 HISTORY_LIMIT: Final[StepSize] = 250
 # The memory needed per change of a large revision, which is collected in full before it is sent
 _CHANGE_BYTES: Final = 100
-# The limits on one catch-up step of a stream, in watches and in bytes
+# The maximum number of watches served and bytes sent in one catch-up step
 WATCHES_PER_STEP: Final[StepSize] = 20
 _BYTES_PER_STEP: Final[StepSize] = 1 << 18
 
@@ -69,7 +69,7 @@ class Delivery:
         self._sent_bytes = 0
         # Whether a large response is being sent. All events of the stream wait for it.
         self._is_sending = False
-        # The first revision in that response
+        # The first revision in the large response that is being sent
         self._sending_revision = 0
         self._has_stall_timer = False
         # Memory reserved for the first watch in `_late` while it collects a large revision
@@ -117,7 +117,7 @@ class Delivery:
         elif self.is_open:
             self._is_sending, self._sending_revision = True, changes[0].kv.mod_revision
             response.is_reserved = reservation is not None
-            # Pin a single revision, because a large batch never spans several; see `History.read`.
+            # Pin only one revision, because a large batch never spans more; see `History.read`.
             revision, store = self._sending_revision, self.service.store
             key, range_end = watcher.key, watcher.range_end
             if len(changes) <= HISTORY_LIMIT:
@@ -163,8 +163,8 @@ class Delivery:
             count = self.service.store.count_changes(watch.next_revision)
             if count <= HISTORY_LIMIT:
                 return True
-            # The watch may match none of these changes, so mark the reservation as short rather
-            # than let it queue behind large range responses.
+            # The watch may match none of these changes, so set `is_short` to keep the reservation
+            # from queueing behind large range responses.
             size = _CHANGE_BYTES * count
             self._reservation = Reservation(self.call.account, size, self.call, is_short=True)
         return self._reservation.has_room
@@ -195,7 +195,7 @@ class Delivery:
             self.service.scheduler.call_later(_STALL_CHECK_SECONDS, self._check_stall)
 
     def _check_stall(self) -> None:
-        """Fail a stalled stream that still has to encode changes of a compacted revision.
+        """Fail a stalled stream that still has to encode changes from a compacted revision.
 
         Otherwise the stream would retain those changes and the values that they replaced.
         """
@@ -316,7 +316,7 @@ class OneWatch:
         return True
 
     def _check_permission(self) -> V3Error | None:
-        """Return the reason why the user may not receive more events, or None."""
+        """Return the permission error if the user may no longer receive events, or else None."""
         try:
             self._guard.check_login(self.request, self._login)
         except V3Error as error:

@@ -16,13 +16,13 @@ from pyetcd.v3.services.service import Service
 from pyetcd.v3.store import KeyChange
 from pyetcd.v3.store.keys import PAGE_KEYS
 
-# As in etcd, a watch with `fragment` set splits any response that is this much larger than the
-# maximum request size.
+# As in etcd, a watch with `fragment` set splits any response that exceeds the maximum request size
+# by at least this many bytes.
 _FRAGMENT_OVERHEAD_BYTES: Final = 512 * 1024
 
 
 class SharedResponses:
-    """Encodes the response to a change only once for all watches that have the same ID."""
+    """Caches encoded responses, so that watches with the same ID can share them."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -46,7 +46,7 @@ class SharedResponses:
         """Return the encoded response for a watch's changes up to `revision`."""
         if changes is not self._changes or revision != self._revision:
             self._changes, self._revision, self._responses = changes, revision, {}
-        # Use an int as the key, which is cheaper than a tuple when thousands of watches look it up.
+        # An int key is cheaper than a tuple, which matters when there are thousands of watches.
         key = 2 * watch_id + with_prev_kv
         response = self._responses.get(key)
         if response is None:
@@ -89,7 +89,7 @@ class Events:
         return size > limit
 
     def large_response(self, header: ResponseHeader, changes: list[KeyChange]) -> Parts:
-        """Return one response with the changes, or its fragments if the watch asks for them."""
+        """Return the changes as one response, or as fragments if the watch has `fragment` set."""
         whole = self._in_parts(WatchResponse(header, self._id), changes)
         if not self._fragment_bytes:
             return whole

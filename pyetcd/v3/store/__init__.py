@@ -3,10 +3,10 @@
     store.py                `Store`, with one method for each operation
     reading.py              its base class, which serves range requests
     keys.py, version.py     the keys and their versions since the compacted revision
-    sorted_keys.py          the order of the keys
+    sorted_keys.py          the sorted key index
     history.py              all changes, in revision order
-    ranges.py               the options of range requests
-    branch.py, compare.py   the comparisons of transactions
+    ranges.py               range request options
+    branch.py, compare.py   transaction comparisons
     leases.py               leases, ordered by expiration
     watch.py, watchers.py   watchers, and the changes that they receive
     prefixes.py             finds the watchers of a key

@@ -6,7 +6,7 @@ from pyetcd.v3.store.keys import Keys
 
 
 class Branch:
-    """The selected branch of a transaction, with the selected branches of nested transactions."""
+    """The branch that a transaction takes, including the branches taken by nested transactions."""
 
     __slots__ = ("operations", "succeeded")
 

@@ -1,4 +1,4 @@
-"""Evaluates the comparisons of transactions."""
+"""Evaluates transaction comparisons."""
 
 from typing import Any, Final
 
@@ -47,7 +47,7 @@ def holds(compare: Compare, keys: Keys) -> bool:
 
 
 def _hold(values: list[Any], result: int, operand: Any) -> bool:
-    """Return whether every value satisfies the comparison. There may be 100,000 values."""
+    """Return whether every value satisfies the comparison. Must be fast for 100,000 values."""
     if result == _EQUAL:
         return values.count(operand) == len(values)
     if result == _NOT_EQUAL:

@@ -24,7 +24,7 @@ class FrozenStore:
     ) -> None:
         self.revision = revision
         self.compact_revision = compact_revision
-        # Expiration in cluster time, by lease ID
+        # The cluster time at which each lease expires, by lease ID
         self.expirations = leases.expirations()
         # The Lease objects are shared with the store, which may change their expirations but never
         # their TTLs.
@@ -38,7 +38,7 @@ class FrozenStore:
         return self._leases[lease].ttl
 
     def contents(self) -> Iterator[list[Version]]:
-        """Yield the versions that predate the compacted revision and are still current at it.
+        """Yield the versions that are current at the compacted revision but were written earlier.
 
         Pages are in key order and may be empty.
         """
@@ -55,7 +55,7 @@ class FrozenStore:
         return self._history.between(self.compact_revision, self.revision)
 
     def on_interrupt(self, callback: Interrupt) -> None:
-        """Register a callback for memory pressure. After `release`, the view must not be read."""
+        """Register a memory-pressure callback. If it calls `release`, stop reading the view."""
         self._reader.on_interrupt(callback)
 
     def release(self) -> None:

@@ -30,11 +30,11 @@ class History:
     def __init__(self, versions: list[Version], discarded_revision: int = 0) -> None:
         """Take ownership of `versions`, which holds all changes after `discarded_revision`."""
         self._versions = versions
-        # The newest revision from which changes have been discarded
+        # The newest revision whose changes have been at least partly discarded
         self.discarded_revision = discarded_revision
         # The number of placeholders at the start of the list
         self._discarded = 0
-        # The number of discarded versions whose placeholders have been removed as well
+        # The number of placeholders removed so far. Adding it to a list index gives a position.
         self._removed = 0
 
     @property
@@ -135,7 +135,7 @@ class History:
 
 
 def _count_sendable(versions: list[Version]) -> int:
-    """Return how many changes fit in one response, counting whole revisions and at least one."""
+    """Return how many changes fit in one response, in whole revisions (always at least one)."""
     size = count = 0
     for at, version in enumerate(versions):
         if at and version.mod_revision != versions[at - 1].mod_revision:

@@ -7,8 +7,8 @@ from sortedcontainers import SortedList
 
 from pyetcd.v3.store.version import Version
 
-# A key, the revision at which one of its versions stopped being current, a serial number that
-# breaks ties in the order of discarding, and that version
+# A tuple of (key, revision at which the version was replaced, serial number, version). The serial
+# number increases with each discarded version and breaks ties.
 Replaced: TypeAlias = tuple[bytes, int, int, Version]
 
 
@@ -28,7 +28,7 @@ class Kept:
         self.size -= replaced[-1].size
 
     def names(self, key: bytes, range_end: bytes) -> Iterator[bytes]:
-        """Return the keys of a range in order, repeating a key for each of its versions."""
+        """Iterate over the keys in a range in order. A key appears once per kept version."""
         end = None if range_end == b"\0" else (range_end,)
         return (replaced[0] for replaced in self._sorted.irange((key,), end))
 

@@ -98,7 +98,8 @@ class Keys:
     ) -> Iterator[list[Version]]:
         """Yield the versions in a range at a revision, in key order. Pages may be empty.
 
-        The store may change between pages, but must add any discarded version in range to `kept`.
+        The store may change between pages, provided that any version discarded from this range is
+        added to `kept`.
         """
         while names := self.first_names(key, range_end, PAGE_KEYS, kept):
             yield from self._contents_at(names, revision, kept)
@@ -120,7 +121,7 @@ class Keys:
     def _contents_at(
         self, names: list[bytes], revision: int, kept: Kept | None
     ) -> Iterator[list[Version]]:
-        """Yield the versions of these keys at a revision, in several pages for long histories."""
+        """Yield the versions of `names` at a revision, splitting the page if histories are long."""
         found: list[Version] = []
         passed = 0
         for name in names:

@@ -18,14 +18,14 @@ from pyetcd.v3.store.ranges import (
 )
 from pyetcd.v3.store.version import Version
 
-# The number of changes examined per step when counting keys at a past revision: at most 1 ms
+# The number of changes examined per step when counting keys at a past revision (up to 1 ms of work)
 _COUNTED_CHANGES: Final[StepSize] = 2000
-# The memory that sorting needs per key, for references in the matches, the runs and the result
+# The bytes that sorting needs per key, for references in the match list, sorted runs and result
 _COLLECTED_BYTES: Final = 32
 
 
 class LargeRange:
-    """The result of a range request. The store keeps its versions while this object exists.
+    """The result of a range request, whose versions are retained while this object exists.
 
     A range in key order is read from the store on every pass and needs no extra memory. A sorted or
     filtered range collects references to its versions during the first pass.
@@ -59,7 +59,7 @@ class LargeRange:
         self.collected_bytes = _COLLECTED_BYTES * count_collected(request, self._count)
 
     def expect_last_pass(self) -> None:
-        """Declare that the next call of `responses` is the last, so it can unpin sent keys."""
+        """Mark the next call to `responses` as the last, so that sent keys can be unpinned."""
         self._is_last_pass = True
 
     def responses(self) -> Iterator[RangeResponse | None]:

@@ -30,13 +30,13 @@ class Lease:
 
     def __init__(self, id: int, ttl: int, expiration: int) -> None:
         self.id = id
-        # Seconds
+        # The granted TTL, in seconds
         self.ttl = ttl
-        # Cluster time in nanoseconds
+        # The cluster time at which the lease expires, in nanoseconds
         self.expiration = expiration
         self.keys: set[bytes] = set()
-        # Cached results of `is_within`: each key set, paired with an attached key that it lacks, or
-        # with None if it has them all. Otherwise, every put would examine all attached keys.
+        # Cached results of `is_within`, so that a put need not examine every attached key. Each
+        # entry pairs a key set with an attached key outside that set, or None if there is none.
         self._checked: list[tuple[KeySet, bytes | None]] = []
 
     def is_within(self, keys: KeySet) -> bool:
@@ -65,7 +65,7 @@ class Leases:
     """All leases.
 
     Invariants:
-      1. `_order` has the expiration of each lease.
+      1. `_order` holds the current expiration of every lease.
     """
 
     def __init__(self) -> None:

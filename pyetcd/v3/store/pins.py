@@ -1,8 +1,8 @@
 """Retains the versions that large responses need, while compaction frees all others.
 
-A response pins a range at one revision, and a snapshot download also pins the history before it.
-Each pinned version that the store discards is kept once and charged to one pin that needs it. When
-that pin is released, its versions are transferred to other pins or freed.
+A response pins a range at one revision, and a snapshot download also pins the earlier history. When
+the store discards a pinned version, that version is kept and charged to exactly one pin that needs
+it. When that pin is released, its versions are transferred to other pins or freed.
 
 Do not compile this module, for the reason given in `readers.py`.
 """
@@ -28,8 +28,8 @@ class _Claim:
         self.key = key
         self.range_end = range_end
         self.revision = revision
-        # A download also needs all keys and changes from this revision on. A range needs no
-        # changes, so its `since` is greater than `revision`.
+        # The revision from which a snapshot download needs all keys and changes. A range read needs
+        # no changes, so its `since` is greater than `revision`.
         self.since = since
         self.interrupt: Interrupt | None = None
         # The kept versions charged to this claim, as a heap ordered by key, and their total size
@@ -54,7 +54,7 @@ class _Claim:
 
 
 class Pins:
-    """The pins on one set of keys.
+    """All pins on one `Keys` instance.
 
     Invariants:
       1. Each kept version is charged to exactly one claim, which is active or has ended.
@@ -68,10 +68,11 @@ class Pins:
         self._serials = count()
 
     def collect(self, discarded: list[tuple[Version, int]], limit: int) -> None:
-        """Keep the discarded versions that are pinned, and free up to `limit` unpinned ones.
+        """Keep the discarded versions that are pinned, and clean up after released pins.
 
-        Each version is paired with the revision that replaced it. Tombstones count as replaced in
-        their own revision, because no read returns them.
+        Transfers or frees at most `limit` versions. `discarded` pairs each version with the
+        revision that replaced it. Tombstones count as replaced in their own revision, because no
+        read returns them.
         """
         numbered = [(it.key, end, next(self._serials), it) for it, end in discarded]
         for replaced in self._charge(numbered):
@@ -90,10 +91,9 @@ class Pins:
                 self.kept.remove(replaced)
 
     def _charge(self, versions: list[Replaced]) -> list[Replaced]:
-        """Charge each version to the oldest pin that needs it, and return the charged ones.
+        """Charge each version to the oldest pin that needs it, and return the charged versions.
 
-        A single sweep in revision order visits each pin and each version once, rather than every
-        pair.
+        Makes one sweep in revision order instead of testing every pin against every version.
         """
         if not versions:
             return []
@@ -113,7 +113,7 @@ class Pins:
             for replaced in filter(claim.needs, written[start:end]):
                 claim.add(replaced)
                 charged.append(replaced)
-            # The versions that this claim does not need are too old for the later claims as well.
+            # Versions in this range that the claim did not need are too old for later claims too.
             del written[start:end]
             if claim not in self.active:
                 self.end(claim)  # Its pin was garbage-collected during this loop.
@@ -127,9 +127,10 @@ class Pins:
             self.ended[claim] = None
 
     def interrupt_largest(self, allowed: int, seconds: float) -> None:
-        """Interrupt the largest pins until the rest fit in `allowed` bytes; see `Interrupt`.
+        """Interrupt the largest pins until the rest fit in `allowed` bytes.
 
-        Other pins that retain versions are interrupted with a waiting time of zero.
+        `seconds` is how long writes have been delayed; see `Interrupt`. The remaining pins that
+        retain versions are interrupted too, but are passed a delay of zero.
         """
         claims = list(self.active)
         owners = sorted([it for it in claims if it.size], key=attrgetter("size"), reverse=True)
@@ -149,7 +150,7 @@ class Pins:
                 claim.interrupt(KEEPS_HISTORY, delay)
 
     def retire(self, readers: Readers) -> None:
-        """Convert the pins into readers of the whole history, after the keys have been replaced.
+        """Convert the pins into whole-history readers. Called when the store replaces its keys.
 
         The old keys no longer count towards any budget, so without this conversion nothing would
         ever force a slow client to release them.
@@ -179,7 +180,7 @@ class Pin:
         pins.active[self._claim] = None
 
     def begin_at(self, key: bytes) -> None:
-        """Let the store free the versions of the keys before this one."""
+        """Stop retaining versions of the keys before `key`."""
         claim = self._claim
         sent = _Claim(claim.key, key, claim.revision, claim.since)
         claim.key = key

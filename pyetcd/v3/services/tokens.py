@@ -98,7 +98,7 @@ class SimpleTokens:
 class JsonWebTokens:
     """Signed tokens (RFC 7519), which are stateless but require all members to share keys.
 
-    They have a fixed lifetime. Requests that access the store also reject a token that predates the
+    They have a fixed lifetime. Key-value and admin requests also reject a token that predates the
     user's last password change; see `V3Auth.accepts_token_of`.
     """
 

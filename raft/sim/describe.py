@@ -43,7 +43,7 @@ def describe_data(data: bytes) -> str:
 
 
 def describe_envelope(envelope: Envelope, *, complete: bool = False) -> str:
-    """Format a message as one line. With `complete`, also show read and proposal fields."""
+    """Format a message as one line, including read and proposal fields if `complete` is true."""
     name = type(envelope.message).__name__
     details = _details(envelope.message)
     text = f"{envelope.sender:x} -> {envelope.recipient:x} T{envelope.term} {name}"

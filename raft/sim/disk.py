@@ -35,7 +35,7 @@ class _Directory:
     names: dict[str, _File] = field(default_factory=dict)
     durable: dict[str, _File] = field(default_factory=dict)
     # The unflushed operations, in order. Each is a list of (name, file) updates that take effect
-    # atomically, such as the two halves of a rename. A file of None removes the name.
+    # atomically, such as the two halves of a rename. If `file` is None, the name is removed.
     dirty: list[list[tuple[str, _File | None]]] = field(default_factory=list)
 
     def change(self, *names: tuple[str, _File | None]) -> None:
@@ -47,7 +47,7 @@ class SimulatedDisk:
     """Implements `raft.storage.filesystem.Files` for one server."""
 
     def __init__(self, rng: random.Random, root: Path) -> None:
-        """Create a disk with the empty directory `root`."""
+        """Create a disk that contains only the empty directory `root`."""
         self._random = rng
         self._directories: dict[Path, _Directory] = {root: _Directory()}
         self._open: dict[int, _File] = {}
@@ -65,7 +65,7 @@ class SimulatedDisk:
     # --------------------------------------------------------------------------------- faults
 
     def lose_power(self) -> None:
-        """Simulate a power loss, which discards a random part of the unflushed changes."""
+        """Simulate a power loss, which discards a random subset of the unflushed changes."""
         kept = self._random.choice((0.0, 0.5, 0.9, 1.0))
         for directory in self._directories.values():
             changes = directory.dirty
@@ -168,7 +168,7 @@ class SimulatedDisk:
     def draw_salt(self) -> int:
         return self._random.getrandbits(32)
 
-    # ------------------------------------------------------------------------------- changing
+    # -------------------------------------------------------------------------------- writing
 
     def create(self, path: Path) -> int:
         self._operate(grows=True)
@@ -229,7 +229,7 @@ class SimulatedDisk:
 
     def make_directory(self, path: Path) -> None:
         self._operate(grows=True)
-        # For simplicity, a new directory is durable at once. Servers create their directories
+        # For simplicity, a new directory is durable immediately. Servers create their directories
         # before they write any data.
         self._directories[path] = _Directory()
 
@@ -241,7 +241,7 @@ class SimulatedDisk:
         directory.durable = dict(directory.names)
         directory.dirty = []
 
-    # ---------------------------------------------------------------------------------- parts
+    # -------------------------------------------------------------------------------- helpers
 
     def _fail(self, file: _File) -> None:
         """Raise EIO and drop some unflushed data, as the kernel does after a failed flush."""

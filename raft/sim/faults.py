@@ -68,7 +68,7 @@ class FaultInjector:
         self._block(links, f"partition {sorted(group)}")
 
     def _block_one_way(self) -> None:
-        """Block all messages from a server, all messages to it, or those on one of its links."""
+        """Block a server's outgoing messages, its incoming messages, or one outgoing link."""
         ids = list(self._cluster.servers)
         victim, other = self._random.choice(ids), self._random.choice(ids)
         if (leader := self._cluster.leader()) and self._random.random() < 0.5:

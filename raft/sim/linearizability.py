@@ -1,11 +1,11 @@
-"""Checks whether a register's history is linearizable (Wing and Gong; Lowe; Porcupine).
+"""Checks whether a register's history is linearizable.
 
 A history is linearizable if each operation can be assigned an instant between its request and its
 response, such that running the operations in that order gives the same responses. An operation
 without a response may take effect at any time after its request, or never.
 
-The search tries every possible order. It memoizes each set of completed operations together with
-the resulting value, so that no state is explored twice.
+Like Porcupine, this uses the algorithm of Wing, Gong and Lowe. It tries every possible order, but
+memoizes each set of completed operations and the resulting value to avoid revisiting a state.
 """
 
 from collections.abc import Callable, Mapping
@@ -28,8 +28,8 @@ class Operation:
     """One operation on one register."""
 
     kind: int
-    # When the request was sent and when its response arrived, by a clock that all clients share.
-    # `answered` is NEVER if there was no response.
+    # When the request was sent and when its response arrived, measured on a clock that all clients
+    # share. `answered` is NEVER if there was no response.
     asked: int
     answered: int = NEVER
     # The value that a READ or SWAP observed. None for a PUT, or if there was no response.
@@ -63,7 +63,7 @@ def is_linearizable(history: list[Operation], initial: int = 0, budget: int = 50
         budget -= 1
         if budget == 0:
             raise Undecided(f"{count} operations")
-        # An operation can be linearized next only if no remaining one finished before it began.
+        # An operation can go next only if no other remaining operation finished before it began.
         candidates, latest = [], NEVER
         for i in range(first, count):
             operation = operations[i]

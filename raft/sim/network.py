@@ -17,7 +17,7 @@ from raft.sim.process import Process
 from raft.sim.world import World
 from raft.storage.snapshots import SnapshotReceiver
 
-# A sender aborts a snapshot transfer after this long without a response.
+# How long a sender waits for a response before aborting a snapshot transfer.
 _TRANSFER_TIMEOUT_US: Final = 2 * SECOND
 
 Find = Callable[[int], Process | None]

@@ -1,7 +1,7 @@
-"""The options of a run, and the functions that generate them from a seed.
+"""The options for a simulation run, and the functions that generate them from a seed.
 
-Each run enables only some kinds of fault, because one fault can mask the effect of another (swarm
-testing).
+Each run enables only some kinds of fault, because one fault can mask the effect of another. This
+technique is known as swarm testing.
 """
 
 import random
@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 
 @dataclass(slots=True)
 class Options:
-    """The options of a run.
+    """The options for one simulation run.
 
-    A fault's `*_seconds` field is the mean time between its occurrences, and 0 disables it.
+    Each fault has a `*_seconds` field: the mean time between occurrences, or 0 to disable it.
     """
 
     seed: int
@@ -42,7 +42,7 @@ class Options:
     max_inflight_messages: int = 256
     max_apply_bytes: int = 1 << 20
     max_uncommitted_bytes: int = 64 << 20
-    # The number of entries between snapshots. With 0, the application decides when to take them.
+    # The number of entries between snapshots, or 0 to leave the timing to the application.
     snapshot_entries: int = 100
     # The number of entries that stay in the log after a snapshot.
     catch_up_entries: int = 50
@@ -53,14 +53,14 @@ class Options:
     loop_us: int = 0
     # Whether to shrink all `StepSize` constants to at most 3. See `small_steps.py`.
     small_steps: bool = False
-    # The clients.
+    # Client settings.
     clients: int = 5
     keys: int = 5
     think_us: int = 100 * MILLISECOND
     # The fraction of writes that are padded with up to 3,000 bytes, so that they can span sectors.
-    # Runs that flip bits raise it to at least 0.3.
+    # In runs that flip bits, the fraction is at least 0.3.
     large_share: float = 0.1
-    # The network.
+    # Network settings.
     delay_us: int = 2 * MILLISECOND
     jitter_us: int = 1 * MILLISECOND
     loss: float = 0.0
@@ -69,22 +69,22 @@ class Options:
     partition_seconds: float = 0.0
     one_way_seconds: float = 0.0
     clog_seconds: float = 0.0
-    # The disks.
+    # Disk settings.
     write_us: int = 1 * MILLISECOND
     slow_seconds: float = 0.0
     slow_us: int = 200 * MILLISECOND
-    # The server whose disk is always slow, or 0 for none.
+    # The ID of a server whose disk is slow throughout the fault phase, or 0 for none.
     laggard: int = 0
     hang_seconds: float = 0.0
     eio_seconds: float = 0.0
     full_seconds: float = 0.0
     flip_seconds: float = 0.0
-    # The processes.
+    # Process faults.
     kill_seconds: float = 0.0
     power_seconds: float = 0.0
     blackout_seconds: float = 0.0  # all servers lose power at once
     pause_seconds: float = 0.0
-    # The operators.
+    # Operator actions.
     change_seconds: float = 0.0
     transfer_seconds: float = 0.0
 
@@ -116,7 +116,7 @@ def show(options: "DataclassInstance") -> str:
 
 
 def read(kind: "type[DataclassInstance]", words: list[str]) -> dict[str, Any]:
-    """Parse the `name=value` pairs in `words` that name fields of `kind`, removing them from it.
+    """Parse the `name=value` pairs that name fields of `kind`, and remove those pairs from `words`.
 
     `words` is the output of `show`, split at spaces. Raises ValueError if a value is invalid.
     """
@@ -134,7 +134,7 @@ def read(kind: "type[DataclassInstance]", words: list[str]) -> dict[str, Any]:
 
 
 def parse(text: str) -> Options:
-    """Parse the string form of `Options`. Raises ValueError."""
+    """Parse the string form of `Options`. Raises ValueError if `text` is invalid."""
     words = text.split()
     values = read(Options, words)
     if words:
@@ -273,7 +273,7 @@ def draw(seed: int) -> Options:
         pause_seconds=rate(0.4, 3, 6),
         change_seconds=rate(0.5, 0.5, 2, 6),
         transfer_seconds=rate(0.4, 1, 4),
-        # A separate generator keeps this choice from affecting the seed's other options.
+        # Use a separate generator, so that this choice does not affect the other options.
         small_steps=random.Random(f"steps {seed}").random() < 0.25,
     )
     if options.laggard:

@@ -61,7 +61,7 @@ class Process:
         self.paused_until = 0
         # Actions that were queued during a pause.
         self._backlog: list[Action] = []
-        # The disk is slow until this time.
+        # The time until which the disk is slow.
         self.slow_until = 0
         self._world = world
         self._clock = world.clock
@@ -80,7 +80,7 @@ class Process:
         # Called after each driver step, which is when `raft.runtime.node` checks for a new leader.
         self.on_step: Action = _do_nothing
         self.on_end: Action = _do_nothing
-        # Returns whether the process knows a server's address. Messages to others are dropped.
+        # Returns whether a server's address is known. Messages to unknown servers are dropped.
         self.knows: Callable[[int], bool] = _knows_all
         self.later(0, self.pump)
         self.storage = TimedStorage(disk, self)
@@ -114,12 +114,12 @@ class Process:
     # ------------------------------------------------------------------------------- inputs
 
     def propose(self, data: bytes) -> None:
-        """Ask the leader to append `data` to the log. Raises ProposalDropped."""
+        """Ask the leader to append `data` to the log. Raises ProposalDropped if refused."""
         self.core.propose(data)
         self.arm()
 
     def propose_config(self, change: ConfigChange) -> None:
-        """Ask the leader to append a membership change. Raises ProposalDropped."""
+        """Ask the leader to append a membership change. Raises ProposalDropped if refused."""
         self.core.propose_config(change)
         self.arm()
 
@@ -142,7 +142,7 @@ class Process:
             self.later(self._random.randrange(self._world.options.loop_us + 1), self.pump)
 
     def pump(self) -> None:
-        """Run the driver, and save a snapshot if it is due."""
+        """Run the driver, and save a snapshot if one is due."""
         self._armed = False
         self.enter(self.driver.pump)
         core, snapshot_entries = self.core, self._world.options.snapshot_entries
@@ -174,7 +174,7 @@ class Process:
         self.ended = True
         self.on_end()
 
-    # ------------------------------------------------- calls from the driver, storage and others
+    # ------------------------------------------------------- methods used by other components
 
     def send(self, envelopes: list[Envelope]) -> None:
         facts, core = self._world.facts, self.core
@@ -210,7 +210,7 @@ class Process:
         self._world.count("writes without room")
         self.enter(partial(self.driver.write_refused, write))
 
-    # ---------------------------------------------------------------------------------- parts
+    # -------------------------------------------------------------------------------- helpers
 
     def _run(self, action: Action) -> None:
         now = self._clock.now

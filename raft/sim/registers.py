@@ -30,7 +30,7 @@ class RegisterWrite(NamedTuple):
     kind: int
     key: int
     value: int
-    expected: int  # for SWAP
+    expected: int  # the value that a SWAP expects to replace
     filling: bytes = b""  # padding that makes the entry larger
 
 

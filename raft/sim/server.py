@@ -33,7 +33,7 @@ class SimulatedServer:
         machine: Callable[[Process], Machine],
         transmit: Callable[[list[Envelope]], None],
     ) -> None:
-        """Create a stopped server. `first_entries` is empty if it joins the cluster later."""
+        """Create a stopped server. `first_entries` is empty for a server that joins later."""
         root = Path(f"/{server_id:x}")
         self.server_id = server_id
         self.disk = SimulatedDisk(world.stream(f"disk {server_id}"), root)
@@ -90,9 +90,9 @@ class SimulatedServer:
         self.process = Process(world, self._config(), storage, recovered, self._machine, self)
 
     def stop(self, *, power: bool) -> None:
-        """Kill the process, and with `power` also cut the power.
+        """Kill the process. If `power` is true, also cut the power.
 
-        A write in flight is often carried out in part.
+        If a write is in flight, some or all of it may still reach the disk.
         """
         process, disk = self.process, self.disk
         if process is None:

@@ -121,7 +121,7 @@ class Simulation:
             assert self.cluster.find(transferee) is not None, f"{transferee:x} is not running"
             self.cluster.transfer(leader, transferee)
             self.world.clock.run_until(self.world.clock.now + self.world.options.election_us)
-            # Accept any later term, because the transferee may have led and been removed since.
+            # Check every later term, because the transferee may have won and then been removed.
             later = [who for led, who in self.world.facts.leaders.items() if led > term]
             # Without pre-vote, a removed server can disrupt the transferee's election.
             is_undisturbed = self.world.options.pre_vote or not self._has_outsiders()
@@ -182,7 +182,7 @@ class Simulation:
         return self.application.unrest(leader)
 
     def _unanswered(self, probes: dict[int, tuple[Probe, int]]) -> str:
-        """Probe every server, and describe one that has not responded, or return "" if all have."""
+        """Probe every server. Return a message naming an unresponsive server, or "" if none."""
         leader = self._leader()
         silent = ""
         for server_id in leader.core.configuration.servers:

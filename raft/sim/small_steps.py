@@ -22,7 +22,7 @@ _MARKS: Final[tuple[object, ...]] = (StepSize, Final[StepSize])
 
 
 def _step_sizes() -> list[tuple[ModuleType, str, int]]:
-    """Return (module, name, value) for each loaded step size, including imported copies."""
+    """Return (module, name, value) for every `StepSize` constant, including imported copies."""
     modules = [
         (module, vars(module), get_annotations(module))
         for path, module in list(sys.modules.items())

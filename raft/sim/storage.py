@@ -1,6 +1,6 @@
-"""Runs the real `DiskStorage` in virtual time, as `raft.runtime.disk_threads` does in threads.
+"""Runs the real `DiskStorage` in virtual time, standing in for `raft.runtime.disk_threads`.
 
-One simulated thread writes the log, and another one writes snapshots.
+One simulated thread writes the log, and another writes snapshots.
 """
 
 from collections.abc import Callable, Iterator

@@ -221,7 +221,7 @@ class _Waiting(NamedTuple):
 
 
 class Probe:
-    """A write and a read on one server, which test whether it is serving clients."""
+    """A write and a read that are sent to one server to test whether it is serving clients."""
 
     def __init__(self, process: Process) -> None:
         self.process = process

@@ -38,7 +38,7 @@ from raft.storage.wal import SEGMENT_BYTES, Wal, list_segments
 from raft.types import CONFIG, Entry, HardState, SnapshotMeta
 
 LOCK: Final = "LOCK"
-# The marker file of an outdated log. It is empty so that it can be created on a full disk.
+# The file that marks a log as outdated. It is empty so that it can be created on a full disk.
 OUTDATED: Final = "OUTDATED"
 # Every etcd log file has these bytes at offset 8: the type and checksum of its first record.
 _ETCD: Final = b"\x08\x04\x10"
@@ -57,7 +57,7 @@ class StorageConfig:
     """A server's directories, and how many old files it retains."""
 
     directory: Path
-    # The directory of the log. None means `member/wal` in `directory`.
+    # The directory where the log is stored. Defaults to `member/wal` under `directory`.
     wal_directory: Path | None = None
     # How many log files and snapshots to keep. Older files are removed once a restart no longer
     # needs them. 0 keeps all files.
@@ -65,7 +65,7 @@ class StorageConfig:
     max_snapshots: int = 5
     # The size of a log file.
     segment_bytes: int = SEGMENT_BYTES
-    # Old snapshots are also removed if their total size exceeds this. 0 means no limit.
+    # The limit on the total size of the old snapshots that are kept, or 0 for no limit.
     max_old_snapshot_bytes: int = 0
 
     def make_absolute(self) -> None:
@@ -76,12 +76,12 @@ class StorageConfig:
 
     @property
     def wal_path(self) -> Path:
-        """The directory of the log."""
+        """The directory where the log is stored."""
         return self.wal_directory or self.directory / "member" / "wal"
 
     @property
     def snapshot_path(self) -> Path:
-        """The directory of the snapshots."""
+        """The directory where snapshots are stored."""
         return self.directory / "member" / "snap"
 
 
@@ -121,9 +121,10 @@ class DiskStorage:
     def create(
         cls, config: StorageConfig, metadata: bytes, files: Files | None = None
     ) -> "DiskStorage":
-        """Create the files of a new server, atomically with respect to crashes.
+        """Create the files for a new server. This is atomic with respect to crashes.
 
-        Raises DirectoryInUse, DirectoryNotNew or OSError.
+        Raises DirectoryInUse if the directories are locked, DirectoryNotNew if they already contain
+        a server's files, and OSError if I/O fails.
         """
         files = files or DiskFiles()
         _check_new(files, config)
@@ -142,10 +143,10 @@ class DiskStorage:
     def open(
         cls, config: StorageConfig, files: Files | None = None
     ) -> "tuple[DiskStorage, Recovered]":
-        """Open the storage of an existing server, and return its state.
+        """Open an existing server's storage, and return it along with the recovered state.
 
-        Raises UnknownFormat, DirectoryInUse, DirectoryOutdated, CorruptRecord, Unrecoverable or
-        OSError.
+        Raises DirectoryInUse if it is locked, and OSError if I/O fails. If the files are unusable,
+        raises UnknownFormat, DirectoryOutdated, CorruptRecord or Unrecoverable.
         """
         files = files or DiskFiles()
         with lock_directories(files, config) as locks:
@@ -185,7 +186,7 @@ class DiskStorage:
 
     @staticmethod
     def clear_outdated(config: StorageConfig, files: Files | None = None) -> None:
-        """Undo `mark_outdated`, in order to force a new cluster from this log. Raises OSError."""
+        """Undo `mark_outdated`, so that this log can seed a new cluster. Raises OSError."""
         files = files or DiskFiles()
         if _is_outdated(files, config):
             files.remove(config.wal_path / OUTDATED)
@@ -193,12 +194,12 @@ class DiskStorage:
 
     @property
     def wal_path(self) -> Path:
-        """The directory of the log."""
+        """The directory where the log is stored."""
         return self._config.wal_path
 
     @property
     def snapshot_path(self) -> Path:
-        """The directory of the snapshots."""
+        """The directory where snapshots are stored."""
         return self._config.snapshot_path
 
     def write_blocking(self, write: Write) -> None:
@@ -220,7 +221,7 @@ class DiskStorage:
         return self._location is not None
 
     def check_location(self) -> None:
-        """Raise DirectoryLost if the files were deleted, moved or replaced. Raises OSError."""
+        """Raise DirectoryLost if the files were deleted, moved or replaced. May raise OSError."""
         if self._location is not None:
             self._location.check(*self._wal.open_segment)
 
@@ -266,9 +267,9 @@ class DiskStorage:
         return self._snapshots.receive(meta)
 
     def release(self, meta: SnapshotMeta) -> None:
-        """Remove old files that a restart from the durable snapshot `meta` does not need.
+        """Remove old files that are not needed to restart from the durable snapshot `meta`.
 
-        Another thread may write to the log meanwhile. Raises OSError.
+        Another thread may write to the log during this call. Raises OSError if I/O fails.
         """
         with self._removing:
             self._newest = meta
@@ -280,7 +281,7 @@ class DiskStorage:
         self._locks.close()
 
     def _remove_old_files(self) -> None:
-        """Remove all files that a restart does not need, because the disk is full."""
+        """Free space on a full disk by removing all files that are not needed for a restart."""
         with self._removing:
             if self._newest is not None:
                 self._remove(
@@ -309,7 +310,8 @@ def bootstrap(disk: DiskStorage, voters: Iterable[int], context: bytes = b"") ->
 def lock_directories(files: Files, config: StorageConfig, *, any_format: bool = False) -> ExitStack:
     """Lock the directories until the returned stack is closed or the process exits.
 
-    Raises DirectoryInUse or OSError and, unless `any_format` is set, UnknownFormat.
+    Raises DirectoryInUse if they are already locked, and OSError if I/O fails. Unless `any_format`
+    is true, also raises UnknownFormat if the files are in an unsupported format.
     """
     if not any_format:
         check_format(files, config)
@@ -340,12 +342,12 @@ def check_format(files: Files, config: StorageConfig) -> None:
                 heads.append(file.read(16))
     magics = [head[: len(MAGIC)] for head in heads]
     if MAGIC in magics or not any(magics):
-        # Files with other magic bytes are corrupt, which is detected when they are read.
+        # Any log file with different magic bytes is corrupt, and will be reported when it is read.
         _check_snapshots(files, config)
     elif any(head[8:11] == _ETCD for head in heads):
         raise UnknownFormat(f"{config.wal_path} holds the log of etcd: use another directory")
     else:
-        # Prefer a file that this program wrote, because it gives a more helpful error.
+        # Prefer to report a file written by this program, since that gives a more helpful error.
         magic = max(magics, key=lambda magic: magic[:-1] == MAGIC[:-1])
         error = UnknownFormat if magic[:-1] == MAGIC[:-1] else UnrecognizedLog
         raise error(f"the log in {config.wal_path} {describe_format(magic, MAGIC)}")

@@ -25,8 +25,8 @@ TEMPORARY: Final = ".tmp"
 _ZEROS_BYTES: Final = 1024 * 1024
 _DESCRIPTOR_SECONDS: Final = 30.0
 _RETRY_SECONDS: Final = 0.01
-# Errors with which kernels, file systems and sandboxes (EPERM) report an unsupported operation. On
-# macOS, ENOTSUP differs from EOPNOTSUPP, and network file systems also use ENOTTY.
+# The error codes that indicate an unsupported operation. Sandboxes use EPERM. On macOS, ENOTSUP
+# differs from EOPNOTSUPP, and network file systems also use ENOTTY.
 _UNSUPPORTED: Final = frozenset(
     (errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOTTY, errno.ENOSYS, errno.EINVAL, errno.EPERM)
 )
@@ -125,7 +125,7 @@ class DiskFiles:
         return path.open("rb")
 
     def list_directory(self, path: Path) -> list[Path]:
-        # Avoid `Path.glob`, which returns nothing for an unreadable directory. A member would
+        # Avoid `Path.glob`, which returns nothing for an unreadable directory. A server would then
         # mistake the directory for a new one and replace its log.
         try:
             return [path / name for name in os.listdir(path)]
@@ -176,7 +176,7 @@ class DiskFiles:
                 self._write(descriptor, data, offset, os.RWF_DSYNC)
                 return
             except (AttributeError, NotImplementedError):
-                pass  # Python was built against an old C library, as with conda-forge and uv
+                pass  # Python builds that target an old libc (conda-forge, uv) lack RWF_DSYNC.
             except OSError as error:
                 if error.errno not in _UNSUPPORTED:
                     raise

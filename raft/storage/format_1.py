@@ -27,7 +27,8 @@ _SNAPSHOT_MAGIC: Final = SNAPSHOT_MAGIC[:-1] + b"\1"
 def read_storage_1(config: StorageConfig) -> tuple[Recovered, Iterator[bytes]] | None:
     """Read a directory in format 1, and return the server's state and its snapshot's chunks.
 
-    Returns None for any other format. Raises CorruptRecord, Unrecoverable or OSError.
+    Returns None for any other format. Raises CorruptRecord or Unrecoverable if the files are
+    corrupt or inconsistent, and OSError if I/O fails.
     """
     files = _Files()
     segments = list_segments(files, config.wal_path)

@@ -47,18 +47,19 @@ class Inspection:
     damage: CorruptRecord | None = None
     # An inconsistency between the log and the snapshot that prevents the server from starting.
     contradiction: Unrecoverable | None = None
-    # The state that a server would start with, or None.
+    # The state that the server would start with, or None if it cannot be recovered.
     recovered: Recovered | None = None
-    # The bytes that the program passed when it created the storage, if they are readable.
+    # The application metadata passed to `DiskStorage.create`, or empty if the log is unreadable.
     metadata: bytes = b""
-    # Whether the log is known to lack acknowledged entries, so that the server cannot start.
+    # Whether the log is known to lack acknowledged entries. If so, the server refuses to start.
     is_outdated: bool = False
 
 
 def inspect_storage(config: StorageConfig) -> Inspection:
     """Check all of a server's files without changing them.
 
-    Raises UnknownFormat for foreign files, and FileNotFoundError if a running server removes one.
+    Raises UnknownFormat if they were written by another program or in another format version, and
+    FileNotFoundError if a running server removes a file during the check.
     """
     files = DiskFiles()
     check_format(files, config)
@@ -86,9 +87,10 @@ def inspect_storage(config: StorageConfig) -> Inspection:
 def lock_storage(
     config: StorageConfig, *, any_format: bool = False
 ) -> AbstractContextManager[object]:
-    """Lock the directories, so that no server can start. Raises RaftError or OSError.
+    """Lock the directories, so that no server can start.
 
-    Pass `any_format` to skip the format check for files known to be from an earlier release.
+    Set `any_format` to skip the format check for files known to be from an earlier release. Raises
+    RaftError if that check fails or the directories are in use, and OSError if I/O fails.
     """
     return lock_directories(DiskFiles(), config, any_format=any_format)
 
@@ -105,7 +107,7 @@ def is_locked_by_killed_process(config: StorageConfig) -> bool:
 
 
 def read_newest_snapshot(config: StorageConfig, meta: SnapshotMeta) -> Iterator[bytes]:
-    """Return the chunks of a snapshot from `Inspection`. Raises CorruptRecord or OSError."""
+    """Read a snapshot listed in `Inspection.snapshots`. Raises CorruptRecord or OSError."""
     return read_snapshot(Snapshots(DiskFiles(), config.snapshot_path).path(meta))[1]
 
 

@@ -106,7 +106,7 @@ class MemoryFiles:
         return file
 
     def _describe(self, file: _File, path: Path) -> int:
-        """Lock a file, and return a descriptor for it. Raises BlockingIOError."""
+        """Lock a file and return a descriptor. Raises BlockingIOError if it is already locked."""
         if file.is_locked:
             raise BlockingIOError(errno.EWOULDBLOCK, "in use by another server", str(path))
         file.is_locked = True

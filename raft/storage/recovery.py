@@ -31,12 +31,12 @@ class LogImage:
     base_term: int = 0
     entries: list[Entry] = field(default_factory=list)
     hard_state: HardState = NO_HARD_STATE
-    # The last snapshot that replaced the whole log.
+    # The index and term of the last snapshot that replaced the whole log.
     marker: EntryID = NO_ENTRY
 
     @property
     def last(self) -> EntryID:
-        """The last entry, or the base if there are no entries."""
+        """The ID of the last entry, or the base index and term if there are no entries."""
         if self.entries:
             return EntryID(self.entries[-1].index, self.entries[-1].term)
         return EntryID(self.base_index, self.base_term)
@@ -73,11 +73,11 @@ class LogImage:
 def recover(
     image: LogImage, snapshot: SnapshotMeta | None, metadata: bytes
 ) -> tuple[Recovered, bool]:
-    """Combine the log with the newest intact snapshot. Raises Unrecoverable.
+    """Combine the log with the newest intact snapshot.
 
     Returns the state, and whether the snapshot replaces the whole log. If it does, the caller must
     record the snapshot in the log before any other write, or the next restart would append new
-    entries to the old ones.
+    entries to the old ones. Raises Unrecoverable if the files are incomplete or inconsistent.
     """
     raft_index = snapshot.index if snapshot is not None else 0
     if image.marker.index > raft_index:

@@ -55,7 +55,7 @@ class Head:
     file_bytes: int
     # The number of records in the previous segment, or 0 for the first segment.
     records_before: int
-    # The last entry before the segment.
+    # The ID of the last entry before this segment.
     base: EntryID
     hard_state: HardState
     # Application metadata, which is identical in all segments.
@@ -82,10 +82,11 @@ def encode_head(head: Head) -> bytes:
 
 
 def decode_head(data: bytes, path: str, *, any_size: bool = False) -> tuple[Head, int]:
-    """Return a segment's header and the offset of its first record. Raises CorruptRecord.
+    """Return a segment's header and the offset of its first record.
 
-    With `any_size`, a truncated file is accepted. A crash cannot leave a torn header, because a
-    segment is renamed into place only once its header is durable.
+    Raises CorruptRecord if the header is invalid or, unless `any_size` is true, the file has the
+    wrong size. A crash cannot leave a torn header, because a segment is renamed into place only
+    once its header is durable.
     """
     if len(data) < _HEAD.size:
         raise CorruptRecord(path, len(data), "the file is cut short")

@@ -1,7 +1,7 @@
 """Transfers leadership to another voter (thesis 3.10, 4.2.2).
 
-There are two cases. An operator may name the next leader. Or the leader must step aside, because it
-is no longer a voter or its disk is full, and then any other voter may take over.
+Either an operator names the next leader, or the leader must step aside because it is no longer a
+voter or its disk is full. In the second case, any other voter may take over.
 
 The leader only asks the other voter to start an election. It steps down on seeing the new term.
 """
@@ -33,7 +33,7 @@ class LeadershipTransfer:
         self.leaving = False
         # The tick at which the current transfer times out.
         self._end_tick = 0
-        # How many voters `find_successor` has asked.
+        # How many TimeoutNow messages `find_successor` has sent.
         self._requests = 0
 
     def reason_to_reject(self) -> str:
@@ -63,7 +63,7 @@ class LeadershipTransfer:
         return True
 
     def tick(self, tick: int) -> None:
-        """Cancel a transfer that has timed out, because proposals are rejected while it lasts."""
+        """Cancel the transfer if it has timed out, so that it no longer blocks proposals."""
         if self.transferee and tick >= self._end_tick:
             self._cancel("it timed out")
 

@@ -18,7 +18,7 @@ from raft.types import Configuration
 
 
 class ConfirmedRead(NamedTuple):
-    """Permission for `requester` to serve the reads for `context` once it applies `read_index`."""
+    """Lets `requester` serve the reads for `context` once it has applied up to `read_index`."""
 
     requester: int
     context: int
@@ -71,7 +71,7 @@ class ReadQueue:
             self._answered[server] = read_round
 
     def take_confirmed(self, configuration: Configuration, own_id: int) -> list[ConfirmedRead]:
-        """Remove and return the confirmed reads, in the order of arrival."""
+        """Remove and return the confirmed reads, in the order they arrived."""
         if not self._reads:
             return []
 

@@ -84,7 +84,7 @@ class Log:
             self.append(entry)
         self.stable_index = self.last_index
         self.writing_index = self.last_index
-        # While the disk is full, proposals after this index are not written.
+        # The index after which proposals are not written because the disk is full, or _UNLIMITED.
         self.room_index = _UNLIMITED
         # Whether the write in progress, or the one before it, has taken longer than a tick.
         self.disk_is_slow = False
@@ -99,7 +99,7 @@ class Log:
 
     @property
     def last_id(self) -> EntryID:
-        """The last entry, or `base` if there is none in memory."""
+        """The ID of the last entry, or `base` if there are no entries in memory."""
         return EntryID(self.last_index, self.last_term)
 
     @property
@@ -140,7 +140,7 @@ class Log:
 
     @property
     def writable_index(self) -> int:
-        """The last entry that is on disk or can be written now.
+        """The index of the last entry that is on disk or can be written now.
 
         Raft's internal entries are small, so space is reserved for them even on a full disk.
         """
@@ -153,7 +153,7 @@ class Log:
 
     @property
     def promised_index(self) -> int:
-        """The last entry that counts when voting; later ones are unacknowledged and uncommitted.
+        """The last index that counts when voting. Later entries are unacknowledged and uncommitted.
 
         This is the end of the log, except while the disk is full.
         """
@@ -161,7 +161,7 @@ class Log:
 
     @property
     def applicable_index(self) -> int:
-        """The last entry that can be applied.
+        """The index of the last entry that can be applied.
 
         A committed entry normally waits until it is on this server's disk too, but not while the
         disk is full or slow. Either way, a quorum already has the entry on disk.
@@ -171,7 +171,7 @@ class Log:
         return min(self.commit_index, self.stable_index)
 
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
-        """Return whether a log ending in this entry is at least as up to date (thesis 3.6.1).
+        """Return whether a candidate's log is at least as up to date as this log (thesis 3.6.1).
 
         Terms are compared first, because a longer log may end with entries that a later leader has
         overwritten. A committed entry is on a majority, so a candidate that lacks it cannot win.
@@ -296,9 +296,9 @@ class Log:
 
     def mark_stable(self, raft_index: int, term: int) -> None:
         """Record that the entries up to raft_index are durable."""
-        # A new leader may have replaced the entry during the write, so check its term. If the same
-        # entry has since been appended again, the term matches, but the disk may still hold the
-        # replacement. Such an entry is past `writing_index`, so it waits for its own write.
+        # Check the term, because a new leader may have replaced the entry during the write. If the
+        # original was then appended again, the term matches although the disk may still hold the
+        # replacement. The entry is then past `writing_index`, so it waits for its own write.
         if self.stable_index < raft_index <= self.writing_index:
             # A compacted entry was committed, so it is never replaced.
             if raft_index <= self.base.index or self.matches(raft_index, term):
@@ -354,7 +354,7 @@ class Log:
         assert kept == last - base, f"{kept} entries after {base}, last {last}"
         assert len(self._byte_ends) == kept + 1, f"{len(self._byte_ends)} sizes, {kept} entries"
 
-    # ----------------------------------------------------------------------------------- parts
+    # --------------------------------------------------------------------------------- helpers
 
     def _count_known(self, entries: Sequence[Entry]) -> int:
         """Return the length of the prefix of `entries` that the log already contains."""
@@ -381,7 +381,7 @@ class Log:
         end = last_index - self.base.index
         limit = self._byte_ends[start] + max_bytes if start < end else 0
         if start < end and self._byte_ends[end] > limit:
-            # `_byte_ends[0]` belongs to base, so entry p ends at `_byte_ends[p + 1]`.
+            # `_byte_ends[0]` belongs to `base`, so `_entries[i]` ends at `_byte_ends[i + 1]`.
             fitting = bisect_right(self._byte_ends, limit, start + 1, end + 1) - 1
             end = max(start + 1, fitting)
         return self._entries[start:end]

@@ -37,17 +37,17 @@ class Progress:
 
     Invariants:
       1. match_index < next_index, and match_index never decreases.
-      2. Only REPLICATE has messages in flight. They end after match_index and are sorted.
+      2. Messages are in flight only in REPLICATE. Their last indexes ascend and exceed match_index.
       3. pending_snapshot_index is set in SNAPSHOT, and 0 in the other states.
     """
 
-    # The next entry to send. In REPLICATE, it runs ahead of the acknowledgements.
+    # The index of the next entry to send. In REPLICATE, it runs ahead of the acknowledgements.
     next_index: int
     # Limits on the messages in flight. The last message may overshoot the byte limit, so that an
     # entry larger than the limit can still be sent.
     max_inflight_messages: int
     max_inflight_bytes: int
-    # The follower's log is durable and matches the leader's up to this index.
+    # The index up to which the follower's log is known to be durable and to match the leader's.
     match_index: int = 0
     state: ProgressState = ProgressState.PROBE
     # Whether the leader has heard from the follower within the last election timeout. A leader
@@ -58,7 +58,7 @@ class Progress:
     lacks_room: bool = False
     # Whether the follower's disk is stalled, as of its last heartbeat response.
     disk_stalled: bool = False
-    # The last entry that a follower with a slow disk has in memory. A restart can lose it.
+    # The last index that a follower with a slow disk has received but could lose in a restart.
     received_index: int = 0
     # How long entries take to reach the follower's disk.
     lag: Lag = field(default_factory=Lag)
@@ -69,7 +69,7 @@ class Progress:
     sent_commit: int = 0
     # Whether sending is paused, so that the follower receives only heartbeats.
     paused: bool = False
-    # The last index and the size of each unacknowledged message with entries.
+    # A (last index, size in bytes) pair for each unacknowledged Append that carries entries.
     _inflight: deque[tuple[int, int]] = field(default_factory=deque)
     _inflight_bytes: int = 0
 
@@ -83,7 +83,7 @@ class Progress:
 
     @property
     def catch_up_index(self) -> int:
-        """The last entry that the follower has, or is expected to have after its snapshot."""
+        """The last index that the follower has, or is expected to have after its snapshot."""
         return self.match_index if self.state is ProgressState.REPLICATE else self.next_index - 1
 
     def heard(self) -> None:
@@ -150,7 +150,7 @@ class Progress:
     def rejected(self, rejected_index: int, hint_next: int) -> bool:
         """Handle an AppendReject, and return False if it is stale.
 
-        hint_next is the entry after the last one that may match, according to the follower's hint
+        hint_next is the index after the last entry that may match, judging by the follower's hint
         and the leader's log. Each rejection decreases next_index, so the search terminates.
         """
         # Ignore a rejection of acknowledged entries: either it is stale, or the follower has lost

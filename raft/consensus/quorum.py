@@ -17,7 +17,7 @@ class VoteResult(Enum):
 
 
 def committed_index(voters: Sequence[int], match: Callable[[int], int]) -> int:
-    """Return the highest index that a majority of `voters` has reached; 0 without voters."""
+    """Return the highest index reached by a majority of `voters`, or 0 if there are no voters."""
     if not voters:
         return 0
     # Pick the lower median. For example, three of four voters have reached the second lowest index,

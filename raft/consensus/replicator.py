@@ -64,7 +64,8 @@ class Replicator:
     def _send_commit(self, server_id: int, progress: Progress) -> None:
         """Send the commit index to a follower that needs no entries.
 
-        This waits for the follower to acknowledge the entries, unless its disk is full or slow.
+        Unless the follower's disk is full or slow, nothing is sent until it has acknowledged all
+        the committed entries.
         """
         commit_index = self._state.log.commit_index
         if progress.sent_commit >= commit_index:
@@ -72,8 +73,8 @@ class Replicator:
         if commit_index <= progress.match_index:
             self._state.send(server_id, CommitTo(commit_index))
         elif progress.lacks_room or progress.received_index > progress.match_index:
-            # Unlike CommitTo, an Append makes the follower check that a restart has not lost the
-            # entries that it held in memory.
+            # Unlike CommitTo, an Append makes the follower check that it still has the entries it
+            # was holding in memory, which a restart would have lost.
             self._state.send(server_id, self._make_append(progress.next_index, with_entries=False))
         else:
             return

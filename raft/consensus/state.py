@@ -64,11 +64,11 @@ class State:
     # The newest durable snapshot. A leader sends it to followers that need compacted entries.
     snapshot: SnapshotMeta | None
     leader: int = 0  # the leader of `term`; 0 while unknown
-    # The leader's snapshot, from its arrival until the state machine has restored it.
+    # The snapshot received from the leader, kept here until the state machine has restored it.
     restoring: SnapshotMeta | None = None
     # A snapshot that the next `Write` must record in the log.
     unwritten_snapshot: SnapshotMeta | None = None
-    # The last entry dropped from memory before a snapshot covered it; see `Core.evict`.
+    # The last index dropped from memory before a snapshot covered it; see `Core.evict`.
     evicted_index: int = 0
     # Output for the next `Ready`.
     messages: list[Envelope] = field(default_factory=list)
@@ -83,7 +83,7 @@ class State:
     log_is_complete: bool = False
     # The number of `draw_retry` calls since this server last knew of a leader.
     retries: int = 0
-    # The leader that last asked this server to take over, and the term of that election.
+    # The leader that last asked this server to take over, and the term of the resulting election.
     transferred_by: int = 0
     transfer_term: int = 0
     # Whether the write in progress, or the one before it, has exceeded `lag.STALL_SECONDS`.
@@ -206,7 +206,7 @@ class State:
         if self.restoring is not None:
             return "it is restoring a snapshot"
         if self.log.commit_index > self.log.writable_index:
-            # This server could not win anyway: a majority has the entries that it cannot write.
+            # This server could not win anyway, because it cannot write entries that a majority has.
             return "its disk has no space for committed entries"
         # Committed configuration changes must be applied first, because counting votes against an
         # outdated configuration could elect a second leader.
@@ -295,7 +295,7 @@ def recover(
     clock: Callable[[], int],
     logger: logging.Logger,
 ) -> State:
-    """Build a server's initial state from what storage recovered from disk."""
+    """Build a server's initial state from the data recovered from disk."""
     snapshot, entries = recovered.snapshot, recovered.entries
     term, vote, commit_index = recovered.hard_state
     base = snapshot.id if snapshot else NO_ENTRY

@@ -54,7 +54,7 @@ _REPLAYED: Final = 8
 class Command:
     usage: str
     help: str
-    # Returns the output lines, or None if there is no output.
+    # Runs the command and returns its output lines, or None if there is no output.
     method: Callable[..., Iterable[str] | None]
 
 
@@ -114,7 +114,7 @@ class LabCluster:
     differs: bool = False
 
     def execute(self, line: str) -> list[str]:
-        """Run one command, and return its output lines. Raises LabError."""
+        """Run a command and return its output lines. Raises LabError if it is invalid or fails."""
         name, *words = line.split() or [""]
         if not name or name.startswith("#"):
             return []
@@ -297,7 +297,7 @@ class LabCluster:
     def _heal(self) -> None:
         self.parts = {}
 
-    # ----------------------------------------------------------------------------- disk, crash
+    # ----------------------------------------------------------------------- disks and crashes
 
     @_command("crash S", "stop S; it loses everything that is not on its disk")
     def _crash(self, server: str) -> None:
@@ -474,10 +474,10 @@ class LabCluster:
         return lines
 
     def _compare(self, server: LabServer, count: int) -> list[str]:
-        """Compare the entries that a server has just applied with those that others applied.
+        """Compare a server's newly applied entries with what the other servers have applied.
 
-        `count` is how many entries it had applied before. Only the first divergence is shown,
-        because all later states differ too.
+        `count` is how many entries the server had applied before. Only the first divergence is
+        shown, because all later states differ too.
         """
         if self.differs:
             return []

@@ -1,10 +1,10 @@
-"""Draws the roles and logs of a cluster as a table that fits into the terminal.
+"""Draws the roles and logs of a cluster as a table that fits in the terminal.
 
                      1    2     3
     1 leader    T2  [1]  [2]    2 a
     2 follower  T2  [1]  [2]
 
-Each column is an index of the log. An entry shows its term and its data:
+There is one column per log index. Each cell shows the term and data of an entry:
 
     [2 a]   committed, as far as this server knows
      2 a    on the disk
@@ -98,7 +98,7 @@ def _text(entry: Entry) -> str:
 
 
 def _visible(rows: tuple[dict[int, str], ...], width: int) -> dict[int, int]:
-    """Return the column widths by index for as many of the latest entries as fit, at least one."""
+    """Map log indexes to column widths for the latest entries that fit (always at least one)."""
     widths: dict[int, int] = {}
     for it in sorted({it for cells in rows for it in cells}, reverse=True):
         column = max(len(str(it)), *(len(cells.get(it, "")) for cells in rows))

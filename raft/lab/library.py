@@ -18,7 +18,7 @@ def names() -> list[str]:
 
 
 def read(name: str) -> str:
-    """Return the text of a built-in script or of the user's own file. Raises LabError."""
+    """Return the text of a built-in script or a file. Raises LabError if it cannot be read."""
     known = names()
     if name not in known:
         if Path(name).is_file():

@@ -50,7 +50,7 @@ def main(arguments: list[str]) -> int:
 
 
 def _execute(session: Session, line: str) -> bool:
-    """Run a line and print its output, and return whether it succeeded."""
+    """Run a line, print its output, and return whether it succeeded."""
     try:
         for text in session.execute(line):
             print(text, flush=True)

@@ -88,7 +88,7 @@ class Checks:
 
 
 class Invariants(Checks):
-    """Checks `raft.consensus.invariants`, and that entries are durable before they are applied."""
+    """Runs `raft.consensus.invariants` and checks that only durable entries are applied."""
 
     def __init__(self) -> None:
         self._moment: Moment | None = None
@@ -124,7 +124,7 @@ class LabServer:
         make_core: MakeCore = Core,
         checks: Checks | None = None,
     ) -> None:
-        """Start a server from `disk`. `fetch` stands in for the transfer of a snapshot's file."""
+        """Start a server from `disk`. `fetch` simulates downloading a snapshot file."""
         self.config = config
         self.disk = disk
         self.fetch = fetch
@@ -185,7 +185,7 @@ class LabServer:
         return self.step(Envelope(sender, self.id, own_term if term is None else term, message))
 
     def finish_write(self) -> list[Envelope]:
-        """Complete the write in flight, and send its messages."""
+        """Complete the pending write and send the messages that were waiting for it."""
         write, self.writing = self.writing, None
         assert write is not None, "no write is in flight"
         self.disk.write(write, self.fetch)

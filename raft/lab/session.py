@@ -1,4 +1,4 @@
-"""A lab session, which adds commands for scripts and rules to the cluster's own commands.
+"""A lab session: the cluster's commands, plus commands that run scripts and disable Raft rules.
 
 The prompt, the command line and the tests all use `Session.execute`.
 """
@@ -73,7 +73,7 @@ class Session:
         self.tools: Final[dict[str, Command]] = {tool.usage.split()[0]: tool for tool in tools}
 
     def execute(self, line: str) -> Iterator[str]:
-        """Run `;`-separated commands, and draw the result. Raises LabError."""
+        """Run `;`-separated commands and draw the result. Raises LabError if a command fails."""
         for part in line.split(";"):
             name, *words = part.split() or ["#"]
             if not {"-h", "--help"}.isdisjoint([name, *words]):

@@ -7,7 +7,7 @@ from functools import cache
 from typing import Final
 
 MAX_NUMBER: Final = 1_000_000_000
-# The limit for `tick` and `wait`. This many ticks take a few seconds to simulate.
+# The largest count that `tick` and `wait` accept. Simulating this many ticks takes a few seconds.
 MAX_TICKS: Final = 100_000
 
 
@@ -59,12 +59,12 @@ def read_id(text: str) -> int:
 
 
 def read_ids(text: str) -> tuple[int, ...]:
-    """Parse a comma-separated list such as `1,2,3`. Raises LabError."""
+    """Parse a list of server IDs such as `1,2,3`. Raises LabError if an ID is invalid."""
     return tuple(read_id(word) for word in text.split(",") if word)
 
 
 def read_pairs(words: Iterable[str], names: Collection[str]) -> dict[str, str]:
-    """Parse words such as `term=3` into a dictionary. Raises LabError."""
+    """Parse `name=value` words. Raises LabError if a word is malformed or its name is unknown."""
     values = {}
     for word in words:
         name, equals, value = word.partition("=")

@@ -1,6 +1,6 @@
-"""Adapts the reader's core to the interface that the lab expects of the real one.
+"""Adapts a core written by a reader of the tutorial to the interface of `raft.Core`.
 
-It also explains interface mistakes, such as a missing attribute or a result of the wrong type.
+The adapter also reports interface mistakes, such as a missing attribute or a wrong return type.
 """
 
 import logging
@@ -28,9 +28,9 @@ from raft.messages import (
 from raft.sim.describe import describe_entries
 from raft.types import CONFIG, NO_ENTRY, Configuration, Entry, EntryID, SnapshotMeta
 
-# A core that returns work this many times in a row without any input is assumed to be looping.
+# How many times in a row a core may return work without new input before it is considered stuck.
 _MAX_READY: Final = 100
-# How often a leader may repeat a rejected `Append`. Some repeats are legitimate, because the
+# How many times a leader may resend a rejected `Append`. Some resends are legitimate, because the
 # rejection may have been delayed.
 _MAX_REPEATS: Final = 5
 _ROLES: Final = ("follower", "candidate", "leader")
@@ -282,7 +282,7 @@ class Adapter:
             self._acknowledged[sender] = max(known, message.match_index)
 
     def _check_content(self, envelope: Envelope) -> None:
-        """Check that a message has all its fields, and that a `Vote` describes this log."""
+        """Check that a message has all its fields and that a `Vote` has the right last entry."""
         message = envelope.message
         if not _is_complete(message):
             raise Mistake(f"server {self.server_id} sends {message!r}, not a complete message")
@@ -338,10 +338,10 @@ class Adapter:
     transfer_leadership = _refuse("leadership transfers")
 
     def report_unreachable(self, _server_id: int) -> None:
-        """Do nothing, because the exercise does not cover this report."""
+        """Do nothing, because the exercise does not use reports of unreachable servers."""
 
     def report_snapshot(self, _server_id: int, *, delivered: bool) -> None:
-        """Do nothing, because the exercise does not cover this report."""
+        """Do nothing, because the exercise does not use snapshot delivery reports."""
 
     # ------------------------------------------------------------------------------- the driver
 

@@ -1,7 +1,7 @@
-"""Checks a cluster as a black box, from each server's state, messages and disk after every step.
+"""Checks a cluster as a black box by inspecting each server's state, messages and disk.
 
-The judge works out for itself which entries are committed, so it can report a violated rule at the
-step that violates it, rather than when two state machines eventually diverge.
+After every step, the judge works out for itself which entries are committed. It can therefore
+report a violation as it happens, rather than when two state machines eventually diverge.
 """
 
 from typing import NamedTuple
@@ -41,7 +41,7 @@ class Judge(Checks):
     """Checks all servers in a cluster, and raises Mistake if one violates a rule."""
 
     def __init__(self, *, checks_logs: bool = True, checks_disks: bool = True) -> None:
-        """Turn off `checks_logs` to judge only elections, or `checks_disks` to ignore disks."""
+        """Create a judge. Elections are always checked; the flags add log and disk checks."""
         self._checks_logs = checks_logs
         self._checks_disks = checks_disks
         self._seen: dict[int, Seen] = {}
@@ -53,8 +53,8 @@ class Judge(Checks):
         self._candidates: dict[tuple[int, int], tuple[int, int]] = {}
         # Every entry seen so far, with the term of its predecessor.
         self._entries: dict[EntryID, tuple[Entry, int]] = {}
-        # For each server and term, the index of the last entry of that term which the server
-        # received while it was still in that term. The entry may not be durable yet.
+        # Maps (server, term) to the index of the server's last entry that was both created and
+        # received in that term. The entry may not be durable yet.
         self._received: dict[tuple[int, int], int] = {}
         # Like `_received`, but only for durable entries, and keyed by term and then by server.
         self._accepted: dict[int, dict[int, int]] = {}
@@ -119,7 +119,7 @@ class Judge(Checks):
                     )
             case VoteResponse(granted=True):
                 self._vote(sender, term, envelope.recipient)
-                # Once a later term is on disk, the server can never vote in this one again.
+                # Once a later term is on disk, the server can never vote in `term` again.
                 is_safe = hard_state.term > term or hard_state[:2] == (term, envelope.recipient)
                 if self._checks_disks and not is_safe:
                     raise Mistake.of_bug(
@@ -279,7 +279,7 @@ class Judge(Checks):
             )
 
     def _accept(self, server: LabServer, after: Seen) -> None:
-        """Record the entries that a server has accepted, and any that this commits.
+        """Record the entries that a server has accepted, and any that are committed as a result.
 
         A server accepts an entry by receiving it during the entry's own term and storing it on
         disk. An entry is committed once a majority has accepted it.

@@ -30,7 +30,7 @@ SECTIONS: Final = {
 class Mistake(Exception):
     """The reader's core violated a rule or failed to run.
 
-    Two mistakes of the same `kind` have the same cause, so the shorter trace explains both.
+    When a trace is being shortened, mistakes of the same `kind` are assumed to have the same cause.
     """
 
     def __init__(self, text: str, *, rule: str = "", bug: str = "", kind: str = "") -> None:
@@ -41,7 +41,7 @@ class Mistake(Exception):
         self.kind = kind or rule or text.partition(" ")[0]
         # The commands that cleared the faults, if the mistake occurred while checking recovery.
         self.recovery: list[str] = []
-        # Whether the mistake is only that the reader has not implemented a method yet.
+        # Whether the cause is a method that the reader has not implemented yet.
         self.is_unwritten = False
 
     @classmethod

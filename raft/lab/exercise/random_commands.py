@@ -78,7 +78,7 @@ def _single_command(
     # A real driver only snapshots entries that are on disk, so skip servers with stalled disks.
     if step.has_snapshots and len(held) < len(running):
         choices += ["snapshot"] * 3
-    # Always allow `campaign` while there is no leader, or the run could make no progress.
+    # Always allow `campaign` while there is no leader; otherwise the run could stall.
     choices = [it for it in choices if it not in omitted] + ["campaign"] * (not leaders)
     match rng.choice(choices):
         case "deliver" | "drop" as name:

@@ -31,7 +31,7 @@ _DONE: Final = (
 
 
 def load_core(name: str) -> Callable[..., Core]:
-    """Load the `Core` class from a file. Raises LabError."""
+    """Load the `Core` class from a file. Raises LabError if the class cannot be imported."""
     path = Path(name)
     if not path.is_file():
         raise LabError(f"no file {name!r}; `new {name}` creates a skeleton")
@@ -129,7 +129,7 @@ def _explain(mistake: Mistake, step: Step, paper: Paper) -> Iterator[str]:
 
 
 def _trace(name: str, commands: list[str], cluster: LabCluster, paper: Paper) -> Iterator[str]:
-    """Show the commands that lead to the mistake, with all messages."""
+    """Replay the commands that lead to the mistake, showing every message."""
     if not commands:
         return
     yield ""

@@ -21,7 +21,7 @@ _MAX_SERVERS: Final = 5
 # How many ticks a fault-free cluster gets to elect a leader, and to apply a proposal.
 _ELECTION_TICKS: Final = 400
 _COMMIT_TICKS: Final = 60
-# Only one in this many runs checks recovery, which takes longer than the run itself.
+# The number of runs per recovery check. Most runs skip the check, as it takes longer than a run.
 _RUNS_TO_RECOVERY: Final = 4
 
 MakeCluster = Callable[[], LabCluster]
@@ -109,9 +109,10 @@ def _remove(step: Step, make_cluster: MakeCluster, commands: list[str], mistake:
 
 
 def settle(step: Step, cluster: LabCluster) -> None:
-    """Clear all faults, and require a leader and a committed proposal. Raises Mistake.
+    """Clear all faults, and check that the cluster elects a leader and applies a proposal.
 
-    If a majority is running, it must pass this check before the crashed servers are restarted.
+    Raises Mistake if the check fails. If a majority is running, it must also pass the check before
+    the crashed servers are restarted.
     """
     commands: list[str] = []
 

@@ -57,6 +57,6 @@ class DiskDurations:
 
     @property
     def write_seconds(self) -> float:
-        """The median latency of the last five writes, which ignores outliers but tracks trends."""
+        """The median latency of the last five writes. Using the median filters out spikes."""
         longest = sorted(self._latest_writes.copy(), reverse=True)
         return longest[_LATEST_WRITES // 2] if len(longest) > _LATEST_WRITES // 2 else 0.0

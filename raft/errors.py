@@ -116,7 +116,7 @@ class DirectoryLost(RaftError):
 
 
 class DirectoryOutdated(RaftError):
-    """The directory is unusable: an earlier run found that it lacks acknowledged entries."""
+    """An earlier run found acknowledged entries missing from this directory, so it is unusable."""
 
 
 class PeerRejected(RaftError):

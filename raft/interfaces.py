@@ -26,10 +26,10 @@ class Write:
     hard_state: HardState
     # Consecutive entries, which replace any existing entries at or after the first one's index.
     entries: list[Entry]
-    # If set, the log is discarded and continues from this snapshot, whose file is already durable.
+    # If set, the log is discarded and restarted from this snapshot, whose file is already durable.
     snapshot: SnapshotMeta | None
-    # Votes and acknowledgements. Those addressed to the server itself go back to `Core.step`,
-    # because a leader counts its own disk like any other (thesis 10.2.1).
+    # Votes and acknowledgements. Messages that this server addresses to itself go to `Core.step`,
+    # which is how a leader counts its own write towards the quorum (thesis 10.2.1).
     messages: list[Envelope]
 
 
@@ -83,7 +83,7 @@ class Recovered:
 
 
 class Storage(Protocol):
-    """The interface to the disk. Callbacks are never invoked before the method has returned."""
+    """The interface to the disk. A method always returns before its callbacks are invoked."""
 
     def write(self, write: Write, done: Callable[[], None]) -> None:
         """Make `write` durable, then call `done`.
@@ -105,7 +105,7 @@ class Storage(Protocol):
         """
 
     def read_snapshot(self, meta: SnapshotMeta) -> Iterator[bytes]:
-        """Return the chunks of a durable snapshot. Raises CorruptRecord."""
+        """Return a durable snapshot's chunks. Raises CorruptRecord if the file is corrupt."""
 
 
 class Transport(Protocol):
@@ -128,8 +128,8 @@ class StateMachine(Protocol):
     def apply(self, entries: list[Entry]) -> int | None:
         """Apply committed NORMAL and NOOP entries in order.
 
-        To avoid blocking for too long, this may stop after at least one entry and return the number
-        applied. The remaining entries are passed again after other work has run.
+        To avoid blocking for too long, this may stop early and return how many entries it applied
+        (at least one). The remaining entries are passed again after other work has run.
         """
 
     def apply_config(self, entry: Entry, change: ConfigChange) -> bool:

@@ -2,18 +2,18 @@
 
 All functions are pure, so every server computes the same configuration from the same log.
 
-- **One server** changes in one step, because every majority before the change overlaps every
+- **A change to one server** takes one step, because every majority before the change overlaps every
   majority after it.
-- **Several servers** change in two steps. First comes a joint configuration, in which a decision
-  needs majorities of both the old and the new voters. Then an empty change leaves it (thesis 4.3).
-- **The first change** of a new cluster adds all servers in one step, because there are no old
-  voters.
+- **A change to several servers** takes two steps (thesis 4.3). The cluster enters a joint
+  configuration, in which a decision needs majorities of both the old and the new voters, and then
+  leaves that configuration with an empty change.
+- **The first change** in a new cluster adds all servers in one step, as there are no old voters.
 
 Invariants of a `Configuration`, which `check` asserts:
-  1. Every tuple is sorted, without duplicates, and its IDs are in 1..2^64-1.
-  2. It has voters, or it is completely empty.
-  3. No learner is a voter, neither an old nor a new one.
-  4. A future learner is an old voter and not a new one.
+  1. Every tuple is sorted and free of duplicates, and its IDs are in 1..2^64-1.
+  2. The configuration either has voters or is completely empty.
+  3. No learner is also an old or new voter.
+  4. Every server in `learners_next` is an old voter but not a new one.
 """
 
 from typing import Final, NamedTuple
@@ -70,7 +70,7 @@ def decode_change(data: bytes) -> ConfigChange:
 
 
 def apply_change(configuration: Configuration, change: ConfigChange) -> Configuration:
-    """Return the configuration after `change`. Raises ImpossibleChange."""
+    """Return the configuration after `change`. Raises ImpossibleChange if the change is invalid."""
     is_joint = bool(configuration.voters_outgoing)
     if not change.changes:
         if not is_joint:

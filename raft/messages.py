@@ -32,7 +32,7 @@ class PreVote:
     is not more up to date than the sender's.
     """
 
-    last_index: int  # >= 0; the last entry of the sender's log
+    last_index: int  # >= 0; the index of the sender's last entry
     last_term: int  # >= 0
 
 
@@ -47,14 +47,14 @@ class PreVoteResponse:
 
     granted: bool
     commit_index: int = 0  # >= 0
-    commit_term: int = 0  # >= 0; 0 only together with commit_index 0
+    commit_term: int = 0  # >= 0; 0 only if commit_index is 0
 
 
 @dataclass(slots=True)
 class Vote:
     """Asks for the recipient's vote in the envelope's term (thesis 3.4, RequestVote)."""
 
-    last_index: int  # >= 0; the last entry of the candidate's log
+    last_index: int  # >= 0; the index of the candidate's last entry
     last_term: int  # >= 0
     # True if the leader asked the sender to take over (thesis 3.10), in which case the recipient
     # may vote even if it has recently heard from the leader (thesis 4.2.3).
@@ -77,7 +77,7 @@ class VoteResponse:
 
     granted: bool
     commit_index: int = 0  # >= 0; 0 if the sender knows of no committed entry
-    commit_term: int = 0  # >= 0; 0 only together with commit_index 0
+    commit_term: int = 0  # >= 0; 0 only if commit_index is 0
 
 
 @dataclass(slots=True)
@@ -96,9 +96,9 @@ class Append:
     with `AppendResponse` or `AppendReject`.
     """
 
-    prev_index: int  # >= 0; the entry before the first of `entries`; 0 at the start of the log
-    prev_term: int  # >= 0; 0 only together with prev_index 0
-    commit: int  # >= 0; the leader's commit index, which may be higher than the last of `entries`
+    prev_index: int  # >= 0; the index just before `entries`, or 0 at the start of the log
+    prev_term: int  # >= 0; 0 only if prev_index is 0
+    commit: int  # >= 0; the leader's commit index, which may be past the end of `entries`
     entries: list[Entry]  # consecutive; the first has the index prev_index + 1
 
 
@@ -112,7 +112,7 @@ DISK_FULL: Final = 0
 class AppendResponse:
     """Confirms that the follower's log is durable and matches the leader's up to `match_index`."""
 
-    match_index: int  # >= 0; or DISK_FULL
+    match_index: int  # >= 0; see DISK_FULL for the meaning of 0
 
 
 @dataclass(slots=True)
@@ -137,12 +137,12 @@ class AppendReject:
 
     rejected_index: int  # the prev_index of the rejected `Append`
     hint_index: int  # >= 0 and <= rejected_index
-    hint_term: int  # >= 0; 0 only together with hint_index 0
+    hint_term: int  # >= 0; 0 only if hint_index is 0
 
 
-# A follower sends this while a large message is holding up heartbeats. Every log contains entry 0,
-# so leaders of every release ignore the rejection and only note that the follower is alive. A
-# `HeartbeatResponse` would make the leader resend the large message.
+# A follower sends this while a large message is holding up heartbeats. Rejecting entry 0, which
+# every log contains, is harmless: the leader, whatever its version, only notes that the follower is
+# alive. A `HeartbeatResponse` would make the leader resend the large message.
 STILL_RECEIVING: Final = AppendReject(0, 0, 0)
 
 
@@ -226,7 +226,7 @@ class ReadIndexResponse:
     read_index: int  # >= 1
 
 
-# --------------------------------------------------------------------------------- the servers
+# ---------------------------------------------------------------------------- connection setup
 
 
 @dataclass(slots=True)
@@ -266,6 +266,6 @@ class Envelope:
     """A message with its sender, recipient and term."""
 
     sender: int  # >= 1
-    recipient: int  # >= 1; the sender itself for its own votes and acknowledgements
+    recipient: int  # >= 1; equal to `sender` for a server's own votes and acknowledgements
     term: int  # >= 1; the sender's term, except in `PreVote` and a granted `PreVoteResponse`
     message: Message

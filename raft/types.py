@@ -27,14 +27,14 @@ class EntryID(NamedTuple):
 
     # This field shadows the `tuple.index` method, which no caller needs.
     index: int  # type: ignore[assignment]  # >= 0; 0 is the position before the first entry
-    term: int  # >= 0; 0 only together with index 0
+    term: int  # >= 0; 0 only if index is 0
 
     def __str__(self) -> str:
         return f"{self.index}@{self.term}"
 
 
-# Unlike the other values, this is not a tuple: the garbage collector would otherwise have to
-# traverse every entry of a log that may hold 100,000.
+# Unlike the other values, `Entry` is not a tuple. If it were, the garbage collector would have to
+# traverse every entry in the log, and there may be 100,000 of them.
 @mypyc_attr(acyclic=True)
 @dataclass(slots=True, init=False)
 class Entry:
@@ -44,7 +44,7 @@ class Entry:
     term: int  # >= 1; the term of the leader that created the entry
     kind: int  # NOOP, NORMAL or CONFIG
     data: bytes
-    time: int  # >= 0; the cluster time when it was appended, see `raft.consensus.cluster_time`
+    time: int  # >= 0; the cluster time when it was appended (see `raft.consensus.cluster_time`)
 
     # Written by hand, because mypyc does not compile the `__init__` that `dataclass` generates.
     def __init__(self, index: int, term: int, kind: int, data: bytes, time: int = 0) -> None:
@@ -58,7 +58,7 @@ class Entry:
 class HardState(NamedTuple):
     """The state, other than the log, that must survive a crash (thesis figure 3.1)."""
 
-    term: int  # the latest term that the server has seen; 0 before the first
+    term: int  # the latest term that the server has seen; initially 0
     vote: int  # the server that this one voted for in `term`, or 0
     commit: int  # the highest index known to be committed; may be out of date after a crash
 
@@ -102,7 +102,7 @@ class SnapshotMeta(NamedTuple):
 
     @property
     def id(self) -> EntryID:
-        """The last entry that the snapshot covers."""
+        """The ID of the last entry that the snapshot covers."""
         return EntryID(self.index, self.term)
 
 

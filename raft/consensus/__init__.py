@@ -6,14 +6,14 @@ an argument. `raft.runtime.driver` connects it to a disk, a network and a state 
 
 Reading order:
 
-1. `follower.py`, `candidate.py` and `leader.py` handle the messages of their role.
-2. `elections.py` has the rules on terms and votes, and is the only place that changes the role.
-3. `core.py` decides what to write before which message, and when to apply an entry.
+1. `follower.py`, `candidate.py` and `leader.py` each handle the messages for one role.
+2. `elections.py` implements the term and voting rules, and is the only place where roles change.
+3. `core.py` decides what must be on disk before a message is sent, and when to apply an entry.
 4. `log.py`, `replicator.py`, `progress.py`, `quorum.py`, `lag.py`, `linearizable_reads.py` and
-   `leadership_transfer.py` are the parts that the roles use.
-5. `invariants.py` lists what is always true. The tests and the simulation check it after each step.
+   `leadership_transfer.py` are the building blocks that the roles use.
+5. `invariants.py` lists the invariants, which the tests and the simulation check after each step.
 
-docs/learn-raft.md explains the ideas first, with commands to try them.
+For an introduction to the concepts, with commands that you can try, see docs/learn-raft.md.
 
 "Thesis" means Ongaro, "Consensus: Bridging Theory and Practice", Stanford 2014.
 """

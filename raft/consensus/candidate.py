@@ -64,7 +64,7 @@ class Candidate:
     log_level: int = INFO
 
     def request_votes(self, *, transfer: bool) -> Transition | None:
-        """Ask all voters for their vote, including this server."""
+        """Request a vote from every voter, including this server."""
         state = self.state
         own, configuration, log = state.config.server_id, state.configuration, state.log
         last_index = log.promised_index
@@ -92,7 +92,7 @@ class Candidate:
         return Campaign(pre_vote=self.state.config.pre_vote)
 
     def step(self, envelope: Envelope) -> Transition | None:
-        """Handle a message of the current term, or a granted pre-vote."""
+        """Handle a message from the current term, or a granted pre-vote."""
         state = self.state
         match envelope.message:
             case VoteResponse(granted=granted):

@@ -32,9 +32,9 @@ class ClusterTime:
     def advance(self) -> int:
         """Add the time elapsed since the last call, and return the cluster time.
 
-        The leader calls this on every tick, so a longer gap means that its process was suspended.
-        Only part of such a gap counts. Otherwise, all keys with a TTL could expire at once, before
-        their clients, which may have been suspended too, could refresh them.
+        The leader calls this on every tick, so a long gap between calls means that the process was
+        suspended. At most `longest_step` of the gap counts. Otherwise, all keys with a TTL could
+        expire before their clients, which may have been suspended too, could refresh them.
         """
         moment = self._clock()
         step = min(max(moment - self._read_at, 0), self._longest_step)

@@ -50,9 +50,9 @@ class CoreConfig:
     # forces an election when it reconnects.
     pre_vote: bool = True
 
-    # A leader steps down if no quorum responds for election_ticks, and servers that are hearing
-    # from a leader ignore candidates (thesis 6.2, 4.2.3). Without this, clients can get stuck on a
-    # partitioned leader, and a removed server can force elections.
+    # If true, a leader steps down when no quorum responds for election_ticks, and servers that have
+    # recently heard from a leader ignore candidates (thesis 6.2, 4.2.3). Without this, clients can
+    # get stuck on a partitioned leader, and a removed server can force elections.
     check_quorum: bool = True
 
     # Probe an idle disk once per second with a write that stores nothing. Without this, a hung disk
@@ -65,7 +65,7 @@ class CoreConfig:
 
     @property
     def election_nanoseconds(self) -> int:
-        """The shortest election timeout."""
+        """The minimum election timeout, in nanoseconds."""
         return round(self.election_ticks * self.tick_seconds * 1e9)
 
     def __post_init__(self) -> None:

@@ -1,13 +1,13 @@
 """The core: one Raft server as a state machine, without I/O.
 
 The driver passes ticks, messages and proposals to the core. It then calls `ready()`, carries out
-the work that it returns, and reports completion with `written()` and `applied()`.
+the returned work, and reports completion with `written()` and `applied()`.
 
 `Elections` holds the server's current role, which handles the messages. This module decides what
 must be written before each message is sent, and when to apply an entry.
 
-`raft.codec` validates each message in isolation. The core logs and ignores messages that contradict
-its own state, since they come from other servers, but asserts that the driver calls it correctly.
+`raft.codec` validates each message in isolation. A message that contradicts the core's state is
+logged and ignored, because it is another server's fault. Misuse by the driver fails an assertion.
 """
 
 import logging
@@ -83,21 +83,21 @@ class Core:
         self._commit_lag = Lag()
         # A durable snapshot that the next `Ready` asks the state machine to restore.
         self._restore: SnapshotMeta | None = None
-        # The last entry applied to the state machine. It differs from the log's applied index only
-        # while a snapshot is being restored.
+        # The index of the last entry applied to the state machine. It differs from the log's
+        # applied index only while a snapshot is being restored.
         self.applied_index = self.log.applied_index
-        # The last entry that a `Ready` has passed to the state machine.
+        # The index of the last entry that a `Ready` has passed to the state machine.
         self._applying_index = self.applied_index
         # The index of the last applied configuration change.
         self._config_index = 0
-        # The size of the evicted entries that no snapshot contains.
+        # The total size of the evicted entries that are not yet covered by a snapshot.
         self._evicted_bytes = 0
 
     # -------------------------------------------------------------------------- read-only state
 
     @property
     def term(self) -> int:
-        """The latest term that this server has seen; 0 before the first."""
+        """The latest term that this server has seen; initially 0."""
         return self._state.term
 
     @property
@@ -107,7 +107,7 @@ class Core:
 
     @property
     def leader(self) -> int:
-        """The leader of this term; 0 while unknown."""
+        """The leader of the current term, or 0 if no leader is known."""
         return self._state.leader
 
     @property
@@ -128,7 +128,7 @@ class Core:
 
     @property
     def snapshot_index(self) -> int:
-        """The last entry of the newest durable snapshot; 0 without a snapshot."""
+        """The last index covered by the newest durable snapshot, or 0 if there is no snapshot."""
         snapshot = self._state.snapshot
         return snapshot.index if snapshot else 0
 
@@ -144,21 +144,21 @@ class Core:
 
     @property
     def disk_stalled(self) -> bool:
-        """Whether the disk hangs, or is so slow that requests which wait for it time out."""
+        """Whether the disk is hung, or so slow that requests time out waiting for it."""
         return self._state.disk_stalled
 
     @property
     def can_commit(self) -> bool:
         """Whether there is a leader, and a quorum is making its entries durable.
 
-        This is an observation for health checks, and lags a few seconds behind a failure.
+        This is meant for health checks, and may take a few seconds to reflect a failure.
         """
         state, role = self._state, self._elections.role
         if isinstance(role, Leader):
             return role.can_commit()
         if isinstance(role, Follower) and role.elapsed_ticks > role.timeout_ticks:
             return False  # The leader is gone, but this server cannot start an election.
-        # Leaders of earlier releases don't report a stall, so also watch for uncommitted entries.
+        # A leader running an older version doesn't report stalls, so also check the commit lag.
         is_overdue = self._commit_lag.ticks > state.config.ticks_in(OVERDUE_SECONDS)
         return state.leader != 0 and state.can_commit and not is_overdue
 
@@ -188,7 +188,7 @@ class Core:
         )
 
     def catch_up_indexes(self) -> dict[int, int]:
-        """Map each follower that is catching up from this leader's snapshot to its log index.
+        """Return the log index of each follower that is catching up from this leader's snapshot.
 
         A follower will need another snapshot if the log is compacted beyond that index.
         """
@@ -242,22 +242,25 @@ class Core:
         self._elections.step(envelope)
 
     def propose(self, data: bytes) -> None:
-        """Propose an entry. Raises ProposalDropped."""
+        """Propose an entry. Raises ProposalDropped if it is rejected immediately."""
         self._elections.role.propose(data)
 
     def propose_config(self, change: ConfigChange) -> None:
-        """Propose a configuration change. Raises ProposalDropped."""
+        """Propose a configuration change. Raises ProposalDropped if it is rejected immediately."""
         self._elections.role.propose_config(encode_change(change))
 
     def read_index(self, context: int) -> None:
-        """Request an index for linearizable reads. Raises ProposalDropped.
+        """Request an index for linearizable reads. Raises ProposalDropped if no leader is known.
 
-        A later `Ready` returns it as a `ReadState` with the same context. The request may be lost.
+        Unless the request is lost, a later `Ready` contains a `ReadState` with the same context.
         """
         self._elections.role.read_index(context)
 
     def transfer_leadership(self, transferee: int) -> None:
-        """Ask another voter to become leader. Raises NotLeader or ProposalDropped."""
+        """Ask `transferee` to become leader. Raises ProposalDropped if it is not a voter.
+
+        Raises NotLeader if this server is not the leader.
+        """
         if not isinstance(self._elections.role, Leader):
             raise NotLeader(self.leader)
         self._elections.role.transfer_leadership(transferee)
@@ -384,7 +387,7 @@ class Core:
         self._elections.lose_room()
 
     def applied(self, raft_index: int) -> None:
-        """Report that the state machine contains all entries up to this index."""
+        """Report that the state machine has applied all entries up to raft_index."""
         state = self._state
         restoring = state.restoring
         if restoring is not None:
@@ -421,14 +424,14 @@ class Core:
         return state.configuration
 
     def compact(self, raft_index: int) -> None:
-        """Remove the entries up to raft_index, which the newest durable snapshot contains."""
+        """Remove the entries up to raft_index. The newest durable snapshot must cover them."""
         assert raft_index <= self.snapshot_index, f"{raft_index} beyond {self._state.snapshot}"
         self.log.compact(raft_index)
 
     def forget(self, raft_index: int) -> None:
         """Discard applied entries that cannot be written to a full disk, to limit memory use.
 
-        A leader keeps them for its followers.
+        Does nothing on a leader, whose followers may still need the entries.
         """
         log = self.log
         is_leader = isinstance(self._elections.role, Leader)
@@ -470,7 +473,7 @@ class Core:
         return role.has_follower_before(base_index)
 
     def make_snapshot_meta(self) -> SnapshotMeta:
-        """Return the metadata for a snapshot of the current state machine."""
+        """Return the metadata for a snapshot of the state machine as it is now."""
         raft_index, log = self.applied_index, self.log
         return SnapshotMeta(
             raft_index, log.term(raft_index), self.configuration, log.time(raft_index)
@@ -494,7 +497,7 @@ class Core:
             self._state.unwritten_snapshot = snapshot
             self.log.skip_to(snapshot.index)
 
-    # --------------------------------------------------------------------------- parts of ready
+    # ------------------------------------------------------------------------ helpers for ready
 
     def _needs_write(self) -> bool:
         """Return whether there is anything to write.
@@ -507,8 +510,8 @@ class Core:
             or state.term != hard_state.term
             or state.vote != hard_state.vote
             or state.unwritten_snapshot is not None
-            # The commit of a configuration change must be written, though. Otherwise, a restarted
-            # server would request votes from removed servers, which may no longer be running.
+            # The commit index must be written if it has passed a configuration change. Otherwise, a
+            # restarted server would request votes from removed servers, which may have shut down.
             or min(self._config_index, log.writing_index) > hard_state.commit
         )
 
@@ -521,7 +524,7 @@ class Core:
         entries = log.unwritten()
         log.mark_writing()
         if entries and isinstance(self._elections.role, Leader):
-            # The leader counts its own disk like those of its followers (thesis 10.2.1).
+            # The leader acknowledges its own write, just as a follower does (thesis 10.2.1).
             state.send_after_write(self.server_id, AppendResponse(log.writing_index))
         # Cap the commit index, so that it is not past the end of the log after a restart.
         hard_state = HardState(state.term, state.vote, min(log.commit_index, log.writing_index))

@@ -81,7 +81,7 @@ class Elections:
 
     def step(self, envelope: Envelope) -> None:
         state, message = self._state, envelope.message
-        # Rejected proposals and commit indexes are valid regardless of the message's term.
+        # Proposal rejections and reported commit indexes are valid whatever the message's term.
         if isinstance(message, ProposeReject):
             state.rejected += [
                 Rejected(kind, data, message.reason) for kind, data in message.proposals
@@ -120,8 +120,8 @@ class Elections:
     def _match_term(self, envelope: Envelope) -> bool:
         """Apply the term rules, and return whether the message should be handled.
 
-        A term has at most one leader. A higher term therefore proves that a newer election has
-        begun, and a lower term means that the sender is unaware of that election (thesis 3.3).
+        Each term begins with an election, so a higher term proves that a newer election has begun,
+        and a lower term means that the sender is out of date (thesis 3.3).
         """
         if envelope.term < self._state.term:
             self._answer_lower_term(envelope)
@@ -215,8 +215,8 @@ class Elections:
     def _hears_leader(self) -> bool:
         """Return whether this server has heard from a leader recently.
 
-        While it has, it rejects other candidates, so that a removed or partitioned server cannot
-        depose a healthy leader (thesis 4.2.3, 6.2).
+        If so, the server rejects candidates, so that a removed or partitioned server cannot depose
+        a healthy leader (thesis 4.2.3, 6.2).
         """
         config = self._state.config
         # Without check_quorum, a disconnected leader never steps down, so its followers must be

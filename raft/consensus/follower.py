@@ -43,7 +43,7 @@ from raft.messages import (
 )
 from raft.types import CONFIG, NORMAL
 
-# The delay between the campaigns of successive followers once the leader is reported lost.
+# When the leader is reported lost, followers start their campaigns this many ticks apart.
 LOST_LEADER_TICKS: Final = 2
 
 
@@ -79,7 +79,7 @@ class Follower:
         others = [voter for voter in voters if voter != state.expected_leader]
         own = state.config.server_id
         rank = others.index(own) if own in others else len(others)
-        # Treat the leader as silent from now on, so that this server grants votes.
+        # Act as if the leader had already timed out, so that this server grants votes.
         self.elapsed_ticks = max(self.elapsed_ticks, state.config.election_ticks)
         self.timeout_ticks = self.elapsed_ticks + 1 + rank * LOST_LEADER_TICKS
 
@@ -102,7 +102,7 @@ class Follower:
                 state.send(state.leader, Received(self.received_index))
 
     def step(self, envelope: Envelope) -> Transition | None:
-        """Handle a message of the current term."""
+        """Handle a message from the current term."""
         match envelope.message:
             case (Append() | CommitTo() | Heartbeat() | InstallSnapshot()) as message:
                 return self._step_leader_message(envelope.sender, message)
@@ -125,19 +125,19 @@ class Follower:
         return None
 
     def propose(self, data: bytes) -> None:
-        """Forward a proposal to the leader. Raises ProposalDropped."""
+        """Forward a proposal to the leader. Raises ProposalDropped if no leader is known."""
         if self.state.leader == 0:
             raise ProposalDropped(NO_LEADER)
         self.state.unsent_proposals.append((NORMAL, data))
 
     def propose_config(self, data: bytes) -> None:
-        """Forward a configuration change to the leader. Raises ProposalDropped."""
+        """Forward a configuration change. Raises ProposalDropped if no leader is known."""
         if self.state.leader == 0:
             raise ProposalDropped(NO_LEADER)
         self.state.unsent_proposals.append((CONFIG, data))
 
     def read_index(self, context: int) -> None:
-        """Request a read index from the leader. Raises ProposalDropped."""
+        """Request a read index from the leader. Raises ProposalDropped if no leader is known."""
         if self.state.leader == 0:
             raise ProposalDropped(NO_LEADER)
         self.state.send(self.state.leader, ReadIndex(context))
@@ -181,7 +181,7 @@ class Follower:
         prev_index, prev_term, entries = message.prev_index, message.prev_term, message.entries
         last_new_index = prev_index + len(entries)
         if prev_index < log.commit_index:
-            # Committed entries match in both logs (thesis 3.6.3), and may already be compacted.
+            # Skip committed entries, which always match (thesis 3.6.3) and may have been compacted.
             entries = entries[log.commit_index - prev_index :]
             last_new_index = max(last_new_index, log.commit_index)
         elif not log.matches(prev_index, prev_term):

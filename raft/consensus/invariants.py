@@ -1,29 +1,29 @@
 """The invariants of a core. The tests and the simulation call `check` after every input.
 
 At every moment:
-  1. The log, the configuration, the progress of the followers and the pending reads satisfy their
-     own invariants.
+  1. The log, the configuration, the followers' progress and the pending reads satisfy their own
+     invariants.
   2. No entry has a higher term than the server. The term on disk is not higher than the one in
-     memory. Times never decrease from one entry to the next.
-  3. A follower is not the leader. A candidate is a voter without a leader, and its election is
-     still undecided.
-  4. A leader has voted for itself. It is a voter or is leaving. Its last entry has its own term.
-  5. A leader tracks exactly the servers of the configuration. No server has acknowledged entries
+     memory. Timestamps never decrease from one entry to the next.
+  3. A follower does not consider itself the leader. A candidate is a voter, knows of no leader, and
+     has not yet won or lost its election.
+  4. A leader has voted for itself, and is either a voter or marked as `leaving`. Its last entry is
+     from its own term.
+  5. A leader tracks exactly the servers in the configuration. No server has acknowledged entries
      that the leader does not have, and the leader has acknowledged only what is on its disk.
-  6. A leader knows the size of the uncommitted entries. It transfers leadership only to another
-     voter. It defers reads only until an entry of its term is committed.
+  6. A leader's count of uncommitted bytes is accurate. It transfers leadership only to another
+     voter, and defers reads only until an entry from its term is committed.
   7. Immediate messages are addressed to other servers. Messages waiting for a write belong to
      the current term.
-  8. A snapshot covers all compacted entries, except evicted ones, which are durable, and except
-     while the disk is full. Only committed entries are applied, and none while a snapshot is being
-     restored.
+  8. Unless the disk is full, every compacted entry is either covered by a snapshot, or evicted and
+     durable. Only committed entries are applied, and none while a snapshot is being restored.
 
 From one moment to the next, with one input between them:
   9. The term, the commit, applied and base indexes, and the snapshot index never decrease.
  10. In one term, a server has at most one vote and one leader (thesis 3.4, Election Safety).
  11. Committed entries never change (thesis 3.6.3). A leader only appends to its log (thesis 3.5),
      and the acknowledgements that it has received stay valid.
- 12. Roles change as `_NEXT_ROLES` allows. Only a candidate starts a new term.
+ 12. Roles change only as `_NEXT_ROLES` allows. Only a candidate starts a new term.
  13. Voters change one at a time, or through a joint configuration (thesis 4.1, 4.3).
 """
 
@@ -70,7 +70,7 @@ class Moment(NamedTuple):
     last_entry: Entry | None
     commit_index: int
     commit_term: int
-    applied_index: int  # according to the log
+    applied_index: int  # the log's applied index
     restored_index: int  # the core's applied index
     applying_index: int
     stable_index: int

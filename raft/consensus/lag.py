@@ -1,14 +1,14 @@
 """Measures how long disk writes and log entries have been waiting.
 
-Heartbeats bypass the disk, so they cannot show whether a server still stores entries. These
-measurements are only used for monitoring and for choosing the next leader. Safety never depends on
-them.
+Heartbeats bypass the disk, so they cannot show whether a server is still able to write entries.
+These measurements are only used for monitoring and for choosing the next leader. Safety never
+depends on them.
 """
 
 from typing import Final
 
-# A disk is stalled if one write takes longer than this. An entry waits for two writes, the one in
-# progress and then its own, so a slower disk makes requests time out.
+# A disk is considered stalled if one write takes longer than this. At that latency, requests start
+# to time out, because each entry waits for two writes: the one in progress, and then its own.
 STALL_SECONDS: Final = 3.0
 # An entry is overdue if it takes longer than this to become durable or committed. The limit allows
 # for two slow writes.

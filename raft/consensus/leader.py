@@ -108,10 +108,10 @@ class Leader:
             for server_id in state.configuration.servers
         }
         self.noop_index = log.last_index + 1
-        # The entry that must be applied before another configuration change is accepted: the last
-        # change, or initially the no-op, which follows all changes by earlier leaders. Without
-        # waiting for the no-op, two leaders could commit different changes with quorums that do not
-        # overlap (thesis 4.1, as corrected on the raft-dev mailing list in 2015).
+        # The index that must be applied before another configuration change is accepted. This is
+        # the last change or, initially, the no-op, which follows all changes by earlier leaders.
+        # Without waiting for the no-op, two leaders could commit different changes with quorums
+        # that do not overlap (thesis 4.1, as corrected on the raft-dev mailing list in 2015).
         self.pending_config_index = self.noop_index
         self._time = ClusterTime(log.last_time, state.clock, state.config.election_nanoseconds)
         self._append_entry(NOOP, b"")
@@ -123,8 +123,8 @@ class Leader:
         self._ticks = 0
         # Whether `flush` may have anything to send.
         self.needs_flush = True
-        # Followers that responded to a heartbeat but are missing entries. They are sent an Append
-        # even if there is nothing new, so that they reject it if earlier messages were lost.
+        # Followers that responded to a heartbeat but are missing entries. Each is sent an Append
+        # even if there is nothing new, because a rejection reveals that earlier messages were lost.
         self._append_due: set[int] = set()
         # Whether any follower's disk may be full.
         self._lacks_room = False
@@ -160,7 +160,7 @@ class Leader:
         return None
 
     def step(self, envelope: Envelope) -> Transition | None:
-        """Handle a message of the current term."""
+        """Handle a message from the current term."""
         sender = envelope.sender
         match envelope.message:
             case AppendResponse(match_index=match_index):
@@ -201,7 +201,7 @@ class Leader:
         self._append(NORMAL, data)
 
     def propose_config(self, data: bytes) -> None:
-        """Append an encoded configuration change. Raises ProposalDropped."""
+        """Append an encoded configuration change, or raise ProposalDropped if it is not allowed."""
         state = self.state
         applied_index = state.log.applied_index
         if applied_index < self.noop_index:
@@ -222,9 +222,9 @@ class Leader:
         self._add_read(self.state.config.server_id, context)
 
     def transfer_leadership(self, transferee: int) -> None:
-        """Transfer leadership to `transferee`. Raises ProposalDropped.
+        """Transfer leadership to `transferee`. Raises ProposalDropped if it is not a voter.
 
-        This is faster than an election after a timeout, for example before a restart (thesis 3.10).
+        This avoids waiting for an election timeout, such as when the leader restarts (thesis 3.10).
         """
         if self.leadership_transfer.begin(transferee, self._ticks):
             self.leadership_transfer.matched(transferee, self.progress[transferee].match_index)
@@ -333,13 +333,13 @@ class Leader:
         }
 
     def flush(self) -> None:
-        """Send new entries, the commit index and heartbeats for reads to all followers."""
+        """Send followers any new entries, the commit index, and heartbeats to confirm reads."""
         if not self.needs_flush:
             return
         self.needs_flush = False
         if self.reads.needs_heartbeat:
             self._send_heartbeats()
-            self._confirm_reads()  # a single server does not need to wait for responses
+            self._confirm_reads()  # a sole voter does not need to wait for responses
         own = self.state.config.server_id
         # Followers with the same next index share one Append object.
         shared: dict[int, Append] = {}
@@ -350,7 +350,7 @@ class Leader:
                 self._replicator.send_log(server_id, progress, shared, is_due=is_due)
         self._append_due.clear()
 
-    # -------------------------------------------------------------------------------- parts
+    # ------------------------------------------------------------------------------ helpers
 
     def _new_progress(self, next_index: int) -> Progress:
         config = self.state.config
@@ -416,7 +416,7 @@ class Leader:
             self.state.send(proposer, ProposeReject(reason, dropped))
 
     def _check(self, proposer: int, kind: int, data: bytes) -> None:
-        """Raise ProposalDropped if the state machines could not apply the proposal."""
+        """Raise ProposalDropped if the state machines would be unable to apply the proposal."""
         try:
             self.state.check_proposal(kind, data)
         except ValueError as error:
@@ -575,7 +575,7 @@ class Leader:
                 state.send(read.requester, ReadIndexResponse(read.context, read.read_index))
 
     def _is_presumed_up(self, server_id: int) -> bool:
-        """Return whether a server is this one, is active, or has not had time to respond yet."""
+        """Return whether a server is the leader, is active, or has not had time to respond yet."""
         config = self.state.config
         return (
             server_id == config.server_id
@@ -584,7 +584,7 @@ class Leader:
         )
 
     def _check_quorum(self) -> bool:
-        """Return whether a quorum has responded within the last election timeout."""
+        """Return False if `check_quorum` is on and no quorum responded for an election timeout."""
         state = self.state
         active = {server_id for server_id in self.progress if self._is_presumed_up(server_id)}
         return has_quorum(state.configuration, active) or not state.config.check_quorum

@@ -49,7 +49,7 @@ class Dict(Handle[S_co], Generic[V, S_co]):
     def compare_and_set(
         self, key: str, expected: V | None, value: V, *, timeout: float | None = None
     ) -> Call[bool]:
-        """Store a value only if the current value equals `expected`, and return True if stored.
+        """Set `key` to `value` if its current value is `expected`, and return whether it was set.
 
         As in `get`, None stands for a missing key.
         """
@@ -58,7 +58,7 @@ class Dict(Handle[S_co], Generic[V, S_co]):
 
     @operation
     def setdefault(self, key: str, default: V, *, timeout: float | None = None) -> Call[V]:
-        """Store `default` if the key is missing, and return the value of the key."""
+        """Store `default` if the key is missing, and return the key's value."""
         arguments = check_string(key, "key"), json.dumps(default)
         return self._change_and_decode("setdefault", *arguments, timeout=timeout)
 
@@ -72,7 +72,7 @@ class Dict(Handle[S_co], Generic[V, S_co]):
 
     @operation
     def pop(self, key: str, *, timeout: float | None = None) -> Call[V | None]:
-        """Remove a key, and return its value, or None if it is missing."""
+        """Remove a key and return its value, or return None if the key is missing."""
         return self._change_and_decode("pop", check_string(key, "key"), timeout=timeout)
 
     @operation
@@ -88,7 +88,7 @@ class Dict(Handle[S_co], Generic[V, S_co]):
 
     @operation
     def copy(self, *, timeout: float | None = None) -> Call[dict[str, V]]:
-        """Return all keys and values."""
+        """Return a copy of the contents as a plain `dict`."""
         return self._read(lambda it: {key: decode(text) for key, text in it.items()}, {}, timeout)
 
     async def _change_and_decode(self, action: str, *arguments: str, timeout: float | None) -> Any:
@@ -98,8 +98,8 @@ class Dict(Handle[S_co], Generic[V, S_co]):
 class Queue(Handle[S_co], Generic[V, S_co]):
     """A FIFO queue with items of type `V`.
 
-    Each item is delivered at most once, so it is lost if its worker crashes. See examples/jobs.py
-    for a queue that redelivers such jobs.
+    Each item is delivered at most once, so it is lost if the worker that took it crashes. See
+    examples/jobs.py for a queue that redelivers unfinished jobs.
     """
 
     _kind = "queue"
@@ -113,9 +113,9 @@ class Queue(Handle[S_co], Generic[V, S_co]):
     def take(self, *, block: bool = False, timeout: float | None = None) -> Call[V | None]:
         """Remove the first item and return it, or return None if the queue is empty.
 
-        With `block`, wait for an item instead, and raise TimedOut if none arrives within `timeout`.
-        If the call is cancelled after it has removed an item, the item rejoins the end of the
-        queue.
+        If `block` is true, wait for an item instead, and raise TimedOut if none arrives within
+        `timeout`. If the call is cancelled after removing an item, the item is put back at the end
+        of the queue.
         """
         return self._take(block, timeout)
 

@@ -66,13 +66,13 @@ class Handle(Generic[S_co]):
     _kind = ""
 
     if not TYPE_CHECKING:
-        # Let callers omit the server type, which `Generic.__class_getitem__` would require.
+        # Let callers omit the server type, which `Generic` would otherwise require.
         __class_getitem__ = classmethod(GenericAlias)
 
     def __init__(self, server: S_co, name: str) -> None:
         """Create a handle to the object called `name`. Handles with the same name share state.
 
-        The server's application must be an `Objects`.
+        The server's application must be an instance of `Objects`.
         """
         given: Server[Any] | BlockingServer[Any] = server
         self._server = given.server if isinstance(given, BlockingServer) else given
@@ -95,7 +95,7 @@ class Handle(Generic[S_co]):
     async def _change(
         self, action: str, *arguments: Any, timeout: float | None, name: str | None = None
     ) -> Any:
-        """Apply an action to this object (or to `name`) at most once, and return its result."""
+        """Apply an action at most once and return its result. `name` overrides the target."""
         target = self._name if name is None else name
         command = json.dumps([secrets.token_hex(8), action, target, *arguments]).encode()
         clock = asyncio.get_running_loop().time
@@ -118,7 +118,7 @@ class Handle(Generic[S_co]):
             await asyncio.sleep(_RETRY_PAUSE_SECONDS)
 
     async def _require_current_release(self, deadline: float) -> None:
-        """Wait until all servers are known to support `NEW_ACTIONS`. Raises ProposalDropped."""
+        """Wait until all servers support `NEW_ACTIONS`, or raise ProposalDropped at `deadline`."""
         clock = asyncio.get_running_loop().time
         while True:
             try:
@@ -133,7 +133,7 @@ class Handle(Generic[S_co]):
 
 
 class Operation(Protocol[P, T]):  # type: ignore[misc]  # T appears only in what __get__ returns.
-    """The type of a method that needs `await` only if its object has an asynchronous server."""
+    """A method that returns an awaitable on a `Server`, and blocks on a `BlockingServer`."""
 
     @overload
     def __get__(self, instance: Handle[Server[Any]], owner: Any) -> Callable[P, Call[T]]: ...

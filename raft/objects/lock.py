@@ -77,7 +77,7 @@ class Lock(Handle[S_co]):
     def acquire(self, timeout: float | None = None) -> Call[int]:
         """Wait for the lock, and return the fencing token.
 
-        Raises TimedOut after `timeout`, whether another owner holds the lock or there is no quorum.
+        Raises TimedOut if `timeout` elapses while the lock is taken or there is no quorum.
         """
         check_timeout(timeout)
         return self._acquire(timeout)
@@ -140,7 +140,7 @@ class Lock(Handle[S_co]):
                     break
 
     async def _find_offset(self, deadline: float | None) -> int:
-        """Return the offset that all owners since the last recovery add to their indexes."""
+        """Return the token offset for the latest recovery, recording it first if necessary."""
         recovery_index = self._server._find_run().state.recovery_index
         known_index, offset = self._last_recovery()
         if recovery_index > known_index:
@@ -157,7 +157,7 @@ class Lock(Handle[S_co]):
         return index, offset
 
     async def _hold(self, action: str, deadline: float | None) -> int:
-        """Acquire or renew the lock, and return its index, or 0 if another owner holds it."""
+        """Acquire or renew the lock. Return the index at which it was acquired, or 0 on failure."""
         now, timeout = self._clock(), self._time_left(deadline)
         index: int = await self._change(action, self._owner, self._seconds, timeout=timeout)
         self._until = now + self._seconds if index else -math.inf
@@ -192,7 +192,7 @@ class Lock(Handle[S_co]):
             )
 
     def _give_up(self) -> str:
-        """Reset the local lock state, and return the owner ID under which it was held."""
+        """Reset the local lock state, and return the previous owner ID."""
         owner, self._owner, self._until = self._owner, "", -math.inf
         return owner
 

@@ -16,12 +16,12 @@ NEW_ACTIONS: Final = frozenset({"compare_and_set", "setdefault", "update"})
 class Objects:
     """The state machine behind the built-in objects.
 
-    A command is JSON with a token, an action, an object name and arguments. Values are stored in
-    encoded form, so that a caller cannot mutate them on one server only.
+    A command is a JSON array containing a deduplication token, an action, an object name and any
+    arguments. Values are stored encoded, because a caller could otherwise mutate one server's copy.
     """
 
     def __init__(self) -> None:
-        # All objects by kind and name. "answer" maps recent tokens to their times and results.
+        # All objects by kind and name. The "answer" kind maps each recent token to (time, result).
         self.state: dict[str, dict[str, Any]] = {kind: {} for kind in _KINDS}
 
     def apply(self, command: bytes, context: Context) -> Any:
@@ -48,7 +48,7 @@ class Objects:
                 return None
             case "compare_and_set", [str(key), str(expected), str(value)]:
                 current = dicts.get(name, {}).get(key)
-                # The strings are compared too, because NaN does not equal itself.
+                # Compare the encoded values too, because a decoded NaN does not equal itself.
                 is_expected = current == expected or decode(current) == decode(expected)
                 if is_expected:
                     dicts.setdefault(name, {})[key] = value
@@ -82,7 +82,7 @@ class Objects:
                 raise ValueError(f"there is no action {action!r} with {arguments}")
 
     def state_digest(self) -> object:
-        """Return the dictionaries' sizes for the divergence check, since `set` has no result."""
+        """Return dictionary sizes, so the divergence check covers `set`, which has no result."""
         return [[name, len(entries)] for name, entries in self.state["dict"].items()]
 
     def capture(self) -> Iterator[bytes]:

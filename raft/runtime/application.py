@@ -18,9 +18,9 @@ from raft.types import Entry
 
 log = logging.getLogger(__name__)
 
-# The limit on a command's size. Each server holds several copies of a command in memory.
+# Commands are limited in size because each server holds several copies of a command in memory.
 MAX_COMMAND_BYTES: Final = 256 * 1024 * 1024
-# Prefixes a marker chunk, which says how many of the following chunks to join. A chunk that is
+# The prefix of a marker chunk, which says how many of the following chunks to join. A chunk that is
 # empty or too large for the snapshot file is stored as a marker followed by its pieces.
 _PARTS: Final = b"raft.Server:part"
 _SECOND: Final = 1_000_000_000
@@ -41,7 +41,8 @@ class Context(_Place):
     servers supported when the command entered the log.
     """
 
-    # `version` never decreases. It is not a tuple field, because programs unpack two values.
+    # `version` never decreases. It is not a tuple field, because that would break programs that
+    # unpack a context as `(index, seconds)`.
     version = 1
 
 
@@ -49,22 +50,22 @@ class Application(Protocol[R_co]):
     """Your state machine, which must be deterministic.
 
     It may define `check_command(command)`, which raises ValueError to reject a command.
-    `Server.propose` calls it first, and raises InvalidRequest with the same message.
+    `Server.propose` runs this check first, and raises InvalidRequest with the same message.
 
     The servers periodically compare what `capture` returns, and log an error if it differs. A
     server stops if the results of `apply`, or of an optional `state_digest()` method, differ too.
-
     The comparison decodes chunks of up to 16 MiB that contain JSON, pickle or msgpack, even inside
     gzip, zlib, bz2 or xz. It ignores whitespace and the order of items, but not which key or record
-    a value belongs to. Other chunks are compared as lines of fields, and never stop a server merely
-    because they have the same bytes in a different order.
+    a value belongs to. Other chunks are compared as lines of fields. If they merely contain the
+    same bytes in a different order, no server is stopped.
     """
 
     def apply(self, command: bytes) -> R_co:
         """Execute a command, and return the result for `Server.propose`.
 
-        An exception reaches the caller of `propose` as `CommandFailed`. Changes made before the
-        exception are not rolled back. If the command succeeds on the other servers, this one stops.
+        An exception reaches the caller of `propose` as `CommandFailed`, and partial changes are not
+        rolled back. If a command fails on this server but succeeds on the others, this server
+        stops.
         """
 
     def capture(self) -> Iterable[bytes]:
@@ -95,7 +96,7 @@ class Frozen:
     """A result of `Application.capture` whose chunks are unaffected by later commands.
 
     The server keeps applying commands while it reads the chunks, so serializing a large state does
-    not block them.
+    not delay writes.
     """
 
     def __init__(self, chunks: Iterable[bytes]) -> None:
@@ -115,7 +116,7 @@ class Runner(Generic[R_co]):
     """
 
     def __init__(self, application: Application[R_co] | ApplicationWithContext[R_co]) -> None:
-        """Raise InvalidRequest if a required method is missing or is `async`."""
+        """Wrap `application`. Raises InvalidRequest if a method is missing or is `async`."""
         # Typed as `Any`, because the signature of `apply` is only known at run time.
         self.application: Any = application
         self._check = getattr(application, "check_command", None)
@@ -136,7 +137,7 @@ class Runner(Generic[R_co]):
     def begin(self) -> None:
         """Claim the application for one server, and reset it if an earlier server used it.
 
-        Raises InvalidRequest if another server is using it, or if its initial state is unknown.
+        Raises InvalidRequest if the application is in use, or if its initial state is unknown.
         """
         use = _find_use(self.application)
         if use.is_running:
@@ -162,7 +163,11 @@ class Runner(Generic[R_co]):
         _find_use(self.application).is_running = False
 
     def check(self, command: bytes) -> bytes:
-        """Validate a command and return it as bytes. Raises TypeError or InvalidRequest."""
+        """Validate a command and return it as bytes.
+
+        Raises TypeError if it is not bytes-like, and InvalidRequest if it is too large or
+        `check_command` rejects it.
+        """
         if type(command) is not bytes:
             if not isinstance(command, bytes | bytearray | memoryview):
                 raise TypeError(f"a command must be bytes, not {type(command).__name__}")
@@ -244,7 +249,7 @@ def _wants_context(apply: Any) -> bool:
     try:
         parameters = inspect.signature(apply).parameters.values()
     except (TypeError, ValueError):
-        return False  # a C function without a signature
+        return False  # Some C functions have no signature.
     kinds = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
     positional = [it for it in parameters if it.kind in kinds]
     optional = [it for it in positional if it.default is not it.empty]
@@ -260,7 +265,7 @@ def _wants_context(apply: Any) -> bool:
 def _read(chunks: object) -> Iterator[bytes]:
     """Iterate over the result of `capture` as bytes.
 
-    Raises TypeError if the result is not iterable. The iterator raises CaptureFailed.
+    Raises TypeError if the result is not iterable. Errors during iteration become CaptureFailed.
     """
     if isinstance(chunks, bytes | bytearray | memoryview):
         chunks = (chunks,)

@@ -17,15 +17,15 @@ T = TypeVar("T")
 class BlockingServer(Generic[R]):
     """A thread-safe, blocking interface to a `Server`, which it runs in a background thread.
 
-    Use it as a context manager, which starts and stops it. All methods raise InvalidRequest in a
-    thread that is running an event loop, and Stopped in a process forked after the start.
+    Use it as a context manager to start and stop the server. Methods raise InvalidRequest if the
+    calling thread is running an event loop, and Stopped if the process was forked after `start`.
     """
 
     def __init__(self, server: Server[R]) -> None:
         """Take ownership of `server`, whose application is then called in the background thread."""
         self.server = server
         self._lock = threading.Lock()
-        # None while the server is not running
+        # The background thread, or None while the server is not running.
         self._thread: threading.Thread | None = None
         self._loop: asyncio.AbstractEventLoop | None = None
         # The ID of the process that started the server
@@ -141,8 +141,8 @@ class BlockingServer(Generic[R]):
     def read(self, function: Callable[[], T], *, timeout: float | None = None) -> T:
         """Perform a linearizable read: call `function` between two commands, and return its result.
 
-        The function must return a value or a copy, because later commands modify the state. Raises
-        the same errors as `Server.read_barrier`.
+        The function must return an immutable value or a copy, because later commands modify the
+        state. Raises the same errors as `Server.read_barrier`.
         """
 
         async def read() -> T:

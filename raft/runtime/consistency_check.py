@@ -4,13 +4,13 @@ If `apply` is nondeterministic, or the program was changed on only some servers,
 usually produce different results. Each server therefore keeps a digest of all results.
 
 1. A server proposes a question entry when it starts. The leader also proposes one every thousand
-   commands, or with the first command after ten seconds.
+   commands, and whenever a command is applied ten seconds or more after the last question.
 2. Every server proposes an answer entry, which contains its digest as of the question.
 3. If two answers differ, the servers immediately compare their whole states. Only that comparison
    is decisive, because a program may legitimately return server-specific results.
 
-`state_check` implements step 3. While the cluster contains a server of release 1.1, this module
-also runs that release's comparison, which stops a server that differs from the majority.
+`state_check` implements step 3. While any server in the cluster runs release 1.1, this module also
+performs that release's comparison, which stops a server that differs from the majority.
 """
 
 import asyncio
@@ -28,7 +28,7 @@ from raft.runtime.application import Runner
 from raft.runtime.state_digest import ByteSum
 from raft.types import Entry
 
-# The 16-byte key of this module's entries. Its last character is the version of the digests.
+# The 16-byte key that marks questions and answers. Its last character is the digest format version.
 CHECK_KEY: Final = b"raft.Server:sum1"
 _BLOCK_COMMANDS: Final = 1_000
 _QUESTIONS_KEPT: Final = 16
@@ -54,7 +54,7 @@ log = logging.getLogger(__name__)
 
 # A pair of checksums.
 # - For results, the first covers all commands, and is None after restoring an earlier release's
-#   snapshot. The second covers the commands since the cluster received its first version.
+#   snapshot. The second covers the commands since the log first recorded an application version.
 # - For a state, the first depends on the order of the bytes, and the second does not.
 Digests: TypeAlias = tuple[int | None, int]
 
@@ -75,7 +75,7 @@ class _Answer(NamedTuple):
 
 
 class ConsistencyCheck:
-    """This server's digests of its results, and the latest answers of all servers.
+    """Maintains this server's result digests, and compares the answers from all servers.
 
     Invariants:
       1. A server's answers depend only on its program, its log and its snapshot.
@@ -107,7 +107,7 @@ class ConsistencyCheck:
         self._on_block = on_block
         self._is_current = is_current
         self._ask_for_states = compare_states
-        # Result digests that differ never converge, so request a state comparison only once.
+        # Once result digests differ, they never converge, so request only one state comparison.
         self._has_asked_for_states = False
         self._pack = msgpack.Packer(default=lambda _: None, unicode_errors="surrogatepass").pack
         self._count = 0
@@ -125,7 +125,7 @@ class ConsistencyCheck:
         self._warnings: set[str] = set()
 
     def begin(self) -> None:
-        """Reset the second digest, because the cluster has received its first version."""
+        """Reset the second digest. Called when the log first records an application version."""
         self.digests = self.digests[0], 0
         self._on_block()
 
@@ -146,7 +146,7 @@ class ConsistencyCheck:
         self._propose(CHECK_KEY)
 
     def summarize(self) -> Digests:
-        """Return the digests of the results so far, and of the application's `state_digest`."""
+        """Return both result digests, mixing the application's `state_digest` into the second."""
         first, second = self.digests
         try:
             summary = self._application.state_digest()
@@ -157,7 +157,7 @@ class ConsistencyCheck:
         return first, crc32(self._encode(summary), second)
 
     def take(self, entry: Entry, voters: tuple[int, ...]) -> None:
-        """Handle a question or an answer. Raises StatesDiffer."""
+        """Handle a question or an answer. Raises StatesDiffer if this server has diverged."""
         data = entry.data[len(CHECK_KEY) :]
         if not data:
             self._answer(entry.index, is_state=False, digests=self.summarize())
@@ -253,7 +253,7 @@ class ConsistencyCheck:
 
 
 def digests_differ(digests: Iterable[Digests]) -> bool:
-    """Return whether any of the digests differ, ignoring unknown ones."""
+    """Return whether the pairs disagree in either position, ignoring digests that are None."""
     return any(len({*column} - {None}) > 1 for column in zip(*digests, strict=True))
 
 

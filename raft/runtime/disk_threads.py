@@ -41,7 +41,7 @@ log = logging.getLogger(__name__)
 
 OnFailure = Callable[[BaseException], None]
 Job = Callable[[], None]
-# Runs a step of the driver in the loop, and handles its errors.
+# A function that runs a driver step on the event loop and handles any errors.
 Enter = Callable[[Callable[[], None]], None]
 
 
@@ -100,7 +100,7 @@ class DiskThread:
 class ThreadedStorage:
     """Adapts a blocking `DiskStorage` to the callbacks of `raft.interfaces.Storage`."""
 
-    # Must be set before `start`. The driver is created later, because it needs this storage.
+    # Assigned after construction (but before `start`), because the driver depends on this storage.
     driver: Driver
 
     def __init__(
@@ -224,7 +224,7 @@ class ThreadedStorage:
             return
         self._is_refused = False
         self._room_known()
-        # Delay the report, because an immediate retry would probably fail too.
+        # Delay telling the driver, because an immediate retry would probably fail too.
         refused = partial(self.driver.write_refused, write)
         self._loop.call_later(ROOM_SECONDS, self._enter, refused)
 
@@ -260,8 +260,8 @@ class ThreadedStorage:
         started, encoding = time.perf_counter(), 0.0
         try:
             writer = await run(self._disk.begin_snapshot, meta)
-            # Encode the chunks on the event loop, because a thread would hold the GIL for a whole
-            # switch interval at a time.
+            # Encode the chunks on the event loop. A thread would stall the loop by holding the GIL
+            # for a whole switch interval at a time.
             while True:
                 asked = time.perf_counter()
                 chunk = next(chunks, None)

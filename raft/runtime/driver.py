@@ -1,4 +1,4 @@
-"""Carries out the consensus core's work, ordering disk, network and state machine steps safely.
+"""Performs the disk, network and state machine work that the core requests, in a safe order.
 
 The driver does no I/O itself, but calls the callback-based interfaces in `raft.interfaces`.
 `raft.runtime.node` runs it in an event loop, and the simulator runs it in virtual time.
@@ -7,10 +7,10 @@ For every `Ready` from the core:
 
 1. Messages that do not depend on the pending write are sent first, so followers write in parallel
    (thesis 10.2.1).
-2. The `Write` goes to the disk. Only one is in flight; later changes go into the next one.
+2. The `Write` goes to the disk. Only one is in flight at a time; later changes go into the next.
 3. Votes and acknowledgements are sent only once the write that they vouch for is durable.
-4. Committed entries are applied in order, once they are also durable on this server. If its disk is
-   full or slow, they are applied without waiting for it.
+4. Committed entries are applied in order, once they are also durable on this server. If the disk is
+   full or slow, they are applied without waiting for the write.
 5. A read is served once the entries that it must see have been applied (thesis 6.4).
 """
 
@@ -45,10 +45,10 @@ class Driver:
     """Connects one server's core to its disk, network and state machine.
 
     Invariants:
-      1. At most one `Write` is in flight, and at most one snapshot of this server's state.
+      1. At most one `Write` is in flight, and at most one local snapshot is being saved.
       2. The state machine has applied exactly the entries up to `core.applied_index`.
-      3. A read is served once the entries up to the index that the leader confirmed for it are
-         applied. Each request to the leader has a new context.
+      3. A read is served only once the log has been applied up to the read index that the leader
+         confirmed. Each request to the leader has a new context.
     """
 
     def __init__(
@@ -65,7 +65,7 @@ class Driver:
     ) -> None:
         """Create the driver.
 
-        `first_context` numbers the first read request. It must be random, so that responses to
+        `first_context` is the ID of the first read request. It must be random, so that responses to
         requests from before a restart are ignored.
         """
         assert first_context >= 1, f"contexts begin at 1, not {first_context}"
@@ -91,7 +91,7 @@ class Driver:
         self._asked_reads: dict[int, tuple[list[ReadDone], int]] = {}
         # Confirmed reads, each waiting for its read index to be applied.
         self._confirmed_reads: list[tuple[int, list[ReadDone]]] = []
-        # The snapshot of this server's state that is being written.
+        # The local snapshot that is being written, if any.
         self._saving: SnapshotMeta | None = None
         # Entries up to this index may be evicted from memory.
         self._compact_to = 0
@@ -132,7 +132,7 @@ class Driver:
         if self._saving is not None or core.restoring or raft_index <= core.snapshot_index:
             return False
         meta = core.make_snapshot_meta()
-        # Capture before changing any fields, because this may raise.
+        # Call `capture` before changing any fields, because it may raise.
         chunks = self._machine.capture()
         self._saving = meta
         self._saving_bytes = 0
@@ -312,7 +312,7 @@ class Driver:
         self.pump()
 
     def _find_catch_up(self, last_index: int) -> int:
-        """Return the index to compact to, leaving catch-up entries before `last_index`."""
+        """Return the index to compact to, keeping a margin below `last_index` for followers."""
         log = self.core.log
         keep_from = max(log.base.index, last_index - self._catch_up_entries)
         while keep_from < last_index and log.size_since(keep_from) > CATCH_UP_BYTES:

@@ -23,6 +23,6 @@ class Environment:
     # Starts the thread that writes the log.
     start_worker: StartWorker = DiskThread
     segment_bytes: int = SEGMENT_BYTES
-    # Returns monotonic nanoseconds.
+    # A monotonic clock, in nanoseconds.
     clock: Callable[[], int] = monotonic_ns
     rng: random.Random = field(default_factory=random.Random)

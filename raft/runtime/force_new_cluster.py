@@ -93,5 +93,5 @@ def _last_configuration(recovered: Recovered) -> Configuration:
             try:
                 configuration = apply_change(configuration, decode_change(entry.data))
             except ImpossibleChange:
-                pass  # Every server ignores such a change.
+                pass  # Skip an impossible change, as every server does.
     return configuration

@@ -190,9 +190,9 @@ class Members:
         log.info("server %d has caught up%s", server_id, " and is now a voter" if votes else "")
 
     async def move(self, server_id: int, url: str) -> None:
-        """Record a server's newly announced URL, unless it still responds at the old one.
+        """Record a server's newly announced URL, unless the server still responds at the old URL.
 
-        Servers that start or join later need the recorded URL to reach it.
+        Servers that start or join later need the recorded URL to reach the relocated server.
         """
         try:
             await self._transport.ask(server_id, self._state.urls[server_id], _INVITATION)
@@ -232,7 +232,7 @@ class Members:
         await self._change(change, {}, timeout)
 
     async def _ask(self, server_id: int, url: str, timeout: float | None) -> None:
-        """Wait until the server responds and accepts the invitation."""
+        """Wait until the server at `url` responds and accepts the invitation to join."""
         loop = asyncio.get_running_loop()
         seconds = self._timeout_seconds if timeout is None else timeout
         deadline = loop.time() + seconds
@@ -254,7 +254,7 @@ class Members:
     async def _wait_for_state(
         self, server_id: int, url: str, votes: bool, on_progress: OnProgress | None
     ) -> None:
-        """Wait until the server has caught up, and promote it if `votes` is set."""
+        """Wait until the server has caught up, and promote it if `votes` is true."""
         loop = asyncio.get_running_loop()
         core = self._node.core
         heard_at, wanted_index = loop.time(), core.log.last_index

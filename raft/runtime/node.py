@@ -43,7 +43,7 @@ class Leadership:
 
 
 class _StopOnBug:
-    """Stops the node on any exception but RaftError, because its state may be inconsistent."""
+    """Stops the node on any exception except RaftError, since the node may now be inconsistent."""
 
     def __init__(self, fail: OnFailure) -> None:
         self._fail = fail
@@ -143,9 +143,10 @@ class Node:
     # ------------------------------------------------------------------------------- requests
 
     def propose(self, data: bytes) -> None:
-        """Ask the leader to append `data` to the log. Raises ProposalDropped or Stopped.
+        """Ask the leader to append `data` to the log.
 
-        If the leader rejects the proposal later, `StateMachine.reject` is called.
+        Raises ProposalDropped if the proposal is rejected immediately, and Stopped if the node has
+        stopped. If the leader rejects the proposal later, `StateMachine.reject` is called.
         """
         if self._stopped:
             raise Stopped("the node is stopped")
@@ -189,7 +190,8 @@ class Node:
     async def transfer_leadership(self, transferee: int, timeout_seconds: float) -> None:
         """Ask a voter to take over, and wait until it or any other server is the new leader.
 
-        Raises NotLeader, ProposalDropped if `transferee` is not a voter, Stopped, or TimeoutError.
+        Raises NotLeader if this server is not the leader, ProposalDropped if `transferee` is not a
+        voter, Stopped if the node has stopped, and TimeoutError if no server takes over in time.
         """
         if self._stopped:
             raise Stopped("the node is stopped")
@@ -214,7 +216,7 @@ class Node:
             self._timer.cancel()
         await self._storage.stop()
 
-    # --------------------------------------------------------------- events of the transport
+    # ----------------------------------------------------------------------- transport events
 
     def receive(self, envelopes: list[Envelope]) -> None:
         """Handle messages from other servers.
@@ -235,7 +237,7 @@ class Node:
             self._enter(self._driver.pump)
 
     def report_unreachable(self, server_id: int) -> None:
-        """Report that messages to a server are being lost, so that the leader probes its log."""
+        """Report that messages to a server are being lost, so that the leader probes it."""
         self._report(partial(self.core.report_unreachable, server_id))
 
     def report_reachable(self, server_id: int) -> None:
@@ -256,7 +258,7 @@ class Node:
         self._report(self.core.report_leader_lost)
 
     def campaign(self) -> None:
-        """Start an election now. The other servers deny their votes while they have a leader."""
+        """Start an election now. Servers that still have a leader will refuse to vote."""
         self._report(self.core.campaign)
 
     def report_snapshot(self, server_id: int, delivered: bool) -> None:
@@ -278,11 +280,11 @@ class Node:
 
     @property
     def disk_durations(self) -> DiskDurations:
-        """The latency statistics of all disk writes so far."""
+        """Latency statistics for all disk writes so far."""
         return self._storage.durations
 
     def wait_for_log(self, done: Callable[[], None]) -> None:
-        """Call `done` once all pending log writes finish, which is never if the disk hangs."""
+        """Call `done` once all pending log writes finish. If the disk hangs, it is never called."""
         self._storage.wait_for_log(done)
 
     # ------------------------------------------------------------------------------- the loop
@@ -309,7 +311,7 @@ class Node:
             self._enter(self._driver.pump)
 
     def _enter(self, step: Callable[[], None]) -> None:
-        """Run a step of the driver, and stop the node after any exception."""
+        """Run a driver step, and stop the node if the step raises an exception."""
         if self._stopped:
             return
         try:

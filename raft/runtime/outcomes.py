@@ -20,7 +20,7 @@ from raft.types import Entry
 
 # The 16-byte key that marks an entry as a report. Commands have random keys, so they never match.
 REPORT_KEY: Final = b"raft.Server:fail"
-# How often a report is resent until it is committed. A leader change can drop it.
+# How often an uncommitted report is resent, in case a leader change has dropped it.
 _RETRY_SECONDS: Final = 0.5
 # How many failed commands a server remembers. This exceeds the usual length of a leader's log, and
 # a server that is further behind receives a snapshot instead of replaying the commands.
@@ -31,7 +31,7 @@ class Outcomes:
     """Tracks the reports on commands for which `apply` raised an exception on any server.
 
     Invariants:
-      1. No report is discarded before this server has applied the command.
+      1. A report is kept at least until this server has applied the command that it refers to.
     """
 
     def __init__(
@@ -50,11 +50,11 @@ class Outcomes:
         self._reports: dict[int, tuple[set[int], set[int]]] = {}
         # For each command reported in the recovered log, the servers that raised an exception.
         self._recalled: dict[int, set[int]] = {}
-        # An ordered set of the most recent commands that raised an exception on this server.
+        # The indexes of recent commands that raised on this server, stored as an ordered set.
         self._raised: dict[int, None] = {}
-        # The last command that was evicted from `_raised`.
+        # The last index that was evicted from `_raised`.
         self._forgotten = 0
-        # The outcomes that this server still has to report.
+        # The outcomes that this server has yet to report, by command index. True means it raised.
         self._unreported: dict[int, bool] = {}
 
     @property
@@ -101,7 +101,7 @@ class Outcomes:
             self._call_later(0, lambda: self._send(command_index))
 
     def send_all(self) -> None:
-        """Resend the outstanding reports, now that all servers understand them."""
+        """Resend all outstanding reports. Called once all servers are known to support reports."""
         for command_index in self._unreported:
             self._call_later(0, partial(self._send, command_index))
 
@@ -155,7 +155,7 @@ class Outcomes:
         has_raised = self._unreported.get(command_index)
         if has_raised is None:
             return
-        # Even a sole voter reports, because a server that is added later needs the report.
+        # Even a sole voter must propose its report, because servers that are added later need it.
         if self._server_id in self.voters:
             self._propose(REPORT_KEY + pack((command_index, self._server_id, has_raised)))
         self._call_later(_RETRY_SECONDS, lambda: self._send(command_index))

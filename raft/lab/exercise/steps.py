@@ -18,7 +18,7 @@ class Step:
     has_snapshots: bool = False
 
 
-# The default setup for scripts without a `cluster` command, which makes server 1 the leader.
+# The default setup, which makes server 1 the leader. Used by scripts without a `cluster` command.
 _BEGIN: Final = ("cluster voters=1,2,3", "campaign 1", "stabilize")
 
 

@@ -9,8 +9,8 @@ from typing import Final
 
 from raft.lab.exercise.mistakes import Mistake
 
-# The signal and timeout of each timer. A run normally takes only milliseconds. The first timer
-# measures CPU time, and the second measures real time, to catch code that sleeps.
+# Each timer's signal and timeout in seconds. A run normally takes only milliseconds. The first
+# timer measures CPU time, and the second measures real time to catch code that sleeps.
 _TIMERS: Final = {
     signal.ITIMER_VIRTUAL: (signal.SIGVTALRM, 3.0),
     signal.ITIMER_REAL: (signal.SIGALRM, 20.0),
@@ -52,7 +52,7 @@ class Watchdog:
 
 
 class Endless(BaseException):
-    """The reader's code does not terminate.
+    """Raised when the reader's code does not terminate.
 
     This is a BaseException, so that an `except Exception` in that code cannot swallow it.
     """

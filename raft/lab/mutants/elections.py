@@ -104,7 +104,7 @@ def use_equal_election_timeouts(patch: Patch) -> None:
 
 
 def send_before_write(patch: Patch, kind: type[Message]) -> None:
-    """Send messages of this type without waiting for the disk."""
+    """Patch the core to send messages of type `kind` without waiting for the disk."""
     send_after_write = State.send_after_write
 
     def broken(state: State, recipient: int, message: Message) -> None:

@@ -89,7 +89,7 @@ def restore_a_snapshot_without_its_configuration(
 
 
 def _skip_flush(patch: Patch, user: type[Wal | Snapshots], operation: str) -> None:
-    """Patch the class `user` so that its calls to the file `operation` do not sync to disk."""
+    """Make the `Files` method named `operation` skip syncing when the class `user` calls it."""
     init = user.__init__
 
     class UnflushedFiles:

@@ -12,9 +12,9 @@ from raft.codec import pack, unpack
 from raft.errors import ProposalDropped
 from raft.types import Entry
 
-# Each entry starts with a key of this size, which matches the result to its proposal.
+# The size of the random key in each entry, which is used to match a result to its proposal.
 KEY_BYTES: Final = 16
-# The prefix of an entry that holds a part. Commands start with a random key, so they never match.
+# Marks an entry that holds a part. Commands start with a random key, so they cannot collide.
 PART_KEY: Final = b"raft.Server:part"
 # The prefix of an entry that requires `Release.CURRENT`. Earlier releases stop when they reach it.
 RELEASE_KEY: Final = b"raft.Server:rel3"
@@ -50,7 +50,7 @@ class Parts:
         return bool(self._commands)
 
     def add(self, entry: Entry) -> bytes | None:
-        """Store a part, and return the whole command if it was the last one.
+        """Store a part. Return the whole command if this is the last part, or None otherwise.
 
         Raises ProposalDropped if the earlier parts have expired.
         """

@@ -13,7 +13,7 @@ from raft.runtime.window import Window
 from raft.transport import Transport
 
 _RETRY_SECONDS: Final = 0.05
-# The size limit for commands while a server may run an earlier release, which cannot join parts.
+# The command size limit while any server may run an earlier release that cannot reassemble parts.
 _MAX_WHOLE_BYTES: Final = 64 * 1024 * 1024
 
 
@@ -37,7 +37,7 @@ class Proposals:
     ) -> None:
         """Start accepting proposals.
 
-        `check_running` raises Stopped after a shutdown. `explain` returns a hint for errors.
+        `check_running` raises Stopped after shutdown. `explain` returns a hint for error messages.
         """
         self._loop = asyncio.get_running_loop()
         self._node = node
@@ -48,8 +48,8 @@ class Proposals:
         self._check_running = check_running
         self._explain = explain
         self._window = Window(state, timeout_seconds, explain)
-        # Admit proposals only after catching up. Until then, a snapshot from the leader could
-        # replace the state, leaving their results unknown.
+        # Admit proposals only once this server has caught up. Otherwise, a snapshot from the leader
+        # could replace the state, and the proposals' results would be unknown.
         node.read_index(self._window.open)
 
     async def propose(self, command: bytes, timeout: float | None) -> object:

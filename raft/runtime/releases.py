@@ -20,15 +20,15 @@ log = logging.getLogger(__name__)
 
 
 class Release(IntEnum):
-    """The releases that differ in the entries they understand. The values are stored on disk."""
+    """Library releases, distinguished by the entries they understand. The values are persisted."""
 
     # Treats every entry as a command.
     FIRST = 0
-    # Understands the reports of `raft.runtime.outcomes`.
+    # Understands the failure reports defined in `raft.runtime.outcomes`.
     REPORTS = 1
     # Release 1.1: understands versions and consistency checks.
     VERSIONS = 2
-    # Compares whole states, and has the conditional operations of `raft.objects`.
+    # Supports whole-state comparisons and the conditional operations in `raft.objects`.
     CURRENT = 3
 
 
@@ -56,10 +56,10 @@ class KnownReleases:
         if server_id in self._known:
             return self._known[server_id]
         if self._directories.knows(server_id):
-            # The peer has not connected since this server began recording releases.
+            # The peer has connected before, but not since this server began recording releases.
             return Release.REPORTS
-        # Assume that initial servers are current, because a new cluster must be fully usable before
-        # all of them have started.
+        # Assume that the initial servers run the current release, because a new cluster must be
+        # fully usable even before all of them have started.
         return Release.CURRENT if server_id in self._founders else Release.FIRST
 
     def remember(self, server_id: int, release: Release) -> None:

@@ -39,12 +39,12 @@ from raft.types import CONFIG, NORMAL, Configuration, Entry, SnapshotMeta
 # marker is invalid UTF-8, so earlier releases exit with an error that shows its text, instead of
 # misinterpreting later entries.
 _LATER_RELEASE: Final = b"install the release of pyetcd that the other servers run \xff"
-# A similar marker that stops release 1.1. It is added to snapshots once an entry with `RELEASE_KEY`
-# has been applied.
+# A marker like `_LATER_RELEASE` that makes release 1.1 exit. It is added to snapshots once an entry
+# with `RELEASE_KEY` has been applied.
 _CURRENT_RELEASE: Final = b"install the release of pyetcd that the other servers run \xfe"
 # The key that marks the configuration changes written by `force_new_cluster`.
 FORCED_KEY: Final = b"raft.Server:lost"
-# The key prefix of the library's internal entries. Commands have random keys, so they never match.
+# The key prefix for the library's own entries. Commands have random keys, so they cannot collide.
 _OWN_KEYS: Final = b"raft.Server:"
 
 log = logging.getLogger(__name__)
@@ -53,7 +53,7 @@ log = logging.getLogger(__name__)
 class Proposal(NamedTuple):
     """One of this server's proposals in flight."""
 
-    # The term in which it was made.
+    # The term in which the proposal was made.
     term: int
     result: asyncio.Future[object]
     # The deadline on the `Window.now` clock, and the timeout from which it was computed.
@@ -81,7 +81,7 @@ class ReplicatedState:
 
     Invariants:
       1. The application receives each command exactly once, in log order.
-      2. After a command raises an exception, nothing is applied until a majority agrees.
+      2. After a command raises, nothing is applied until a majority has confirmed the failure.
       3. Nothing is applied while a capture is reading state that could change.
     """
 
@@ -164,7 +164,7 @@ class ReplicatedState:
     def apply_config(self, entry: Entry, change: ConfigChange) -> bool:
         for kind, server_id in change.changes:
             if kind != REMOVE and server_id in self.removed:
-                # A removed server's connections are rejected, so it could never respond.
+                # Refuse to re-add a removed server, because peers would reject its connections.
                 self._fail(change.context, InvalidRequest(explain_removed(server_id)))
                 return False
             if kind == REMOVE:
@@ -179,7 +179,7 @@ class ReplicatedState:
             log.info("all servers understand version %d of the commands", version)
             self.check_version()
             self._outcomes.send_all()
-            # Queue the entry, so that commands that are still waiting keep their old version.
+            # Queue the entry, so that commands ahead of it are still applied with the old version.
             self._queue.append(entry)
             self._advance()
         self._on_members()
@@ -205,7 +205,7 @@ class ReplicatedState:
         return self._capture is not None
 
     def capture(self) -> Iterator[bytes]:
-        """Return the state as snapshot chunks. The iterator can also raise CaptureFailed."""
+        """Return the state as snapshot chunks. CaptureFailed can be raised here or on iteration."""
         self.capture_problem = ""
         try:
             chunks = self._capture_application()
@@ -222,7 +222,7 @@ class ReplicatedState:
         return itertools.chain((pack(members),), parts, self._watch(chunks))
 
     def _capture_application(self) -> Iterator[bytes]:
-        """Return the application's chunks. If commands could change them, pause applying."""
+        """Capture the application's state, and pause applying entries if they could alter it."""
         chunks, can_change = self._application.capture()
         if can_change:
             chunks = self._capture = Capture(chunks, self._end_capture)

@@ -42,7 +42,7 @@ log = logging.getLogger(__name__)
 
 
 def _write_decimal_ids(record: logging.LogRecord) -> bool:
-    """Log IDs in decimal, as programs specify them, instead of etcd's hexadecimal."""
+    """Make a log record show IDs in decimal, as users specify them, not in hex as etcd does."""
     record.msg = str(record.msg).replace("%x", "%d")
     return True
 
@@ -52,7 +52,7 @@ _consensus_log.addFilter(_write_decimal_ids)
 
 
 class Repaired(RaftError):
-    """The log must be replayed again, skipping commands that originally failed but now succeed."""
+    """Signals that the log must be replayed to skip commands that once failed but now succeed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +63,7 @@ class Settings:
     url: str
     # The host and the port to listen on.
     address: tuple[str, int]
-    # Empty for a server that joins a cluster.
+    # The initial servers' URLs by ID. Empty if this server is joining an existing cluster.
     founders: Mapping[int, str]
     # The backup from which to initialize a new cluster.
     backup: Path | None
@@ -90,9 +90,10 @@ class Run:
         on_leader: Callable[[int], object],
         repaired: set[int],
     ) -> None:
-        """Recover the state from disk. Raises OSError or RaftError.
+        """Recover the state from disk. Raises OSError or RaftError if the directory is unusable.
 
-        `repaired` holds the commands to skip. Each run adds any new ones that it finds.
+        `repaired` holds the indexes of commands to skip, because they originally failed but would
+        now succeed. The run adds to this set as it finds more.
         """
         self._settings = settings
         self._application = application
@@ -114,7 +115,7 @@ class Run:
         """Replay the log, and start participating in the cluster.
 
         Raises OSError if the address is unusable. Raises Repaired if commands that originally
-        failed have now changed the state, in which case the next run skips them.
+        failed have succeeded during replay and changed the state. The next run then skips them.
         """
         repaired = self.state.repaired
         known = len(repaired)
@@ -166,7 +167,7 @@ class Run:
         self._application.end()
 
     async def copy_snapshot(self, target: Path) -> None:
-        """Copy the newest snapshot. Raises OSError."""
+        """Copy the newest snapshot to `target`. Raises OSError if the copy fails."""
         files, storage = self._settings.environment.files, self._settings.storage
         await self._loop.run_in_executor(
             None, copy_newest_snapshot, files, storage.snapshot_path, target
@@ -382,7 +383,7 @@ class Run:
             self._ask_for_check()
 
     def _find_objection(self, introduction: str, known: KnownDirectories, hello: Hello) -> str:
-        """Return why a peer must be rejected. Otherwise, record its release and URL."""
+        """Return why a peer must be rejected, or record its release and URL and return ""."""
         is_empty = self.node.core.log.last_index == 0
         objection = find_objection(hello, introduction, self.state.urls, known, is_empty=is_empty)
         if not objection:
@@ -470,9 +471,9 @@ class _Events(PeerEvents):
     def on_rejected(self, peer_id: int, error: PeerRejected) -> None:
         super().on_rejected(peer_id, error)
         self.refusal = str(error)
-        # A server that has lost its directory stops, so that it does not bootstrap a second
-        # cluster. If it has committed entries, however, it keeps running, because its own cluster
-        # may be the legitimate one.
+        # Stop if a peer reports that this server has lost its directory, to avoid bootstrapping a
+        # second cluster. Keep running if this server has committed entries, however, because its
+        # own cluster may be the legitimate one.
         if isinstance(error, MemberRemoved) or (
             LOST in self.refusal and self.node.core.log.commit_index <= 1
         ):

@@ -140,7 +140,7 @@ class Server(Generic[R]):
             environment=environment,
         )
         self._on_leader = on_leader or (lambda _: None)
-        # The latest run, or None before the first start and after a failed one.
+        # The latest run, or None if the server was never started or the last start failed.
         self._run: Run | None = None
         self._is_stopped = True
         # The task that shuts down the latest run.
@@ -176,7 +176,7 @@ class Server(Generic[R]):
             )
 
     async def _try_to_start(self, repaired: set[int]) -> bool:
-        """Start a run. Return False if it found more repaired commands and must be retried."""
+        """Start a run. Return False if it must be retried because it added to `repaired`."""
         self._application.begin()
         self._is_stopped = False
         try:
@@ -265,7 +265,7 @@ class Server(Generic[R]):
         """Wait until this server has applied every command committed so far.
 
         Reading the application's state afterwards is a linearizable read. Raises TimedOut, a
-        subclass of TimeoutError, or Stopped.
+        subclass of TimeoutError, if the wait times out, and Stopped if the server is not running.
         """
         run = self._find_run()
         confirmed = asyncio.Event()
@@ -298,8 +298,8 @@ class Server(Generic[R]):
         counts towards the quorum. Call again without this argument to promote it.
 
         The server must be reachable at `url`. It does not count towards the quorum while it
-        receives the state, which may take a while. `on_progress` is called with the index of its
-        last entry and the index of the last entry in the log.
+        receives the state, which may take a while. `on_progress` is called with the new server's
+        last index and the last index in the log.
 
         Raises the same errors as `propose`, and TimedOut if the new server does not respond, in
         which case you can retry later.
@@ -319,14 +319,14 @@ class Server(Generic[R]):
         try:
             await run.members.remove(check_id(server_id), timeout)
         except (OutcomeUnknown, Stopped):
-            # Peers can report the removal to this server before it has applied the change itself.
+            # A server that removes itself may learn of its removal from a peer before applying it.
             if server_id != self.server_id or not run.was_removed():
                 raise
 
     async def transfer_leadership(self, server_id: int, *, timeout: float | None = None) -> None:
-        """Make another server the leader, for example before a restart, and wait until it is.
+        """Make `server_id` the leader, for example before a restart, and wait until it takes over.
 
-        Raises NotLeader if this server is not the leader, ProposalDropped if the other one is not a
+        Raises NotLeader if this server is not the leader, ProposalDropped if the target is not a
         voter, and TimedOut if the transfer does not complete in time or a third server is elected.
         """
         run = self._find_run()

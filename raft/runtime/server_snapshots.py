@@ -15,7 +15,7 @@ log = logging.getLogger(__name__)
 
 
 class ServerSnapshots(SnapshotPolicy):
-    """Saves a snapshot after a number of entries or bytes, and on request."""
+    """Saves a snapshot on request, or when the log reaches its entry or byte limit."""
 
     def __init__(
         self, node: Node, state: ReplicatedState, *, max_entries: int, max_bytes: int
@@ -30,7 +30,7 @@ class ServerSnapshots(SnapshotPolicy):
         core = self._node.core
         entries = core.applied_index - core.snapshot_index
         size_bytes = core.log.size_since(core.snapshot_index)
-        # Postpone the snapshot while a large command is arriving, or it would include the parts.
+        # Postpone the snapshot while a large command is arriving, to avoid saving its parts.
         expected_bytes = self._state.expected_bytes
         return size_bytes >= self._max_bytes + expected_bytes or (
             entries >= self._max_entries and not expected_bytes
@@ -61,7 +61,7 @@ class ServerSnapshots(SnapshotPolicy):
             if problems:
                 raise RaftError(f"no snapshot was saved: {problems[0]}")
         if self._state.version > 1 and not self._is_stopped:
-            # Discard the commands of earlier versions, which the program may now stop supporting,
-            # so that lagging servers receive the snapshot instead. Later entries are kept.
+            # Compact away commands from earlier versions, which the program may stop supporting, so
+            # that lagging servers receive the snapshot instead. Later entries are kept.
             core.compact(min(self._state.version_index, core.snapshot_index))
         return core.snapshot_index

@@ -36,7 +36,7 @@ class SnapshotPolicy(ABC):
 
     @abstractmethod
     def is_log_long(self) -> bool:
-        """Return whether the log has grown enough since the last snapshot."""
+        """Return whether the log has grown enough to warrant a new snapshot."""
 
     def start(self) -> None:
         """Check every few seconds whether a snapshot is due, even if nothing is applied."""

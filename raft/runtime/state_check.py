@@ -35,18 +35,18 @@ from raft.runtime.consistency_check import (
 from raft.runtime.state_digest import StateDigester, StateDigests
 from raft.types import Entry
 
-# The prefix of this module's entries. Release 1.1 parses such an entry as server 0's answer to
-# question -1 and ignores it, so that release can run alongside this one and read its log.
+# The prefix for this module's entries. Release 1.1 parses them as server 0's answer to question -1
+# and ignores them, so it can run alongside the current release and read the same log.
 STATE_KEY: Final = CHECK_KEY + pack((-1, False, 0, 0, None))[:-1]
 _QUESTION: Final = STATE_KEY + pack(None)
 _PAUSE_SECONDS: Final = 10
 # An idle cluster waits this many times longer between checks, because only faulty memory or a bug
 # outside `apply` can change its state.
 _IDLE_PAUSES: Final = 6
-# The interval is at least this multiple of the last check's duration, which caps the cost at 2%.
+# The minimum ratio of the check interval to the last check's duration. This caps the cost at 2%.
 _PAUSE_PER_SECOND: Final = 50
 _POLL_SECONDS: Final = 1
-# Chunks are read in the event loop, in batches of this size.
+# The limits on each batch of chunks that is read on the event loop.
 _BATCH_BYTES: Final = 256 * 1024
 _BATCH_CHUNKS: Final = 1_000
 
@@ -76,8 +76,8 @@ class StateCheck:
         propose: Callable[[bytes], None],
         is_leader: Callable[[], bool],
     ) -> None:
-        """Create the check from the log that was `recovered`. `propose` may drop entries."""
-        # The servers whose majority decides which state is correct.
+        """Initialize the check from the `recovered` log entries. `propose` may drop entries."""
+        # The current voters. A majority of them decides which state is correct.
         self.voters: tuple[int, ...] = ()
         # Whether a command or a membership change was applied since the last question.
         self.has_changed = False
@@ -92,7 +92,7 @@ class StateCheck:
         # The time of the last question, or None if there has been none since startup.
         self._asked_at: float | None = None
         self._pause_seconds: float = _PAUSE_SECONDS
-        # The answers in the log to the last two questions, by question and server.
+        # The logged answers to the last two questions, keyed by question index and server ID.
         self._answers: dict[int, dict[int, _Answer]] = {}
         # The servers whose latest comparison found a difference. A diverged server that has stopped
         # answering stays in this set until the cluster's state changes.
@@ -105,7 +105,7 @@ class StateCheck:
 
     @property
     def states_differ(self) -> bool:
-        """Whether a server is still suspected, or one of the last two comparisons has failed."""
+        """Whether any server is suspected of diverging, or the last two checks found a mismatch."""
         return bool(self._suspects) or any(map(_contents_differ, self._answers.values()))
 
     def start(self) -> None:
@@ -128,9 +128,9 @@ class StateCheck:
                     self._asked_at = self._loop.time()
 
     def take(self, entry: Entry, capture: Callable[[], tuple[Digests, Iterator[bytes]]]) -> None:
-        """Handle a question or an answer. Raises StatesDiffer.
+        """Handle a question or an answer. Raises StatesDiffer if this server must stop.
 
-        `capture` returns the digests of the results, and the chunks of the current state.
+        `capture` returns the digests of the `apply` results and the current state's chunks.
         """
         if entry.data != _QUESTION:
             fields = cast("tuple[Any, ...]", unpack(entry.data[len(STATE_KEY) :]))
@@ -211,8 +211,8 @@ class StateCheck:
 
     def _compare_with_majority(self, answers: dict[int, _Answer]) -> None:
         own = self._own
-        # Don't stop before this server's answer is in the log, or the others would not notice the
-        # divergence.
+        # Don't stop until this server's answer is in the log. Otherwise, the other servers would
+        # not notice the divergence.
         if own is None or answers.get(self._server_id) != own:
             return
         # Group the voters that differ from this server, to see whether a majority agrees on another
@@ -240,7 +240,10 @@ class StateCheck:
         )
 
     def _compare_with_earlier_run(self) -> None:
-        """Detect a changed program, even if all servers were restarted with it at once."""
+        """Log an error if the replayed state differs from this server's state before the restart.
+
+        This detects a changed program even if all servers were restarted with it at once.
+        """
         own = self._own
         earlier = own and self._answers.get(own.question, {}).get(self._server_id)
         if own and earlier and earlier.state.differs(own.state):

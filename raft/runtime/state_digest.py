@@ -30,7 +30,7 @@ _TABLES: Final = [bytes(zlib.crc32(bytes([it]), key) & 0xFF for it in range(256)
 
 
 class StateDigests(NamedTuple):
-    """The digests of one state. A server of release 1.2 has only the first three."""
+    """The digests of one state. Servers running release 1.2 compute only the first three."""
 
     # A digest that ignores only the order of set elements and dictionary keys.
     ordered: int
@@ -132,9 +132,9 @@ class StateDigester:
 
 
 def _digest(value: object, depth: int, known: dict[int, tuple[int, int]]) -> tuple[int, int]:
-    """Return the `ordered` and `flat_sum` digests. Raises ValueError for a cyclic value.
+    """Return a value's `ordered` and `flat_sum` digests. Raises ValueError if it is cyclic.
 
-    `known` caches the digests of values by their `id`, since a pickle can share them many times.
+    `known` caches digests by `id`, because a pickle can refer to the same value many times.
     """
     if (found := known.get(id(value))) is not None:
         return found

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 import msgpack
 
-# The largest chunk that is decoded. Decoding holds the GIL, and needs several times the size of the
-# chunk in memory.
+# The size limit for decoding a chunk. Decoding holds the GIL, and needs several times the chunk's
+# size in memory.
 MAX_DECODED_BYTES: Final = 16 * 1024 * 1024
 _SHORT_LENGTH: Final = 64
 _MSGPACK_CONTAINERS: Final = frozenset((*range(0x80, 0xA0), *range(0xDC, 0xE0)))
@@ -137,7 +137,7 @@ def hash_value(value: object) -> int:
 
 
 def is_worth_caching(value: object) -> bool:
-    """Return whether a value is expensive to hash and may be shared many times in a pickle."""
+    """Return whether a value is expensive to hash and may recur many times in a pickle."""
     if isinstance(value, (str, bytes)):
         return len(value) > _SHORT_LENGTH
     if isinstance(value, int):

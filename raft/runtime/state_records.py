@@ -23,12 +23,12 @@ _PRIME: Final = 2**61 - 1
 # A chunk or line with more items or keys than this is treated as a batch rather than a record.
 _MAX_ITEMS: Final = 8
 _MAX_KEYS: Final = 100
-# A batch may be nested under up to this many keys, as in {"users": {"admins": batch}}.
+# The maximum number of keys that a batch can be nested under, as in {"users": {"admins": batch}}.
 _BATCH_DEPTH: Final = 3
 _COLLECTIONS: Final = (dict, list, tuple, Node)
 _STRINGS: Final = (str, bytes, bytearray)
-# In an unknown format, a newline or closing bracket ends a record. Fields look like `a`, `a=1` or
-# `'a': 1`.
+# Patterns for splitting data in an unknown format. A newline or closing bracket ends a record, and
+# fields look like `a`, `a=1` or `'a': 1`.
 _RECORD_END: Final = re.compile(rb"[\n)\]}]")
 _FIELD: Final = re.compile(rb"[^\s,;|(\[{]+(?:(?<=:) [^\s,;|(\[{]+)?")
 
@@ -58,8 +58,8 @@ class RecordDigester:
             label = _mix(self._content_of(scalars))
             nested = [it for it in items if isinstance(it, _COLLECTIONS)]
             if scalars and len(nested) == 1 and not pairs:
-                # Hash ["users", batch] like {"users": batch}, so that the digests of the batches
-                # add up to that of the whole set.
+                # Hash ["users", batch] like {"users": batch}, so that the batches' digests add up
+                # to the digest of the whole set.
                 content = label * self._content_of(nested[0], depth=1)
 
             types = [type(it).__name__ for it in items]
@@ -72,8 +72,8 @@ class RecordDigester:
                 count, total = self._shapes.get(shape, (0, 0))
                 self._shapes[shape] = count + 1, (total + label * content) % _PRIME
             if is_record and len(scalars) == len(items) + len(pairs):
-                # Leave the values out, so that swapping them between flat records is unambiguous.
-                # The order of the types counts, because it is fixed in a record but not in a set.
+                # Omit the values, so that swapping them between flat records counts as a clear
+                # difference. Hash the types in order, which is fixed in a record but not in a set.
                 division = hash_value(types) + keys
         self._content += content
         self._ambiguous += strings
@@ -81,7 +81,7 @@ class RecordDigester:
         self._chunks += 1
 
     def add_undecoded(self, chunk: bytes) -> None:
-        """Add a chunk in an unknown format. Every difference in it is ambiguous."""
+        """Add a chunk in an unknown format. Any difference in such a chunk counts as ambiguous."""
         for record in _RECORD_END.split(chunk):
             fields = _FIELD.findall(record)
             total = sum(map(hash_value, fields))
@@ -99,9 +99,9 @@ class RecordDigester:
         return self._digest(value, depth)[0]
 
     def _digest(self, value: object, depth: int) -> tuple[int, int, int]:
-        """Return the digest of a value, and the plain sums of its strings and of its numbers.
+        """Return a value's content digest, and separate hash sums for its strings and numbers.
 
-        `depth` counts the keys above the value, and is _BATCH_DEPTH where no batch can occur.
+        `depth` is the number of keys above the value, or _BATCH_DEPTH if it cannot be a batch.
         """
         if (found := self._known.get((id(value), depth))) is not None:
             return found
@@ -115,7 +115,7 @@ class RecordDigester:
             for key, item in pairs:
                 key_content, key_strings, key_numbers = self._digest(key, _BATCH_DEPTH)
                 item_content, item_strings, item_numbers = self._digest(item, item_depth)
-                # Unlike a hash, a product still adds up if the item is divided among chunks.
+                # Multiply rather than hash, so that an item split across chunks gives the same sum.
                 pair = _mix(key_content + depth) * item_content
                 content += pair if depth < _BATCH_DEPTH else _mix(pair)
                 strings += key_strings + item_strings

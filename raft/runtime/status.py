@@ -32,5 +32,5 @@ class ServerStatus:
     applied_index: int
     snapshot_index: int  # the last index in the newest snapshot, or 0 if there is none
     servers: Mapping[int, PeerStatus]
-    # Whether the latest periodic comparisons have found that the states of the servers differ.
+    # Whether the most recent periodic checks found that the servers' states have diverged.
     states_differ: bool = False

@@ -65,7 +65,7 @@ class Certificates:
 
 
 class _Server(ssl.SSLContext):
-    """A context for a listening port, which uses the newest certificates for each connection."""
+    """A server-side context that uses the latest certificates for each new connection."""
 
     newest: Certificates
 
@@ -78,7 +78,7 @@ def _make_context(files: TLS, protocol: int) -> ssl.SSLContext:
     context = ssl.SSLContext(protocol)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.verify_mode = ssl.CERT_REQUIRED
-    # Disable tickets, because a resumed session would skip verifying the peer's certificate.
+    # Disable session tickets, because a resumed session would not verify the peer's certificate.
     context.options |= ssl.OP_NO_TICKET
     if protocol == ssl.PROTOCOL_TLS_SERVER:
         context.num_tickets = 0

@@ -39,7 +39,7 @@ def check_url(url: str, *, is_secure: bool) -> str:
 
 
 def check_listen(listen: str) -> tuple[str, int]:
-    """Parse an address such as "0.0.0.0:7001" into host and port. Raises InvalidRequest."""
+    """Parse a "host:port" listen address. Raises InvalidRequest if it is malformed."""
     try:
         host, port, _ = parse_url(f"http://{listen.strip()}".replace("//:", "//0.0.0.0:"))
     except ValueError:
@@ -52,7 +52,7 @@ def check_listen(listen: str) -> tuple[str, int]:
 def check_founders(
     server_id: int, url: str, founders: Mapping[int, str], *, is_secure: bool
 ) -> dict[int, str]:
-    """Return `founders` with its IDs and URLs validated. Raises InvalidRequest."""
+    """Return a validated copy of `founders`. Raises InvalidRequest for a bad ID or URL."""
     if not isinstance(founders, Mapping):
         raise InvalidRequest(f"founders must be a dict of IDs and URLs, not {founders!r:.80}")
     checked = {

@@ -4,8 +4,8 @@
 each other. The leader records the lowest of these versions in the log, so each command has the same
 `Context.version` on all servers, even when it is replayed after a restart.
 
-Before the first such entry, the version is 0, which means that a server may be running an earlier
-release. While it is 0, this release proposes nothing that earlier releases would misinterpret.
+Until a version has been recorded, it is 0, which means that a server may be running an earlier
+release. During that time, this release proposes nothing that earlier releases would misinterpret.
 Afterwards, it rejects their connections.
 """
 
@@ -19,12 +19,12 @@ from raft.runtime.parts import KEY_BYTES
 from raft.runtime.replicated_state import ReplicatedState, encode_urls
 from raft.transport import Transport
 
-# How often the leader retries its proposal, which fails during another configuration change.
+# How often the leader retries a version change, which is dropped while another change is pending.
 _RETRY_SECONDS: Final = 0.1
 
 
 class Versions:
-    """On the leader, increases the cluster's version to the lowest one that the servers support."""
+    """Lets the leader raise the cluster's version to the highest that all servers support."""
 
     def __init__(
         self, node: Node, state: ReplicatedState, transport: Transport, own_version: int
@@ -43,7 +43,7 @@ class Versions:
             return
         version = min(map(self._find, core.configuration.servers))
         if version > self._state.version:
-            # Adding an existing voter is a no-op that only serves to carry the version.
+            # Re-adding an existing voter is a no-op. The change exists only to carry the version.
             change = Change(ADD_VOTER, core.configuration.voters[0])
             context = bytes(KEY_BYTES) + encode_urls({}, version)
             try:

@@ -22,7 +22,7 @@ class Window:
     """Admits proposals in first-in, first-out order.
 
     Invariants:
-      1. At most `MAX_PROPOSALS` totaling `MAX_BYTES` are in flight, or a single larger proposal.
+      1. Proposals in flight stay within `MAX_PROPOSALS` and `MAX_BYTES`, unless there is only one.
       2. Once the window is open, no proposal waits while there is capacity.
       3. `now` advances while any proposal is in flight or queued.
     """
@@ -36,7 +36,7 @@ class Window:
         returns a hint to append to their error message.
         """
         # The clock for deadlines, in seconds. It pauses during a capture and while the event loop
-        # is blocked, because a burst of calls can block the loop for longer than their timeouts.
+        # is blocked. Otherwise, a burst of calls could block the loop until they all time out.
         self.now = 0.0
         self._loop = asyncio.get_running_loop()
         self._state = state
@@ -56,7 +56,7 @@ class Window:
         self._admit_next()
 
     async def enter(self, size_bytes: int) -> None:
-        """Wait until the window admits a proposal. Raises ProposalDropped."""
+        """Wait until a proposal is admitted. Raises ProposalDropped if the queue stalls."""
         if not self._waiting and self._has_room(size_bytes):
             self.admit(size_bytes)
             return

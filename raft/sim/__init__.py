@@ -28,7 +28,7 @@ from raft.sim.process import Machine, Process
 from raft.sim.simulation import Outcome, Simulation, Verdict, simulate
 from raft.sim.world import Say, World
 
-# An alias for the name used in release 1.0.
+# The name of `SimulatedCluster` in release 1.0, kept for compatibility.
 Cluster = SimulatedCluster
 
 __all__ = [

@@ -1,4 +1,4 @@
-"""The interface between the simulation and a replicated state machine and its clients.
+"""The interface through which the simulation drives a replicated state machine and its clients.
 
 `raft.sim.workload` implements it for simple registers, and `pyetcd.sim` for whole members.
 """

@@ -42,8 +42,8 @@ class CheckedCore(Core):
         super().__init__(config, recovered, rng, clock, log)
         self._facts = facts
         self._moment = observe(self)
-        # How many ticks a follower must ignore vote requests after hearing from its leader. Without
-        # check_quorum this is 0, because a vote request can depose a leader at any time.
+        # How long a follower must ignore vote requests after hearing from its leader, in ticks.
+        # Without check_quorum this is 0, because a vote request can depose a leader at any time.
         self._election_ticks = config.election_ticks if config.check_quorum else 0
         self._max_uncommitted_bytes = config.max_uncommitted_bytes
         # Ticks since the last message from the leader.
@@ -81,7 +81,7 @@ class CheckedCore(Core):
             raise Unsafe(f"{self.server_id:x} at {before} got {envelope}: {problem}")
 
     def _fits(self, message: Append) -> bool:
-        """Return whether the log contains the entry that precedes the new ones (thesis 3.5)."""
+        """Return whether the log has the entry that precedes those in `message` (thesis 3.5)."""
         if message.prev_index < self.log.commit_index:
             return True
         return self.log.matches(message.prev_index, message.prev_term)

@@ -51,7 +51,7 @@ class Facts:
     def __init__(self, clock: Callable[[], int]) -> None:
         """Start with an empty history. `clock` returns the simulation's time in nanoseconds."""
         self._clock = clock
-        # For each entry, its cluster time and the simulation's time when a leader appended it.
+        # For each entry, its cluster time and the simulated time at which a leader appended it.
         self._times: dict[EntryID, tuple[int, int]] = {}
         # For Election Safety: the leader of each term, and the vote cast by each (voter, term).
         self.leaders: dict[int, int] = {}
@@ -132,8 +132,8 @@ class Facts:
             raise Unsafe(f"{own:x} leads term {core.term} by the votes of {voters} alone")
         for raft_index in range(log.base.index + 1, len(self.committed)):
             term = self.committed[raft_index]
-            # Ignore entries committed in later terms, which a server may lack if it was paused
-            # during its election.
+            # Ignore entries committed in later terms. A server that was paused during its election
+            # may legitimately lack them.
             if self.committed_in[raft_index] < core.term and not log.matches(raft_index, term):
                 raise Unsafe(
                     f"{own:x} leads term {core.term} without the committed {raft_index}@{term}"
@@ -219,7 +219,7 @@ class Facts:
         durable.writing = None
 
     def promised(self, envelope: Envelope, core: Core) -> None:
-        """Check, before a message is sent, that the state it refers to is durable."""
+        """Check that the state a message refers to is durable before the message is sent."""
         message, sender = envelope.message, envelope.sender
         if not isinstance(message, _PROMISES):
             return
@@ -244,7 +244,7 @@ class Facts:
                 if term and not self.durable[envelope.recipient].holds(commit, term):
                     raise Unsafe(f"{envelope} leaves, and the recipient has no {commit}@{term}")
             case TimeoutNow():
-                # Skip aborted transfers, because the leader may have appended more entries since.
+                # Skip aborted transfers, because the leader may have resumed appending entries.
                 status, last = core.status(), core.log.last_id
                 is_current = (status.term, status.transferee) == (envelope.term, envelope.recipient)
                 if is_current and not self.durable[envelope.recipient].holds(*last):
@@ -270,8 +270,8 @@ class Facts:
         base = recovered.snapshot.id if recovered.snapshot else NO_ENTRY
         hard_state = recovered.hard_state
         if hard_state.commit <= base.index:
-            # Don't count a commit index as durable if it may come from the snapshot alone: should
-            # the snapshot be corrupted later, the server would recover a lower one from its log.
+            # Don't count a commit index as durable if it may come from the snapshot alone. If the
+            # snapshot were corrupted later, the server would recover a lower index from its log.
             known = min(hard_state.commit, durable.image.hard_state.commit)
             hard_state = hard_state._replace(commit=known)
         durable.image = LogImage(

@@ -67,7 +67,7 @@ class SimulatedCluster:
         self.start_all()
 
     def has_quorum_left(self, configuration: Configuration, *, besides: int = 0) -> bool:
-        """Return whether a quorum of voters would have intact disks if `besides` lost its disk."""
+        """Return whether a quorum of voters has intact disks, counting `besides` as corrupt."""
         for voters in (configuration.voters, configuration.voters_outgoing):
             lost = sum(self._is_lost(voter) or voter == besides for voter in voters)
             if voters and 2 * lost >= len(voters):
@@ -99,7 +99,7 @@ class SimulatedCluster:
         self._world.count("transfers")
 
     def find_damaged(self) -> tuple[Process, int] | None:
-        """Return the leader and a server in its configuration whose disk is corrupt, or None."""
+        """Return the leader and the ID of a member with a corrupt disk, if both exist."""
         leader = self.leader()
         if leader is None:
             return None

@@ -11,7 +11,7 @@ from typing import Generic, TypeVar
 from raft.sim.simulation import Outcome, Verdict
 from raft.sim.world import Say
 
-# The type of a run's options, whose string form must be enough to reproduce the run.
+# The type of a run's options. Their string form must be enough to reproduce the run.
 W = TypeVar("W")
 
 
@@ -21,7 +21,7 @@ class Program(Generic[W]):
 
     name: str
     description: str
-    # The command that replays a run, to which the seed is appended.
+    # The command for replaying a run. The seed is appended to it.
     replay: str
     # Generates the options for a seed.
     draw: Callable[[int], W]

@@ -243,7 +243,7 @@ __all__ = [
     "BOUNDS",
 ]
 
-if not TYPE_CHECKING:  # Hidden, because `__getattr__` would make type checkers accept any name.
+if not TYPE_CHECKING:  # Type checkers would accept any name if they saw `__getattr__`.
     # Public names and their modules in `raft.runtime`. They are imported on first use, so that
     # programs built on `Node` start faster. Type checkers and PyInstaller find them through the
     # imports under TYPE_CHECKING above.

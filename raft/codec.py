@@ -1,7 +1,7 @@
 """Encodes messages for the network, and log records and snapshot metadata for the disk.
 
-Everything is msgpack: arrays of integers and byte strings. raft/transport/protocol.md and
-raft/storage/format.md show the arrays.
+Everything is encoded as msgpack arrays of integers and byte strings. See raft/transport/protocol.md
+and raft/storage/format.md for the layouts.
 
 The decoders do not trust their input, which comes from other servers and from the disk. They check
 the type and range of each value, and the constraints between a message's fields. Anything malformed
@@ -134,7 +134,7 @@ def _envelope(row: object) -> Envelope | None:
     if len(fields) < required:
         name = layout.kind.__name__
         raise DecodeError(f"{name} has {len(fields)} fields, not {required}")
-    # The field count varies: newer releases add fields, and older ones omit those with defaults.
+    # The field count varies by release. Extra fields are ignored, and missing ones get defaults.
     message = layout.kind(*[check(it) for check, it in zip(layout.checks, fields, strict=False)])
     envelope = Envelope(_positive(row[1]), _positive(row[2]), _positive(row[3]), message)
     if layout.check_all is not None:

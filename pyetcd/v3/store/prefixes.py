@@ -1,4 +1,4 @@
-"""A set of prefixes with fast lookup by key, regardless of their number and length."""
+"""Quickly finds the prefixes that match a key, even in a large set of long prefixes."""
 
 from bisect import bisect_left, bisect_right
 from operator import itemgetter
@@ -9,13 +9,13 @@ from pyetcd.v3.store.keys import common_prefix
 class _Node:
     """A tree node at which a prefix ends or several prefixes diverge.
 
-    Nodes have no parent reference, because the cycles could only be freed by the garbage collector.
+    Nodes have no parent reference, to avoid cycles that only the garbage collector could free.
     """
 
     __slots__ = ("children", "label", "prefix")
 
     def __init__(self, label: bytes) -> None:
-        # The bytes between the parent and this node
+        # The bytes on the edge from the parent to this node
         self.label = label
         # Keyed by the first byte of the child's label
         self.children: dict[int, _Node] = {}
@@ -91,7 +91,7 @@ class Prefixes:
             at += len(node.label)
 
     def find_all(self, keys: list[bytes]) -> list[tuple[bytes, int, int]]:
-        """Return each prefix that matches any of the sorted keys, with the matching slice."""
+        """Return (prefix, start, end) for each prefix that matches a slice of sorted `keys`."""
         found: list[tuple[bytes, int, int]] = []
         # Each entry holds a node, the length of its prefix, and the slice of keys with that prefix.
         nodes = [(self._root, 0, 0, len(keys))]

@@ -51,7 +51,7 @@ def read_range(
     if request.count_only:
         return RangeResponse(count=count)
     plain = is_plain(request)
-    # The common case reads only the keys that it returns, however large the range is.
+    # In the common case, read only the keys that will be returned, however large the range is.
     limit = request.limit if plain and request.limit > 0 else count
     if revision is None:
         versions = keys.select(request.key, request.range_end, limit)
@@ -136,7 +136,7 @@ def _keeps_few(request: RangeRequest) -> bool:
 
 
 def count_collected(request: RangeRequest, count: int) -> int:
-    """Return how many of `count` keys `find_in_steps` keeps in memory, or 0 if only a few."""
+    """Return the number of keys that `find_in_steps` may hold in memory, or 0 if negligible."""
     return 0 if is_plain(request) or request.count_only or _keeps_few(request) else count
 
 

@@ -1,4 +1,4 @@
-"""Tracks the readers of old versions, which prevent the store from discarding them.
+"""Tracks active readers, so that the store does not discard old versions that they still need.
 
 Do not compile this module. A reader may be released by dropping its iterator, and a compiled
 generator does not run its `finally` block in that case.
@@ -12,9 +12,9 @@ from pyetcd.server.readers import KEEPS_HISTORY, KEEPS_REPLACED_KEYS, Interrupt
 class Readers:
     def __init__(self) -> None:
         self.count = 0
-        # The number of readers, by the oldest revision that they need
+        # The number of readers, keyed by the oldest revision that they need
         self._counts: dict[int, int] = {}
-        # By `id(reader)`: the oldest revision and the callback of each interruptible reader
+        # Maps `id(reader)` to (oldest needed revision, callback) for each interruptible reader
         self.interruptible: dict[int, tuple[int, Interrupt]] = {}
 
     def oldest_needed(self, compact_revision: int) -> int:

@@ -1,4 +1,4 @@
-"""Reads keys at any revision since the compacted one."""
+"""Reads keys at any revision that has not been compacted."""
 
 from collections.abc import Iterator
 from itertools import chain
@@ -16,7 +16,7 @@ from pyetcd.v3.store.ranges import count_created, is_plain, read_key, read_range
 from pyetcd.v3.store.readers import Readers, RevisionPin
 from pyetcd.v3.store.version import OVERHEAD_BYTES, Version
 
-# How much a transaction may read in addition to reading every key once (at most 0.1 s of work)
+# How many bytes a transaction may read on top of one pass over all keys (at most 0.1 s of work)
 _READ_AGAIN_BYTES: Final = 32 << 20
 
 
@@ -27,16 +27,16 @@ class ReadableStore:
         self.revision = 1
         # The oldest readable revision, or -1 before the first compaction
         self.compact_revision = -1
-        # Both sizes are defined by the invariants of `Store`.
+        # See the invariants of `Store` for what these two sizes measure.
         self.history_size = 0
         self.deleted_size = 0
         self._keys = Keys()
         self._history = History([])
         # The changes of the current request, which have not been added to the history yet
         self._changes: list[Version] = []
-        # Snapshots and scans that are being read
+        # Tracks the snapshots and scans that are being read
         self._readers = Readers()
-        # Large responses that are being sent
+        # Retains the versions needed by large responses that are still being sent
         self._pins = Pins()
         # Whether the keys and history were dropped to free memory for an incoming snapshot
         self.is_dropped = False
@@ -76,7 +76,7 @@ class ReadableStore:
 
     @property
     def pinned_size(self) -> int:
-        """The size of the discarded versions that pins keep; not part of `history_size`."""
+        """The size of discarded versions that are still pinned. Not counted in `history_size`."""
         return self._pins.kept.size
 
     def pin(self, key: bytes, range_end: bytes, revision: int) -> Pin:
@@ -84,11 +84,11 @@ class ReadableStore:
         return Pin(self._pins, key, range_end, revision, since=revision + 1)
 
     def pin_all(self) -> Pin:
-        """Pin all readable versions, so that those a download holds count towards the budget."""
+        """Pin all readable versions, so that any held by a download count towards the budget."""
         return Pin(self._pins, b"", b"\0", self.revision, since=self.compact_revision)
 
     def pin_result(self, kvs: list[KeyValue], since: int) -> list[Pin]:
-        """Pin the result of an operation that just read at revision `since` or later."""
+        """Pin the versions in `kvs`, which were just read at revision `since` or later."""
         first = last = kvs[0].key
         revision = since
         for kv in kvs:
@@ -133,7 +133,7 @@ class ReadableStore:
             raise V3Error(*COMPACTED)
 
     def changes_since(self, revision: int, limit: int) -> list[Version] | None:
-        """Return the changes after a revision, or None if compacted or more than `limit`."""
+        """Return the changes after `revision`, or None if they are compacted or exceed `limit`."""
         first = revision + 1
         if first < self.compact_revision or self.history.count_since(first) > limit:
             return None
@@ -143,14 +143,14 @@ class ReadableStore:
         return self._history.count_since(revision) - self._history.count_since(revision + 1)
 
     def range(self, request: RangeRequest) -> RangeResponse:
-        """Read a key or a range. Raises V3Error."""
+        """Read a key or a range. Raises V3Error if the requested revision is not readable."""
         self.check_revision(request.revision)
         return self._range(request)
 
     def range_in_steps(self, request: RangeRequest) -> LargeRange | None:
         """Start reading a large range, or return None if it is small enough for `range`.
 
-        Raises V3Error.
+        Raises V3Error if the requested revision is not readable.
         """
         if not (request.range_end or request.revision):
             return None  # the usual case
@@ -160,9 +160,9 @@ class ReadableStore:
     def check_ranges(self, requests: list[RangeRequest], *, at_once: bool) -> Iterator[None]:
         """Raise V3Error if a transaction with these ranges would stall other requests.
 
-        A transaction may read every key once, plus `_READ_AGAIN_BYTES`. With `at_once`, keys that
-        the transaction examines but does not return count as well. Yields between steps if the
-        check takes long, which is rare.
+        A transaction may read every key once, plus `_READ_AGAIN_BYTES`. If `at_once` is true, keys
+        that the transaction examines but does not return count as well. In the rare case that the
+        check takes a long time, it yields between steps.
         """
         if len(requests) <= 1:
             return
@@ -232,7 +232,7 @@ class ReadableStore:
         return response
 
     def _count(self, request: RangeRequest, revision: int | None) -> int:
-        """Return the number of keys in a range at a revision. None means the current one."""
+        """Count the keys in a range at `revision`, or at the current revision if that is None."""
         count = self._keys.count(request.key, request.range_end)
         if revision is None:
             return count

@@ -45,7 +45,7 @@ def encode(store: FrozenStore) -> Iterator[bytes]:
 
 
 def _encode_head(store: FrozenStore) -> Iterator[bytes]:
-    """Yield the first record. With many leases, yield empty chunks while building it."""
+    """Yield the first record. If there are many leases, yield empty chunks while building it."""
     packer = msgpack.Packer()
     expirations = store.expirations
     parts = [packer.pack_array_header(4)]
@@ -65,7 +65,7 @@ def _no_size(id: int) -> int:
 
 
 def _encode_versions(kind: str, versions: Iterable[Version]) -> Iterator[bytes]:
-    """Encode versions in at least one chunk."""
+    """Encode versions as one or more chunks."""
     batch: list[Version] = []
     size = 0
     for version in versions:
@@ -81,14 +81,14 @@ class Decoder:
     def __init__(self) -> None:
         self.revision = self.compact_revision = 0
         self.leases: dict[int, Lease] = {}
-        # The size of all versions
+        # The total size of the versions decoded so far
         self.size = 0
         self.deleted_size = 0
         self.newest: dict[bytes, Version] = {}
         self.history: list[Version] = []
 
     def take(self, chunks: Iterator[bytes]) -> Iterator[None]:
-        """Consume all chunks of the store in short steps. Raises CorruptSnapshot."""
+        """Decode a store's chunks in short steps. Raises CorruptSnapshot if they are invalid."""
         match _unpack(next(filter(None, chunks), b"")):
             case ("v3", int(revision), int(compact_revision), tuple(leases)):
                 self.revision = revision

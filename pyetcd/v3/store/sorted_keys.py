@@ -13,7 +13,7 @@ _SEARCH: Final = 16
 
 
 class SortedKeys(SortedList):  # type: ignore[misc]
-    """Adds bulk operations that `SortedList` would perform one item at a time.
+    """Extends `SortedList` with bulk operations that avoid handling items one at a time.
 
     `SortedList` stores its items in the sublists `_lists`, and the last item of each in `_maxes`.
     If `_index` is cleared, it is rebuilt on demand.

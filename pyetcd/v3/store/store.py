@@ -43,16 +43,16 @@ from pyetcd.v3.store.watch import KeyChange, RangeWatcher
 from pyetcd.v3.store.watchers import Watchers
 from raft import Durations
 
-# The number of leases or keys that a new store processes per step
+# The number of leases or keys that `create_in_steps` processes per step
 _ADDED_AT_ONCE: Final[StepSize] = 1000
-# The number of overdue watchers per step that are unregistered and told to catch up
+# How many overdue watchers are unregistered and told to catch up in each step
 _DISMISSED_AT_ONCE: Final[StepSize] = 200
 # Histogram buckets for lease TTLs, from a second to three months, as in etcd's metric
 _TTL_BOUNDS: Final = tuple(float(2**step) for step in range(24))
 
 
 class Store(ReadableStore):
-    """The keys, leases and watchers.
+    """Holds a member's keys, leases and watchers.
 
     Response headers contain only the revision; the caller fills in the other fields. Key-value
     pairs in responses belong to the store and must not be modified.
@@ -93,7 +93,7 @@ class Store(ReadableStore):
     # -------------------------------------------------------------------------------------- keys
 
     def put(self, request: PutRequest) -> PutResponse:
-        """Set a key. Raises V3Error."""
+        """Set a key. Raises V3Error if the request relies on a missing lease or key."""
         self._check_put(request)
         response = self._put(request)
         self._commit()
@@ -105,14 +105,14 @@ class Store(ReadableStore):
         return response
 
     def txn(self, request: TxnRequest) -> TxnResponse:
-        """Execute a transaction. Raises V3Error."""
+        """Execute a transaction. Raises V3Error if an operation in the chosen branch is invalid."""
         branch = self.choose(request)
         responses = self._run(branch)
         self._commit()
         return TxnResponse(self.header(), branch.succeeded, responses)
 
     def restore_keys(self, versions: list[tuple[Version, int]], deleted: list[bytes]) -> None:
-        """Restore past versions with the given leases and delete keys, in a single revision.
+        """Restore the (version, lease) pairs and delete the `deleted` keys, in one revision.
 
         The keys in `deleted` must exist and be sorted.
         """
@@ -127,7 +127,7 @@ class Store(ReadableStore):
         self._commit()
 
     def choose(self, request: TxnRequest) -> Branch:
-        """Select and validate the branch that a transaction will run. Raises V3Error."""
+        """Select the branch that a transaction will run. Raises V3Error if it cannot be run."""
         if self.is_dropped:
             raise V3Error(*RESTORING)
         branch = Branch(request, self._keys)
@@ -193,7 +193,7 @@ class Store(ReadableStore):
         return DeleteRangeResponse(self.header(), len(keys), prev_kvs)
 
     def _delete(self, keys: list[bytes], *, have_leases: bool = True) -> None:
-        """Delete existing keys, which must be sorted. There may be 100,000 of them."""
+        """Delete keys, which must exist and be sorted. Must be fast even for 100,000 keys."""
         if not keys:
             return
         self.revision = self._next_revision()
@@ -216,7 +216,7 @@ class Store(ReadableStore):
     # ----------------------------------------------------------------------------------- changes
 
     def _next_revision(self) -> int:
-        """Return the revision of the current request, which its first change creates."""
+        """Return the revision for the next change. All changes in a request share one revision."""
         return self.revision if self._changes else self.revision + 1
 
     def _add(self, version: Version) -> None:
@@ -294,9 +294,10 @@ class Store(ReadableStore):
     # -------------------------------------------------------------------------------- compaction
 
     def compact(self, revision: int) -> None:
-        """Make all earlier revisions unreadable. Raises V3Error.
+        """Make all revisions before `revision` unreadable.
 
-        The caller frees the memory afterwards by calling `discard` repeatedly.
+        The caller frees the memory afterwards by calling `discard` repeatedly. Raises V3Error if
+        `revision` is in the future or has already been compacted.
         """
         if revision <= self.compact_revision:
             raise V3Error(*COMPACTED)
@@ -317,7 +318,7 @@ class Store(ReadableStore):
         return self._history.has_before(self._readers.oldest_needed(self.compact_revision))
 
     def discard(self, limit: int) -> None:
-        """Free up to `limit` compacted versions, and up to `limit` versions of released pins."""
+        """Free up to `limit` compacted versions, plus up to `limit` held by released pins."""
         has_pins = bool(self._pins.active or self._pins.ended)
         discarded: list[tuple[Version, int]] = []
         needed = self._readers.oldest_needed(self.compact_revision)
@@ -345,7 +346,10 @@ class Store(ReadableStore):
     # ------------------------------------------------------------------------------------ leases
 
     def grant_lease(self, id: int, ttl: int, now: int) -> None:
-        """Add a lease that expires `ttl` seconds after cluster time `now`. Raises V3Error."""
+        """Add a lease that expires `ttl` seconds after cluster time `now`.
+
+        Raises V3Error if the ID is already in use.
+        """
         if self.leases.get(id) is not None:
             raise V3Error(*LEASE_EXISTS)
         self.leases.add(Lease(id, ttl, now + ttl * NANOSECONDS))
@@ -353,7 +357,7 @@ class Store(ReadableStore):
         self.granted_ttls.add(ttl)
 
     def revoke_lease(self, id: int) -> None:
-        """Remove a lease, and delete its keys in one revision. Raises V3Error."""
+        """Remove a lease and delete its keys in one revision. Raises V3Error if `id` is unknown."""
         lease = self.leases.get(id)
         if lease is None:
             raise V3Error(*LEASE_NOT_FOUND)
@@ -375,7 +379,7 @@ class Store(ReadableStore):
         return None if lease is None else lease.expiration
 
     def expire(self, now: int, limit: int) -> None:
-        """Revoke expired leases, earliest first, until `limit` keys have been deleted.
+        """Revoke expired leases, earliest first, until `limit` leases and keys are deleted.
 
         The last lease may exceed the limit, because all of its keys are deleted in one revision.
         """
@@ -416,8 +420,8 @@ class Store(ReadableStore):
         a watcher that needs past changes waits for `install`.
 
         Raises V3Error if a new watcher starts at a compacted revision. A running watcher fails only
-        once a change that it needs has been discarded, because it may have fallen behind merely
-        while receiving a large change.
+        once a change that it needs has been discarded, because receiving one large change can be
+        enough to make it fall behind.
         """
         needed = watcher.next_revision
         if self.is_dropped and needed <= self.revision:
@@ -435,7 +439,7 @@ class Store(ReadableStore):
             self._watchers.add(watcher)
         changes = self._changes_of(matching) if matching else []
         if watcher.examined:
-            # The changes of one revision are delivered together.
+            # Hold these changes back, because a revision must be delivered as a whole.
             watcher.received += changes
             return False
         if watcher.received:

@@ -20,13 +20,13 @@ def _raise(error: Exception) -> None:
 
 
 class KeyChange:
-    """One change of a key. All watchers share its encoded form."""
+    """A change to one key. Its encoded form is cached and shared by all watchers."""
 
     __slots__ = ("_encoded", "_encoded_with_prev_kv", "kv", "prev_kv")
 
     def __init__(self, kv: Version, prev_kv: Version | None) -> None:
         self.kv = kv
-        # The previous version, or None if the key did not exist or that revision is compacted
+        # The previous version, or None if the key did not exist or the prior revision is compacted
         self.prev_kv = prev_kv
         self._encoded = b""
         self._encoded_with_prev_kv = b""
@@ -44,7 +44,7 @@ class KeyChange:
         return size
 
     def event(self, *, with_prev_kv: bool) -> Event:
-        """Return the event that a watch with or without `prev_kv` receives."""
+        """Return this change as an event, including `prev_kv` only if `with_prev_kv` is true."""
         kind = EventType.DELETE if self.is_deletion else EventType.PUT
         return Event(kind, self.kv, self.prev_kv if with_prev_kv else None)
 
@@ -65,7 +65,7 @@ class KeyChange:
 
 
 class RangeWatcher:
-    """One watch of a key or a range."""
+    """A watch on a single key or a range of keys."""
 
     __slots__ = (
         "examined",
@@ -92,12 +92,12 @@ class RangeWatcher:
     ) -> None:
         self.key = key
         self.range_end = range_end
-        # The watcher has received all changes before this revision.
+        # The next revision to deliver. The watcher has received all earlier changes.
         self.next_revision = start_revision
         # Whether `Store.watch` has started to read changes for this watcher
         self.has_begun = False
-        # How many changes of `next_revision` the store has examined, and the ones that matched.
-        # They are delivered together once the revision is complete.
+        # How many changes in `next_revision` the store has examined so far, and the matching
+        # changes, which are delivered together once the whole revision has been examined.
         self.examined = 0
         self.received: list[KeyChange] = []
         # Called with a revision and all undelivered matching changes up to that revision. The list

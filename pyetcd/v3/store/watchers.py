@@ -18,20 +18,20 @@ from pyetcd.v3.store.watch import KeyChange, RangeWatcher
 # How much event data a write delivers immediately (a few milliseconds of work). Watchers beyond
 # this budget have to catch up later.
 AT_ONCE_BYTES: Final[StepSize] = 2 << 20
-# The cost charged to that budget per watcher, and per change delivered to it
+# The cost charged against `AT_ONCE_BYTES` for each watcher, and for each change delivered to it
 WATCHER_BYTES: Final = 1536
 CHANGE_BYTES: Final = 20
-# The cost per change of building a notification, which watchers with the same changes share
+# The cost per change of building a notification. Watchers with the same changes share this cost.
 LISTED_BYTES: Final = 200
 
 # An ordered set of watchers, in registration order
 Group: TypeAlias = dict[RangeWatcher, None]
-# A watcher and the slice of a key list that it matches
+# A watcher, and the start and end indexes of the keys that it matches in a sorted list
 Match: TypeAlias = tuple[RangeWatcher, int, int]
 
 
 def in_order(versions: list[Version]) -> tuple[list[int], list[bytes]]:
-    """Return the indexes of the versions sorted by key, along with the sorted keys."""
+    """Return the indexes that would sort `versions` by key, and the keys in that order."""
     positions = sorted(range(len(versions)), key=lambda it: versions[it].key)
     return positions, [versions[it].key for it in positions]
 
@@ -39,9 +39,9 @@ def in_order(versions: list[Version]) -> tuple[list[int], list[bytes]]:
 class Watchers:
     """The watchers that have received all changes so far.
 
-    A change has to find its watchers among thousands, so they are grouped by prefix. Every key in a
-    range starts with the common prefix of the range's bounds, so the prefixes of a changed key
-    identify all groups that can match.
+    Watchers are grouped by prefix, to avoid testing each change against thousands of them. Every
+    key in a range starts with the common prefix of the range's bounds, so the prefixes of a changed
+    key identify all groups that can match.
 
     Invariants:
     1. No group is empty.
@@ -50,7 +50,7 @@ class Watchers:
     """
 
     def __init__(self) -> None:
-        # Watchers of a single key, of a prefix, and of any other range (by its common prefix)
+        # Watchers of a single key, of a prefix, and of any other range (keyed by its common prefix)
         self._of_key: dict[bytes, Group] = {}
         self._of_prefix: dict[bytes, Group] = {}
         self._of_range: dict[bytes, Group] = {}
@@ -78,7 +78,7 @@ class Watchers:
         groups[key][watcher] = None
 
     def remove(self, watcher: RangeWatcher, revision: int) -> None:
-        """Remove a watcher, if registered, that has received all changes up to `revision`."""
+        """Remove a watcher if registered. Unless it is overdue, it resumes after `revision`."""
         groups, key = self._group_of(watcher)
         group = groups.get(key)
         if group is None or watcher not in group:
@@ -93,8 +93,8 @@ class Watchers:
             if groups is not self._of_key and not is_used:
                 self._prefixes.remove(key)
         elif size & (size - 1) == 0:
-            # Rebuild the dict whenever its size drops to a power of two. A dict keeps the slots of
-            # removed items, and every notification would have to iterate over them.
+            # Rebuild the dict whenever its size drops to a power of two. Otherwise, it would keep
+            # the slots of removed items, and every notification would iterate over them.
             groups[key] = dict(group)
         watcher.next_revision = max(watcher.next_revision, revision + 1)
 
@@ -135,7 +135,7 @@ class Watchers:
     def _notify(
         self, watcher: RangeWatcher, revision: int, changes: list[KeyChange] | None
     ) -> None:
-        """Notify a watcher, or mark it overdue if the budget is spent or it is not ready."""
+        """Notify a watcher, or mark it overdue if it is not ready or the budget is spent."""
         if watcher.next_revision > revision or (self.overdue and watcher in self.overdue):
             return
         if changes is None:
@@ -164,7 +164,7 @@ class Watchers:
                     on_error(bug)
 
     def _group_of(self, watcher: RangeWatcher) -> tuple[dict[bytes, Group], bytes]:
-        """Return the index that holds a watcher's group, and the group's key in it."""
+        """Return the dict that holds a watcher's group, and the group's key in that dict."""
         key, range_end = watcher.key, watcher.range_end
         if not range_end:
             return self._of_key, key
@@ -185,9 +185,9 @@ class Watchers:
         return found
 
     def find_all(self, keys: list[bytes]) -> list[Match]:
-        """Return the watchers of any of the sorted keys, each with the slice that it matches.
+        """Return each watcher that matches any of the sorted `keys`, with the matching slice.
 
-        A single traversal of the tree covers all keys.
+        A single traversal of the prefix tree covers all keys.
         """
         found: list[Match] = []
         if self._of_key:

@@ -101,7 +101,7 @@ StreamMethod: TypeAlias = Callable[[Call], Receiver]
 # The methods that a server offers, by their names in `METHODS`, such as "KV.Range"
 Methods: TypeAlias = dict[str, UnaryMethod | StreamMethod]
 
-# The memory charged per item for copying a list whose items already exist
+# The memory charged per item for a list that only references existing objects
 REFERENCE_BYTES: Final = 16
 
 
@@ -112,7 +112,7 @@ def charge(call: Call, size: int) -> None:
 
 
 def charge_work(call: Call, size: int) -> None:
-    """Like `charge`, but refuse earlier if memory is scarce. For expensive work like searches."""
+    """Charge for costly work such as a search, refusing sooner than `charge` if memory is low."""
     if not call.account.can_spare(size):
         raise V3Error(*TOO_MANY_REQUESTS)
     charge(call, size)

@@ -9,7 +9,7 @@ from raft import Durations
 
 # One in this many calls is timed, starting with the first.
 _TIMED: Final = 8
-# The limit on distinct client versions, needed because a client can send any string
+# How many distinct client versions are tracked. This is capped because clients can send any string.
 _MAX_VERSIONS: Final = 100
 _NO_SAMPLER: Final = Sampler()
 _MAX_VERSION_BYTES: Final = 64
@@ -20,7 +20,7 @@ class CallCounts:
 
     def __init__(self) -> None:
         self.started = 0
-        # Started calls by the client's reported version. Excess or overlong versions count as b"".
+        # Call counts by reported client version. Overlong or excess versions are counted under b"".
         self.versions: dict[bytes, int] = {}
         # Finished calls by gRPC status code
         self.ended = {OK: 0}

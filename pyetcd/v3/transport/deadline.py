@@ -10,7 +10,7 @@ _UNIT_SECONDS: Final = {"H": 3600, "M": 60, "S": 1, "m": 1e-3, "u": 1e-6, "n": 1
 
 
 def timeout_seconds(header: bytes) -> float:
-    """Parse a number with its unit, such as "500m" for milliseconds. Raises V3Error."""
+    """Convert a timeout such as "500m" (500 ms) to seconds. Raises V3Error if it is invalid."""
     text = header.decode("utf-8", "replace")
     found = _TIMEOUT.fullmatch(text)
     if found is None:

@@ -44,7 +44,7 @@ _DECODER: Final = json.JSONDecoder(parse_int=str.encode, parse_float=str.encode)
 
 
 class Gateway:
-    """Serves methods by their HTTP paths."""
+    """Routes HTTP requests to v3 methods by path."""
 
     def __init__(
         self,
@@ -62,9 +62,9 @@ class Gateway:
         self._scheduler = scheduler
         # Base64 turns 3 bytes into 4 characters.
         self.max_body_bytes = max_message_bytes * 4 // 3
-        # The limit on commas and opening brackets in a body, as a cheap estimate of its fields. A
-        # transaction operation counts as two fields and has up to eight of these characters. Keys
-        # and values contain none, because they are in base64.
+        # The limit on commas and opening brackets in a body, which are a cheap proxy for its field
+        # count. A transaction operation counts as two fields and has up to eight of these
+        # characters. Keys and values contain none, because they are base64-encoded.
         self._max_signs = 4 * max_fields
         self._refusals = ThrottledLog(log, scheduler.clock)
         self._counts = counts
@@ -107,7 +107,7 @@ class Gateway:
         return handle
 
     def _read(self, method: Method, body: bytes, request: Request) -> Iterator[Message]:
-        """Yield the messages in the body of a request. Raises V3Error."""
+        """Yield the messages in a request body. Raises V3Error if it is invalid or too large."""
         if len(body) > self.max_body_bytes:
             text = (
                 f"etcdserver: request is too large: {len(body)} bytes of JSON, at most"
@@ -140,7 +140,7 @@ class Gateway:
 def _read_and_begin(
     method: UnaryMethod, messages: Iterator[Message], call: HttpCall, size: int
 ) -> Work:
-    """Decode a large request, charge `size` bytes for the result, and call the method."""
+    """Decode a large request, charge the client `size` bytes for it, and call the method."""
     try:
         message = call.read(messages)
         charge(call, size)
@@ -154,7 +154,7 @@ def _read_and_begin(
 
 
 def _json_values(text: str) -> Iterator[object]:
-    """Yield the JSON values in a string, which may be separated by whitespace."""
+    """Yield each JSON value in `text`, skipping any whitespace between values."""
     at = _skip_blanks(text, 0)
     while at < len(text):
         value, at = _DECODER.raw_decode(text, at)

@@ -47,7 +47,7 @@ _SMALL_BYTES: Final = 512
 _PIECE_BYTES: Final = 50
 # The fixed cost of handling a message, expressed in bytes for `Streams.read_bytes`
 _MESSAGE_BYTES: Final = 250
-# The cost in bytes, for both memory and work, of each field of a large message
+# The cost of each field in a large message, in bytes. It is charged as both memory and work.
 _FIELD_BYTES: Final = 100
 
 # The largest size that a message's length prefix can express
@@ -91,7 +91,7 @@ class Route:
 
 
 class GrpcServer:
-    """Serves methods by their gRPC path."""
+    """Routes gRPC calls to v3 methods by path."""
 
     def __init__(
         self,
@@ -101,7 +101,7 @@ class GrpcServer:
         max_message_bytes: int = 2 << 20,
         max_fields: int = 9_000,
     ) -> None:
-        """Create the routes. `max_message_bytes` and `max_fields` limit request messages."""
+        """Create the routes. `max_message_bytes` and `max_fields` apply to each request message."""
         self._scheduler = scheduler
         self.routes = {
             path: Route(method, methods[method.name], max_message_bytes, max_fields, scheduler)
@@ -185,8 +185,8 @@ class GrpcCall(Http2Stream):
         size, counts = len(data), self._counts
         counts.sent += 1
         counts.add_sent_bytes(self, self._request, size - PREFIX_BYTES)
-        # Count the response against this iteration's work limit too, because one connection can
-        # request hundreds of ranges at once.
+        # Count the response against the work limit for this event-loop iteration too, because one
+        # connection can request hundreds of ranges at once.
         self.streams.read_bytes += size
         self.write_data(data)
 
@@ -266,7 +266,7 @@ class GrpcCall(Http2Stream):
         _stop(self, V3Error(DEADLINE_EXCEEDED, "context deadline exceeded"))
 
     def read_message(self, route: Route, data: bytes) -> Message:
-        """Decode a complete, length-prefixed request message. Raises V3Error."""
+        """Decode a length-prefixed request. Raises V3Error if it is invalid or exceeds a limit."""
         body = data[PREFIX_BYTES:]
         if data[0]:
             body = self._decompress(body, route.max_message_bytes)
@@ -403,7 +403,7 @@ class UnaryCall(GrpcCall):
             self.end()
 
     def on_reset(self) -> bool:
-        """Notify the method of a cancellation. Return True if it still runs to completion."""
+        """Notify the method that the call was cancelled. Return whether it will still respond."""
         will_answer = (
             self._is_running
             and not self._has_ended
@@ -464,7 +464,10 @@ class StreamCall(GrpcCall):
             _stop(self, error)
 
     def _read_messages(self, data: bytes) -> bytes:
-        """Pass complete messages to the receiver and return the remainder. Raises V3Error."""
+        """Pass complete messages to the receiver, and return the leftover bytes.
+
+        Raises V3Error if a message is invalid or exceeds a limit.
+        """
         limit, start = self._route.max_message_bytes, 0
         while start < len(data) and self.state == OPEN:
             size = _message_size(data[start : start + PREFIX_BYTES])

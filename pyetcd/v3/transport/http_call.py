@@ -120,7 +120,7 @@ class HttpCall:
         self._request.release(size)
 
     def metadata(self, name: str) -> str:
-        """Return the header `Grpc-Metadata-NAME`, or `Authorization`, which has no prefix."""
+        """Return the `Grpc-Metadata-NAME` header. `Authorization` is read without that prefix."""
         header = name.lower().encode()
         if header != b"authorization":
             header = b"grpc-metadata-" + header
@@ -133,7 +133,7 @@ class HttpCall:
             self._deadline = Timer(self._scheduler, timeout_seconds(header), self._time_out)
 
     def read(self, messages: Iterator[Message]) -> Message:
-        """Return the request message. Raises V3Error.
+        """Return the request message. Raises V3Error if the body is invalid or too large.
 
         As in etcd, only the first message takes effect. Reading one more detects trailing syntax
         errors, such as an extra bracket.
@@ -228,7 +228,7 @@ class HttpCall:
             return
         status = _status_of(error.code)
         if self._method.server_streams:
-            # Include the status codes in the error, where clients for etcd 3.5 and older read them.
+            # Clients for etcd 3.5 and older expect the status codes inside the error object.
             codes = {"grpc_code": error.code, "http_code": status}
             self._start_lines(status).end(b'{"error":%b}\n' % _error_json(error, codes))
         elif self._stream is None:

@@ -1,4 +1,4 @@
-"""Writes large responses at the client's pace, buffering at most one flow-control window each."""
+"""Writes each large response at the client's pace, buffering at most one flow-control window."""
 
 from collections.abc import Callable, Iterator
 from typing import Final

@@ -1,12 +1,12 @@
 """Picks a bounded sample of the messages that a member exchanges with its clients.
 
-A quiet member samples every message. A busy one samples about `_SAMPLES_PER_SECOND`, and weights
-each sample to make up for the skipped messages, which cost only a subtraction. Larger messages are
-more likely to be picked, so rare large responses are not missed.
+A quiet member samples every message. A busy one takes about `_SAMPLES_PER_SECOND` samples and
+weights them to make up for the skipped messages. Skipping a message costs only a subtraction.
+Larger messages are more likely to be picked, so rare large responses are not missed.
 
-The alternative, counting every request by user, address and prefix, would make reads much more
-expensive, and clients could grow its table without limit. Sampling also lets the prefix depth be
-chosen afterwards.
+Counting every request by user, address and prefix instead would make reads much more expensive, and
+would let clients grow the table of counts without limit. Sampling also allows the prefix depth to
+be chosen afterwards.
 """
 
 import math

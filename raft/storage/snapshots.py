@@ -6,8 +6,8 @@
     end     0 (4) crc (4)                         the file ends here
 
 The checksums are chained, so missing, duplicated or reordered frames are detected. A new file has a
-`.tmp` suffix until it is complete and durable, and any that a crash leaves behind are removed at
-the next startup. Snapshots are sent to other servers in the same format.
+`.tmp` suffix until it is complete and durable. Temporary files left by a crash are removed at the
+next startup. Snapshots are sent to other servers in the same format.
 
 Any thread can read and write snapshots, but each writer or receiver belongs to one thread.
 """
@@ -76,7 +76,7 @@ class Snapshots:
         return _read_pieces(self._files.open_for_reading(self.path(meta)))
 
     def find_newest(self) -> SnapshotMeta | None:
-        """Return the newest intact snapshot."""
+        """Return the metadata of the newest intact snapshot, or None if there is none."""
         for path in self.list_files():
             try:
                 return verify(self._files, path)
@@ -136,13 +136,13 @@ class SnapshotWriter:
         self._write_frame(encode_meta(meta))
 
     def write(self, chunk: bytes) -> None:
-        """Add a chunk. Raises OSError."""
+        """Append a chunk to the snapshot. Raises OSError if the write fails."""
         assert len(chunk) <= MAX_CHUNK_BYTES, f"a chunk of {len(chunk)} bytes"
         if chunk:
             self._write_frame(chunk)
 
     def commit(self) -> None:
-        """Make the snapshot durable and rename it into place. Raises OSError."""
+        """Make the snapshot durable and rename it into place. Raises OSError on failure."""
         self._write_frame(b"")
         self._file.commit(self._path)
 
@@ -150,7 +150,7 @@ class SnapshotWriter:
         self._file.abort()
 
     def _write_frame(self, data: bytes) -> None:
-        # Write in pieces, because copying a large chunk would double its memory use.
+        # Write in pieces, because prepending the header to a large chunk would copy all of it.
         self._crc = _frame_crc(self._crc, data)
         self._file.write(_FRAME.pack(len(data), self._crc) + data[:_FLUSH_BYTES])
         for start in range(_FLUSH_BYTES, len(data), _FLUSH_BYTES):
@@ -168,7 +168,7 @@ class SnapshotReceiver:
         self._file = file
         self._path = path
         self._crc, first_frame = _frame(0, encode_meta(meta))
-        # The bytes that are still expected for the magic and the metadata frame.
+        # The part of the magic and the metadata frame that has not arrived yet.
         self._beginning = MAGIC + first_frame
         # The current frame's partial header, outstanding byte count and expected checksum.
         self._head = b""
@@ -177,12 +177,12 @@ class SnapshotReceiver:
         self._is_complete = False
 
     def write(self, data: bytes) -> None:
-        """Add the next bytes of the file. Raises CorruptRecord or OSError."""
+        """Verify and write the next bytes of the file. Raises CorruptRecord or OSError."""
         self._verify(memoryview(data))
         self._file.write(data)
 
     def commit(self) -> None:
-        """Make the file durable and rename it into place. Raises CorruptRecord or OSError."""
+        """Flush the file and rename it into place. Raises CorruptRecord if it is incomplete."""
         if not self._is_complete:
             raise self._corrupt("cut short")
         self._file.commit(self._path)
@@ -231,7 +231,7 @@ class _NewFile:
         self._descriptor = files.create(path)
         self.offset = 0
         self._flushed = 0
-        # Whether the file's state on disk is unknown, because an operation is running or failed.
+        # Whether the state on disk is unknown, because an operation is in progress or has failed.
         self._is_unsure = False
 
     def write(self, data: bytes) -> None:
@@ -264,7 +264,7 @@ class _NewFile:
 
 
 def encode_snapshot(meta: SnapshotMeta, chunks: Iterable[bytes]) -> Iterator[bytes]:
-    """Return the contents of a snapshot file without writing it."""
+    """Yield the bytes of a snapshot file, without writing anything to disk."""
     crc, frame = _frame(0, encode_meta(meta))
     yield MAGIC + frame
     for chunk in chunks:
@@ -285,7 +285,7 @@ def read_snapshot(path: Path) -> tuple[SnapshotMeta, Iterator[bytes]]:
 
 
 def verify(files: Files, path: Path) -> SnapshotMeta:
-    """Read a whole snapshot and return its metadata. Raises CorruptRecord or OSError."""
+    """Verify a whole snapshot file and return its metadata. Raises CorruptRecord or OSError."""
     meta, chunks = _read_file(files.open_for_reading(path), str(path))
     for _ in chunks:
         pass
@@ -308,7 +308,7 @@ def _read_file(file: BinaryIO, path: str) -> tuple[SnapshotMeta, Iterator[bytes]
 
 
 def read_frames(file: BinaryIO, path: str, expected_magic: bytes) -> Iterator[bytes]:
-    """Yield the frames of a snapshot file, then close it. Raises CorruptRecord or OSError."""
+    """Verify and yield each frame, then close `file`. Raises CorruptRecord or OSError."""
     with file:
         if (magic := file.read(len(expected_magic))) != expected_magic:
             raise CorruptRecord(path, 0, f"the file {describe_format(magic, expected_magic)}")
@@ -340,7 +340,7 @@ def _read_pieces(file: BinaryIO) -> Iterator[bytes]:
 
 
 def _frame(crc: int, data: bytes) -> tuple[int, bytes]:
-    """Return the new checksum and the frame."""
+    """Encode `data` as a frame, and return the updated checksum along with that frame."""
     crc = _frame_crc(crc, data)
     return crc, _FRAME.pack(len(data), crc) + data
 

@@ -15,9 +15,9 @@ What a crash can leave behind, and how `open` handles it:
 Anything else is corruption, and `open` rejects the log; see `SegmentReader.find_torn`. After a
 failed write or flush, the log accepts no more writes, because the state of the disk is unknown. A
 full disk is not such a failure: segments are preallocated, so only creating the next one can fail,
-and that changes nothing. `make_room` creates that file early, which lets the server stop writing
-entries while there is still space for the terms and votes that Raft must record. If a batch does
-not fit in the rest of the segment, the server writes its term and vote without the entries.
+which leaves the log unchanged. `make_room` allocates the next segment early, so the server can stop
+writing entries while there is still space for the terms and votes that Raft must record. If a batch
+does not fit in the rest of the segment, the server writes its term and vote without the entries.
 """
 
 import logging
@@ -61,7 +61,7 @@ class Segment(NamedTuple):
 
     path: Path
     number: int
-    # The last entry before the segment. A snapshot at this index makes earlier segments redundant.
+    # The last index before the segment. A snapshot at this index makes earlier segments redundant.
     base_index: int
 
 
@@ -87,7 +87,7 @@ class Wal:
     """An open log.
 
     Invariants:
-      1. All earlier segments, and the last one up to `_offset`, are durable.
+      1. The last segment is durable up to `_offset`, and all earlier segments are fully durable.
       2. The rest of the last segment consists of zeros.
     """
 
@@ -98,11 +98,11 @@ class Wal:
         self._segment_bytes = segment_bytes
         self._segments: list[Segment] = []
         self._metadata = b""
-        # The last entry in the log, or in the preceding snapshot if the log is empty.
+        # The index and term of the last entry, or of the preceding snapshot if the log is empty.
         self._last_index = 0
         self._last_term = 0
         self._hard_state = NO_HARD_STATE
-        # Where the next record goes.
+        # The segment that is being written, and the position of the next record in it.
         self._descriptor = -1
         self._salt = 0
         self._file_bytes = 0
@@ -142,7 +142,7 @@ class Wal:
         wal = cls(files, directory, segment_bytes)
         wal._segments = list_segments(files, directory)
         assert wal._segments, f"there is no log in {directory}"
-        # Lock the file before reading it, because a killed process may still be writing to it.
+        # Opening the file locks it. Do this first, because a killed process may still be writing.
         wal._descriptor = files.open(wal._segments[-1].path)
         try:
             image, reader = load(files, wal._segments, snapshot_index)
@@ -153,7 +153,7 @@ class Wal:
         return wal, image, wal._metadata
 
     def write(self, batch: Batch) -> None:
-        """Make a batch durable. A batch that changes nothing only probes the disk.
+        """Make a batch durable. If it changes nothing, just check that the disk is writable.
 
         Raises NoRoom if the disk is full, in which case the batch can be retried later. After any
         other error, the log rejects all further writes.
@@ -196,15 +196,15 @@ class Wal:
 
     @property
     def is_short(self) -> bool:
-        """Whether the rest of the current segment is reserved for terms and votes."""
+        """Whether space is so low that the rest of the segment is reserved for terms and votes."""
         is_reserve = self._file_bytes - self._offset <= self._file_bytes // _RESERVE_SHARE
         return self._missing_bytes > 0 or (self._spare < 0 and is_reserve)
 
     def make_room(self) -> bool:
         """Preallocate the next segment if the current one is half full.
 
-        Returns False if only the reserve is left, or if a rejected write still does not fit. Raises
-        OSError for any failure other than a full disk.
+        Returns False if only the space reserved for terms and votes is left, or if a rejected write
+        still does not fit. Raises OSError for any failure other than a full disk.
         """
         try:
             if self._missing_bytes:
@@ -221,7 +221,7 @@ class Wal:
     def purge(self, up_to_index: int, keep: int) -> None:
         """Remove the segments covered by a snapshot at `up_to_index`, but keep the last `keep`."""
         removed = 0
-        # Another thread may be appending segments, so only ever remove the first one.
+        # Another thread may be appending to the list, so only remove segments from the front.
         while len(self._segments) > max(keep, 1) and self._segments[1].base_index <= up_to_index:
             segment = self._segments.pop(0)
             self._files.remove(segment.path)
@@ -240,7 +240,7 @@ class Wal:
     # ---------------------------------------------------------------------------------- writing
 
     def _probe(self) -> None:
-        """Durably overwrite the last byte of the segment with itself. Raises NoRoom."""
+        """Test the disk by rewriting the segment's last byte. Raises NoRoom if the disk is full."""
         # The last byte is 0xff if a record ends there (see `segment.py`), and otherwise zero.
         last_byte = b"\xff" if self._offset == self._file_bytes else b"\0"
         try:
@@ -254,7 +254,7 @@ class Wal:
             raise NoRoom(error.errno, "no space to write the log", str(self._directory)) from error
 
     def _begin_segment(self, least_bytes: int) -> None:
-        """Create the next segment with space for at least `least_bytes`. Raises NoRoom."""
+        """Start a segment with at least `least_bytes` free. Raises NoRoom if the disk is full."""
         number = self._segments[-1].number + 1 if self._segments else 1
         head = Head(
             number=number,
@@ -345,10 +345,10 @@ def load(
     snapshot_index: int,
     decode: Callable[[memoryview], Batch] = decode_batch,
 ) -> tuple[LogImage, SegmentReader]:
-    """Read the segments that are needed after a snapshot at `snapshot_index`, modifying nothing.
+    """Replay the segments needed after a snapshot at `snapshot_index`, without modifying them.
 
     Returns the replayed log and the last segment's reader, on which the caller must still call
-    `find_torn`. Raises CorruptRecord.
+    `find_torn`. Raises CorruptRecord if the log is corrupt.
     """
     assert segments, "no segments"
     start = 0

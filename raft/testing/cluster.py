@@ -24,11 +24,11 @@ T = TypeVar("T")
 class Cluster(Generic[A]):
     """An in-memory cluster with fault injection, for tests decorated with `virtual_time`.
 
-    Server IDs start at 1. `servers` and `applications` map them to the running servers and their
-    state machines.
+    Server IDs start at 1. `servers` and `applications` map these IDs to the running servers and
+    their state machines.
 
-    Leaving the `async with` block fails the test if the servers have diverged. This check cannot
-    detect a dependency on the iteration order of a set that is local to `apply`.
+    Leaving the `async with` block fails the test if the servers have diverged. However, this check
+    cannot detect bugs caused by iterating over a set that is local to `apply`.
     """
 
     def __init__(
@@ -86,7 +86,7 @@ class Cluster(Generic[A]):
                 if isinstance(error.__cause__, StatesDiffer):
                     raise AssertionError(str(error.__cause__)) from error
             except RaftError:
-                pass  # For example, there is no quorum.
+                pass  # The read barrier can fail, for example if there is no quorum.
         states: dict[int, dict[int, State]] = {}
         for server_id, server in self.servers.items():
             try:
@@ -174,8 +174,8 @@ class Cluster(Generic[A]):
     def crash(self, server_id: int, *, lose_power: bool = False) -> None:
         """Kill a server, possibly in the middle of a write. Restart it with `start`.
 
-        With `lose_power`, its disk loses unflushed writes, and its connections are not closed, so
-        the other servers have to detect the failure by timeout.
+        If `lose_power` is true, the server's disk loses unflushed writes and its connections are
+        not closed, so the other servers have to detect the failure by timeout.
         """
         server = self.servers.pop(server_id)
         self.network.disconnect(server_id, silently=lose_power)
@@ -198,7 +198,7 @@ class Cluster(Generic[A]):
         self._slow_down_threads()
 
     def fill_disk(self, server_id: int, *, full: bool = True) -> None:
-        """Fill a server's disk, or free the space again."""
+        """Fill a server's disk, or free the space again if `full` is false."""
         self._find_computer(server_id).disk.is_full = full
 
     def heal(self) -> None:

@@ -1,4 +1,4 @@
-"""The simulated machine of one test server: its disk, and the thread that writes to it."""
+"""The simulated machine that a test server runs on, including its disk and its disk thread."""
 
 import asyncio
 import random
@@ -16,13 +16,13 @@ _SEGMENT_BYTES: Final = 256 * 1024
 
 
 class Computer:
-    """A machine with a disk that outlives its processes, of which at most one runs at a time.
+    """A machine that runs one process at a time. Its disk outlives the processes.
 
     Invariants:
       1. Once a process has been killed, nothing that it does reaches the disk.
     """
 
-    # How long one disk write takes
+    # How long one disk write takes.
     write_seconds = 0.001
 
     def __init__(self, network: MemoryNetwork, server_id: int, seed: int) -> None:

@@ -16,7 +16,7 @@ _CLOCK: Final = time.time
 # The largest number of items examined per container, so that tests with a large state stay fast.
 _MOST_VALUES: Final = 64
 
-# An application factory, and the chunks that `capture` returned.
+# A captured state: the application's factory, and the chunks that `capture` returned.
 State: TypeAlias = tuple[Callable[[], Any], list[bytes]]
 
 
@@ -30,7 +30,7 @@ class Disturbed(Runner[Any]):
         make_application: Callable[[], Any],
         mistakes: list[str],
     ) -> None:
-        """Wrap `application`. Snapshots that later commands modify are reported in `mistakes`."""
+        """Wrap `application`. An error is added to `mistakes` if a command alters a snapshot."""
         super().__init__(application)
         self._mistakes = mistakes
         self._server_id = server_id
@@ -79,7 +79,7 @@ def _reorder_sets(values: Iterable[object], factor: int, depth: int = 2) -> None
 
 
 def find_difference(states: dict[int, State]) -> str:
-    """Describe how the states of two servers differ, or return "" if they all match.
+    """Describe the first difference between the servers' states, or return "" if there is none.
 
     Equal states can produce different chunks, for example if they contain a set or a pickle, so
     this restores each state and compares the attributes that both applications have.

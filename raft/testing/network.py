@@ -15,7 +15,7 @@ _END: Final = b""
 
 
 class MemoryNetwork:
-    """The connections between all servers, each of which has its own address."""
+    """The simulated network that connects all servers. Each server has its own address."""
 
     # The minimum and maximum one-way delay, in seconds.
     delay_seconds = (0.0005, 0.002)
@@ -40,7 +40,7 @@ class MemoryNetwork:
     def disconnect(self, server_id: int, *, silently: bool) -> None:
         """Close a server's port and connections, as the kernel does for a killed process.
 
-        With `silently`, the peers are not notified, as after a power failure.
+        If `silently` is true, the peers are not notified, which simulates a power failure.
         """
         for address, port in list(self._ports.items()):
             if port.server_id == server_id:
@@ -163,7 +163,7 @@ class _End(asyncio.Transport):
         self._network = network
         self._loop = asyncio.get_running_loop()
         self._protocol = cast(asyncio.Protocol, protocol)
-        # The data in flight to the other end, as (arrival time, data) pairs
+        # The data in flight to the other end, as (arrival time, data) pairs.
         self._sent: list[tuple[float, bytes]] = []
         self._is_closing = False
         self._is_lost = False

@@ -11,8 +11,8 @@ P = ParamSpec("P")
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
-# The virtual time after which a test fails as stuck. With three servers, reaching this limit takes
-# about 20 seconds of real time.
+# How much virtual time may pass before a test is considered stuck and fails. With three servers,
+# reaching this limit takes about 20 seconds of real time.
 LIMIT_SECONDS: Final = 3600.0
 
 
@@ -69,8 +69,8 @@ class _Jump(selectors.SelectSelector):
 def virtual_time(test: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, T]:
     """Turn a coroutine function into an ordinary test function that runs in virtual time.
 
-    Inside it, `asyncio.sleep(60)` returns immediately and advances all servers by a minute. The
-    test must not use real sockets, threads or subprocesses.
+    Inside the test, `asyncio.sleep(60)` returns immediately, although a minute passes for all
+    servers. The test must not use real sockets, threads or subprocesses.
     """
 
     @functools.wraps(test)

@@ -1,6 +1,6 @@
 """Networking between the members of a cluster, over TCP or TLS.
 
-`Transport` sends messages to the other members, delivers theirs to `Events`, and transfers
+`Transport` sends messages to the other members, delivers incoming ones to `Events`, and transfers
 snapshots between the `SnapshotFiles` of two members. It needs an asyncio event loop, and knows
 nothing about consensus. protocol.md describes the wire format.
 

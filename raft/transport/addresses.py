@@ -116,7 +116,7 @@ def bind_unix(path: str) -> socket.socket:
 
 
 def describe(error: OSError | ValueError, what: str) -> OSError:
-    """Return `error` reworded as "what: cause", identically under asyncio and uvloop."""
+    """Return `error` reworded as "what: cause". The text is the same under asyncio and uvloop."""
     if isinstance(error, ValueError):
         return OSError(f"{what}: {error}")
     # The error has no message if the peer closes the connection during the TLS handshake.

@@ -1,7 +1,7 @@
-"""Encodes and sends messages to one peer, and decodes, validates and delivers its messages.
+"""Encodes and sends messages to one peer, and decodes, validates and delivers incoming ones.
 
-`raft.transport.peer` opens and closes the streams. Every message passes through this module, so
-nothing here blocks or raises.
+`raft.transport.peer` opens and closes the streams. This module is on the path of every message, so
+it must never block or raise.
 """
 
 import asyncio
@@ -22,14 +22,14 @@ class PeerStats:
     """Traffic counters since the peer was added."""
 
     messages_sent: int = 0
-    # Messages are dropped if there is no stream or the peer is reading too slowly.
+    # The number of messages dropped, usually because there was no stream or the peer was too slow.
     messages_dropped: int = 0
     bytes_sent: int = 0
     bytes_received: int = 0
 
 
 class Channel:
-    """The message traffic with one peer.
+    """Exchanges messages with one peer.
 
     Invariants:
       1. Every delivered message is from the peer, is addressed to this member, and is not a
@@ -53,8 +53,8 @@ class Channel:
         self._events = local.events
         self._max_buffer_bytes = local.tuning.max_buffer_bytes
         self._max_frame_bytes = local.tuning.max_frame_bytes
-        # The size limit for frames with several messages. It is low enough for a peer that does not
-        # know this member yet, and therefore accepts only small frames.
+        # The size limit for frames with several messages. It is kept low because a peer that does
+        # not know this member yet accepts only small frames.
         self._max_batch_bytes = min(self._max_frame_bytes, local.tuning.max_unknown_frame_bytes)
         self._is_stopped = False
         self._has_reported_unreachable = False

@@ -171,9 +171,9 @@ class Connection(asyncio.Protocol):
 async def dial(
     url: str, hello: Hello, *, tls: Callable[[], SSLContext] | None, network: Network
 ) -> Connection:
-    """Connect to the member at `url`, and return the connection once it has accepted `hello`.
+    """Connect to the member at `url`, perform the handshake, and return the connection.
 
-    Raises PeerRejected or OSError. Use `step_timeout` to limit how long this takes.
+    Raises PeerRejected or OSError on failure. Use `step_timeout` to limit how long this takes.
     """
     connection = await connect(url, tls=tls, network=network)
     await greet(connection, url, hello)
@@ -203,7 +203,8 @@ async def greet(
 ) -> None:
     """Perform the handshake. On failure, close the connection and raise PeerRejected or OSError.
 
-    With `suspect_certificate`, an `Unanswered` error over TLS suggests a rejected certificate.
+    If `suspect_certificate` is true and the URL uses TLS, an `Unanswered` error includes a hint
+    that the peer may have rejected our certificate.
     """
     begin_step("peer handshake")
     noun, (_, _, secure) = noun_for(hello.sender), parse_url(url)
@@ -216,8 +217,8 @@ async def greet(
         try:
             magic = await connection.read(len(MAGIC))
         except OSError as error:
-            # With TLS 1.3 the other side checks our certificate after our side of the handshake is
-            # complete, and asyncio then closes the connection without an error.
+            # With TLS 1.3, the peer checks our certificate only after our side of the handshake is
+            # complete. If the check fails, asyncio closes the connection without an error.
             hint = f", which happens if it does not accept this {noun}'s certificate"
             has_hint = secure and suspect_certificate
             raise Unanswered(f"{url}: {error}{hint if has_hint else ''}") from None

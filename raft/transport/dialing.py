@@ -1,7 +1,7 @@
-"""Opens outgoing TCP and TLS connections on slow or partly broken networks.
+"""Opens outgoing TCP and TLS connections, coping with slow or partly broken networks.
 
-The addresses of a host name are tried concurrently (RFC 8305), so a dead address costs only a
-quarter of a second. Under `step_timeout`, each step of connecting has its own time limit, and the
+A host's addresses are tried concurrently (RFC 8305), so a dead address costs only a quarter of a
+second. Inside a `step_timeout` block, each step of connecting has its own time limit, and the
 timeout error names the step.
 """
 
@@ -48,7 +48,7 @@ class StepTimeout(TimeoutError):
 class _Steps:
     def __init__(self, target: str, seconds: float, timeout: asyncio.Timeout) -> None:
         self.current = ""
-        # None once the block has exited.
+        # The timeout for the `step_timeout` block, or None once the block has exited.
         self.timeout: asyncio.Timeout | None = timeout
         self._target = target
         self._seconds = seconds
@@ -94,7 +94,7 @@ async def step_timeout(seconds: float, target: str) -> AsyncIterator[None]:
 
 
 def begin_step(step: str) -> None:
-    """Restart the enclosing `step_timeout`, if there is one."""
+    """Begin a new step, which restarts the timer of the enclosing `step_timeout`, if any."""
     if (steps := _steps.get()) is not None:
         steps.begin(step)
 
@@ -102,9 +102,9 @@ def begin_step(step: str) -> None:
 async def open_protocol(
     make_protocol: Callable[[], P], host: str, port: int, tls: SSLContext | None
 ) -> P:
-    """Connect, and return the protocol. Raises OSError or ValueError.
+    """Open a connection, and return its protocol. Raises OSError or ValueError on failure.
 
-    With TLS, `connection_made` is called a second time, with the transport to use from then on.
+    With TLS, `connection_made` is called a second time to give the protocol the TLS transport.
     """
     loop = asyncio.get_running_loop()
 
@@ -124,7 +124,7 @@ async def open_protocol(
 async def open_stream(
     host: str, port: int, tls: SSLContext | None
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-    """Connect, and return a stream reader and writer. Raises OSError or ValueError."""
+    """Connect, and return a stream reader and writer. Raises OSError or ValueError on failure."""
     connect = partial(asyncio.open_connection, port=port)
     reader, writer = await _connect(connect, lambda it: it[1].transport.abort(), host)
     if tls is not None:
@@ -138,9 +138,9 @@ async def race(
 ) -> T:
     """Start the attempts in order, staggered by a short delay, and return the first result.
 
-    While any attempt hangs, the failed attempts are retried. With `overlap`, hanging attempts are
-    repeated too. If all fail, the first attempt's error is raised. Surplus results are passed to
-    `discard`.
+    Failed attempts are retried as long as another is still pending. If `overlap` is true, pending
+    attempts are also repeated in parallel. If all attempts fail, the first one's error is raised.
+    Any extra results are passed to `discard`.
     """
     tasks: list[asyncio.Task[T]] = []
     latest: dict[int, asyncio.Task[T]] = {}

@@ -23,7 +23,7 @@ _MAX_TEXT_BYTES: Final = 2 * 1024
 # How many of a sender's URLs are kept, which limits the memory that an unknown server can consume.
 _MAX_URLS: Final = 8
 
-# Response codes for a `Hello`, and for a snapshot once it has been received.
+# Response codes, which are sent in reply to a `Hello` and again after a snapshot transfer.
 ACCEPTED: Final = 0
 # A transient failure, after which the dialer retries.
 UNAVAILABLE: Final = 1
@@ -38,7 +38,7 @@ class MemberRemoved(PeerRejected):
 
 
 class Refusal(PeerRejected):
-    """A rejection of an incoming connection. The dialer receives `answer` and the message."""
+    """Raised to reject a connection. The dialer is sent `text` and the response code `answer`."""
 
     def __init__(self, text: str, answer: int = REJECTED) -> None:
         super().__init__(text)
@@ -51,9 +51,9 @@ class Hello(NamedTuple):
     cluster_id: int
     sender: int
     recipient: int
-    # The sender's description of itself, or a question for the transport's `answer_question`.
+    # The sender's `server_version`, or the question if this `Hello` comes from `Transport.ask`.
     text: str
-    # The sender's URLs, for a recipient that does not know the sender yet.
+    # The sender's URLs, so that a recipient that does not know the sender yet can dial back.
     peer_urls: tuple[str, ...]
     # The encoded `InstallSnapshot` if a snapshot follows; empty if messages follow.
     snapshot: bytes = b""

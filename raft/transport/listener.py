@@ -47,7 +47,7 @@ class PeerListener:
     ) -> None:
         """Create a listener. `check_hello` and `accept` raise Refusal to reject a connection.
 
-        `answer` returns the response to a question, or "" if messages or a snapshot follow.
+        `answer` returns the response if a `Hello` comes from `Transport.ask`, and "" otherwise.
         """
         self.handshake_seconds = local.tuning.handshake_seconds
         self._local = local
@@ -62,7 +62,7 @@ class PeerListener:
         # Connections whose `Hello` has not been validated yet.
         self._unchecked: dict[Connection, None] = {}
         self.is_stopped = False
-        # The rejections logged since the last accepted connection, to avoid repeating them.
+        # The rejections logged since the last accepted connection. These are not logged again.
         self._logged: set[str] = set()
 
     async def start(
@@ -92,7 +92,7 @@ class PeerListener:
                 )
                 self._servers.append(server)
         except BaseException:
-            for sock in sockets[len(self._servers) :]:  # `stop` closes those already serving.
+            for sock in sockets[len(self._servers) :]:  # `stop` closes the other sockets.
                 sock.close()
             raise
         return bound
@@ -142,7 +142,7 @@ class PeerListener:
         except Refusal as refusal:
             text = f"refused a {what} from {connection.remote_host}: {refusal}"
             if what == "snapshot" and refusal.__cause__ is not None:
-                # Log repeated failures too, or the log would show attempts that never finish.
+                # Log even repeated failures, or these transfers would appear never to finish.
                 log.warning("%s", text)
             else:
                 self._log_refusal(text)

@@ -21,7 +21,7 @@ P = TypeVar("P", bound=asyncio.Protocol)
 
 
 class Network(Protocol):
-    """The event-loop operations that use the network."""
+    """The network operations that the transport needs."""
 
     def bind(self, host: str, port: int) -> socket.socket:
         """Bind a port. Raises an OSError that names the address."""
@@ -39,7 +39,7 @@ class Network(Protocol):
     async def connect(
         self, make_protocol: Callable[[], P], host: str, port: int, *, tls: SSLContext | None
     ) -> P:
-        """Open a connection, and return its protocol. Raises OSError or ValueError."""
+        """Open a connection, and return its protocol. Raises OSError or ValueError on failure."""
 
 
 class Tcp:

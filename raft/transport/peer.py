@@ -38,8 +38,8 @@ class Peer:
     ) -> None:
         """Create a peer, without dialing it yet.
 
-        For a non-member, `host` is the host that it dialed from. A non-member is dropped when it
-        disconnects.
+        If the peer is not a member, `host` is the host that it connected from, and the peer is
+        dropped when it disconnects.
         """
         assert peer_id != local.member_id, f"{show_id(peer_id)} is this member itself"
         self.peer_id = peer_id
@@ -48,7 +48,7 @@ class Peer:
         self.channel = Channel(peer_id, local)
         # The URLs that the peer advertised on its incoming stream.
         self.own_urls: tuple[str, ...] = ()
-        # The peer's description of itself, from its latest handshake.
+        # The `server_version` that the peer sent in its latest handshake.
         self.introduction = ""
         # The newest protocol version that the peer supports.
         self._newest_version = OLDEST_VERSION
@@ -122,7 +122,7 @@ class Peer:
     def update(self, urls: list[str]) -> None:
         """Use these URLs for future connection attempts, but keep a working stream open.
 
-        The peer may still be at its old URL, and may need that stream to learn of its new one.
+        The peer may still be at its old URL, and may need that stream to learn of the change.
         """
         urls = self._dialable(urls)
         if urls != self._urls:
@@ -132,7 +132,7 @@ class Peer:
     def _dialable(self, urls: Iterable[str]) -> list[str]:
         """Return `urls` without this server's own URLs.
 
-        This server may have taken over the URL of a removed member that its log still lists.
+        This server may have taken over a URL from a removed member that is still listed in the log.
         """
         return [url for url in urls if url not in self._local.peer_urls]
 
@@ -180,7 +180,7 @@ class Peer:
             self._wake.clear()
             stream = await self._try_urls()
             if stream is not None:
-                # Use `wait`, or cancelling this task would also cancel the future.
+                # Awaiting the future directly would cancel it if this task were cancelled.
                 await asyncio.wait([stream.lost])
                 if stream.age_ticks > 0:
                     self._failures = 0
@@ -204,7 +204,7 @@ class Peer:
         urls = sorted(self._urls, key=lambda it: it != self.url)
         failures: dict[str, str] = {}
         # A peer that is stopping may leave one handshake unanswered, but a peer that rejects our
-        # certificate leaves all of them unanswered. Suspect the certificate from the second one on.
+        # certificate never answers. Suspect the certificate only after two such failures in a row.
         suspects, self._unanswered = self._unanswered, set()
         while untried := [it for it in urls if it not in failures and it in self._urls]:
             attempts = [partial(self._connect, it, failures) for it in untried]
@@ -278,7 +278,7 @@ class Peer:
     def _report_rejection(self, url: str, error: PeerRejected) -> None:
         """Report each distinct rejection once, provided that it came from a member.
 
-        An unknown server supplies its own URL, so a response from that URL proves nothing.
+        An unknown server supplies its own URL, so a rejection from that URL cannot be trusted.
         """
         if not self.is_member or url not in self._urls:
             return

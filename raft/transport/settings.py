@@ -31,13 +31,13 @@ class Events(Protocol):
         """Handle a batch of messages addressed to this member."""
 
     def on_unreachable(self, peer_id: int) -> None:
-        """Note that messages to the peer are being lost. This is called once per outage."""
+        """Handle the loss of messages to the peer. This is called once per outage."""
 
     def on_reachable(self, peer_id: int) -> None:
-        """Note that messages to the peer are being delivered."""
+        """Handle a new stream to the peer, which means that messages can now be delivered."""
 
     def on_stream_lost(self, peer_id: int) -> None:
-        """Note that the stream from the peer has closed, possibly because the peer has failed."""
+        """Handle the loss of the stream from the peer, which may mean that the peer has failed."""
 
     def on_rejected(self, peer_id: int, error: PeerRejected) -> None:
         """Handle a rejection by the peer. This is called once per distinct error.
@@ -72,7 +72,7 @@ class SnapshotFiles(Protocol):
         """Return the bytes of a durable snapshot, in pieces. Raises CorruptRecord or OSError."""
 
     def receive_snapshot(self, meta: SnapshotMeta) -> SnapshotReceiver:
-        """Start receiving the snapshot `meta` from another member. Raises OSError."""
+        """Start receiving the snapshot `meta` from another member. Raises OSError on failure."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,9 +83,9 @@ class Tuning:
     # empty frame on every tick as a keepalive.
     tick_seconds: float = 1.0
     silent_ticks: int = 5
-    # The timeout for each outgoing step: DNS lookup, TCP, TLS and the peer handshake.
+    # The timeout for each step of dialing: DNS lookup, TCP, TLS and the peer handshake.
     dial_seconds: float = 10.0
-    # The timeout for each incoming step: the TLS handshake, the first byte and the `Hello`.
+    # The timeout for each step of accepting a connection: TLS, the first byte and the `Hello`.
     handshake_seconds: float = 10.0
     # The initial and maximum delay between connection attempts; see `Peer`.
     first_backoff_seconds: float = 0.02
@@ -99,7 +99,7 @@ class Tuning:
     # Messages are dropped while a peer's write buffer exceeds this. Raft resends them if needed.
     max_buffer_bytes: int = 16 * 1024 * 1024
     max_frame_bytes: int = MAX_FRAME_BYTES
-    # The frame size limit for unknown servers, since decoding can take thirty times a frame's size
+    # The size limit for frames from unknown servers. Decoding a frame can use thirty times its size
     # in memory. A larger message cannot be delivered until this member knows the sender.
     max_unknown_frame_bytes: int = 16 * 1024 * 1024
     # How long `stop` waits for buffered data to be sent.
@@ -125,7 +125,7 @@ class Local:
     cluster_id: int
     # The URLs at which other members can dial this one.
     peer_urls: tuple[str, ...]
-    # How this member describes itself to its peers; see `Hello.text`.
+    # The `server_version` that this member sends to its peers; see `Hello.text`.
     introduction: str
     command_version: int
     # Called with a peer's ID after the peer has announced its command version.

@@ -28,7 +28,7 @@ async def send_snapshot(local: Local, url: str, envelope: Envelope, meta: Snapsh
     tuning, peer_id = local.tuning, envelope.recipient
     hello = local.hello(peer_id, snapshot=encode_envelopes([envelope]))
     loop = asyncio.get_running_loop()
-    # A single thread ensures that the file is closed only after any read in flight.
+    # Using a single thread ensures that the file is not closed while a read is in progress.
     thread = ThreadPoolExecutor(1, "raft-snapshot-send")
     connection: Connection | None = None
     try:

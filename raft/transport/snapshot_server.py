@@ -36,7 +36,7 @@ class SnapshotServer:
         self._task: asyncio.Task[object] | None = None
 
     async def receive(self, hello: Hello, connection: Connection) -> None:
-        """Accept the snapshot that `hello` announces, and receive it. Raises Refusal."""
+        """Receive the snapshot that `hello` announces. Raises Refusal on failure."""
         envelope, meta = _decode_envelope(hello)
         if self._task is not None:
             if self._is_member(self._sender) or not self._is_member(hello.sender):
@@ -57,9 +57,9 @@ class SnapshotServer:
         asyncio.get_running_loop().call_soon(self._local.events.on_envelopes, [envelope])
 
     async def _receive(self, meta: SnapshotMeta, connection: Connection) -> None:
-        """Stream the snapshot to disk and commit it. Raises RaftError or OSError."""
+        """Stream the snapshot to disk and commit it. Raises RaftError or OSError on failure."""
         loop, tuning = asyncio.get_running_loop(), self._local.tuning
-        # A single thread ensures that the file is aborted only after any write in flight.
+        # Using a single thread ensures that the file is not aborted while a write is in progress.
         thread = ThreadPoolExecutor(1, "raft-snapshot-receive")
         file = _File(self._local.files, meta)
         # Time spent waiting for the local disk does not count as a stall.

@@ -38,7 +38,7 @@ class FrameReader:
         return len(self._rest) > HEADER_BYTES
 
     def feed(self, data: bytes) -> list[bytes]:
-        """Return the non-empty frames that `data` completes. Raises FrameError."""
+        """Return the non-empty frames completed by `data`. Raises FrameError if one is too big."""
         if self._rest:
             self._rest += data
             if len(self._rest) < self._wanted_bytes:
@@ -76,7 +76,8 @@ class PeerStream(asyncio.Protocol):
 
     Invariants:
       1. `on_lost` is called exactly once, with the reason, and is the last callback.
-      2. A closed stream delivers no more frames, and is lost within `max_silent_ticks` ticks.
+      2. After `close`, no more frames are delivered, and `on_lost` is called within
+         `max_silent_ticks` ticks.
     """
 
     def __init__(

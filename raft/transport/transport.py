@@ -36,7 +36,7 @@ class Transport:
     Invariants:
       1. Every message passed to `on_envelopes` is from its stated sender and for this member.
       2. An `InstallSnapshot` is delivered only after its file has been committed.
-      3. A removed member has no peer or stream, and is never given one again.
+      3. A member that is marked as removed is disconnected, and can never reconnect.
     """
 
     def __init__(
@@ -149,7 +149,7 @@ class Transport:
     # ---------------------------------------------------------------------------------- peers
 
     def send(self, envelopes: list[Envelope]) -> None:
-        """Send each message without blocking, dropping those whose recipient is unknown."""
+        """Send messages without blocking. Messages to unknown recipients are dropped."""
         by_recipient: dict[int, list[Envelope]] = {}
         for envelope in envelopes:
             if not isinstance(envelope.message, InstallSnapshot):
@@ -322,7 +322,7 @@ class Transport:
         return server_id in self._peers and self._peers[server_id].is_member
 
     def _drop_unknown_peer(self, host: str) -> None:
-        """At the limit on unknown peers, drop the oldest one from the host with the most peers.
+        """If there are too many unknown peers, drop the oldest from the host that has the most.
 
         This prevents an attacker on a single host from locking out a new member.
         """

@@ -10,7 +10,7 @@ _DATASOURCE: Final = {"type": "prometheus", "uid": "${datasource}"}
 
 
 class Panel(NamedTuple):
-    """A graph of one or more PromQL expressions, keyed by their legends."""
+    """A dashboard graph. `expressions` maps each legend label to its PromQL expression."""
 
     title: str
     # A Grafana unit name, such as "s" for seconds

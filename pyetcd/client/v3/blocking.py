@@ -76,9 +76,9 @@ class Client(BlockingAdmin):
     def namespace(self, prefix: str) -> Self:
         """Return a view of this client in which every key is relative to `prefix`.
 
-        This includes the keys of watches, transactions, locks, history and role permissions.
-        Leases, revisions, users and maintenance still concern the whole cluster. The view shares
-        this client's connections, and is closed along with it.
+        The prefix also applies to keys in watches, transactions, locks, history and role
+        permissions. Leases, revisions, users and maintenance operations remain cluster-wide. The
+        view shares its connections with this client, so closing the client also closes the view.
         """
         return self._namespace(prefix)
 
@@ -210,9 +210,9 @@ class Client(BlockingAdmin):
     ) -> int:
         """Set a key, and return the revision of the write. A `str` value is stored as UTF-8.
 
-        `lease` attaches the key to a lease, given as a `Lease` or as the ID of one that another
-        program keeps alive. Alternatively, `ttl_seconds` makes the key expire after that time, by
-        granting a new lease for it.
+        To attach the key to an existing lease, pass a `Lease` or a lease ID as `lease`.
+        Alternatively, pass `ttl_seconds` to attach the key to a new lease that expires after that
+        many seconds.
         """
         return self._call(AsyncClient.put, key, value, lease=lease, ttl_seconds=ttl_seconds)
 
@@ -307,10 +307,10 @@ class Client(BlockingAdmin):
         )
 
     def mapping(self, prefix: str, *, on_change: OnChange | None = None) -> LiveMapping:
-        """Return a read-only dictionary of the keys with `prefix` that stays up to date.
+        """Return a live, read-only dictionary of the keys that start with `prefix`.
 
-        Updates continue until the mapping or the client is closed. `on_change` is called with an
-        `Event` for each later change, in a background thread. If the callback falls behind, it
+        Updates continue until the mapping or the client is closed. `on_change` is called in a
+        background thread with an `Event` for each later change. If the callback falls behind, it
         receives only the latest change to each key.
         """
         callback = _in_thread(on_change) if callable(on_change) else on_change
@@ -332,10 +332,10 @@ class Client(BlockingAdmin):
     def register(
         self, key: str, value: str | bytes, *, ttl_seconds: int = DEFAULT_TTL_SECONDS
     ) -> AbstractContextManager[None]:
-        """Keep a key set for the duration of a `with` block, as for service discovery.
+        """Keep a key alive for the duration of a `with` block. Useful for service discovery.
 
         The key is deleted when the block exits, or after `ttl_seconds` if the program crashes. If
-        it expires or is deleted in the meantime, the client sets it again.
+        the key expires or is deleted in the meantime, the client sets it again.
         """
         return self._enter(self._client.register(key, value, ttl_seconds=ttl_seconds))
 
@@ -349,9 +349,9 @@ class Client(BlockingAdmin):
     ) -> AbstractContextManager[Lock]:
         """Acquire a distributed lock and hold it for the duration of a `with` block.
 
-        Waits indefinitely by default, and raises TimeoutError after `wait_seconds`. If the program
-        crashes, the lock is released after `ttl_seconds`. `value` identifies this program to
-        others, and defaults to `HOST:PID`.
+        Raises TimeoutError if the lock is not acquired within `wait_seconds`, which is unlimited by
+        default. If the program crashes, the lock is released after `ttl_seconds`. `value`
+        identifies this program to others, and defaults to `HOST:PID`.
 
         If the lock is lost, the block is not interrupted: it keeps running, and LeaseLost is raised
         when it exits. To keep a former holder from writing, guard writes with `Lock.condition` or
@@ -364,7 +364,7 @@ class Client(BlockingAdmin):
     def campaign(
         self, name: str, value: str | bytes, *, ttl_seconds: int = DEFAULT_TTL_SECONDS
     ) -> AbstractContextManager[Lock]:
-        """Wait to win a leader election, and lead for the duration of a `with` block.
+        """Wait to win an election, and remain the leader for the duration of a `with` block.
 
         Other programs read `value` with `leader` or `observe`. If the program crashes, the next
         candidate takes over after `ttl_seconds`.
@@ -383,8 +383,8 @@ class Client(BlockingAdmin):
     ) -> AbstractContextManager[Iterator[KeyValue | None]]:
         """Follow the leader of an election.
 
-        Use it in a `with` statement, which provides an iterator. It yields the current leader and
-        then each change, with None while there is no leader, and may skip very short terms. It
+        Use it in a `with` statement to get an iterator. The iterator yields the current leader and
+        then each new one, or None while there is no leader. It may miss short-lived leaders. It
         raises TimeoutError if nothing changes within `wait_seconds`, and remains usable afterwards.
         """
         return self._iterate(self._client.observe(name, wait_seconds=wait_seconds))

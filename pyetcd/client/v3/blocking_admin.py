@@ -16,7 +16,7 @@ class BlockingAdmin(LoopThread):
     """The blocking counterparts of the methods of `LeaseCalls`, `Past` and `Admin`."""
 
     def lease_grant(self, ttl_seconds: int) -> int:
-        """Create a lease and return its ID. It expires unless you call `lease_renew` in time."""
+        """Create a lease that expires unless renewed with `lease_renew`, and return its ID."""
         return self._call(AsyncClient.lease_grant, ttl_seconds)
 
     def lease_renew(self, lease: Lease | int) -> int:

@@ -116,9 +116,9 @@ class AsyncClient(LeaseCalls, Past, Admin):
     def namespace(self, prefix: str) -> Self:
         """Return a view of this client in which every key is relative to `prefix`.
 
-        This includes the keys of watches, transactions, locks, history and role permissions.
-        Leases, revisions, users and maintenance still concern the whole cluster. The view shares
-        this client's connections, and is closed along with it.
+        The prefix also applies to keys in watches, transactions, locks, history and role
+        permissions. Leases, revisions, users and maintenance operations remain cluster-wide. The
+        view shares its connections with this client, so closing the client also closes the view.
         """
         view = copy.copy(self)
         view._owner = self
@@ -245,9 +245,9 @@ class AsyncClient(LeaseCalls, Past, Admin):
     ) -> int:
         """Set a key, and return the revision of the write. A `str` value is stored as UTF-8.
 
-        `lease` attaches the key to a lease, given as a `Lease` or as the ID of one that another
-        program keeps alive. Alternatively, `ttl_seconds` makes the key expire after that time, by
-        granting a new lease for it.
+        To attach the key to an existing lease, pass a `Lease` or a lease ID as `lease`.
+        Alternatively, pass `ttl_seconds` to attach the key to a new lease that expires after that
+        many seconds.
         """
         if ttl_seconds is not None:
             if lease is not None:
@@ -458,10 +458,10 @@ class AsyncClient(LeaseCalls, Past, Admin):
     ) -> AsyncIterator[AsyncIterator[KeyValue | None]]:
         """Follow the leader of an election.
 
-        Use it in an `async with` statement, which provides an async iterator. It yields the current
-        leader and then each change, with None while there is no leader, and may skip very short
-        terms. It raises TimeoutError if nothing changes within `wait_seconds`, and remains usable
-        afterwards.
+        Use it in an `async with` statement to get an async iterator. The iterator yields the
+        current leader and then each new one, or None while there is no leader. It may miss
+        short-lived leaders. It raises TimeoutError if nothing changes within `wait_seconds`, and
+        remains usable afterwards.
         """
         check_name(name)
         async with Mirror(self._gateway, f"{name}/") as candidates:

@@ -32,7 +32,7 @@ class LeaseCalls:
         self._gateway = gateway
 
     async def lease_grant(self, ttl_seconds: int) -> int:
-        """Create a lease and return its ID. It expires unless you call `lease_renew` in time."""
+        """Create a lease that expires unless renewed with `lease_renew`, and return its ID."""
         # Reject a TTL of 0, which callers might expect to mean "never expires".
         lease = Lease(self._gateway, int(counted("ttl_seconds", ttl_seconds, 1)))
         await lease.grant()

@@ -50,8 +50,8 @@ def _write(name: str, content: str) -> None:
     if name == "-":
         click.echo(content, nl=False)
         return
-    # Write in place to symlinks and special files. For example, /dev/stdout is a symlink that may
-    # refer to a file that the shell is appending to.
+    # Truncate and write in place if the path is a symlink or a special file, such as /dev/stdout,
+    # because renaming a temporary file over it would replace the link or special file itself.
     if path.is_symlink() or (path.exists() and not path.is_file()):
         with open(name, "w", encoding="utf-8", opener=private_opener) as file:
             file.write(content)

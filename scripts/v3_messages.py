@@ -131,7 +131,7 @@ def module_lines(
     `homes` names the module of each message.
     """
     package = "pyetcd.v3.messages"
-    yield f'"""The messages of pyetcd/v3/proto/{file.name}.\n'
+    yield f'"""The messages defined in pyetcd/v3/proto/{file.name}.\n'
     yield GENERATED
     yield "from enum import IntEnum"
     yield f"from {package}.message import INT64, UINT32, UINT64, Fields, Message, add_message"
@@ -328,7 +328,7 @@ def decode_field_lines(field: FieldDescriptorProto, recursive: set[str]) -> Iter
 
 def services_lines(files: list[FileDescriptorProto], homes: dict[str, str]) -> Iterator[str]:
     """Write the table of all methods."""
-    yield '"""The methods of all services, by their gRPC path.\n'
+    yield '"""The methods of all services, keyed by gRPC path.\n'
     yield GENERATED
     yield "from typing import Final"
     yield f"from pyetcd.v3.messages import {', '.join(sorted(set(homes.values())))}"

@@ -1,9 +1,10 @@
 """A server for the etcd v2 and v3 APIs, built on the `raft` package.
 
-Start with `cli.py`, the `pyetcd` command, and `member.py`, which assembles a member. Below them,
-`v2` and `v3` contain the APIs and their stores, `server` proposes and applies commands, `bootstrap`
-decides how a member starts, and `config` defines the flags. `client` is the Python client and `ctl`
-is the `pyetcdctl` command; neither depends on the server. `testing` provides servers for tests.
+Start with `cli.py`, which implements the `pyetcd` command, and `member.py`, which assembles a
+member. Below them, `v2` and `v3` contain the APIs and their stores, `server` proposes and applies
+commands, `bootstrap` decides how a member starts, and `config` defines the flags. `client` is the
+Python client and `ctl` is the `pyetcdctl` command; neither depends on the server. `testing`
+provides servers for tests.
 """
 
 import sys
@@ -72,7 +73,7 @@ class _MovedModules:
         package, _, module = name.partition(".")
         if package != __name__ or module not in MOVED:
             return None
-        # This class is a loader by duck typing: importing `importlib.abc` would slow down startup.
+        # `self` is a duck-typed loader, because importing `importlib.abc` would slow down startup.
         return ModuleSpec(name, self)  # type: ignore[arg-type]
 
     def create_module(self, spec: ModuleSpec) -> None:

@@ -4,7 +4,7 @@
 gateway` and `pyetcd grpc-proxy` are in `pyetcd/proxy/commands.py`.
 
 On SIGTERM or SIGINT, a member transfers its leadership, completes the requests in flight and closes
-its files. A second signal exits immediately, which loses no acknowledged write.
+its files. A second signal makes it exit immediately, without losing any acknowledged write.
 
 A disk failure, or a bug in consensus or the store, terminates the process through `die`, which logs
 the reason and leaves the files as a crash would. Any other bug only closes the affected connection.
@@ -213,7 +213,7 @@ async def start(config: Config, on_end: Callable[[], None]) -> Running:
 
 
 async def _start_member(config: Config, on_end: Callable[[], None]) -> RepairingMember:
-    """Start a member. If it has to wait for a new cluster's peers, notify systemd early."""
+    """Start a member. If it must wait for a new cluster's peers, tell systemd that it is ready."""
     watched: asyncio.Task[None] | None = None
 
     def on_first_start() -> None:
@@ -284,7 +284,7 @@ async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> 
         return 1
     finally:
         # Exempt the objects created during startup from garbage collection. Most belong to modules
-        # and are never freed, so collecting them would only delay the first election or the exit.
+        # and are never freed, so scanning them would only delay the first election or the exit.
         gc.freeze()
     gc.enable()
     if isinstance(running, RepairingMember):
@@ -318,7 +318,7 @@ async def _announce(member: RepairingMember) -> None:
 def _with_advice(error: Exception) -> str:
     if isinstance(error, OSError) and error.filename is not None:
         reason = error.strerror or ""
-        if ";" in reason:  # We raised this error, and it already includes advice.
+        if ";" in reason:  # A semicolon means that pyetcd has already added advice.
             return f"cannot use {error.filename}: {reason}"
         reason = reason.lower()
         is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)

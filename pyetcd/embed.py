@@ -3,8 +3,8 @@
     async with Server("--name=a", "--data-dir=a.etcd") as etcd:
         await etcd.wait_closed()
 
-If the event loop is blocked for the election timeout, the cluster elects another leader. The member
-logs to the "pyetcd" and "raft" loggers.
+Avoid blocking the event loop: a leader that stalls for the election timeout loses its leadership.
+The member logs to the "pyetcd" and "raft" loggers.
 """
 
 import asyncio
@@ -72,7 +72,7 @@ class Server:
         self._close(None)
 
     async def wait_ready(self) -> None:
-        """Wait until the member serves clients, which requires a quorum.
+        """Wait until the member is ready to serve clients, which requires a quorum.
 
         If the member stops first, raises the same errors as `wait_closed`.
         """
@@ -83,7 +83,7 @@ class Server:
     async def wait_closed(self) -> None:
         """Wait until the `async with` block has exited.
 
-        If the member stops first, raises MemberRemoved or the fatal error, such as a disk failure.
+        If the member stops first, raises the cause: MemberRemoved or a fatal error such as OSError.
         """
         await asyncio.shield(self._closed)
 

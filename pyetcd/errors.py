@@ -28,8 +28,8 @@ def go_escapes(text: str) -> str:
     """Rewrite the output of Python's JSON encoder so that it is escaped the way Go would escape it.
 
     Uses `replace`, which takes milliseconds on large strings, whereas regular expressions take
-    seconds. JSON never contains NUL, so NUL serves as a placeholder for characters that must be
-    preserved.
+    seconds. JSON never contains a raw NUL, so NUL can temporarily stand in for characters that a
+    replacement must skip.
     """
     if text.isascii():
         data = text.encode()
@@ -55,14 +55,14 @@ def escape(text: str) -> str:
     this avoids looping over characters.
 
     Keys and values are decoded from UTF-8 with `surrogateescape`, so invalid bytes remain distinct
-    in comparisons. They are rendered as U+FFFD.
+    in comparisons. Such bytes are rendered as U+FFFD.
     """
     if text.isascii():
         # This check is four times faster than calling `encode_basestring`.
         plain = text.encode()
         if plain.translate(_ESCAPED) == plain:
             return text
-    # The ASCII encoder is several times faster, and for ASCII input differs only on DEL.
+    # For ASCII text without DEL, the two encoders agree, and the ASCII one is several times faster.
     is_plain = text.isascii() and "\x7f" not in text
     quoted = encode_basestring_ascii(text) if is_plain else encode_basestring(text)
     is_longer = len(quoted) != len(text) + 2
@@ -128,7 +128,7 @@ class EtcdError(Exception):
 
 
 class KeyNotFound(EtcdError):
-    """A path component does not exist. The cause is the first missing component."""
+    """A path component does not exist. `cause` holds the first missing component."""
 
     code = 100
     message = "Key not found"
@@ -152,7 +152,7 @@ class NotFile(EtcdError):
 
 
 class NotDirectory(EtcdError):
-    """A path component is a key instead of a directory. The cause is that component."""
+    """A path component is a key instead of a directory. `cause` holds that component."""
 
     code = 104
     message = "Not a directory"

@@ -56,8 +56,8 @@ class BoundPorts(NamedTuple):
     def bind(config: Config, sockets: Iterable[socket], closing: ExitStack) -> "BoundPorts":
         """Bind the client and metrics ports, and add `sockets` as plaintext client ports.
 
-        `closing` takes ownership of all sockets. Raises ListenError if any port is in use, even a
-        peer port.
+        `closing` takes ownership of all sockets. Raises ListenError if any port is in use,
+        including the peer ports, which are checked here but bound later.
         """
         clients = [
             Port(closing.enter_context(bound), accepts_tls=False, accepts_plain=True)

@@ -56,7 +56,7 @@ __all__ = ["FIRST_TIME", "PRODUCTION", "Environment", "Member", "RunningMember",
 
 log = logging.getLogger(__name__)
 
-# Finer ticks spread the randomized election timeouts over more values, which reduces split votes.
+# Having several ticks per heartbeat allows more distinct election timeouts, reducing split votes.
 TICKS_PER_HEARTBEAT: Final = 4
 # How long a stopping member waits for the results of requests in flight.
 GRACE_SECONDS: Final = 1.0
@@ -65,8 +65,8 @@ LOCK_SECONDS: Final = 0.05
 # Startup logs a message before replaying this many entries or bytes, which can take seconds.
 MANY_ENTRIES: Final = 5_000
 MANY_BYTES: Final = 4 * 1024**2
-# The limit on the total size of old snapshots. Falling back to an old snapshot requires all later
-# log entries, and by default those have already been deleted if snapshots are large.
+# The limit on the total size of old snapshots. Large ones are not worth keeping: falling back to
+# one requires all later log entries, which by default have already been deleted.
 MAX_OLD_SNAPSHOT_BYTES: Final = 128 * 1024**2
 
 Die = Callable[[BaseException], None]
@@ -99,8 +99,8 @@ class Environment(NamedTuple):
     wrap_methods: Callable[[Methods], Methods] = _unchanged
     # Builds the list of state machines. Tests override this to add their own.
     states: Callable[[V2State, V3State], list[ApiState]] = _states
-    # The container's memory limit, or a function that reads it. None if the member shares its
-    # process with other code.
+    # The container's memory limit, or a function that reads it. None turns off `MemoryGuard`, for a
+    # member that shares its process with other code.
     memory_limit: int | Callable[[], int | None] | None = None
     # The networks for peer traffic and for bootstrap requests, or None to use real sockets
     peer_network: Network | None = None
@@ -196,7 +196,8 @@ class RunningMember:
                 has_client_data=lambda: _has_client_data(v2, v3),
                 fail=self._fail,
             )
-        # Every leader appends an entry, so an entry from a later term proves there was a leader.
+        # Each new leader appends an entry in its own term, so an entry with a term above
+        # `first_term` shows that a leader was elected.
         first_term = recovered.snapshot.term if recovered.snapshot is not None else 1
         has_seen_leader = any(entry.term > first_term for entry in recovered.entries)
         self._may_be_founder = not identity.joined and not has_seen_leader
@@ -229,15 +230,15 @@ class RunningMember:
         """Start the member that the configuration describes.
 
         The member also serves clients without TLS on `sockets`, which must already be bound. In a
-        single-member cluster, it is ready when this returns. Otherwise it may still be waiting for
-        a quorum; see `MemberServer.wait_ready`.
+        single-member cluster, the member is ready when this method returns. Otherwise it may still
+        be waiting for a quorum; see `MemberServer.wait_ready`.
 
         `die` is called, from any thread, if the disk or the replicated state fails. The member then
-        fails all requests with that error, so exit or call `stop`. `on_removed` is called when the
-        member is removed from the cluster.
+        fails all requests with that error, so the caller should exit or call `stop`. `on_removed`
+        is called when the member is removed from the cluster.
 
         Raises BootstrapError, TlsError, ListenError, RaftError or OSError with a message for the
-        user, or the error that was passed to `die`. All files and ports are closed in that case.
+        user, or the error that was passed to `die`. A failed start leaves no files or ports open.
         """
         storage = environment.wrap_storage(storage_of(config))
         files = None
@@ -330,9 +331,9 @@ class RunningMember:
     def is_in_service(self) -> bool:
         """Whether this member counts towards the quorum, so that another member can be stopped.
 
-        This is also true in two other cases: during a cluster's first start, when waiting would
-        block the members that start later, and for a learner that serves clients and will not be
-        promoted automatically.
+        Also true for a learner that serves clients and will not be promoted automatically, and
+        during a cluster's first start, when a supervisor that waited for this member to have a
+        quorum would never start the remaining members.
         """
         server = self.server
         if self._may_be_founder and not server.cluster.client_urls():
@@ -381,7 +382,7 @@ class RunningMember:
             await self._failure
 
     async def wait_ready(self, end: asyncio.Future[None]) -> None:
-        """Wait until the member serves clients or `end` completes."""
+        """Wait until the member is ready to serve clients, or until `end` completes."""
         ready = self._loop.create_task(self.server.ready.wait())
         ended: set[asyncio.Future[Any]] = {ready, end}
         try:
@@ -401,7 +402,7 @@ class RunningMember:
         """Fail all requests with the error."""
         if not self._failure.done():
             self._failure.set_exception(error)
-            # Retrieve the exception so that asyncio won't log it; nothing awaits it after startup.
+            # Nothing awaits this future after startup, so keep asyncio from logging the exception.
             self._failure.exception()
             self._node.leadership = raft.Leadership(self._node.core.term, leader=0, role="follower")
             self.server.fail(error)
@@ -419,8 +420,8 @@ class RunningMember:
         self._certificates.clients.stop()
         self._certificates.peers.stop()
         await self.server.transfer_leadership()
-        # The new leader commits the requests in flight. Without a quorum they get an error after
-        # GRACE_SECONDS.
+        # Give the new leader GRACE_SECONDS to commit the requests in flight. Any that remain, for
+        # example because there is no quorum, then get an error.
         closing = asyncio.ensure_future(self._listeners.finish(2 * GRACE_SECONDS))
         await asyncio.wait([closing], timeout=GRACE_SECONDS)
         self.server.stop()
@@ -430,7 +431,7 @@ class RunningMember:
         await self._close()
         self.server.close()
         if self.server.was_removed:
-            # Repeat the message, because users look for the reason in the last log line.
+            # Log the removal again, because users look at the last line to see why a member exited.
             log.error(
                 "the member has shut down, because it has been permanently removed from the cluster"
                 "; delete its data directory"
@@ -505,7 +506,7 @@ def _warnings(peer_urls: Urls) -> list[str]:
 
 
 async def _wait_for_last_write(storage: raft.StorageConfig) -> None:
-    """Wait for a killed process to finish its last write, because it holds the ports until then."""
+    """Wait for a killed process to finish its last disk write and release its ports."""
     is_waiting = False
     while raft.is_locked_by_killed_process(storage):
         if not is_waiting:

@@ -2,7 +2,7 @@
 
 The rest of pyetcd is imported only if a test uses a fixture, so other suites are not slowed down.
 Fixtures are annotated with `Generator`, the only type from which editors infer a fixture's value.
-The module must load under pytest 6, because pytest also loads it in projects that don't use it.
+This module must work with pytest 6, because even unrelated projects with an old pytest load it.
 """
 
 from __future__ import annotations
@@ -87,7 +87,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
-    """Import the server early, before any fixture can patch its dependencies."""
+    """Import the server early, before fixtures can patch the modules that the server uses."""
     if any(_FIXTURES.intersection(getattr(it, "fixturenames", ())) for it in session.items):
         import_module("pyetcd.testing")
 
@@ -251,7 +251,7 @@ def _faults(request: pytest.FixtureRequest, etcd: Server | Cluster) -> Iterator[
 
 
 def _announce(config: pytest.Config) -> None:
-    """Bypass output capture for the notice that `advance` prints before it actually sleeps."""
+    """Bypass output capture, so that users see the notice when `Server.advance` has to sleep."""
     from pyetcd.testing.other_process import OtherProcess
 
     capture = config.pluginmanager.getplugin("capturemanager")

@@ -95,8 +95,8 @@ class RepairingMember:
     async def _start(self) -> None:
         while self.member is None:
             if self._is_outdated.is_set():
-                # A member with outdated data must not vote. Mark the directory again, in case the
-                # previous instance failed to mark it and merely logged the error.
+                # Mark the directory again, in case the previous instance failed to do so and merely
+                # logged the error. Without the mark, the member could vote with outdated data.
                 raft.DiskStorage.mark_outdated(storage_of(self._config))
                 self._is_outdated.clear()
             try:
@@ -125,7 +125,10 @@ class RepairingMember:
             self._die(error)
 
     def _on_failure(self, error: BaseException) -> None:
-        """Handle a fatal error from any thread. Only the event loop reports outdated data."""
+        """Handle a fatal error from any thread.
+
+        Setting `_is_outdated` is safe because only the event loop's thread reports outdated data.
+        """
         if self._repairs and isinstance(error, _OUTDATED):
             log.error("restarting to replace this member: %s", error)
             self._is_outdated.set()

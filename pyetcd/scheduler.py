@@ -26,15 +26,16 @@ T = TypeVar("T")
 # Schedules a function to be called after a delay in seconds
 CallLater: TypeAlias = Callable[[float, Callable[[], object]], object]
 
-# The time slice per event-loop iteration. It is short because each write needs several iterations.
+# The time slice per event-loop iteration. It is kept short because a write takes several iterations
+# to complete and can be delayed by a full slice in each.
 SLICE_SECONDS: Final = 0.002
-# The maximum time charged for a single step. Without this cap, pausing the process or its virtual
-# machine mid-step would make all other work wait for thousands of time slices.
+# The maximum time that one step is charged against the time budget. Without this cap, pausing the
+# process or its virtual machine mid-step would use up thousands of future time slices.
 LONGEST_SECONDS: Final = 0.1
 
 # The backoff schedule for polling blocked work. Each row gives the interval in seconds and the
-# number of polls before moving to the next row. A fast client drains its buffer within
-# milliseconds, whereas a stalled watcher can stay for days.
+# number of polls before moving to the next row. The intervals grow because a fast client drains its
+# buffer within milliseconds, whereas a stalled watcher can stay connected for days.
 POLLS: Final = [(0.0, 2), (0.001, 8), (0.01, 100), (0.2, 0)]
 _POLLED_AT_ONCE: Final[StepSize] = 1000
 # The longest single wait of a `Timer`, which bounds how long it lingers after being cancelled.
@@ -80,7 +81,7 @@ class Recipient(PacedClient, Protocol):
 
 Work: TypeAlias = Iterator[PacedClient | None]
 
-# Long work that yields about once a millisecond and returns a result. It needs no scheduler.
+# Long work that yields about once a millisecond and returns a result. `finish` runs it in one go.
 Steps: TypeAlias = Generator[None, None, T]
 
 
@@ -124,7 +125,7 @@ class Scheduler:
     def call(self, function: Callable[[T], object], argument: T, client: Client | None) -> None:
         """Call a function now, or in a later time slice if the current one is used up.
 
-        Use this for short work that can arrive in bursts. It takes priority over long work.
+        Use this for short work that can arrive in bursts. Calls take priority over long work.
         """
         if self._is_working or self._calls or self._seconds >= SLICE_SECONDS:
             waiting = self._calls.setdefault(_address_of(client), deque())
@@ -232,8 +233,8 @@ class Scheduler:
 class Timer:
     """A cancellable delayed callback.
 
-    Clients can choose delays of hours, so the timer waits in short intervals to keep cancelled
-    timers from piling up in the event loop.
+    A cancelled timer stays in the event loop until its current wait ends. Clients can choose delays
+    of hours, so long delays are split into short waits to keep cancelled timers from piling up.
     """
 
     __slots__ = ("_callback", "_scheduler", "_seconds")
@@ -308,7 +309,8 @@ def in_pieces(
 ) -> Work:
     """Send a response as fast as the client reads it.
 
-    A None in `pieces` yields without sending. Calls `done` at the end, even after a disconnect.
+    A None in `pieces` sends nothing but lets other work run. Calls `done` at the end, even after a
+    disconnect.
     """
     for piece in pieces:
         if reader.is_closed:
@@ -317,7 +319,7 @@ def in_pieces(
             send(piece)
         yield reader
         if reader.is_closed:
-            break  # The data for the next piece may already have been released.
+            break  # Don't fetch the next piece, because its data may already have been released.
     done()
 
 

@@ -23,7 +23,7 @@ CLUSTER_VERSION: Final = "3.6.0"
 # The value of "etcdcluster" until the cluster version is set.
 UNDECIDED_CLUSTER_VERSION: Final = "not_decided"
 
-# Whether pyetcd runs compiled. Python prefers a compiled module to the source file next to it.
+# Whether pyetcd runs compiled, judging by the file from which the `errors` module was loaded.
 IS_COMPILED: Final = not errors.__file__.endswith((".py", ".pyc"))
 
 

@@ -5,7 +5,8 @@ Each API has its own keys and users. The server log and `pyetcdctl` share these 
 
 from typing import Final
 
-# Shown after enabling v3 authentication. From then on, the v3 root user also manages v2 users.
+# Shown after enabling v3 authentication. The commands pass `--user root` because the v3 root user
+# now also manages v2 users.
 V2_IS_OPEN: Final = (
     "anyone can still read and write the keys of the v2 API; to prevent that, start all members"
     " with --enable-v2=false, or run: ETCDCTL_API=2 pyetcdctl --user root user add root;"

@@ -30,8 +30,9 @@ Requester: TypeAlias = tuple[str, str]
 def hash_and_requester(stored: str | None, remote_address: str, user: str) -> tuple[str, Requester]:
     """Return the hash and requester for `Passwords.check`, given a client's `host:port`.
 
-    `stored` is None for unknown users, which count as one requester per host because a client can
-    invent any name. Likewise, an IPv6 /64 counts as one host, since one machine can own a /64.
+    `stored` is None for an unknown user. All unknown users on a host count as one requester, or a
+    client could get extra turns in the queue by inventing names. Likewise, an IPv6 /64 counts as
+    one host, since one machine can own a /64.
     """
     host = remote_address.rpartition(":")[0].strip("[]")
     if ":" in host:
@@ -85,7 +86,7 @@ class Bcrypt:
         self._pool.shutdown(wait=False)
 
     def _start_next(self) -> None:
-        """Give each idle thread a check. The rest wait in our own fair queue, not the pool's."""
+        """Start a check on each idle thread. Other checks wait in our fair queue, not the pool."""
         while self._running < self._threads and (check := self._waiting.take()) is not None:
             self._running += 1
             loop = asyncio.get_running_loop()

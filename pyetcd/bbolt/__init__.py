@@ -11,9 +11,9 @@ file is a sequence of pages. Numbers are little-endian:
               keys and values
 
 Each offset is relative to the item that contains it. Pages 0 and 1 are meta pages, and the one with
-the higher transaction ID is current. It points to the root bucket, which has one row per named
-bucket. That row's value is the bucket's root page (8) and sequence (8). If the page number is 0, a
-small leaf page follows inline.
+the higher transaction ID is current. The current meta page points to the root bucket, which has one
+row per named bucket. Each row's value is the named bucket's root page (8) and sequence (8). If that
+root page is 0, a small leaf page follows inline.
 
 Nothing here does I/O.
 """

@@ -72,7 +72,7 @@ class Database:
         return chain.from_iterable(self.pages(bucket))
 
     def pages(self, bucket: bytes) -> Iterator[list[Row]]:
-        """Yield the rows of a bucket page by page, which is faster for many rows."""
+        """Yield a bucket's rows page by page, which is faster than `rows` for large buckets."""
         if (root := self._find_root(bucket)) is not None:
             yield from self._leaves(root)
 
@@ -91,7 +91,7 @@ class Database:
 
     def _find_meta(self) -> _Meta:
         first = self._load_meta(0)
-        # The second meta page is one page into the file. If the page size is unknown, try each one.
+        # The second meta page starts one page in. If the page size is unknown, try every size.
         sizes = _PAGE_SIZES if first is None else (first.page_size,)
         metas = [first, *(self._load_meta(size) for size in sizes)]
         valid = [meta for meta in metas if meta is not None]

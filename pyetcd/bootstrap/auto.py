@@ -3,13 +3,14 @@
 The member polls its peers until it obtains an identity. There are three cases:
 
 - **The cluster lists a member with the same URLs.** That entry was this member before it lost its
-  data. The leader replaces it; see `pyetcd/server/replacement.py`.
-- **It was added with `pyetcdctl member add`** and is starting for the first time, so it joins.
+  data. The leader replaces the entry; see `pyetcd/server/replacement.py`.
+- **The member was added with `pyetcdctl member add`** and is starting for the first time, so it
+  joins.
 - **All members of `--initial-cluster` are running and none has data.** They bootstrap a new
   cluster; see `founding.py`.
 
-The member generates a fresh random ID. It must not be mistaken for its previous incarnation, which
-may have cast votes and acknowledged writes that are now forgotten.
+The member generates a fresh random ID so that it cannot be mistaken for its previous incarnation,
+which may have cast votes and acknowledged writes that are now forgotten.
 """
 
 import asyncio
@@ -151,7 +152,7 @@ class AutoStart:
     def _claim_own_entry(self, remote: RemoteCluster, findings: list[Finding]) -> Identity | str:
         """Join under an ID that the cluster lists, unless that ID may already have voted.
 
-        A saved ID may come from an old copy of the directory, so it is only safe to use if the
+        A saved ID may come from an old copy of the directory, so the ID is safe to use only if the
         cluster has never had a quorum. Every member must confirm this, because any one of them
         could be the only member that remembers a quorum.
         """
@@ -179,8 +180,8 @@ class AutoStart:
     ) -> Identity | str:
         """Replace the member that the cluster lists at this member's URLs.
 
-        Any member list may be stale and only the leader's is authoritative, so each member is asked
-        about the entry in its own list.
+        Only the leader's member list is authoritative, but we don't know which member is the
+        leader. Each member is therefore asked to replace the entry that appears in its own list.
         """
         config = self._config
         entries = {it: old for it in clusters if (old := await self._find_old(it)) is not None}
@@ -188,8 +189,9 @@ class AutoStart:
         # Whether all lists agree that the old ID came from `member add` and has never been used.
         is_unused = len({*entries.values()}) == 1 and not any(it.name for it in entries.values())
         if is_unused and all(_is_second_voter(old, it) for it, old in places.items()):
-            # With two voters, nothing can be committed without this member. The old ID is safe to
-            # reuse, because it can only have voted for the other voter, which has every entry.
+            # With two voters, a replacement cannot be committed without this member, so reuse the
+            # old ID. This is safe because that ID can only have voted for the other voter, which
+            # has every entry.
             remote, old = places.popitem()
             return self._join(remote, old.id)
         answers = await self._ask_for(places, {it.url for it in clusters})
@@ -217,9 +219,9 @@ class AutoStart:
             return f"no member of cluster {remote.cluster_id:x} is responding"
         reasons = [it.removeprefix(LATER) for it in answers if it.startswith(LATER)]
         if len(reasons) == len(answers):
-            # The longest reason is the leader's. Followers only report that they are not leading.
+            # Pick the longest reason: the leader usually gives more detail than the followers.
             return max(reasons, key=len)
-        # Earlier releases don't understand this request and send an unrelated response.
+        # Any other response comes from an earlier release that doesn't understand the request.
         if is_unused:
             return self._join(remote, old.id)  # as with --initial-cluster-state=existing
         return (
@@ -280,7 +282,7 @@ class AutoStart:
         try:
             return await self._network.ask(url, hello)
         except MemberRemoved:
-            if own.id == self._own.id:  # Several members may report this concurrently.
+            if own.id == self._own.id:  # Replace the ID once, even if several members report it.
                 self._draw_again()
             return None
         except (OSError, PeerRejected) as error:
@@ -317,8 +319,8 @@ class AutoStart:
     def _join(self, remote: RemoteCluster, own_id: int) -> Identity:
         """Return the identity for joining the cluster under an ID that it already lists."""
         identity = remote.identity_of(own_id, self._config.name)
-        # Until a member publishes its client URLs, the membership is still the initial one, so each
-        # member can write the first log entries without contacting the others.
+        # If no member has published its client URLs yet, the membership is still the initial one,
+        # so this member can write the first log entries itself instead of waiting for a leader.
         is_founder = (
             own_id == self._own.id
             and not any(it.client_urls or it.is_learner for it in identity.members)

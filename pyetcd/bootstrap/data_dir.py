@@ -23,7 +23,7 @@ _OLD_LOG: Final = b"raftwal\1"
 
 
 class Use(Enum):
-    """The role of a data directory. The values are the names of its subdirectories."""
+    """A data directory's role. The values of MEMBER and PROXY are also subdirectory names."""
 
     NONE = "empty"
     MEMBER = "member"

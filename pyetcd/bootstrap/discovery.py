@@ -43,7 +43,7 @@ FIRST_RETRY_SECONDS: Final = 1.0
 MAX_RETRY_SECONDS: Final = 30.0
 # Delay before listing the members again after a watch that returned immediately.
 PAUSE_SECONDS: Final = 0.5
-# Size limit for a response. The member list takes about a hundred bytes per member.
+# Size limit for a response. This is ample, because each member takes about a hundred bytes.
 MAX_BODY_BYTES: Final = 4 << 20
 
 _CONFIG: Final = "_config"

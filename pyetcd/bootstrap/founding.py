@@ -1,9 +1,9 @@
 """Decides whether members without data may bootstrap a cluster, and which of them does it.
 
-All members of `--initial-cluster` must be running and empty, and no member with data may have
-dialed any of them. One member then creates the cluster, and the others find it as they would find
+All members of `--initial-cluster` must be running and empty, with no incoming connections from a
+member that has data. One member then creates the cluster, and the others find it as they would find
 any running cluster. If there are backups, the member that sees the newest one restores it. The
-others receive its state through Raft, so they need no access to that backup.
+others receive the restored state through Raft, so they need no access to that backup.
 """
 
 import asyncio
@@ -105,8 +105,9 @@ class Founding:
         if creator.member.id != own.member.id:
             self.withdraw()
             return reason
-        # Members can briefly disagree on who has the newest backup. Each member announces its claim
-        # before checking for rival claims, so if two compete, at least one sees the conflict.
+        # Members can briefly disagree on who has the newest backup, so two may try to create the
+        # cluster. Each sets `is_creating` before checking the other's flag, so at least one of them
+        # sees the conflict.
         self._waiting.is_creating = True
         members = tuple(sorted(it.member for it in pages))
         is_contested = any(it.is_creating and it is not creator for it in pages)
@@ -179,7 +180,7 @@ class Founding:
         if self._loop.time() < retry_at:
             return problem
         # Use a random cluster ID. If it were derived from the member IDs, the other members would
-        # write the first entries of an empty cluster instead of waiting for the snapshot.
+        # initialize their logs as for an empty cluster instead of waiting for the snapshot.
         identity = identity._replace(cluster_id=self._hooks.random.randint(1, MAX_EXACT_ID))
         self._waiting.reason = f"restoring {backup}"
         log.log(NOTICE, "all members are empty; restoring %s", backup)

@@ -45,8 +45,8 @@ async def joining_identity(
     try:
         return await _identity_in(config, cluster, member, remote, network)
     except BootstrapError:
-        # The list may be stale because it came from a partitioned member. Any other list could be
-        # stale too, so retry only with a list that more members agree on.
+        # The first member list may be stale if it came from a partitioned member. Any other list
+        # could be stale too, so retry only with a list that has more support than the first.
         lists = [remote]
         seconds = probe_seconds(config, _ASK_AGAIN_SECONDS)
         while other := await first_cluster(
@@ -66,7 +66,7 @@ async def joining_identity(
 async def _identity_in(
     config: Config, cluster: Membership, member: Member, remote: RemoteCluster, network: Network
 ) -> Identity:
-    """Validate one peer's member list and derive the identity from it. Raises BootstrapError."""
+    """Derive the identity from one peer's member list. Raises BootstrapError on a conflict."""
     own = await _find_own_entry(config, cluster, member, remote, network)
     if own.client_urls:
         advertised = config.initial_advertise_peer_urls
@@ -77,8 +77,8 @@ async def _identity_in(
                 " choose a different --name, and list it in --initial-cluster with"
                 f" {','.join(advertised)}"
             )
-        # Members publish their client URLs when they start, so this member has run before. etcd
-        # would let it rejoin, even though it has lost its votes and log entries.
+        # Members publish their client URLs when they start, so this member has run before. Unlike
+        # etcd, refuse to let it rejoin, because it has lost its votes and log entries.
         raise already_bootstrapped(own, config, remote)
     return remote.identity_of(own.id, config.name)
 

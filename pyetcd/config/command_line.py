@@ -1,8 +1,8 @@
 """Parses the command line and the environment, using the syntax of Go's flag package.
 
-A flag has one or two dashes, and its value follows a space or an equals sign. A repeated flag
-overrides the earlier one, and the command line takes precedence over the environment. click and
-argparse cannot parse this syntax, because they read `-name` as `-n -a -m -e`.
+A flag has one or two dashes, and its value follows a space or an equals sign. click and argparse
+cannot parse this syntax, because they read `-name` as `-n -a -m -e`. If a flag is repeated, the
+last value wins, and the command line takes precedence over the environment.
 
 Logging is not configured until the flags are parsed, so `Settings.notes` collects the log lines.
 """
@@ -88,7 +88,7 @@ _UNIT_PARSERS: Final[dict[str, Callable[[str], int] | None]] = {
 }
 
 
-# Flag dependencies. The flags in each value have no effect unless a flag in its key is set.
+# Maps prerequisite flags to dependent flags, which have no effect if no prerequisite is set.
 _DEPENDENT: Final = {
     ("discovery",): "discovery-fallback discovery-proxy",
     ("discovery-srv",): "discovery-srv-name insecure-discovery",
@@ -172,16 +172,16 @@ class Settings:
         return frozenset(word for word in words if word)
 
     def newer(self, name: str, old: str) -> str:
-        """Return the flag's current name, or its deprecated name if only that one is set."""
+        """Return `name`, or its deprecated alias `old` if only the alias is set."""
         if old in self.explicit and name in self.explicit:
             self.note(logging.WARNING, f"--{old} has no effect together with --{name}")
         return old if old in self.explicit and name not in self.explicit else name
 
     def set(self, row: Flag, text: str) -> None:
-        """Set a flag. Raises ValueError with a description of the valid values.
+        """Set a flag. If `text` is invalid, raise a ValueError that describes the valid values.
 
-        An empty value is usually ignored, because scripts often pass unset variables. A TEXT flag
-        stores it, and a switch rejects it because the switch may control a security feature.
+        An empty value is ignored, because scripts often pass unset variables. The exceptions are
+        TEXT flags, which store it, and switches, which reject it because they may control security.
         """
         if row.kind not in (Kind.TEXT, Kind.SWITCH, Kind.IGNORED) and not _unquoted(text).strip():
             return
@@ -246,7 +246,7 @@ def read(argv: Sequence[str], environ: Mapping[str, str]) -> Settings:
 
 
 def read_command(argv: Sequence[str], section: Section, verb: str = "start") -> Settings:
-    """Parse the arguments of a subcommand. etcd's subcommands require the verb `start`.
+    """Parse a subcommand's arguments, which must include `verb` unless `verb` is empty.
 
     Raises ConfigError for invalid input, and ShowAndExit for `--help`.
     """
@@ -333,7 +333,7 @@ def _read_arguments(
 
 
 def _read_file(path: str, flags: set[str], environ: Mapping[str, str]) -> Settings:
-    """Load a configuration file. As in etcd, it overrides all flags and variables."""
+    """Load a configuration file. As in etcd, all other flags and variables are then ignored."""
     # Imported lazily to speed up startup when there is no configuration file.
     from pyetcd.config.config_file import MAX_FILE_BYTES, FileError, parse_file
 
@@ -377,7 +377,7 @@ def _read_environment(environ: Mapping[str, str], settings: Settings) -> None:
             continue
         row = by_variable.get(variable)
         if row is None:
-            # etcd logs the value, too. pyetcd does not, because it may be a password.
+            # Unlike etcd, log only the variable's name, because its value may be a password.
             close = _closest(variable, by_variable, similarity=0.9)
             hint = f"; did you mean {close}?" if close else ""
             settings.note(logging.WARNING, f"unrecognized environment variable {variable}{hint}")
@@ -449,7 +449,7 @@ def parse_seconds(text: str) -> float:
     """Parse a duration such as 1h30m or 7d into seconds. Raises ValueError if it is invalid."""
     if (total := nanoseconds(text)) is not None:
         return total / SECOND
-    # Go's syntax also allows a sign and a plain 0.
+    # Fall back to Go's syntax, which also allows a sign and a plain 0.
     seconds = to_seconds(text.lower())
     if seconds < 0:
         raise ValueError("expected a non-negative duration, such as 10m")
@@ -464,7 +464,7 @@ def parse_number(text: str, with_unit: Callable[[str], int] | None = None) -> in
     # As in Go, a leading zero makes a number octal.
     digits = re.sub("^0(?=[0-9_])", "0o", text)
     try:
-        # Truncate the input, because Python refuses to convert thousands of digits.
+        # Python refuses to convert thousands of digits, and 99 are enough to detect an overflow.
         number = int(digits[:99], 0) if _DIGITS.fullmatch(digits) else -1
     except ValueError:
         number = -1

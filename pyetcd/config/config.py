@@ -1,8 +1,8 @@
 """The configuration of a member or proxy, and the rules that involve several flags.
 
-`parse` detects every error that does not depend on the disk or the network. `pyetcd.bootstrap`
-checks later that `--initial-cluster` contains this member, because etcd ignores that flag once a
-WAL exists.
+`parse` detects every error that does not depend on the disk or the network. It leaves
+`pyetcd.bootstrap` to check that `--initial-cluster` contains this member, because that check is
+skipped, as in etcd, if the member already has a WAL.
 """
 
 import logging
@@ -60,13 +60,14 @@ MIN_HEARTBEATS_PER_ELECTION: Final = 5
 _CONNECTION_QUOTA_REQUESTS: Final = 16
 # The storage quota that applies if --quota-backend-bytes is 0
 DEFAULT_QUOTA_BYTES: Final = 2 * 1024**3
-# The cap on --max-request-bytes. Snapshots and peer messages must carry each write in one piece.
+# The cap on --max-request-bytes, needed because snapshots and peer messages cannot split a write
 MAX_REQUEST_BYTES: Final = 60 * 1024**2
 DEFAULT_HISTORY_BYTES: Final = 512 * 1024**2
 DEFAULT_TOKEN_SECONDS: Final = 300
 # The minimum interval between progress notifications. A shorter interval could flood clients.
 MIN_PROGRESS_SECONDS: Final = 0.1
-# Characters forbidden in member names. `isprintable` would reject valid names in some languages.
+# Characters forbidden in member names. They are listed explicitly because `str.isprintable` would
+# reject valid names in some languages.
 _NOT_IN_NAME: Final = re.compile(r"[,=\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 # Wildcard hosts, which bind to all of the machine's addresses
 _WILDCARDS: Final = ("", "0.0.0.0", "::")
@@ -127,7 +128,7 @@ class Config:
     # How a member with an empty data directory starts: "new", "existing" or "auto"
     initial_cluster_state: str
     initial_cluster_token: str
-    # What to do if all members are empty but backups exist: "wait", "restore" or "ignore"
+    # What to do if no member has data but backups exist: "wait", "restore" or "ignore"
     if_backups_exist: str = "wait"
     strict_reconfig_check: bool
     max_learners: int
@@ -155,7 +156,7 @@ class Config:
     # The storage quota. A negative value means no limit.
     quota_bytes: int
     connection_quota_bytes: int
-    # How much history to retain within the history budget. At most one of these fields is nonzero.
+    # How much history to retain, if the history budget allows. At most one of the three is nonzero.
     history_bytes: int
     history_revisions: int
     history_seconds: float
@@ -183,8 +184,8 @@ class Config:
     explicit: frozenset[str]
     # Messages to log once logging has been configured
     notes: tuple[Note, ...]
-    # Whether the storage and connection quotas were explicitly set to a nonzero value. A memory
-    # limit can lower an explicit storage quota, but not an explicit connection quota.
+    # Whether the storage and connection quotas were explicitly set to a nonzero value. A container
+    # memory limit can lower an explicit storage quota, but not an explicit connection quota.
     is_quota_given: bool = False
     is_connection_quota_given: bool = False
 
@@ -429,7 +430,7 @@ def _check_times(settings: Settings) -> None:
 
 
 def _time_advice(heartbeat: int, election: int) -> str:
-    """Suggest a longer election timeout, or a shorter heartbeat if no timeout is long enough."""
+    """Suggest a longer election timeout or, if that would exceed the cap, a shorter heartbeat."""
     least = MIN_HEARTBEATS_PER_ELECTION * heartbeat
     if least <= MAX_ELECTION_MILLISECONDS:
         return f"set --election-timeout {least} or more"
@@ -456,7 +457,7 @@ def _urls(settings: Settings, name: str, old: str, bind_default: str = "") -> Ur
 def _advertise_client_urls(settings: Settings) -> Urls:
     urls = _urls(settings, "advertise-client-urls", "addr")
     is_given = "advertise-client-urls" in settings.explicit or settings.text("addr")
-    # A proxy need not advertise client URLs, and discovery may turn this member into a proxy.
+    # The flag is optional for a proxy, and for a member that discovery may turn into a proxy.
     falls_back = settings.text("discovery") and settings.text("discovery-fallback") == "proxy"
     may_be_proxy = falls_back or settings.text("proxy") != "off"
     if settings.is_file and not is_given:
@@ -493,7 +494,8 @@ def _check_listeners(peer_urls: Urls, client_urls: Urls, metrics_urls: Urls) -> 
         for url in urls:
             host, port = address(url)
             host_port = ("" if host in _WILDCARDS else host, port)
-            # One client port can serve both http and https. http comes first in the sorted URLs.
+            # One client port can serve both http and https. The URLs are sorted, so the https URL
+            # is always the second of such a pair.
             is_second_scheme = seen.get(host_port) == (name, False) and is_secure(url)
             if host_port in seen and (port != 0 or is_unix(url)):  # Port 0 picks a free port.
                 if not is_second_scheme or name == "listen-peer-urls":
@@ -512,7 +514,7 @@ def _if_backups_exist(settings: Settings) -> str:
 def _initial_cluster(settings: Settings, name: str) -> UrlsMap:
     text = settings.text("initial-cluster")
     # As in etcd, an --initial-cluster with the default value is treated as unset. With discovery,
-    # `pyetcd.bootstrap` finds the other members later.
+    # list only this member for now; `pyetcd.bootstrap` finds the others later.
     is_unset = text.strip() in ("", FLAGS["initial-cluster"].default)
     if is_unset or any(map(settings.text, DISCOVERY_FLAGS)):
         return {name: _urls(settings, "initial-advertise-peer-urls", "peer-addr")}

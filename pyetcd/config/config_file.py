@@ -42,11 +42,11 @@ _EMPTY: Final = ("", "~", "null", "Null", "NULL")
 # Matches numbers in YAML syntax, such as 1e4 and 1.5e9
 _YAML_NUMBER: Final = re.compile(r"[1-9][0-9_]*(\.[0-9]+)?([eE]\+?[0-9]{1,2})?")
 MAX_FILE_BYTES: Final = 16 << 20
-# The maximum number of values after alias expansion. Aliases can make a small file enormous.
+# The maximum number of values in a file. Without it, aliases could expand a small file enormously.
 _MAX_VALUES: Final = 1_000_000
 # The maximum number of unknown settings to log individually
 _MAX_UNKNOWN: Final = 20
-# This loader keeps all values, such as `off` and `1h`, as strings. The C version is 10x faster.
+# A loader that keeps values such as `off` and `1h` as strings. We prefer the 10x faster C version.
 _LOADER: Final = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
 
 
@@ -120,7 +120,8 @@ def _pairs(mapping: yaml.MappingNode) -> dict[str, yaml.Node]:
         if key.value != "<<":
             found[key.value] = value
             continue
-        # As in etcd, merged settings override earlier ones, and the first of several mappings wins.
+        # As in etcd, a merge key (`<<`) overrides the settings above it. If it lists several
+        # mappings, the first takes precedence, so apply them in reverse.
         sources = value.value[::-1] if isinstance(value, yaml.SequenceNode) else [value]
         for source in sources:
             if not isinstance(source, yaml.MappingNode):
@@ -162,7 +163,7 @@ def _settings(mapping: yaml.MappingNode, section: str, prefix: str) -> Iterator[
             elif value.value not in _EMPTY:
                 raise FileError(f"{where} needs settings below it, such as cert-file: FILE")
             continue
-        # Many files repeat the prefix inside the peer section, as in `peer-client-cert-auth`.
+        # Accept a redundant prefix, such as `peer-client-cert-auth` inside the peer section.
         name = prefix + name.removeprefix(prefix)
         flag = flag_named(_NAMES.get(name, name))
         if value.value in _EMPTY:

@@ -100,7 +100,10 @@ def check_discovery(settings: Settings) -> None:
 
 
 def _refuse_auto(settings: Settings, name: str) -> None:
-    """Reject discovery with `--initial-cluster-state=auto`: a token cannot be reused to rejoin."""
+    """Reject `--initial-cluster-state=auto` in combination with the discovery flag `name`.
+
+    `auto` needs the member list at every start, but a discovery token provides it only once.
+    """
     if settings.text("initial-cluster-state") == AUTO:
         raise ConfigError(
             f"--initial-cluster-state auto needs the member list at every start, but --{name}"

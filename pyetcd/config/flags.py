@@ -69,12 +69,12 @@ class Flag(NamedTuple):
     def environment(self) -> str:
         """The environment variable that sets this flag; "" if there is none."""
         if self.name == "version":
-            return ""  # container images store their own version in ETCD_VERSION
+            return ""  # Container images already use ETCD_VERSION for their own version.
         return "ETCD_" + self.name.upper().replace("-", "_")
 
     @property
     def is_switch(self) -> bool:
-        """Whether the flag can be used without a value. Any value must follow an equals sign."""
+        """Whether the flag's value is optional. If given, the value must follow an equals sign."""
         return self.kind in (Kind.SWITCH, Kind.IGNORED)
 
     @property

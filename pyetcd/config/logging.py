@@ -16,7 +16,7 @@ def read_log_outputs(settings: Settings) -> tuple[str, ...]:
 
 
 def read_log_rotation(settings: Settings) -> Rotation | None:
-    """Parse the log rotation flags, or return None if rotation is off. Raises ConfigError."""
+    """Return the log rotation settings, if any. Raises ConfigError if they are invalid."""
     if not settings.switch("enable-log-rotation"):
         return None
     text = settings.text("log-rotation-config-json")

@@ -1,6 +1,6 @@
 """Reads a backup or a `--backup-dir` for `snapshot restore` and `snapshot status`.
 
-Import this module lazily, because `pyetcd.maintenance` would slow down the help and completion.
+Import this module lazily: it loads `pyetcd.maintenance`, which would slow `--help` and completion.
 """
 
 import logging
@@ -40,14 +40,14 @@ class Found(NamedTuple):
     data: Data
     # A fingerprint of the data, from which the new cluster's IDs are derived
     salt: str
-    # The source cluster's ID, and an estimate of how many newer revisions the backup location
-    # holds. Both are 0 if the source is not in a backup location.
+    # The source cluster's ID, and an estimate of how many revisions newer than `data` the backup
+    # location holds. Both are 0 if the source is not in a backup location.
     cluster_id: int
     later_revisions: int
 
 
 def parse_source(text: str) -> Path | S3Url:
-    """Parse an argument as a path or an S3 URL. Raises Failed."""
+    """Parse an argument as a path or an S3 URL. Raises Failed if it is invalid."""
     try:
         return parse_backup_location(text)
     except ValueError as error:
@@ -129,10 +129,10 @@ def _place_of_file(source: Path | S3Url, data: Data) -> tuple[int, int]:
 def later_revisions(
     source: Path | S3Url, found: Found, name: str, urls_map: UrlsMap, token: str, step: int
 ) -> int:
-    """Return the number of newer revisions that the restored cluster must skip past.
+    """Return how many revisions beyond `found.data` the restored cluster must skip.
 
-    If other members have already restored this data and are waiting for member `name`, return the
-    number that they used, so that every member derives the same cluster ID.
+    The cluster ID depends on this number. So if other members have already restored this data and
+    are waiting for member `name`, return the number that they used.
     """
 
     def skipped_past(revision: int) -> int:
@@ -172,7 +172,7 @@ def read_statuses(
                 found.append((name, read_status(file, reading)))
         except (BackupError, OSError) as error:
             if name and isinstance(error, Archived):
-                archived += 1  # This is only an error if the trial restore needs this backup.
+                archived += 1  # Not an error, unless a restore would need this backup.
             else:
                 damaged[name] = text_of(error)
     return found, damaged, archived

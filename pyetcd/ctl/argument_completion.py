@@ -83,8 +83,8 @@ async def _v3_keys(cluster: ClusterClient, word: str) -> Iterable[str]:
             if len(found) == _MAX_KEYS:
                 break
     if len(found) == _MAX_KEYS:
-        # The list was cut short, so add the last match. Otherwise the shell would insert a common
-        # prefix that the omitted keys do not share.
+        # The list was truncated, so also fetch the last key that matches. Otherwise the shell might
+        # insert a prefix that is common to the listed keys but not to the omitted ones.
         request = RangeRequest(*selected(prefix, prefix=True), 1, sort_order=SortOrder.DESCEND)
         request.serializable = request.keys_only = True
         last = await cluster.call(request, RangeResponse)

@@ -6,8 +6,8 @@ from typing import Final
 
 import click
 
-# Maps each command to its module and its help line, which is empty for hidden commands. The help
-# lines are duplicated here because importing every command would make --help three times slower.
+# Maps each command to its module and its help line, which is empty for hidden commands. The lines
+# duplicate the docstrings, because importing every command would make --help three times slower.
 V3: Final = {
     "get": ("v3.keys", "Print keys and their values."),
     "put": ("v3.keys", "Set a key."),

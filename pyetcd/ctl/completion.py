@@ -9,7 +9,7 @@ from pyetcd.ctl.grammar import GoCommand, raw_arguments
 from pyetcd.ctl.v3.connection import bad_arguments
 
 _SHELLS: Final = ("bash", "zsh", "fish", "powershell")
-# These scripts replace click's, which append a space after a folder. click's bash script also
+# These replace click's scripts, which add an unwanted space after folders. click's bash script also
 # leaves keys unquoted and splits them at colons, and its fish script truncates keys at commas.
 _SOURCES: Final = {
     "bash": r"""%(complete_func)s() {
@@ -98,8 +98,8 @@ fi""",
 end
 complete --no-files --command %(prog_name)s --arguments "(%(complete_func)s)" """.rstrip(),
 }
-# click has no PowerShell support, so this script uses click's bash protocol. If there are no
-# completions, PowerShell falls back to file names.
+# click has no PowerShell support, so this script uses click's bash protocol. It need not complete
+# file names, because PowerShell falls back to them when a script returns nothing.
 _POWERSHELL: Final = """\
 Register-ArgumentCompleter -Native -CommandName {name} -ScriptBlock {{
     param($word, $line, $cursor)

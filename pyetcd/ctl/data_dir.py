@@ -1,6 +1,6 @@
 """The `backup` and `doctor` commands, which operate on a member's data directory.
 
-`pyetcd.maintenance` is imported lazily, because it would slow down the help and completion.
+`pyetcd.maintenance` is imported lazily to keep `--help` and shell completion fast.
 """
 
 from pathlib import Path
@@ -56,7 +56,7 @@ def backup(data_dir: str, wal_dir: str, backup_dir: str, backup_wal_dir: str) ->
 def doctor(args: tuple[str, ...], wal_dir: str, repair: bool) -> None:
     """Check data directories for corruption, and identify the most recent one.
 
-    The exit code is 1 if a member could not start with one of them.
+    The exit code is 1 if any directory has a problem that would prevent a member from starting.
     """
     from pyetcd.maintenance.doctor import CannotRepair, compare, examine
     from pyetcd.maintenance.doctor import repair as examine_and_repair

@@ -71,7 +71,7 @@ class GoGroup(click.Group):
     """A group of commands whose flags may appear before or after the command name."""
 
     command_class = GoCommand
-    # Maps command names from other tools (including any group name) to the command to suggest
+    # Maps another tool's command, prefixed with its group name if any, to the command to suggest
     synonyms: ClassVar[Mapping[str, str]] = synonyms.V2_COMMANDS
     unknown_command: ClassVar[int] = Exit.UNKNOWN_COMMAND
 
@@ -258,7 +258,7 @@ def split_arguments(
     between: bool,
     proposed: Mapping[str, str] = MappingProxyType({}),
 ) -> tuple[list[str], list[str]]:
-    """Split `args` into flags, normalized to `--flag=value` or `--switch`, and arguments.
+    """Split `args` into (flags, arguments), normalizing flags to `--flag=value` or `--switch`.
 
     Unless `between` is true, flag parsing stops at the first argument. `proposed` maps unsupported
     flags to suggestions. Raises Misuse if a flag is unknown or has a missing or invalid value.

@@ -40,7 +40,7 @@ def import_(
 ) -> None:
     """Import keys from a YAML or JSON file.
 
-    Nested names become folders. The whole file, which can be up to 256 MiB, is validated before
+    Nested mappings become folders. The whole file, which can be up to 256 MiB, is validated before
     anything is written. With --snap, import v2 keys from an etcd 0.4 snapshot instead.
     """
     if snap:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 # The status that shells report for a program killed by SIGINT
 INTERRUPTED: Final = 130
-# Commands that etcdctl 3 lacks. If an abbreviation is ambiguous, etcdctl's commands take priority.
+# Commands that etcdctl 3 lacks. When an abbreviation is ambiguous, these have lower priority.
 _OWN: Final = frozenset(
     (
         *("backup", "cp", "diff", "doctor", "edit", "export", "history", "import", "mirror"),
@@ -65,7 +65,7 @@ class Root(Program):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find a command. If it operates on v2 keys and stderr is a terminal, print a note."""
+        """Find a command. If stderr is a terminal, warn when the command operates on v2 keys."""
         found = super().resolve_command(ctx, args)
         if _COMMANDS.modules.get(found[0] or "") == "v2.keys":
             if sys.stderr.isatty() and not ctx.resilient_parsing:
@@ -100,7 +100,7 @@ class Root(Program):
                 formatter.write_dl(rows)
 
 
-# v2 commands whose names don't clash with a v3 command work without ETCDCTL_API=2.
+# V2 is included so that its commands work without ETCDCTL_API=2. If names clash, V3 wins.
 _COMMANDS: Final = Commands(V3, V2, SHARED)
 
 

@@ -1,6 +1,6 @@
 """The `snapshot restore` command.
 
-`pyetcd.maintenance` is imported lazily, because it would slow down the help and completion.
+`pyetcd.maintenance` is imported lazily to keep `--help` and shell completion fast.
 """
 
 import re
@@ -77,7 +77,7 @@ def restore(
 
     The backup can be a snapshot file or a data directory from pyetcd, etcd 2 or etcd 3. It can also
     be a --backup-dir (a directory or s3://bucket/prefix), which is restored up to its last change.
-    The new cluster has the same keys, TTLs and users, but new IDs and higher revisions.
+    The new cluster has the backup's keys, TTLs and users, but new IDs and higher revisions.
     """
     from pyetcd.ctl.archive import later_revisions, parse_source, read_source
     from pyetcd.maintenance.backup import check_targets, create_members, new_identities, skip_past
@@ -139,7 +139,7 @@ def _targets(urls_map: UrlsMap, name: str, data_dir: str, wal_dir: str) -> list[
 
 
 def _new_cluster(name: str, initial_cluster: str, advertised: str) -> UrlsMap:
-    """Parse the new cluster's members from the flags. Raises Failed."""
+    """Parse the new cluster's members from the flags. Raises Failed if the flags are invalid."""
     try:
         own = parse_url_list(advertised) if advertised else ()
         if not initial_cluster:
@@ -230,7 +230,7 @@ def _listen_url(url: str) -> str:
 
 
 def _link_former_place(target: "Target") -> None:
-    """Make DATA_DIR/NAME.etcd, the path that earlier releases restored to, a link to DATA_DIR."""
+    """Create DATA_DIR/NAME.etcd, the path used by earlier releases, as a symlink to DATA_DIR."""
     try:
         (target.data_dir / f"{target.name}.etcd").symlink_to(".")
     except OSError:

@@ -91,7 +91,7 @@ class Watch(Iterator[Event]):
 
 
 class _Batches(AsyncIterator[Batch]):
-    """Iterates over a stream's batches. Unlike a generator, it survives a TimeoutError."""
+    """A batch iterator that, unlike a generator, can be resumed after a TimeoutError."""
 
     def __init__(self, stream: "EventStream", progress: bool) -> None:
         self._stream = stream
@@ -117,8 +117,8 @@ class EventStream(AsyncWatch):
     ) -> None:
         """Prepare a watch on `key_range`, which holds the request's `key` and `range_end` fields.
 
-        `start_revision` may be in the future. `after` is a revision that the store has already
-        reached, and the watch starts at the next one. `wait_seconds` limits the wait for an event.
+        The watch starts at `start_revision`, which may be in the future, or just past `after`, a
+        revision that the store has already reached. `wait_seconds` limits each wait for an event.
         `with_previous` adds the key's previous state to each event.
         """
         start_revision = int(counted("start_revision", start_revision, 0))
@@ -169,7 +169,7 @@ class EventStream(AsyncWatch):
         if progress and self._progress and not self._events:
             revision, self._progress = self._progress, 0
             return Batch(revision, ())
-        # The server never splits a revision across messages, unless a watch asks for fragments.
+        # The batch is complete, because we never ask the server to split a revision into fragments.
         revision = self._events[0].kv.mod_revision
         events = []
         while self._events and self._events[0].kv.mod_revision == revision:
@@ -222,8 +222,8 @@ class EventStream(AsyncWatch):
         request = {
             **self._key_range,
             "start_revision": str(self._next_revision),
-            # Progress notifications advance an idle watch, which would otherwise resume at an old
-            # and possibly compacted revision.
+            # Without progress notifications, an idle watch would reconnect at an old revision,
+            # which might have been compacted by then.
             "progress_notify": True,
             "prev_kv": self._with_previous,
         }
@@ -257,7 +257,7 @@ class EventStream(AsyncWatch):
                 raise Compacted(compacted)
             reason = text_of(message, "cancel_reason")
             # USER_NAME_EMPTY means that authentication was enabled after the watch started. If the
-            # client has a user, it reconnects and logs in instead of failing.
+            # client has credentials, it reconnects and logs in instead of failing.
             if not (self._gateway.has_user and reason.endswith(USER_NAME_EMPTY)):
                 raise Refused(400, reason)
         else:
@@ -300,7 +300,8 @@ class EventStream(AsyncWatch):
             # Don't use the header's revision: some events up to it may not have been sent yet.
             self._reached = events[-1].kv.mod_revision
         elif not self._next_revision or not message.get("created"):
-            # This watch has received all events up to the header's revision.
+            # This is a progress notification, or the first message of a watch that has no start
+            # revision. Either way, no events up to the header's revision remain to be received.
             self._reached = max(self._reached, revision_of(message))
             if not message.get("created"):
                 self._progress = self._reached

@@ -51,7 +51,7 @@ class Event:
         kv: The key after the change. For a deletion, only `key` and `mod_revision` are set.
         is_deletion: Whether the key was deleted or has expired.
         previous: The key before the change, if the watch was started with `with_previous`. None
-            if the key is new or that revision has been compacted.
+            if the key is new or its previous revision has been compacted.
     """
 
     kv: KeyValue
@@ -98,8 +98,8 @@ class Compare(_Ranged):
     A missing key has version 0 and create revision 0, and every comparison of its value is false.
 
     With `prefix=True`, the condition must hold for every key that starts with `key`. With `end`, it
-    must hold for every key from `key` up to but excluding `end`. An empty range counts as one
-    missing key.
+    must hold for every key from `key` up to but excluding `end`. A range with no keys is treated
+    like a single missing key.
     """
 
     target: Target
@@ -195,7 +195,7 @@ class Get(_Ranged):
             request["serializable"] = True
         if self.descending or self.sort_by != "key":
             request["sort_target"] = _target("sort_by", self.sort_by, SortBy)
-            # Without an explicit order, etcd applies the limit before it sorts.
+            # Always specify the order; otherwise etcd would apply the limit before sorting.
             request["sort_order"] = "DESCEND" if self.descending else "ASCEND"
         return {"request_range": request}
 
@@ -235,7 +235,7 @@ class Delete(_Ranged):
 class Txn:
     """A transaction operation that nests another transaction; see `TxnResult.nested`.
 
-    Its comparisons see the state from before the outermost transaction.
+    The nested comparisons see the store as it was before the outermost transaction began.
     """
 
     compare: Iterable[Compare]
@@ -249,7 +249,7 @@ class Txn:
             items = getattr(self, name)
             if isinstance(items, kinds):
                 raise TypeError(f"this part of a transaction must be a list; use [{items!r}]")
-            items = tuple(items)  # A generator can be read only once.
+            items = tuple(items)  # Copy the items, since a generator can be read only once.
             for item in items:
                 if not isinstance(item, kinds):
                     names = ", ".join(kind.__name__ for kind in kinds)
@@ -274,11 +274,11 @@ class TxnResult:
     Attributes:
         succeeded: Whether all comparisons were true.
         revision: The revision of the store after the transaction.
-        found: For each executed `Get` of a single key, the key, or None if it does not exist.
+        found: For each executed `Get` of a single key, its `KeyValue`, or None if it is missing.
         listings: The result of each executed `Get` of a prefix or range.
         previous: The prior state of the keys that were replaced or deleted using `with_previous`.
         deleted: The number of keys that `Delete` operations deleted.
-        nested: The result of each executed `Txn`, whose operations are reported only there.
+        nested: The result of each executed `Txn`. The other fields exclude nested operations.
     """
 
     succeeded: bool
@@ -329,8 +329,8 @@ class Listing:
     if not TYPE_CHECKING:  # Type checkers should still reject `for kv in listing`.
 
         def __getitem__(self, index):
-            # A `for` loop falls back to this method, so it raises this error too. We avoid
-            # `__iter__`, which would make a Listing look like an Iterable.
+            # Without `__iter__`, a `for` loop calls this method and gets the same error. Raising it
+            # from `__iter__` instead would make a Listing look like an Iterable.
             raise TypeError("a Listing is not a sequence; its keys are in `.kvs`")
 
 
@@ -346,8 +346,8 @@ def encoded(text: str | bytes) -> str:
 def counted(name: str, number: Any, least: int | None = None) -> str:
     """Format an integer for the API. Raises ValueError if `number` is not a whole number.
 
-    Numbers below `least` are rejected. Without `least`, a negative number means 0, as in etcd.
-    Whole floats, such as 30.0, and numeric strings are accepted too.
+    Floats such as 30.0 and numeric strings count as whole numbers. If `least` is given, numbers
+    below it also raise ValueError; otherwise, negative numbers are treated as 0, as in etcd.
     """
     try:
         whole = int(number)
@@ -389,7 +389,7 @@ def put_request(key: str, value: str | bytes, lease: AnyLease | None) -> Json:
 
 
 def id_of(lease: AnyLease) -> int:
-    """Return the ID of a lease, given either the lease or its ID. Raises TypeError otherwise."""
+    """Accept a lease or a lease ID, and return the ID. Raises TypeError for anything else."""
     lease_id = getattr(lease, "id", lease)
     if not isinstance(lease_id, int):
         raise TypeError(f"lease must be a Lease or its ID, not {lease!r}")

@@ -1,4 +1,4 @@
-"""Decodes large forms in steps, because a few megabytes can take a tenth of a second."""
+"""Decodes large forms in steps, because a few megabytes could block the event loop for 100 ms."""
 
 from collections.abc import Generator, Iterator
 from typing import Final
@@ -32,7 +32,7 @@ def is_long(request: Request) -> bool:
 def decode_first(request: Request, handler: Handler) -> Work:
     """Decode the form in steps, and then call the handler.
 
-    The handler's call to `read_form` then returns immediately.
+    The result is cached on the request, so the handler's call to `read_form` returns immediately.
     """
     yield from _decode(request)
     handler(request)

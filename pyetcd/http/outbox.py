@@ -1,9 +1,9 @@
 """The life cycle of a response stream, shared by gRPC, the JSON gateway and the v2 API.
 
 An `Outbox` owns the state of one stream, the bytes that its client has not read, and the decision
-to give up on that client. It accepts data only while it is OPEN, and discards data only when it is
+to give up on that client. An outbox accepts data only while OPEN, and discards data only when
 ABORTED, which the client sees as a broken stream. A client therefore receives a prefix of the
-messages without gaps, and a final status only after all of them.
+messages without gaps, and a final status only after every message.
 
 Backpressure is per stream, and `budget.py` limits the total across streams. Client sockets do not
 use `TCP_USER_TIMEOUT`, because Linux would drop paused clients as well as unreachable ones.
@@ -19,7 +19,8 @@ from pyetcd.http.uploads import Upload
 
 # The backlog at which a stream fails. Only producers that cannot pause, like v2 watches, reach it.
 MAX_BACKLOG_BYTES: Final = 16 << 20
-# How long a client may go without reading. Watches use FOREVER, as they can catch up from history.
+# How long a client may go without reading. The limit for v3 watches is FOREVER, because they can
+# catch up from the store's history.
 UNREAD_SECONDS: Final = 600
 FOREVER: Final = 1 << 30
 
@@ -147,7 +148,7 @@ class Outbox:
 
     @property
     def has_room(self) -> bool:
-        """Whether more of a large response may be sent. If not, the stall timeout applies."""
+        """Whether more of a large response may be sent. If false, this arms the stall timeout."""
         is_ahead = self.state == OPEN and self.queued_bytes > self.window_bytes()
         self._is_awaited = is_ahead or self.is_backlogged
         return not self._is_awaited
@@ -224,7 +225,7 @@ class Outbox:
         self._advance(_END_DRAINED if self._queue is None else _END)
 
     def give_up(self, reason: str) -> None:
-        """Log a warning and fail the stream. A stream that already has a status is reset."""
+        """Log a warning and fail the stream, or reset it if its final status is already decided."""
         if self.state == OPEN or self.state == ENDING:
             self._log_failure(reason)
             self.stalled_seconds = 0
@@ -294,7 +295,7 @@ class Outbox:
         account = self.account
         # A stream that is only queued behind others on a busy connection is not stalled.
         is_moving = self._has_progress or (account.has_progress and self.has_own_window())
-        # Don't count time in which the server is not reading the client's window updates.
+        # Don't count time spent waiting for an upload slot, as window updates go unread meanwhile.
         is_moving = is_moving or account.awaits_slot
         self._has_progress = False
         if self._queue is None:

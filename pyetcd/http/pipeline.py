@@ -34,7 +34,8 @@ class Limits(NamedTuple):
     connections: int = 1 << 20
     # The size limit on a request head, kept low because a connection can queue many requests
     head_bytes: int = 128 << 10
-    # The size limit on a body. Higher than `FORM_BYTES`, so that the API reports oversized forms.
+    # The size limit on a body. It is higher than `FORM_BYTES`, so that an oversized form gets the
+    # API's own error message instead of a generic 413.
     body_bytes: int = 16 << 20
     # The memory that all clients together can use; see `budget.py`.
     budget_bytes: int = DEFAULT_BUDGET_BYTES
@@ -75,9 +76,9 @@ class Pipeline:
     Invariants:
     1. Responses are sent in request order.
     2. `_pending` holds the started requests. A request with an unsafe method is alone in it.
-    3. `_backlog` holds the requests that have not started. Reading pauses at `Limits.pipelined`
-       requests or BACKLOG_BYTES.
-    4. After `on_connection_lost`, both are empty and `transport` is None.
+    3. `_backlog` holds the requests that have not started. Reading pauses when the backlog reaches
+       `Limits.pipelined` requests or BACKLOG_BYTES.
+    4. After `on_connection_lost`, both queues are empty and `transport` is None.
     """
 
     def __init__(
@@ -102,7 +103,7 @@ class Pipeline:
         self.write_paused = False
         self._is_resume_due = False
         self.reading_paused = False
-        # Whether the rest of the last read was deferred to the next event-loop iteration
+        # Whether some received data is waiting to be parsed in the next event-loop iteration
         self._has_deferred = False
         # Seconds since a response was sent or the client last read part of one
         self.stalled_seconds = 0
@@ -245,7 +246,7 @@ class Pipeline:
 
     @property
     def waits_for_events(self) -> bool:
-        """Whether any pending response cannot complete without an event."""
+        """Whether any pending response has to wait for an event, as a watch does."""
         return any(
             r.waits_for_event if r.stream is None else not r.stream.is_finite for r in self._pending
         )
@@ -322,7 +323,8 @@ class Pipeline:
     def resume_writing(self) -> None:
         """Start requests again, because the socket's write buffer has drained."""
         self._is_resume_due = True
-        # Defer, because closing the transport here would make asyncio call `connection_lost` twice.
+        # Defer `_resume`, because it may close the transport, and doing that inside this callback
+        # would make asyncio call `connection_lost` twice.
         if self._shared.call_soon is None:
             self._resume()
         else:
@@ -349,7 +351,7 @@ class Pipeline:
     def close_later(self) -> bool:
         """Schedule closing the connection of a client that has disconnected.
 
-        Returns False if the caller may close it right away.
+        Returns False, and schedules nothing, if the caller may close the connection right away.
         """
         departures, transport = self._shared.departures, self.transport
         return departures is not None and transport is not None and departures.add(transport.close)
@@ -379,8 +381,8 @@ class Pipeline:
     def end(self, *, linger: bool = False) -> None:
         """Close the connection once all output has been sent.
 
-        If `linger` is true, wait for the client to close first. Closing with unread input would
-        cause a TCP reset, and the client might lose the response.
+        If `linger` is true, wait for the client to close first, because closing with unread input
+        would cause a TCP reset that could make the client lose the response.
         """
         self._is_closing = True
         self._backlog.clear()

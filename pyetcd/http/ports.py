@@ -27,7 +27,7 @@ def bind_urls(urls: Urls, closing: ExitStack) -> list[Port]:
     by_address: dict[tuple[str, int], list[str]] = {}
     for url in urls:
         host, port = address(url)
-        # Each URL with port 0 gets a port of its own.
+        # Port 0 means any free port, so URLs that use it must not share a socket.
         is_free = port == 0 and not is_path(host)
         by_address.setdefault((host, -len(by_address) if is_free else port), []).append(url)
     ports = []

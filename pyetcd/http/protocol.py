@@ -19,8 +19,8 @@ from pyetcd.http.response import TOO_MANY_REQUESTS, refusal
 from pyetcd.http.uploads import Upload, Uploads
 from pyetcd.step_size import StepSize
 
-# The number of requests that one connection may start per event-loop iteration. A single read can
-# contain thousands, which would stall other clients.
+# The number of requests that one connection may start per event-loop iteration. Without this limit,
+# a single read containing thousands of requests would stall other clients.
 REQUESTS_PER_ITERATION: StepSize = 8
 # The HTTP/2 preface starts with an invalid HTTP/1.1 request, so that older servers reject it.
 HTTP2_HEAD = b"PRI * HTTP/2.0\r\n\r\n"
@@ -47,7 +47,7 @@ class Connection:
     Invariants:
       1. `_head` is empty or holds an incomplete request head.
       2. `_request` and `_body` are None except while a request's body is incomplete.
-      3. `_ignores_input` stays true after the last request.
+      3. Once the connection's final request has been read, `_ignores_input` stays true.
     """
 
     # Set by `connection_made`.
@@ -87,8 +87,8 @@ class Connection:
             # A timeout is needed because a disconnect goes unnoticed while reading is paused.
             limit = UNREAD_SECONDS
         elif not pipeline.is_idle:
-            # Pending responses time out only after the client has half-closed the connection. An
-            # active stream disables that timeout, unless a response is waiting for an event.
+            # Pending responses time out only after the client has half-closed the connection. Even
+            # then, an active stream is exempt as long as no response is waiting for an event.
             if not pipeline.is_half_open or (pipeline.has_stream and not pipeline.waits_for_events):
                 return
             limit = limits.half_open_seconds
@@ -103,7 +103,7 @@ class Connection:
 
     def shut_down(self) -> None:
         if self._request is not None and self._pipeline.is_idle:
-            # Wait for the body, because the client could not safely retry the request elsewhere.
+            # Finish reading the request. If it were cut off, the client could not safely retry it.
             self._request.close_after_answer()
             return
         self._ignores_input = True
@@ -152,8 +152,8 @@ class Connection:
     def eof_received(self) -> bool:
         """Handle a half-close by the client, and return whether to keep the connection open.
 
-        Pending requests still get their responses. If one of them is waiting for an event, the
-        client is assumed to have given up, as with Go's CloseNotifier.
+        Without TLS, pending requests still get their responses. The exception is when a request is
+        waiting for an event: as with Go's CloseNotifier, the client is assumed to have given up.
         """
         self._ignores_input = True
         pipeline = self._pipeline
@@ -267,7 +267,7 @@ class Connection:
 
         Returns the complete head and any data after it, or b"" if the head is still incomplete.
         """
-        # Search from just before the new data, because the blank line may span both parts.
+        # Back up two bytes, because the final blank line may span the buffered and the new data.
         position = max(0, len(self._head) - 2)
         self._head += data
         if head.find_end(self._head, position) == -1:

@@ -140,7 +140,7 @@ class Request:
     def has_left(self) -> bool:
         """Whether the client has closed or half-closed the connection.
 
-        If so, a write is no longer worth retrying, although a response may still be delivered.
+        If so, its proposal is not worth retrying, although a response may still be delivered.
         """
         return self._connection.has_left
 

@@ -153,7 +153,7 @@ def create(
 
 
 def _read_headers(block: bytes) -> Headers:
-    """Parse a block of header lines that ends with a blank line. Raises Refused."""
+    """Parse header lines that end with a blank line. Raises Refused if they are invalid."""
     if len(block) > _CACHED_BYTES or b"authorization" in block.lower():
         return _parse_headers(block)  # keep passwords out of the cache
     return _cached_headers(block)

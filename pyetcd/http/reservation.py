@@ -10,7 +10,7 @@ from pyetcd.scheduler import Recipient
 
 # The memory that a large response needs for one page of keys and the piece being encoded
 _ENCODER_BYTES: Final = 32 << 10
-# How much a response and its connection's socket each buffer while the budget is congested
+# The bytes buffered per response and per socket while the budget is congested
 _BUFFER_BYTES: Final = 32 << 10
 _SOCKET_BYTES: Final = 80 << 10
 
@@ -46,7 +46,7 @@ class Reservation:
             budget.is_wanted = True
             return False
         # One response at a time may collect more than the budget allows. The excess is tolerable,
-        # because a collected key takes only a fraction of the memory that it uses in the store.
+        # because collecting a key takes only a fraction of the memory needed to store it.
         self._size = _ENCODER_BYTES + min(self._collected_bytes, available)
         self._buffer_bytes = _BUFFER_BYTES + (0 if account.reservations else _SOCKET_BYTES)
         self._granted_by = budget
@@ -58,8 +58,9 @@ class Reservation:
     def _must_wait(self) -> bool:
         """Return whether this response must wait for memory.
 
-        Backlogged connections are throttled first, and then long responses to the host that holds
-        the most memory, so that neither can hold up a watch event or a single value.
+        As memory runs low, responses on backlogged connections are the first to wait, followed by
+        long responses to the host that holds the most memory. This keeps both kinds from delaying
+        short responses, such as a watch event or a single value.
         """
         account, budget = self._account, self._account.budget
         if account.reservations and account.unsent > WINDOW_BYTES:

@@ -77,7 +77,7 @@ class StreamConnection(Protocol):
         """Write data to the connection."""
 
     def end_stream(self, stream: "StreamedResponse") -> None:
-        """Continue with the next response, because this one is complete."""
+        """Continue with the next response, because `stream` is complete."""
 
     def drop(self) -> None:
         """Abort the response. `StreamedResponse.on_disconnect` is called later."""
@@ -103,7 +103,7 @@ class StreamedResponse(Outbox):
         self._chunked = chunked
         self._body = body
         self.is_opened = False
-        # Whether the stream is open and the connection accepts data
+        # Whether `open` has been called and the connection is accepting data
         self._is_flowing = False
         # Called once if the client disconnects, or just before the server closes an unfinished
         # stream. In the latter case, the callback can still write.
@@ -177,7 +177,7 @@ class StreamedResponse(Outbox):
             super().write_piece(data)
 
     def on_queued(self) -> None:
-        """Do nothing, because the connection is going to call `open` or `resume`."""
+        """Do nothing, because the connection will call `open` or `resume` once it can send."""
 
     def has_own_window(self) -> bool:
         return self._connection.has_own_window()

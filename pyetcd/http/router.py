@@ -31,7 +31,7 @@ class Router:
 
     Invariants:
       1. No pattern occurs twice.
-      2. Of two patterns that match a path, the longer one comes first in the table.
+      2. If two prefix patterns match a path, the longer one comes first in `routes`.
     """
 
     def __init__(self, routes: Sequence[Route]) -> None:
@@ -54,7 +54,7 @@ class Router:
         # `replace` is faster than `find`, and `in` is only fast with an integer operand.
         if path.replace(b"//", b"/") != path or (_DOT in path and path.find(b"/.") >= 0):
             clean = clean_path(path)
-            # etcd responds to OPTIONS before it looks at the path.
+            # Don't redirect OPTIONS requests, because etcd responds to them regardless of the path.
             if clean != path and request.method != b"OPTIONS":
                 redirect(request, clean)
                 return

@@ -39,7 +39,7 @@ from raft.transport.addresses import address_text, host_of
 
 # The number of queued frames sent per write before other connections are served
 _FRAMES_PER_ITERATION: Final[StepSize] = 16
-# The most data written directly per iteration. The rest is queued even if the windows are open.
+# How many bytes may bypass the stream queues per iteration, even if the windows allow more
 _BYTES_PER_ITERATION: Final[StepSize] = 16 << 20
 # The number of streams cancelled per iteration when a client disconnects
 _CANCELLED_PER_ITERATION: Final[StepSize] = 200
@@ -140,7 +140,7 @@ class Http2Stream(Outbox):
         elif self.is_abandoned:
             self.is_abandoned = False
             self.streams.abandoned -= 1
-            # Other requests may be waiting for this one to finish.
+            # New requests may have been blocked by the limit on abandoned requests.
             self.streams.schedule()
 
     # --- called by the outbox ---
@@ -253,7 +253,7 @@ class Streams:
         self._has_new_windows = False
         # Whether the socket's write buffer is full
         self.is_paused = False
-        # The bytes processed in this iteration, plus any extra cost that applications add
+        # The work done in this iteration, measured as bytes read plus any extra processing cost
         self.read_bytes = 0
         # The number of cancelled requests that the application is still working on
         self.abandoned = 0
@@ -309,10 +309,10 @@ class Streams:
             self._frames.append(b"")
             size = len(data)
         self._data_size = size
-        # Don't concatenate yet, because thousands of watchers may share this data.
+        # Don't concatenate yet, as that would copy data that thousands of watchers may share.
         self._frames.append(data)
         if self.direct_bytes > MAX_PAYLOAD:
-            # Flush soon, because this buffer is not charged to any budget.
+            # Flush soon, because the data in `_frames` is not charged to any budget.
             self.schedule()
         elif not (self._awaits_flush or self._is_scheduled or self._is_held):
             self._awaits_flush = True
@@ -382,7 +382,8 @@ class Streams:
             raise Http2Error(FLOW_CONTROL_ERROR, "INITIAL_WINDOW_SIZE is too large")
         if size != self.stream_window:
             self.stream_window = size
-            # Defer the rescan to `write`, because one read can change the size thousands of times.
+            # Leave it to `write` to find the streams that can now send, because a single read can
+            # change the size thousands of times.
             self._has_new_windows = True
 
     def cancel_all(self) -> None:

@@ -34,7 +34,7 @@ _HANDSHAKE: Final = b"\x16"
 class TlsPort:
     """One listening socket, which can stand in for an `asyncio.Server`."""
 
-    # Left empty so that `close_ports` does not touch the socket; `close` unregisters it instead.
+    # Left empty because `close`, not `close_ports`, removes the socket from the event loop.
     sockets: tuple[socket.socket, ...] = ()
 
     def __init__(
@@ -97,7 +97,7 @@ class TlsPort:
 
     def _finish(self, accepted: socket.socket, task: asyncio.Task[None]) -> None:
         self._handshakes.discard(task)
-        # Close the socket here, because the task may be cancelled before its first step.
+        # Close the socket here, because a task that is cancelled before it starts runs no cleanup.
         if task.cancelled():
             accepted.close()
 
@@ -109,7 +109,8 @@ class TlsPort:
             async with asyncio.timeout(handshake_seconds):
                 has_tls = await _first_byte(accepted) == _HANDSHAKE or self._requires_tls
             if has_tls:
-                # The slot is held for only one iteration, so a slow client cannot delay others.
+                # Hold a slot for one iteration rather than for the whole handshake, so that a slow
+                # client cannot delay others.
                 async with self._slots:
                     await asyncio.sleep(0)
             await self._loop.connect_accepted_socket(

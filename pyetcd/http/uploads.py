@@ -1,16 +1,16 @@
 """Queues large requests, so that a burst of them fits in the connection budget.
 
-A request needs a slot once `BACKLOG_BYTES` of it have arrived, and holds it until its response is
-sent. All slots together may use a quarter of the spare budget, because a request is copied several
-times while it is processed. A connection is not read while its request is queued for a slot. Three
-rules prevent starvation:
+A request needs a slot once its first `BACKLOG_BYTES` have arrived, and holds the slot until the
+response is sent. All slots together may use only a quarter of the spare budget, because a request
+is copied several times while it is processed. A connection is not read while its request is queued
+for a slot. Three rules prevent starvation:
 
 1. If no request holds a slot, the next one gets a slot regardless of its size.
 2. A connection that holds a slot is always read, because the request needs its data and the
    response needs window updates. Its other HTTP/2 streams therefore cannot wait: they get a slot
    immediately if the spare budget allows it, and are refused otherwise.
 3. If the queue has not moved for `STALLED_SECONDS`, all slots and queue positions expire. A request
-   asks again after another `BACKLOG_BYTES`, which a stalled one never sends.
+   asks for a slot again only after another `BACKLOG_BYTES` arrive, so stalled requests drop out.
 """
 
 from collections.abc import Callable
@@ -27,7 +27,7 @@ class Uploads:
 
     Invariants:
       1. `size` and `missing` are the sums over `slots`.
-      2. `queue` is empty if `slots` is, and has at most one request of each connection.
+      2. `queue` is empty whenever `slots` is empty, and holds at most one request per connection.
     """
 
     def __init__(self, budget: ConnectionBudget) -> None:
@@ -77,8 +77,8 @@ class Upload:
         self._account = account
         self._resume = resume
         self._is_announced = size > 0
-        # Cap the size. A request this large already keeps similar ones in the queue, so reserving
-        # more would only cause other requests to be refused.
+        # Reserve at most an eighth of the budget. That is enough to make a second request of this
+        # size wait, and reserving more would only cause other requests to be refused.
         self.size = min(size or _ASSUMED_BYTES, uploads.budget.limit // 8)
         self.is_complete = False
         self._received = 0
@@ -97,7 +97,7 @@ class Upload:
                 self.take_slot()
             elif account.slots:
                 if not self._is_announced:
-                    # An assumed size may delay a request, but must never cause it to be refused.
+                    # Use the size received so far, so that a mere guess never causes a refusal.
                     self.size = received
                 if uploads.missing + self.size > uploads.budget.spare:
                     account.refuse(self.size)

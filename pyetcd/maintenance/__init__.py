@@ -3,5 +3,5 @@
 `backup.py` saves, copies and restores a cluster's state, and `status.py` summarizes a saved state.
 `doctor.py` examines a data directory and repairs its log. These modules access a member's files
 through `raft`'s inspection functions, and print nothing. `etcd/` reads etcd's files. `archive/`
-implements scheduled and continuous backups, and `newest.py` restores them for empty members.
+implements scheduled and continuous backups, which `newest.py` restores when a member has no data.
 """

@@ -101,9 +101,9 @@ async def save_database(
 ) -> None:
     """Save the snapshot that a member streams to etcd 3 clients.
 
-    The snapshot lacks the v2 data if the member runs an earlier pyetcd release or protects only the
-    v2 API. In that case, this falls back to `save_all`, which calls `save` on the same member.
-    Raises BackupError or OSError, and propagates errors from `pieces`.
+    The snapshot lacks the v2 data if the member runs an earlier pyetcd release, or if only its v2
+    API requires a password. This function then falls back to `save_all`, which calls `save` on the
+    same member. Raises BackupError or OSError, and propagates errors from `pieces`.
     """
     async with _unfinished(path, pieces, progress) as unfinished:
         try:
@@ -124,7 +124,7 @@ async def save_database(
 async def _unfinished(
     path: Path, pieces: AsyncIterator[bytes], progress: Progress
 ) -> AsyncIterator[Path]:
-    """Write `pieces` to a temporary file next to `path`, and delete it when the context exits."""
+    """Write `pieces` to a temporary file next to `path`. The file is deleted on context exit."""
     unfinished = _unfinished_name(path)
     try:
         target = create_private(unfinished)
@@ -144,7 +144,7 @@ async def _unfinished(
 
 def _unfinished_name(path: Path) -> Path:
     if path.exists() and not path.is_file():
-        # Otherwise the final rename would replace a device or pipe, such as /dev/stdout.
+        # Reject a device or pipe, such as /dev/stdout, because the final rename would replace it.
         raise BackupError(f"{str(path)!r} is not a regular file; specify a new file name")
     # Add a random suffix, because two temporary files exist when `save_database` calls `save`.
     return path.with_name(f"{path.name}{UNFINISHED}{secrets.token_hex(2)}")
@@ -208,9 +208,10 @@ def check_targets(targets: Iterable[Target], initial_cluster: UrlsMap) -> None:
 def skip_past(later_revisions: int, salt: str, step: int = SKIPPED_REVISIONS) -> tuple[int, str]:
     """Return how many revisions a restore skips, and the salt for the new cluster's IDs.
 
-    The restore skips at least half a step beyond `later_revisions`, to cover writes that were never
-    backed up. Rounding to whole steps makes all machines agree on the result, even if the old
-    cluster is still shipping changes.
+    `later_revisions` is how far the backups extend past the restored revision. The restore skips at
+    least half of `step` beyond that, to cover writes that were never backed up. The count is
+    rounded to a multiple of `step` so that all machines agree on it, even if the old cluster is
+    still backing up changes while they restore.
     """
     steps = (later_revisions + step // 2) // step + 1 if step else 1
     return steps * step, salt if steps == 1 else f"{salt}+{steps}"
@@ -249,7 +250,7 @@ def summarize(v2: V2State, v3: V3State) -> Summary:
 def new_identities(urls_map: UrlsMap, token: str, salt: str) -> dict[str, Identity]:
     """Return a new cluster's member identities by name. Raises BackupError on duplicate peer URLs.
 
-    The IDs depend only on the arguments, so each machine can restore its own member.
+    The IDs depend only on the arguments, so separate restores on each machine produce the same IDs.
     """
     try:
         # The salt keeps the IDs from matching the old cluster's.

@@ -23,8 +23,8 @@ from raft import DiskStorage, Entry, HardState, Recovered, StorageConfig, Write
 # covers 1500 revisions a second for a week.
 SKIPPED_REVISIONS: Final = 1_000_000_000
 
-# Subdirectories that are ignored when looking for member data. lost+found exists if the data
-# directory is a mount point, and only root can read it.
+# Subdirectories that are ignored when looking for member data. They include lost+found, which
+# exists if the data directory is a mount point and which only root can read.
 _OF_NO_MEMBER: Final = (UNFINISHED, SET_ASIDE, "lost+found")
 _FILES_WITHOUT_DATA: Final = (NEW_MEMBER_ID, "LOCK")
 _BATCH_ENTRIES: Final[StepSize] = 1000
@@ -54,8 +54,8 @@ def create(target: Target, state: Recovered, chunks: Iterator[bytes]) -> None:
 def stage(data_dir: Path, wal_dir: Path | None) -> Iterator[tuple[Path, Path | None]]:
     """Provide empty staging directories, and remove them afterwards.
 
-    They are created inside their destinations, because those may be mount points and files cannot
-    be renamed across file systems.
+    Each is created inside its destination, because the destination may be a mount point and a
+    rename cannot cross file systems.
     """
     with ExitStack() as opened:
         yield (
@@ -143,7 +143,7 @@ def move_content(source: Path, target: Path) -> None:
     """Move the contents of `source` into `target`, merging subdirectories with the same name."""
     for path in sorted(source.iterdir()):
         try:
-            # This also replaces an empty directory.
+            # The rename also succeeds if the destination is an empty directory.
             path.rename(target / path.name)
         except OSError as error:
             if error.errno not in (errno.ENOTEMPTY, errno.EEXIST, errno.EBUSY):

@@ -1,9 +1,9 @@
 """Examines and repairs a member's data directory.
 
 `examine` is read-only and also works while the member is running. `repair` truncates the log at the
-first damaged record and keeps the original files next to it. The member may then have forgotten
-entries that it acknowledged or a vote that it cast, so in a multi-member cluster the report
-recommends replacing the member instead.
+first damaged record and keeps the original files in a separate directory. A repaired member may
+have forgotten entries that it acknowledged or a vote that it cast, so in a multi-member cluster the
+report recommends replacing the member instead of repairing it.
 """
 
 import shlex
@@ -184,7 +184,7 @@ def _findings(storage: raft.StorageConfig, found: raft.Inspection) -> Iterator[F
         )
     for meta in found.snapshots:
         yield Finding(Level.FINE, f"snapshot: {meta.id}, members {meta.configuration}")
-    # If the log depends on a broken snapshot, a later finding gives the advice instead.
+    # Give no advice here if the log depends on a broken snapshot; a later finding covers that case.
     advice = "nothing to do: the member ignores it, and removes it later" if found.recovered else ""
     for broken in found.broken:
         yield Finding(Level.NOTICE, f"snapshot: {broken}", advice)

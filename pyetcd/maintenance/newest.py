@@ -43,8 +43,8 @@ def find_newest(catalog: Catalog) -> NewestBackup:
 def restore_newest(location: Path | S3Url, target: Target, identity: Identity) -> None:
     """Create a member's data directory from the newest backup and all changes after it.
 
-    Raises BackupError if an operator has to decide, because the choice of backup is ambiguous or a
-    damaged file would cause writes to be lost. A failed restore leaves no files behind.
+    Raises BackupError if the choice of backup is ambiguous or a damaged file would cause writes to
+    be lost, since those cases need an operator's decision. A failed restore leaves no files behind.
     """
     require_empty(target)
     restored = read_archive(open_location(location))

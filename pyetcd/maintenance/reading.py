@@ -39,8 +39,8 @@ INSPECTION_PAUSE_SECONDS: Final = 0.05
 # The magic bytes of pyetcd's files
 _LOG: Final = b"raftwal"
 _SNAPSHOT: Final = b"raftsnp"
-# The decompression command to suggest for each format. The commands read stdin, because these tools
-# reject file names with an unknown extension.
+# The decompression command to suggest for each format. Most of these tools reject a file name with
+# an unknown extension, so they are given the file on stdin.
 _COMPRESSED: Final = {
     b"\x1f\x8b": "gzip -dc <{} >{}",
     b"\x28\xb5\x2f\xfd": "zstd -dc <{} >{}",
@@ -150,7 +150,10 @@ def _find_member(path: Path) -> Path:
 
 
 def _has_files(directory: Path, pattern: str, beginning: bytes) -> bool:
-    """Return whether any matching file was written by pyetcd; etcd uses the same names."""
+    """Return whether any matching file was written by pyetcd.
+
+    This checks the magic bytes, because etcd uses the same file names.
+    """
     return any(first_bytes(path).startswith(beginning) for path in directory.glob(pattern))
 
 
@@ -220,7 +223,7 @@ def apply_entry(applier: Applier, entry: raft.Entry) -> None:
         else:
             applier.apply([entry])
     except Diverged as error:
-        # Carry on: this entry only compares the members' states, so no data is lost.
+        # Continue, because this entry is only a consistency check and does not change any data.
         log.warning(
             "the data of this member differs from the majority's since entry %d or before;"
             " prefer the data of another member",
@@ -273,7 +276,7 @@ def _inspect(storage: raft.StorageConfig) -> raft.Inspection:
         try:
             found = raft.inspect_storage(storage)
         except FileNotFoundError:
-            # The member deleted an old file after it was listed.
+            # The running member deleted an old file before the inspection could read it.
             if left == 0:
                 raise
             continue

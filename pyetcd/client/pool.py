@@ -45,7 +45,7 @@ class _Deadline:
 
 
 class Pool(ABC, Generic[S]):
-    """A `pyetcd.client.transport.Transport` whose subclasses only have to open streams."""
+    """An abstract `Transport` that pools connections. Subclasses only need to implement `_open`."""
 
     def __init__(self, connect_seconds: float, answer_seconds: float) -> None:
         """Create a pool. `answer_seconds` limits each wait for the server; 0 means no limit.
@@ -55,7 +55,8 @@ class Pool(ABC, Generic[S]):
         self._connect_seconds = connect_seconds
         self._answer_seconds = answer_seconds
         self._ends_at = 0.0
-        # Idle connections, most recently used last. Threads share the lists without a lock.
+        # Idle connections by address, most recently used last. Threads can share these lists
+        # without a lock, because `append` and `pop` are atomic.
         self._idle: dict[Address, list[Connection[S]]] = {}
         self._busy: set[Connection[S]] = set()
         self._is_closed = False
@@ -65,7 +66,7 @@ class Pool(ABC, Generic[S]):
         """Connect to an address within a time limit. Raises OSError."""
 
     def limit(self, seconds: float) -> None:
-        """Limit the total time of all requests from now on; 0 means no limit."""
+        """Require all later requests to finish within `seconds` from now; 0 means no limit."""
         self._ends_at = time.monotonic() + seconds if seconds else 0.0
 
     async def close(self) -> None:

@@ -50,8 +50,8 @@ def closed(endpoint: str) -> str:
 def refuses_certificate(error: Exception) -> bool:
     """Return whether the server rejected the client certificate, and thus the request.
 
-    Servers verify the certificate after the handshake, so the TLS alert arrives in response to the
-    first request.
+    In TLS 1.3, the client finishes its handshake before the server verifies the certificate, so the
+    rejection arrives as a TLS alert in response to the first request.
     """
     text = str(error)
     return "_ALERT_" in text and ("CERTIFICATE" in text or "UNKNOWN_CA" in text)

@@ -33,7 +33,8 @@ class EndpointRequest(NamedTuple):
     idempotent: bool = False
     # The timeout per endpoint, or 0 for the client's default.
     timeout_seconds: float = 0
-    # Whether a leaderless member should reject the request at once if there are other endpoints.
+    # Whether a leaderless member should reject the request at once, so that the client can fail
+    # over. This has no effect if there is no other endpoint to try.
     prefers_leader: bool = False
 
     @property
@@ -86,8 +87,8 @@ def plain_reason(answer: Answer) -> str:
 
     For example, the request may be too large or have the wrong Host header.
     """
-    # Accept only plain text. JSON comes from etcd and HTML from another server, and a 404 could
-    # come from either.
+    # Only a plain-text body counts as a reason. JSON errors, HTML pages and all 404 responses are
+    # left for `error_object` to interpret.
     line = re.match(rb"[^\n<{]{1,200}(?=\n|$)", answer.body.lstrip())
     if line is None or answer.status == 404:
         return ""

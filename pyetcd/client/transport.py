@@ -17,8 +17,9 @@ from pyetcd.client.request import Answer, EndpointRequest
 OnHeader: TypeAlias = Callable[[int], None]
 
 UNIX: Final = "unix://"
-# A hung process still appears to accept connections, because the kernel completes the handshake.
-# This header makes a member confirm that it is ready before we send the body (RFC 9110, 10.1.1).
+# A hung process still appears to accept connections, because the kernel completes the handshake. To
+# detect a hung member while it is still safe to fail over, this header asks the member to confirm
+# that it is ready before we send the body (RFC 9110, 10.1.1).
 EXPECT: Final = {"Expect": "100-continue"}
 CONTINUE_SECONDS: Final = 2.0
 # HTTP requires a host name, even over a unix socket.
@@ -35,7 +36,7 @@ class NoAnswer(Exception):
 
 
 class NoSignOfLife(NoAnswer):
-    """An endpoint never sent 100 Continue, so it cannot have started the request."""
+    """An endpoint did not confirm that it was ready, so it cannot have started the request."""
 
 
 class Transport(Protocol):
@@ -52,8 +53,8 @@ class Transport(Protocol):
         """Send one request, and return the response and its Location header.
 
         If `socket_path(endpoint, url)` is not empty, the request goes to that unix socket. With
-        `EXPECT` in the headers, the body is withheld until the endpoint asks for it, which it must
-        do within `CONTINUE_SECONDS`. Raises NoAnswer if the endpoint does not respond.
+        `EXPECT` in the headers, the body is withheld until the endpoint sends 100 Continue, which
+        must arrive within `CONTINUE_SECONDS`. Raises NoAnswer if the endpoint does not respond.
         """
 
     async def close(self) -> None:
@@ -78,8 +79,8 @@ class Address(NamedTuple):
     def host_header(self) -> str:
         """The value of the Host header.
 
-        It omits an IPv6 zone, which is only meaningful on this machine, and the default port,
-        because some proxies route by the exact value.
+        An IPv6 zone is omitted because it is only meaningful on this machine. The default port is
+        omitted because some proxies route requests by an exact match on this header.
         """
         name = f"[{self.host.partition('%')[0]}]" if ":" in self.host else self.ascii_host.decode()
         is_default = self.port == _PORTS["https" if self.is_tls else "http"]

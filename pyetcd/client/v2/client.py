@@ -51,11 +51,11 @@ class Client:
         `endpoints` are the client URLs of one or more members. `localhost` is short for
         `http://localhost:2379`, or for `https://localhost:2379` if `tls` is set. `timeout_seconds`
         applies to each endpoint; use `asyncio.timeout` to limit a whole call. `trace` is called
-        with each request as a curl command. `rng` shuffles the endpoints to spread clients across
-        members. `transport` replaces the asyncio connections.
+        with each request, formatted as a curl command. `rng` shuffles the endpoints to spread
+        clients across members. `transport` overrides the default asyncio transport.
 
         Raises BadSetting if an endpoint is invalid, or if `tls` is set but an http endpoint would
-        receive the password in plain text. Raises NoEndpoints if the list is empty.
+        receive the password in plain text. Raises NoEndpoints if `endpoints` is empty.
         """
         if endpoints is DEFAULT_ENDPOINTS:
             # Drop the scheme, so that `Endpoints` chooses it according to `tls`.
@@ -119,8 +119,8 @@ class Client:
     ) -> Event:
         """Return a key, or a directory with its children; `recursive` includes all levels.
 
-        `in_order` sorts the children by key. `quorum` makes the read linearizable, so that it
-        reflects every write acknowledged before it.
+        `in_order` sorts the children by key. `quorum` makes the read linearizable: the result
+        reflects every write that was acknowledged before the read began.
         """
         query = (
             ("quorum", _text(quorum)),

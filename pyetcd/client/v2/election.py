@@ -55,7 +55,7 @@ class Election:
         return (await self._look())[0]
 
     async def observe(self) -> AsyncIterator[str | None]:
-        """Yield the leader's value now and after each change; very short terms may be skipped."""
+        """Yield the leader's value now and on each change. Short-lived leaders may be missed."""
         shown = False
         last: str | None = None
         while True:
@@ -72,7 +72,7 @@ class Election:
             try:
                 await anext(watcher)
             except EventIndexCleared:
-                pass  # Treat this like an event, and read the leader again.
+                pass  # The leader may have changed while events were missed, so read it again.
 
     async def _look(self) -> tuple[str | None, int]:
         """Return the leader's value (or None) and the store index at which it was read."""

@@ -1,11 +1,11 @@
 """A distributed lock for programs that use the same cluster.
 
-Each program creates a key with a TTL in the lock's directory and keeps refreshing it. The oldest
-key holds the lock, and every other program watches the key just before its own. If a program
-crashes, its key expires.
+Each program creates a key in the lock's directory and keeps refreshing the key's TTL. The program
+with the oldest key holds the lock, and every other program watches the key that was created just
+before its own. If a program crashes, its key expires.
 
-A paused process can lose the lock without noticing. Monitor `lost`, and pass `token` to the
-protected resource as a fencing token, so that the resource can reject former holders.
+A paused process can lose the lock without noticing. Monitor `Lock.lost`, and pass `Lock.token` to
+the protected resource as a fencing token, so that the resource can reject former holders.
 """
 
 import asyncio
@@ -20,7 +20,7 @@ from pyetcd.client.v2.wire import Node
 from pyetcd.errors import EtcdError, EventIndexCleared, KeyExists, KeyNotFound
 
 DEFAULT_TTL_SECONDS: Final = 30
-# With three refreshes per TTL, one may fail without losing the lock.
+# How many times the key is refreshed per TTL. Three leaves time to retry if a refresh fails fast.
 REFRESHES_PER_TTL: Final = 3
 # The `Event.action` values that mean a key was removed.
 REMOVALS: Final = frozenset({"delete", "expire", "compareAndDelete"})
@@ -54,7 +54,7 @@ class Lock:
         self._client = client
         self._value = value
         self._ttl_seconds = ttl_seconds
-        # The name is unique, so that after a lost response we can check whether the key exists.
+        # The key is unique to this object, so after a lost response we can tell if we created it.
         self._key = f"{self.directory}/{uuid.uuid4().hex}"
         self._keeper: asyncio.Task[None] | None = None
         self._first = False
@@ -113,14 +113,14 @@ class Lock:
                 self._key, self._value, ttl_seconds=self._ttl_seconds, prev_exist=False
             )
         except KeyExists:
-            # The name is unique, so an earlier attempt created the key.
+            # No other program uses this key, so our own earlier attempt must have created it.
             event = await self._client.get(self._key, quorum=True)
         return event.node
 
     async def _wait_first(self) -> None:
-        """Wait until the key is the oldest.
+        """Wait until this program's key is the oldest in the lock's directory.
 
-        Each program watches only the key before its own, so a release wakes up one program.
+        Each program watches only the key just before its own, so a release wakes only one waiter.
         """
         while True:
             try:
@@ -141,7 +141,7 @@ class Lock:
             await _first_of(gone, self.lost.wait())
 
     async def _keep(self, asked: float) -> None:
-        """Refresh the key until it is deleted or may have expired.
+        """Refresh the key until it is deleted or may have expired, and then set `lost`.
 
         `asked` is the event-loop time just before the key was created.
         """
@@ -190,7 +190,7 @@ async def _first_of(*calls: Coroutine[Any, Any, object]) -> None:
 
 
 async def wait_gone(client: Client, key: str, *, after_index: int) -> None:
-    """Wait until a key is deleted or expires. This may return early, so callers must recheck."""
+    """Wait until a key is deleted or expires, or until the watch has missed events."""
     try:
         async for event in Watcher(client, key, after_index=after_index):
             if event.action in REMOVALS:

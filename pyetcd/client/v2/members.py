@@ -28,7 +28,7 @@ class Members:
         return member_from(json_object(answer.body))
 
     async def add(self, peer_urls: str | Iterable[str]) -> Member:
-        """Add a member to the cluster. Start its process after this call."""
+        """Add a member to the cluster. Call this before starting the new member's process."""
         answer = await self._send("POST", PATH, {"peerURLs": listed(peer_urls)}, 201)
         return member_from(json_object(answer.body))
 
@@ -48,7 +48,10 @@ class Members:
 
 
 def member_refusal(answer: Answer) -> Refused:
-    """Build the error for a response. Like etcd's client, use the message only for 404 and 409."""
+    """Return the exception for a failed request.
+
+    As in etcd's client, the server's message is included only for HTTP 404 and 409.
+    """
     message = ""
     if answer.status in (404, 409):
         text = json_object(answer.body).get("message")

@@ -43,7 +43,7 @@ async def discover(
             reasons.append(f"lookup {name}: {error}")
             continue
         assert answer.rrset is not None, "an answer without records"
-        record: Any  # dnspython's type hints don't identify these as SRV records.
+        record: Any  # dnspython's type hints don't say that the result holds SRV records.
         for record in answer.rrset.processing_order():
             host = record.target.to_text(omit_final_dot=True)
             endpoints.append(f"{scheme}://{host}:{record.port}")

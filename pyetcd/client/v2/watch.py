@@ -38,8 +38,8 @@ class Watcher:
         """Wait for the next event.
 
         Raises EventIndexCleared if the server no longer has that event, either because it only
-        keeps the last 1000 or because the cluster was restored from a backup. In that case, read
-        the key again and start a new watcher after the index of that response.
+        keeps the last 1000 or because the cluster was restored from a backup. To recover, read the
+        key again and start a new watcher with the response's `etcd_index` as `after_index`.
         """
         while True:
             try:
@@ -64,7 +64,7 @@ class Watcher:
         """Record the index from a response header. Raises _Behind if the index has gone backwards.
 
         If `_wait_index` is not set yet, the watch starts after this index. Later headers must not
-        move `_wait_index`, because they may be ahead of events that are still to be delivered.
+        advance `_wait_index`, because that could skip events that have not been delivered yet.
         """
         if etcd_index:
             if etcd_index < self._reached:
@@ -76,8 +76,8 @@ class Watcher:
     async def _check_history(self) -> int:
         """Raise EventIndexCleared if the cluster has lost events that this watch has seen.
 
-        Otherwise the member is merely lagging. Return 0 as the new `_reached`, so that the next
-        wait accepts that member.
+        Called when a member reports an index below `_reached`. If nothing was lost, that member is
+        merely lagging, so return 0 as the new `_reached` to let the next wait accept its index.
         """
         try:
             index = (await self._client.get(self._key, quorum=True)).etcd_index

@@ -63,7 +63,7 @@ class Member:
 
     # The member ID in hexadecimal, as etcd prints it.
     id: str
-    # The member's name, or "" until it has started.
+    # The member's name, or "" if the member has not started yet.
     name: str = ""
     peer_urls: tuple[str, ...] = ()
     client_urls: tuple[str, ...] = ()
@@ -118,9 +118,9 @@ def json_request(
 
 
 def clean_key(key: str) -> str:
-    """Return the canonical form of a key: `a//b/../c` becomes `/a/c`.
+    """Return the canonical form of a key: `a//b/../c` becomes `/a/c`. A trailing slash is kept.
 
-    This avoids a redirect, and keeps `..` from escaping the keyspace. A trailing slash is kept.
+    Without this, the server would redirect the request, and `..` could escape from `/v2/keys`.
     """
     path = posixpath.normpath("/" + key.lstrip("/"))
     return path + "/" if key.endswith("/") and path != "/" else path

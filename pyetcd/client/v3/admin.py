@@ -29,7 +29,7 @@ class Member:
 
     Attributes:
         id: The member ID, which pyetcdctl prints in hexadecimal.
-        name: The member's name; empty until it has started for the first time.
+        name: The member's name; empty until the member has started for the first time.
         peer_urls: The URLs at which other members reach it.
         client_urls: The URLs that it advertises to clients.
         is_learner: Whether it replicates the log without voting.
@@ -71,7 +71,7 @@ class Status:
 
 @dataclass(frozen=True, slots=True)
 class Alarm:
-    """An active alarm, which makes the cluster reject requests until it is disarmed.
+    """An active alarm. The cluster rejects some requests until the alarm is disarmed.
 
     Attributes:
         member_id: The ID of the member that raised it.

@@ -86,7 +86,7 @@ class AsyncBlock(_Explained, AbstractAsyncContextManager[T]):
         self._manager: AbstractAsyncContextManager[T] = create()
 
     def again(self) -> "AsyncBlock[T]":
-        """Return a fresh context manager with the same arguments, since each is single-use."""
+        """Return a new context manager for the same call, since a manager is single-use."""
         self.is_used = True
         return AsyncBlock(self._create)
 

@@ -32,8 +32,8 @@ _LOGIN_NEEDED: Final = (
     USER_NAME_EMPTY,
     "etcdserver: revision of auth store is old",
 )
-# This error may also call for a login: without a token, the server uses the client certificate's
-# user, who may lack the permission.
+# Logging in may also fix this error, because a request without a token runs as the client
+# certificate's user, who may lack the required permission.
 _PERMISSION_DENIED: Final = "etcdserver: permission denied"
 _AUTH_NOT_ENABLED: Final = "etcdserver: authentication is not enabled"
 # The header that makes a leaderless member close the stream, so that the client fails over
@@ -45,7 +45,7 @@ class GatewayClient:
 
     def __init__(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints
-        # For each endpoint with a stream: when it was last probed, and whether it responded
+        # Maps each probed endpoint to the time of its last probe and whether it responded
         self._checks: dict[str, tuple[float, bool]] = {}
         # Whether a token has been requested yet
         self._has_asked = False
@@ -131,7 +131,7 @@ class GatewayClient:
         Refused if the request is rejected, and Unavailable if no member can serve it.
         """
         if self.has_user:
-            # Refresh the token first: on a stream, etcd reports a stale one as "permission denied".
+            # Log in again first: on a stream, etcd reports a stale token as "permission denied".
             await self._log_in(self._endpoints.authorization)
         headers = _NEEDS_LEADER if needs_leader else ()
         request = _request(

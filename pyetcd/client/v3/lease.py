@@ -19,7 +19,8 @@ log = logging.getLogger(__name__)
 DEFAULT_TTL_SECONDS: Final = 10
 # How long `stay_registered` waits before it recreates a lost key
 _RETRY_SECONDS: Final = 1.0
-# How many times a lease is renewed per TTL. With four, it survives two unresponsive endpoints.
+# How many times a lease is renewed per TTL. The renewal interval is also the timeout per endpoint,
+# so a value of four leaves time to skip two unresponsive endpoints before the lease expires.
 RENEWALS_PER_TTL: Final = 4
 _EXISTS: Final = "etcdserver: lease already exists"
 NOT_FOUND: Final = "etcdserver: requested lease not found"
@@ -45,8 +46,8 @@ class Lease:
     """
 
     def __init__(self, gateway: GatewayClient, ttl_seconds: int) -> None:
-        # The client chooses the ID so that the grant can be retried. It must not use `random`,
-        # because programs with the same seed would share their leases and locks.
+        # The client chooses the ID so that the grant can be retried. With `random` instead of
+        # `secrets`, programs with the same seed would pick the same IDs and so share their locks.
         self.id = secrets.randbits(62) + 1
         # The requested TTL. `grant` may increase it, because the server enforces a minimum.
         self.ttl_seconds = int(counted("ttl_seconds", ttl_seconds))
@@ -94,13 +95,13 @@ class Lease:
             self._ends_at = asked_at + seconds
 
     async def _renew_once(self) -> int:
-        """Renew the lease and return its TTL, or 0 if it is gone or `condition` has failed."""
+        """Renew the lease and return its TTL, or 0 if the lease is gone or `condition` fails."""
         limit = self.ttl_seconds / RENEWALS_PER_TTL
         if self.condition is not None:
-            with suppress(Refused):  # The user may lack permission to read the key.
+            with suppress(Refused):  # Skip the check if the user is not allowed to read the key.
                 txn = Txn([self.condition], [])
                 result = await execute(self._gateway, txn, timeout_seconds=limit)
-                # Recheck `condition`, which is cleared if the lock is released during the request.
+                # Ignore a failure if releasing the lock has cleared `condition` in the meantime.
                 if not result.succeeded and self.condition is not None:
                     return 0
         return await keep_alive(self._gateway, self.id, limit)
@@ -133,7 +134,7 @@ class Lease:
 
 
 async def keep_alive(gateway: GatewayClient, lease_id: int, timeout_seconds: float = 0) -> int:
-    """Renew a lease once. Return its TTL in seconds, or 0 if it no longer exists."""
+    """Renew a lease once. Return its TTL in seconds, or 0 if the lease no longer exists."""
     answer = await gateway.call(
         "lease/keepalive", {"ID": str(lease_id)}, idempotent=True, timeout_seconds=timeout_seconds
     )
@@ -159,8 +160,8 @@ async def hold(gateway: GatewayClient, ttl_seconds: int) -> AsyncIterator[Lease]
         yield lease
     except BaseException as error:
         is_canceled = isinstance(error, asyncio.CancelledError)
-        # Convert the cancellation to LeaseLost only if nothing but the renewal task requested it.
-        # `asyncio.timeout` makes the same check.
+        # Raise LeaseLost only if the renewal task alone cancelled this task, so that other
+        # cancellations still propagate. `asyncio.timeout` makes the same check.
         if renewal.done() and user.uncancel() <= cancellations and is_canceled:
             raise LeaseLost(lease.id) from None
         raise
@@ -183,9 +184,9 @@ async def stay_registered(
     ttl_seconds: int,
     registered: asyncio.Future[None],
 ) -> None:
-    """Keep a leased key set until cancelled, recreating it if it is deleted.
+    """Put a key with a lease, and recreate the key whenever it is lost. Runs until cancelled.
 
-    `registered` receives the result of the first attempt. If that fails, this function returns.
+    `registered` receives the outcome of the first attempt, which is not retried if it fails.
     """
     while True:
         try:
@@ -196,7 +197,7 @@ async def stay_registered(
                     registered.set_result(None)
                 await asyncio.Event().wait()
         except Exception as error:
-            # `register` is waiting for the first attempt, so pass it any error, even a TypeError.
+            # Forward any error from the first attempt, even a TypeError, or `register` would hang.
             if not registered.done():
                 registered.set_exception(error)
                 return

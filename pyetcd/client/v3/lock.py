@@ -1,8 +1,8 @@
 """Locks and elections, using the same keys as etcd's Go package `concurrency`.
 
-Each candidate creates the key NAME/LEASE. The oldest key holds the lock or the leadership, and
-every other candidate waits for the next older key to be deleted. As in Go, the lock `a` also waits
-for the keys of `a/b`.
+Each candidate creates the key NAME/LEASE_ID. The candidate with the oldest key holds the lock or
+the leadership, and every other candidate waits for the next older key to be deleted. As in Go, keys
+are matched by prefix, so a candidate for the lock `a` also waits for candidates for `a/b`.
 
 A candidate whose key is deleted or recreated loses its place, even if it already held the lock.
 """
@@ -73,8 +73,9 @@ async def acquire(
 ) -> Lock:
     """Wait for a lock. Raises LeaseLost if this program's key is deleted in the meantime.
 
-    If `can_wait` is false, raises TimeoutError when another program holds the lock. The key is
-    deleted along with the lease, even if this call is cancelled. `value` defaults to `HOST:PID`.
+    If `can_wait` is false, raises TimeoutError when another program holds the lock. If this call
+    fails or is cancelled, the key remains until `lease` is revoked or expires. `value` defaults to
+    `HOST:PID`.
     """
     if value is None:
         value = f"{socket.gethostname()}:{os.getpid()}"
@@ -103,7 +104,7 @@ async def acquire(
 
 @asynccontextmanager
 async def owned(gateway: GatewayClient, lock: Lock) -> AsyncIterator[Lock]:
-    """Release a lock when the block exits. Raises LeaseLost if it was no longer held."""
+    """Release a lock when the block exits. Raises LeaseLost if the lock was no longer held."""
     was_owner = False
     try:
         yield lock
@@ -154,7 +155,7 @@ class Leaders(AsyncIterator[KeyValue | None]):
 
 
 async def _wait_deleted(gateway: GatewayClient, key: str, revision: int) -> None:
-    """Wait for `key` to be deleted after `revision`. May return early; callers must recheck."""
+    """Wait until `key` is deleted after `revision`, or until the watch fails."""
     try:
         async with EventStream(gateway, {"key": encoded(key)}, after=revision) as events:
             async for event in events:

@@ -34,7 +34,8 @@ P = ParamSpec("P")
 T = TypeVar("T")
 U = TypeVar("U")
 
-# Matches endpoints that need no DNS lookup. A lookup could block beyond a call's timeout.
+# Matches endpoints that need no DNS lookup. Only these can be called without the event loop,
+# because a blocking lookup could outlast the call's timeout.
 _WITHOUT_LOOKUP: Final = re.compile(r"unix:|http://(localhost|[\d.]+|\[[^]%]*\])(:|/|$)")
 
 # How long garbage collection and interpreter exit wait for a client to close
@@ -155,7 +156,7 @@ class LoopThread:
         left = asyncio.Event()
 
         async def hold() -> None:
-            # A decorated function needs a fresh context manager for each call.
+            # When used as a decorator, an `AsyncBlock` must be recreated for each call.
             block = manager.again() if isinstance(manager, AsyncBlock) else manager
             async with block as value:
                 entered.set_result(value)
@@ -241,8 +242,8 @@ class LoopThread:
         """Return an iterator that takes items from a buffer with `pop`, and refills it with `fill`.
 
         `pop` raises IndexError if the buffer is empty. `fill` adds items to the buffer instead of
-        returning them, so that an exception such as KeyboardInterrupt cannot lose any. It adds as
-        many as it can, because each call to the loop's thread is expensive.
+        returning them, so that none are lost to an exception such as KeyboardInterrupt. Each call
+        to the loop's thread is expensive, so `fill` adds as many items as it can.
         """
 
         def next_item() -> T:

@@ -22,12 +22,12 @@ OnChange: TypeAlias = Callable[[Event], Awaitable[object] | object]
 class LiveMapping(Mapping[str, bytes]):
     """A read-only dictionary of all keys with a prefix, kept up to date until it is closed.
 
-    Create one with `Client.mapping` or `AsyncClient.mapping`. It can be read from any thread.
+    Create one with `Client.mapping` or `AsyncClient.mapping`. Any thread can read the mapping.
     """
 
     def __init__(self, mirror: Mirror, on_change: OnChange | None) -> None:
         """Wrap an open mirror. Closing the mapping also closes the mirror."""
-        # The owning client, kept here so that garbage collection does not close it while in use
+        # Keeps the owning client from being garbage collected (and closed) while the mapping exists
         self.client: object = None
         self._mirror = mirror
         self._on_change = on_change

@@ -33,8 +33,8 @@ class Mirror:
     async def changes(self) -> list[Event]:
         """Wait for changes, apply them and return them. Reconnects indefinitely.
 
-        If the events have been compacted, the keys are read again and the differences are returned.
-        Raises Refused if the server rejects the watch or the read.
+        If a compaction has made the watch miss events, all keys are read again and the differences
+        are returned as events. Raises Refused if the server rejects the watch or the read.
         """
         try:
             events = await self._watcher.take()

@@ -27,7 +27,7 @@ class Namespace(GatewayClient):
 
     async def call(self, path: str, fields: Json, **options: Any) -> Json:
         answer = await self._outer.call(path, self._add_prefix(fields), **options)
-        # The responses of these two methods can contain keys outside the namespace.
+        # Filter the responses of these two methods, which can list keys outside the namespace.
         if path == "lease/timetolive":
             keys = (self._relative(a2b_base64(it)) for it in texts_of(answer, "keys"))
             return answer | {"keys": [encoded(key) for key in keys if key]}

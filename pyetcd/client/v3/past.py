@@ -26,7 +26,7 @@ class Change:
         kv: The key after the change. For a deletion, only `key` and `mod_revision` are set.
         is_deletion: Whether the key was deleted or expired.
         time: When the change was made, or None if that is unknown.
-        user: Who made it; empty without authentication, or if a lease expired.
+        user: Who made the change; empty if authentication was off or a lease expiry caused it.
     """
 
     kv: KeyValue
@@ -44,8 +44,8 @@ class Reverted:
             revert, along with any later changes.
         put: The number of keys that were written.
         deleted: The number of keys that were deleted.
-        left_out: The number of keys that were skipped because they belong to expired leases,
-            locks or running programs, or because they were renamed and their old name could not
+        left_out: The number of keys that were skipped because they belong to locks, running
+            programs or expired leases, or because they were renamed and their old name could not
             be restored.
         left_out_keys: The names of the first 10,000 of those keys.
     """

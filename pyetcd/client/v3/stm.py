@@ -180,7 +180,7 @@ async def run(
 def run_blocking(
     txn: Callable[..., TxnResult], function: Callable[[Stm], T], wait_seconds: float | None
 ) -> T:
-    """Like `run`, but in the calling thread, using coroutines that never suspend."""
+    """Like `run`, but blocking. No event loop is needed, because the coroutines never suspend."""
 
     async def execute(*parts: object) -> TxnResult:
         return txn(*parts)

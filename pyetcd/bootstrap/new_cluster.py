@@ -1,8 +1,8 @@
 """The first start of a new cluster whose members are listed in `--initial-cluster`.
 
 Every member derives the same IDs from the flags, so no coordination is needed. A member only checks
-whether its peers are already running, which could mean that it has lost its data or that they
-belong to another cluster.
+whether its peers are already running. If they are, they may belong to another cluster, or this
+member may have run before and lost its data.
 """
 
 import asyncio
@@ -36,11 +36,11 @@ async def new_identity(
 ) -> Identity:
     """Return the identity of a member in a new cluster.
 
-    Raises BootstrapError if the flags are inconsistent, or if the member has run before: rejoining
-    without its votes and log entries could lose acknowledged writes.
+    Raises BootstrapError if the flags are inconsistent, or if the member has run before. Such a
+    member has lost its votes and log entries, so letting it rejoin could lose acknowledged writes.
     """
     await check_advertised(config, cluster, member, network)
-    # Wait only if --if-backups-exist is set explicitly. The default is to start empty, as in etcd.
+    # Wait only if --if-backups-exist=wait is set explicitly. Otherwise, start empty, as etcd does.
     if backups and config.if_backups_exist == "wait" and "if-backups-exist" in config.explicit:
         await _wait_while_backups_exist(config, cluster, member, network, backups)
     else:
@@ -64,8 +64,8 @@ async def _wait_while_backups_exist(
     async with network.open_ports(waiting):
         while True:
             reason = await _describe_backups(backups)
-            # Check for a running cluster after listing the backups, because a cluster that has just
-            # started saves a backup immediately.
+            # List the backups before checking for a running cluster. In the opposite order, the
+            # cluster could start in between, and we would mistake its first backup for an old one.
             if await _is_running(config, cluster, member, network) or not reason:
                 return
             if reason != waiting.reason:

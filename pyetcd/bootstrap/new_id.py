@@ -1,8 +1,9 @@
 """Generates a random ID for a member without data, and keeps it in a file until the log exists.
 
-The file survives a process crash, so a new cluster that already includes this ID still finds the
-member. The file is deleted before the member sends its first message, but it can reappear if a copy
-of the directory is restored, so `auto.py` checks that a saved ID has never been used.
+After a process crash, the member reuses the saved ID, which a new cluster may already include. A
+saved ID has normally never been used, because the file is deleted before the member sends its first
+message. Restoring a copy of the directory can bring the file back, however, so `auto.py` verifies
+that the ID is unused.
 """
 
 from random import Random

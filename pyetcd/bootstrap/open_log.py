@@ -29,7 +29,8 @@ _UNUSABLE: Final = (
     raft.UnrecognizedLog,
     raft.DirectoryOutdated,
 )
-# The initial cluster time in nanoseconds: 2001-01-01, because etcd ignores expirations before 2000.
+# The initial cluster time in nanoseconds (2001-01-01). It cannot be 0, because the v2 store ignores
+# expiration times before the year 2000, as etcd does.
 FIRST_TIME: Final = 978_307_200_000_000_000
 
 

@@ -59,8 +59,8 @@ async def plan(
     """Decide how to start.
 
     `stored_identity` is the log's metadata, or None if there is no usable log. If a log exists but
-    is unusable, `unusable` says why. Raises BootstrapError if the member cannot start. If that
-    error is ClusterFull, `--discovery-fallback` may start a proxy instead.
+    is unusable, `unusable` says why. Raises BootstrapError if the member cannot start. On the
+    subclass ClusterFull, the caller may start a proxy instead (see `--discovery-fallback`).
     """
     if stored_identity is not None:
         identity = _decode(config, stored_identity)

@@ -190,9 +190,9 @@ async def resolve_host(host: str) -> str | None:
         async with asyncio.timeout(RESOLVE_SECONDS):
             found = await loop.getaddrinfo(host, None, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError):  # TimeoutError is an OSError
-        # Retry without the trailing dot, which names in /etc/hosts do not have.
+        # Retry without the trailing dot, because /etc/hosts lists names without it.
         return await resolve_host(host[:-1]) if host.endswith(".") else None
-    # Choose deterministically, because DNS servers rotate the order.
+    # Choose an address deterministically, because DNS servers vary the order of their results.
     return str(min(found, key=lambda it: (it[0] != socket.AF_INET, it[4]))[4][0])
 
 

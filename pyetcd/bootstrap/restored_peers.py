@@ -1,7 +1,8 @@
 """Diagnoses a cluster that cannot start because its members were restored from different data.
 
-Backups in separate locations can end at different log entries. Members restored from them get
-different cluster IDs, so their states never mix. A member must ask its peers to detect this.
+Backups in separate locations can end at different log entries. Members restored from such backups
+get different cluster IDs, which keeps them from forming one cluster with inconsistent data. To find
+out that this has happened, a member has to query its peers.
 """
 
 import asyncio

@@ -1,9 +1,9 @@
 """Moves a member's unusable files out of the way instead of deleting them.
 
 The files go to `DATA-DIR/set-aside/NUMBER`, which is itself a data directory that `pyetcdctl
-doctor` and `pyetcdctl snapshot restore` can read. They stay inside `DATA-DIR` because it may be a
-mount point, which cannot be renamed and may have a read-only parent. Since a rename cannot cross
-file systems, a log on another file system goes to `WAL-DIR/set-aside/NUMBER` instead.
+doctor` and `pyetcdctl snapshot restore` can read. They stay inside `DATA-DIR` because if that is a
+mount point, it cannot be renamed and its parent may be read-only. Since a rename cannot cross file
+systems, a log on another file system goes to `WAL-DIR/set-aside/NUMBER` instead.
 """
 
 import errno
@@ -35,7 +35,7 @@ def require_space(storage: raft.StorageConfig) -> None:
     largest = max((it.stat().st_size for it in _files(storage.snapshot_path)), default=0)
     # Allow for two snapshots, because a member writes a new one before it deletes the previous one.
     needed = 2 * largest + _SEGMENTS * storage.segment_bytes
-    import shutil  # Imported lazily, because it loads slow compression libraries.
+    import shutil  # Imported lazily: it pulls in compression modules that are slow to load.
 
     free = shutil.disk_usage(storage.directory).free
     if free < needed:

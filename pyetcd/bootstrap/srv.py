@@ -1,8 +1,8 @@
 """Finds the members of a new cluster through the DNS SRV records of `--discovery-srv`.
 
 `_etcd-server-ssl._tcp.DOMAIN` lists https peer URLs and `_etcd-server._tcp.DOMAIN` lists http ones;
-either is sufficient. SRV records carry no member names, so a member identifies its own record by
-address and numbers the others.
+either is sufficient. SRV records carry no member names, so a member finds its own record by
+comparing addresses, and uses numbers as the names of the other members.
 """
 
 import logging
@@ -29,7 +29,7 @@ class LookupFailed(Exception):
 
 
 class Record(NamedTuple):
-    """One SRV record. Records sort in the order in which DNS clients try them."""
+    """One SRV record. Records sort by priority, with the most preferred first."""
 
     priority: int
     weight: int

@@ -1,8 +1,8 @@
 """Serves the ports of a member that has no data and is looking for its cluster.
 
-Other members without data read its new ID from the peer port. Members with data dial that port too,
-which tells this member that its cluster exists even if `--initial-cluster` is out of date. Clients
-are told why they have to wait, and liveness probes succeed.
+Other members without data read this member's new ID from its peer port. Members with data dial that
+port too, which tells this member that its cluster exists even if `--initial-cluster` is out of
+date. Clients are told why they have to wait, and liveness probes succeed.
 """
 
 import asyncio
@@ -26,7 +26,7 @@ from raft.transport.settings import Local, Tuning
 
 # The connection limit. It is low because clients open few connections to an unavailable member.
 MAX_CONNECTIONS: Final = 256
-# How many dialing members to remember. This exceeds the size of any cluster.
+# How many dialing members to remember. The limit is chosen to exceed any realistic cluster size.
 MAX_DIALERS: Final = 32
 
 # The gRPC status code that makes clients fail over to another member
@@ -46,7 +46,7 @@ class WaitingPorts:
         peers: Certificates,
         network: Network | None = None,
     ) -> None:
-        """Create the listeners. The already bound client and metrics `ports` stay open on exit."""
+        """Create the listeners. `ports` (client and metrics) must be bound, and are left open."""
         self._waiting = waiting
         self._urls = config.listen_peer_urls
         self._ports = ports
@@ -89,7 +89,7 @@ class WaitingPorts:
         plain = [address(url) for url in self._urls if not is_secure(url)]
         connect = cast("Any", self._pages.connect)
         await self._peers.start(addresses, plain, connect)
-        # Pass duplicates, because the listener closes its sockets when it stops.
+        # Pass duplicates, so that the original sockets stay open when the listener stops.
         copies = [port._replace(socket=port.socket.dup()) for port in self._ports]
         await serve(self._clients, copies, clients)
 

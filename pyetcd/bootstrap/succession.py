@@ -2,8 +2,8 @@
 
 - A removed member is *superseded* if its cluster has another member at the same URLs.
 - A cluster that was bootstrapped from empty directories has a *rival* if an earlier cluster still
-  lists the same machines. That happens if all the members named in an incomplete
-  `--initial-cluster` lose their disks while the unlisted members cannot reach them.
+  lists the same machines. That happens if `--initial-cluster` omits some members, and all the
+  listed members lose their disks while cut off from the omitted ones.
 """
 
 import asyncio
@@ -55,9 +55,9 @@ def may_have_rival(identity: Identity) -> bool:
 async def find_rival(hello: Hello, own: Member, cluster: Membership, network: Network) -> str:
     """Describe the dialing member's cluster if we must yield to it; otherwise return "".
 
-    That cluster must list an earlier member with our name and URLs. It must also either have a
-    quorum, or have at least as many running voters on other machines as our cluster has voters.
-    This rule keeps one forgotten machine from stopping a larger cluster.
+    We yield only to a cluster that lists an earlier member with our name and URLs. That cluster
+    also needs either a quorum, or at least as many running voters on other machines as we have
+    voters in total. Without this requirement, one forgotten machine could stop a larger cluster.
     """
     views = await _views_of(hello.cluster_id, hello.peer_urls, network)
     members = views[0].members if views else ()
@@ -103,7 +103,7 @@ def check_conflict(config: Config) -> None:
 async def find_unlisted(config: Config, cluster: Membership, network: Network) -> list[Member]:
     """Return the current members that are missing from `--initial-cluster`.
 
-    If this member lost its data, it would not know to contact them.
+    They are a risk, because this member would not know to contact them after losing its data.
     """
     if config.discovery_url or config.discovery_srv or config.discovery_v3 is not None:
         return []

@@ -15,7 +15,8 @@ from raft.transport.handshake import Hello
 
 log = logging.getLogger(__name__)
 
-# How long to wait before examining a foreign cluster again, since its members keep redialing.
+# How long to wait before examining a foreign cluster again. Without this delay, every redial by one
+# of its members could trigger another check.
 _RIVAL_SECONDS: Final = 1.0
 # How often the members are compared with --initial-cluster, and how often the warning is repeated.
 _COMPARE_SECONDS: Final = 5.0
@@ -23,7 +24,7 @@ _REMIND_SECONDS: Final = 3600.0
 
 
 class SuccessionWatch:
-    """Stops a member that has been superseded, and warns about flags that could lead to that."""
+    """Stops a member whose place has been taken, and warns if `--initial-cluster` is incomplete."""
 
     def __init__(
         self,
@@ -93,7 +94,7 @@ class SuccessionWatch:
             await asyncio.sleep(_RIVAL_SECONDS)
             self._examined.discard(hello.cluster_id)
             return
-        # A member can be sure that its cluster is empty only if it is alone and has caught up.
+        # Only a sole member that has caught up can be sure that its cluster has no client data.
         is_empty = (
             server.is_ready and len(server.cluster.members) == 1 and not self._has_client_data()
         )

@@ -17,7 +17,7 @@ class NewestBackup(NamedTuple):
 
     # The backup's path, or "" if there is no backup. File names sort chronologically.
     path: str = ""
-    # Identifies the history that the backup belongs to; "" if the file is unreadable.
+    # The backup's cluster ID and generation, which identify its history; "" for an unreadable file.
     history: str = ""
     # The index of the last entry that can be restored, including the changes after the backup.
     last_index: int = 0
@@ -85,8 +85,8 @@ class Waiting:
 
     def page(self) -> bytes:
         """Return the response body for `/members`."""
-        # If this member must not start empty, call the field "held" instead of "member". Release
-        # 1.1 would bootstrap an empty cluster from any response with a "member" field.
+        # If this member must not start empty, describe it under the key "held" instead of "member".
+        # On seeing a "member" key, a peer running release 1.1 would bootstrap an empty cluster.
         is_held = self.has_unusable_data or self.obstacle or self.backup.path
         description = {
             "held" if is_held else "member": self.member.encode(),

@@ -1,6 +1,6 @@
 """Checks on the remote certificate that OpenSSL does not perform: allowed names and revocation.
 
-They run at the end of each TLS handshake, so a rejected connection never reaches a server.
+The checks run at the end of each TLS handshake, so a rejected connection never carries a request.
 """
 
 import logging
@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 
 # How long to wait before logging the same rejection again for the same host
 REPEAT_SECONDS: Final = 30.0
-# At most this many distinct rejections are logged per interval.
+# The maximum number of distinct rejections to log within REPEAT_SECONDS
 _MAX_LOGGED: Final = 64
 
 # The address of the client whose handshake the current task is handling. Used in log messages.
@@ -129,7 +129,7 @@ class _Connection(ssl.SSLObject):
         if any(context.checks) and (certificate := self.getpeercert()):
             refusal = context.checks.refusal(certificate, _serials(self))
             if refusal:
-                # etcd uses this wording for server certificates too.
+                # As in etcd, the message says "client" even if a server's certificate is rejected.
                 text = f"client certificate authentication failed: {refusal}"
                 failure = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, text)
                 context.log_refusal(failure, self.remote)
@@ -140,7 +140,7 @@ def common_name_in(certificate: Certificate) -> str:
     """Return a certificate's common name, or "" if it has none.
 
     If there are several, the last one is used, as in Go. This matters for Active Directory, which
-    lists a user's groups before the user.
+    lists a user's groups as additional common names before the user's own.
     """
     names = [
         value

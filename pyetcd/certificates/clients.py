@@ -56,7 +56,7 @@ def _recorded(method: Callable[..., None]) -> Any:
 class RenewingContext(ssl.SSLContext):
     """A client context that picks up changed certificate files for new connections.
 
-    While the changed files are inconsistent with each other, the old certificates stay in use.
+    The old certificates stay in use until the changed files are consistent with each other.
     """
 
     load_cert_chain = _recorded(load_cert_chain)
@@ -68,7 +68,7 @@ class RenewingContext(ssl.SSLContext):
     calls: list[tuple[Any, tuple[Any, ...], dict[str, Any]]]
     # The state of the certificate files in use, or None if they must be reloaded
     state: "list[FileState] | None"
-    # The context built from the changed files, or None until they first change
+    # The context built from the changed files, or None if the files have never been reloaded
     renewed: ssl.SSLContext | None
     _logged_error: str
 
@@ -101,7 +101,7 @@ class RenewingContext(ssl.SSLContext):
                 for method, args, options in self.calls:
                     method(renewed, *args, **options)
             except (OSError, EncryptedKey) as error:
-                # A rotation may be in progress, so keep `state` and retry on the next connection.
+                # A rotation may be in progress, so keep the old `self.state` to force a retry.
                 if str(error) != self._logged_error:
                     log.warning("cannot use the new certificates, keeping the old ones: %s", error)
                 self._logged_error = str(error)
@@ -109,7 +109,7 @@ class RenewingContext(ssl.SSLContext):
                 self.renewed, self.state, self._logged_error = renewed, state, ""
         if self.renewed is None:
             return self
-        # Clear `check_hostname` first, because `verify_mode` cannot be disabled while it is set.
+        # Clear `check_hostname` first, because it prevents setting `verify_mode` to CERT_NONE.
         self.renewed.check_hostname = False
         for name in _SETTINGS:
             setattr(self.renewed, name, getattr(self, name))
@@ -120,7 +120,8 @@ def verify_as_go_does(context: ssl.SSLContext) -> None:
     """Accept the certificates that Go accepts, and no others."""
     # Trust every certificate in the CA file, even if its own issuer is missing.
     context.verify_flags |= ssl.VerifyFlags.VERIFY_X509_PARTIAL_CHAIN
-    # Strict mode, the default since Python 3.13, rejects CAs created with `openssl req -x509`.
+    # Disable strict mode (the default since Python 3.13), because it rejects CAs created with
+    # `openssl req -x509`.
     context.verify_flags &= ~ssl.VerifyFlags.VERIFY_X509_STRICT
     # Match servers only by their subject alternative names (RFC 9110, section 4.3.4). Otherwise, a
     # user whose common name equals a server's name could impersonate that server.

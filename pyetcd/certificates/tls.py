@@ -53,7 +53,8 @@ class _NewestContext(ssl.SSLContext):
     """A server context that delegates each new connection to the most recently loaded context.
 
     OpenSSL resumes a TLS 1.2 session without verifying the client's certificate again, but only in
-    the context that created the session. Reloading the files therefore invalidates all sessions.
+    the context that created the session. Each reload creates a new context, so a client cannot
+    bypass the new files by resuming an old session.
     """
 
     newest: ssl.SSLContext
@@ -102,9 +103,9 @@ class Certificates:
     def client(self, protocol: str = "") -> ssl.SSLContext:
         """Return the context for a new outgoing connection, optionally offering an ALPN protocol.
 
-        Raises TlsError if `protocol` is given and our certificate has a common name. An h2
-        connection may carry requests from many clients, which would then all be authenticated as
-        that user.
+        Raises TlsError if `protocol` is given and our certificate has a common name. This is
+        because only proxies pass a protocol ("h2"), and members would authenticate all of a proxy's
+        clients as the user with that name.
         """
         if protocol not in self._clients:
             context = _client_context(self._files)
@@ -196,8 +197,8 @@ class Certificates:
 def accept_weak(context: ssl.SSLContext) -> None:
     """Accept certificates with short keys and outdated hashes, as etcd does.
 
-    Old clusters have such certificates on every member and client, and can only replace them one at
-    a time.
+    Old clusters have weak certificates on every member and client. These can only be replaced one
+    at a time, so the remaining ones must keep working in the meantime.
     """
     ciphers = ":".join(cipher["name"] for cipher in context.get_ciphers())
     context.set_ciphers(f"{ciphers}:@SECLEVEL=0")
@@ -266,14 +267,14 @@ def _server_context(files: TlsFiles) -> ssl.SSLContext:
     _load(context, files, ssl.Purpose.CLIENT_AUTH)
     _load_pair(context, files.prefix, files.cert_file, files.key_file)
     if not files.prefix:
-        # The server picks the first of these protocols that the client offers. As in etcd, a proxy
-        # that offers both gets HTTP/2, because it may be forwarding gRPC.
+        # The server picks the first of these protocols that the client offers. As in etcd, HTTP/2
+        # comes first by default, because a client that offers both may be a proxy forwarding gRPC.
         protocols = ["h2", "http/1.1"]
         context.set_alpn_protocols(protocols[::-1] if files.prefers_http1 else protocols)
     if files.demands_client_certificates:
         context.verify_mode = ssl.CERT_REQUIRED
-        # Disable session tickets. Otherwise, each resumption would issue a new ticket, and a client
-        # could avoid verification forever.
+        # Disable session tickets. Resuming a session skips certificate verification and issues a
+        # new ticket, so a client could otherwise avoid verification forever.
         context.options |= ssl.OP_NO_TICKET
         context.num_tickets = 0
     return context
@@ -340,7 +341,7 @@ def _load_pair(context: ssl.SSLContext, prefix: str, cert_file: str, key_file: s
 
 
 def _read(flag: str, path: str) -> bytes:
-    """Read a file, or raise a TlsError that includes the path. OpenSSL's own errors omit it."""
+    """Read a file, or raise a TlsError that includes the path, which OpenSSL's errors omit."""
     try:
         return Path(path).read_bytes()
     except OSError as error:

@@ -29,7 +29,7 @@ class AsyncStream(asyncio.Protocol):
     _transport: asyncio.Transport
 
     def __init__(self, sock: socket.socket | None = None) -> None:
-        """Create a stream. If `sock` is None, the stream is never considered idle or reused."""
+        """Create a stream. Without `sock`, `is_idle` is always false, which prevents reuse."""
         self._socket = sock
         self._loop = asyncio.get_running_loop()
         self._pieces: deque[bytes] = deque()
@@ -52,7 +52,7 @@ class AsyncStream(asyncio.Protocol):
         self._has_changed.set()
 
     def eof_received(self) -> None:
-        # Report EOF now: `connection_lost` waits until the server has read the whole request.
+        # Report EOF now, because `connection_lost` is not called until all queued data is sent.
         self._is_lost = True
         self._has_changed.set()
 
@@ -74,7 +74,7 @@ class AsyncStream(asyncio.Protocol):
         self._transport = secure
 
     async def send(self, data: bytes) -> None:
-        """Queue data without waiting for it to drain, so that an early rejection can be read."""
+        """Queue data and return at once, because the server may respond before reading it all."""
         if not self._is_lost and not self._transport.is_closing():
             self._transport.write(data)
 
@@ -114,7 +114,7 @@ class AsyncStream(asyncio.Protocol):
 class Resolver:
     """Resolves host names in threads. Concurrent connections to one address share a lookup.
 
-    Otherwise, a burst of requests would queue for the event loop's small thread pool and time out.
+    Without sharing, a burst of lookups would queue for the loop's small thread pool and time out.
     """
 
     def __init__(self) -> None:
@@ -136,7 +136,7 @@ class Resolver:
     def _forget(self, address: Address, lookup: asyncio.Future[list[Any]]) -> None:
         del self._lookups[address]
         if not lookup.cancelled():
-            lookup.exception()  # Otherwise, asyncio logs the error if no caller is left waiting.
+            lookup.exception()  # Mark any error as retrieved, so that asyncio does not log it.
 
 
 async def open_stream(

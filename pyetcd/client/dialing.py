@@ -1,6 +1,6 @@
 """Opens a TCP connection without an event loop, trying a host's addresses concurrently.
 
-`socket.create_connection` would spend the whole timeout on the first address if it drops packets.
+By contrast, `socket.create_connection` would spend the whole timeout on one unresponsive address.
 """
 
 import errno
@@ -49,7 +49,7 @@ def connect_tcp(name: bytes, port: int, seconds: float | None) -> socket.socket:
 
 
 def look_up(name: bytes, port: int) -> list[Any]:
-    """Resolve a host name, retrying without a trailing dot as Go does."""
+    """Resolve a host name. If that fails, retry without any trailing dot, as Go does."""
     try:
         return list(socket.getaddrinfo(name, port, type=socket.SOCK_STREAM))
     except socket.gaierror:

@@ -1,8 +1,9 @@
 """Sends each request to one of a cluster's endpoints, failing over to the next on errors.
 
 A GET may be retried on any endpoint. A write is retried only if no member has started executing it;
-otherwise it could be applied twice, or overwrite another client's newer write. With several
-endpoints, the body of a write is therefore withheld until a member asks for it (100 Continue).
+otherwise it could be applied twice, or overwrite another client's newer write. If there are several
+endpoints, the body of a write is withheld until the member asks for it (100 Continue), so a member
+that has not asked cannot have started the write.
 """
 
 import base64
@@ -197,7 +198,7 @@ class Endpoints:
         urls, pinned = self._urls, self._pinned
         first = [*urls[pinned:], *urls[:pinned]]
         # Endpoints to try a second time: those that rejected the request without starting it, and
-        # those that never sent 100 Continue, which some proxies do not support.
+        # those that never sent 100 Continue, since they may be proxies that do not support it.
         refusing: list[str] = []
         silent: list[str] = []
         for url in chain(first, refusing, silent):
@@ -355,7 +356,7 @@ class Endpoints:
 def warn(text: str) -> None:
     """Issue a warning attributed to the first caller outside this package."""
     level, frame = 1, sys._getframe()
-    # Code run with `exec` may have no `__name__`.
+    # Use `get`, because code run with `exec` may have no `__name__`.
     while frame.f_back and frame.f_globals.get("__name__", "").startswith("pyetcd.client."):
         level, frame = level + 1, frame.f_back
     warnings.warn(text, RuntimeWarning, stacklevel=level)

@@ -1,7 +1,7 @@
 """Client errors that have no etcd error code.
 
-Errors with a code are subclasses of `pyetcd.errors.EtcdError`. The messages match those of etcd's
-own client, because people search for them.
+Errors with a code are subclasses of `pyetcd.errors.EtcdError`. The messages in this module match
+those of etcd's own client, because those are the messages that people search for.
 """
 
 from dataclasses import dataclass
@@ -115,5 +115,5 @@ class Unavailable(ClientError):
 
     @property
     def unreachable(self) -> bool:
-        """Whether the client could not connect to any endpoint."""
+        """Whether every endpoint was unreachable."""
         return all(attempt.unreachable for attempt in self.attempts)

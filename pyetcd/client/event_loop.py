@@ -12,8 +12,9 @@ from pyetcd.system import real_time
 def new_event_loop() -> asyncio.AbstractEventLoop:
     """Return an event loop that can share an OS thread with other loops.
 
-    gevent and eventlet replace threads with greenlets, which switch whenever one blocks. asyncio
-    tracks only one running loop per thread, so this loop unregisters itself while it is blocked.
+    gevent and eventlet replace threads with greenlets, which share one OS thread and switch
+    whenever one of them blocks. asyncio tracks only one running loop per OS thread, so this loop
+    unregisters itself while it is blocked.
     """
     selector = selectors.DefaultSelector()
     select: Callable[[float | None], Any] = selector.select

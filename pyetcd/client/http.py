@@ -14,8 +14,8 @@ from pyetcd.system import real_time as time
 
 _MAX_LINE_BYTES: Final = 1 << 16
 _MAX_HEADERS: Final = 1000
-# How long an idle connection may be reused. Proxies silently drop idle connections, and a write
-# sent on a dropped connection would have an unknown outcome.
+# How long a connection may be idle and still be reused. The limit is needed because proxies
+# silently drop idle connections, and a write sent on a dropped one would have an unknown outcome.
 _MAX_IDLE_SECONDS: Final = 15.0
 # The list-valued headers that this client reads. Repeated occurrences are joined with commas.
 _LIST_FIELDS: Final = ("connection", "transfer-encoding")
@@ -41,7 +41,10 @@ class ByteStream(Protocol):
         """Return the next bytes, or b"" at EOF. Safe to cancel. Raises OSError if I/O fails."""
 
     def is_idle(self) -> bool:
-        """Return whether the stream is open with no unread data. Callers must close it if not."""
+        """Return whether the stream is open and has no unread data.
+
+        If not, the caller must close the stream, because the check may have consumed a byte.
+        """
 
     def keep_alive(self) -> None:
         """Enable TCP keepalive, to detect a dead server while a response is idle."""
@@ -73,7 +76,8 @@ class Connection(Generic[S]):
     def __init__(self, stream: S, host: str, max_bytes: int = 0) -> None:
         """Wrap an open stream. `host` is the value of the Host header.
 
-        Receiving over `max_bytes` in total, including headers, raises OSError; 0 means no limit.
+        Reads raise OSError once more than `max_bytes` have been received in total, including
+        headers. 0 means no limit.
         """
         self.stream = stream
         self._host = host
@@ -141,8 +145,8 @@ class Connection(Generic[S]):
     async def read(self) -> bytes:
         """Return the next piece of the response body, or b"" once the body is complete.
 
-        Safe to cancel, because the state only changes after each wait. Raises BadAnswer if the body
-        is malformed or truncated, and OSError if I/O fails.
+        Safe to cancel, because data is consumed only after a wait has completed. Raises BadAnswer
+        if the body is malformed or truncated, and OSError if I/O fails.
         """
         while self._next is not _Part.NOTHING:
             if self._unread:

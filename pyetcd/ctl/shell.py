@@ -13,8 +13,8 @@ _SPECIAL_IN_DOUBLE_QUOTES: Final = re.compile(r'["$`\\!]')
 def quote(word: str) -> str:
     """Quote a word so that it forms a single shell argument and fits on one line.
 
-    Unprintable characters are written as $'\\xff'. Bash, zsh and ksh decode this form, and other
-    shells do not run it as code.
+    Unprintable characters are written as $'\\xff', which bash, zsh and ksh decode. Other shells may
+    not decode this form, but they never run it as code.
     """
     if _PLAIN.fullmatch(word):
         return word

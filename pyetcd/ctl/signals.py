@@ -16,10 +16,10 @@ _EXIT_BASE: Final = 128
 
 @contextmanager
 def deferred_signals() -> Iterator[Callable[[], None]]:
-    """Defer signals until the yielded function is called or the block exits, then raise Failed.
+    """Defer signals until the yielded function is called or the block exits.
 
-    A second Ctrl-C raises immediately. Other signals stay deferred even when repeated, because they
-    are often sent twice.
+    At that point, Failed is raised if a signal has arrived. A second Ctrl-C raises immediately, but
+    SIGTERM and SIGHUP stay deferred even when repeated, because they are often sent twice.
     """
     received: list[int] = []
 

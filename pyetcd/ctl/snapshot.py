@@ -44,7 +44,8 @@ def snapshot() -> None:
 def save(settings: Settings, file: str) -> None:
     """Save a backup of the cluster to a file, which etcd can restore too.
 
-    It contains every acknowledged write. If authentication is enabled, only root may save it.
+    The backup contains every acknowledged write. If authentication is enabled, only root may run
+    this command.
     """
     from pyetcd.ctl.archive import parse_source
 
@@ -71,8 +72,9 @@ def status(settings: Settings, location: str) -> None:
     """Verify a pyetcd or etcd backup, or all backups and changes in a --backup-dir.
 
     Prints each backup's hash, revision, key count, size and format version. For a directory, each
-    line starts with the file name, and stderr shows the clusters and the periods that can be
-    restored. Exits with status 1 if a file is damaged or missing, or if a restore would fail.
+    line starts with the file name, and stderr shows which clusters the files come from and which
+    periods can be restored. Exits with status 1 if a file is damaged or missing, or if a restore
+    would fail.
     """
     from pyetcd.ctl import archive
     from pyetcd.maintenance.errors import BackupError
@@ -100,7 +102,7 @@ def status(settings: Settings, location: str) -> None:
 
 
 def _show_status(settings: Settings, found: "list[tuple[str, Status]]") -> None:
-    """Print the status of each backup. The name is empty when a single file was given."""
+    """Print each (file name, status) pair. The name is empty if the user passed a single file."""
     names = ("file", "hash", "revision", "totalKey", "totalSize", "version")
     titles = ("File", "Hash", "Revision", "Keys", "Size", "Version")
     columns = ("FILE", "HASH", "REVISION", "TOTAL KEYS", "TOTAL SIZE", "VERSION")
@@ -137,8 +139,8 @@ async def _save(settings: Settings, path: Path) -> tuple[str, bool]:
 
                 async def pieces() -> AsyncIterator[bytes]:
                     nonlocal version
-                    # Allow a long wait: without a quorum, the member sends its local state only
-                    # after its own timeout.
+                    # Use a long timeout, because a member with no quorum waits for its own timeout
+                    # to expire before it falls back to sending its local state.
                     lines = await cluster.open(
                         SnapshotRequest(),
                         needs_leader=False,

@@ -4,8 +4,8 @@ import io
 import re
 from typing import Final
 
-# Control characters other than tab and newline, plus surrogates, which stand for raw bytes that
-# some terminals also interpret.
+# Matches control characters other than tab and newline. Also matches surrogates, which stand for
+# undecodable bytes, because some terminals treat such bytes as control codes.
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\ud800-\udfff]")
 
 

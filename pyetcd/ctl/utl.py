@@ -69,7 +69,8 @@ snapshot.add_command(status)
 def hash_kv(settings: Settings, file: str, rev: int) -> None:
     """Print the hash of the keys and their history in a snapshot, as etcd computes it.
 
-    Equal hashes mean equal keys. pyetcd members compute a different hash for "endpoint hashkv".
+    Snapshots with the same hash have the same keys. The result is not comparable with the output of
+    "endpoint hashkv" on pyetcd members, which compute their hash differently.
     """
     from pyetcd.maintenance.errors import BackupError
     from pyetcd.maintenance.status import read_history_hash

@@ -51,7 +51,7 @@ async def _are_guests_admitted(client: Client) -> bool:
     except Refused as error:
         return error.status == HTTPStatus.NOT_FOUND
     except ClientError:
-        return False  # The next request reports the error.
+        return False  # If the error persists, the caller's next request will report it.
 
 
 async def _is_v3_open(settings: Settings, client: Client) -> bool:

@@ -41,8 +41,9 @@ def with_client(
     """Run an action with a client for the cluster.
 
     If `sync` is true, the client switches to the endpoints that the members advertise. If `limited`
-    is true, the total timeout applies; otherwise the action runs in an asyncio event loop.
-    `failing` converts the action's exceptions to Failed, and defaults to `server_error`.
+    is true, the action runs without an event loop and the total timeout applies; otherwise it runs
+    in an asyncio event loop with no overall time limit. `failing` converts the action's exceptions
+    to Failed, and defaults to `server_error`.
     """
 
     endpoints, user = _find(settings)
@@ -86,7 +87,7 @@ def client_command(
 ) -> Callable[[Callable[..., Awaitable[None]]], Any]:
     """Turn a coroutine into a member, user or role command; see `coroutine_command`.
 
-    Pass `limited=False` if the command prompts for a password, which may outlast the total timeout.
+    Pass `limited=False` if the command prompts for a password, since typing it can take a while.
     """
     run = partial(with_client, limited=limited, failing=plain_error)
     return coroutine_command(usage, refuse(wrong), run)
@@ -146,7 +147,7 @@ async def _sync(settings: Settings, client: Client) -> None:
     except ClientError as error:
         if isinstance(error, Unavailable) and error.unreachable:
             raise Failed(Exit.BAD_CONNECTION, error_text(error)) from error
-        # A server responded, so let the command itself report the error, as etcdctl does.
+        # A server is reachable, so continue, as etcdctl does. The command reports its own errors.
         return
     if settings.debug:
         print_debug(f"got endpoints({','.join(client.endpoints)}) after sync")

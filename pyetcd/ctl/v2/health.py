@@ -102,7 +102,7 @@ async def list_members(settings: Settings, client: Client) -> Sequence[Member]:
     try:
         return await client.members.list()
     except NotEtcd:
-        # A password typed at the prompt is not saved, so connect anonymously rather than ask again.
+        # Connect anonymously if getting the password would mean prompting the user a second time.
         user = settings.find_user() if settings.has_password else ("", "")
         async with ClusterClient(settings, client.endpoints, user) as cluster:
             answer = await cluster.call(MemberListRequest(), MemberListResponse)

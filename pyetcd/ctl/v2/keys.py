@@ -34,7 +34,7 @@ TTL_TEXT: Final = "seconds until the key expires"
 
 
 def _write_command(name: str, usage: str) -> Callable[[Callable[..., Awaitable[Event]]], Any]:
-    """Turn a write coroutine into a command that prints the result, except for directories."""
+    """Turn a write coroutine into a command. The result is printed unless it is a directory."""
 
     def decorate(write: Callable[..., Awaitable[Event]]) -> Any:
         @raw_arguments(usage)
@@ -114,8 +114,8 @@ async def set_(
 ) -> Event:
     """Set a v2 key. To read it, run: ETCDCTL_API=2 pyetcdctl get KEY.
 
-    If the value is omitted, it is read from stdin. If it starts with a dash, put two dashes before
-    the key: set -- KEY VALUE.
+    If the value is omitted, it is read from stdin. If the value starts with a dash, put two dashes
+    before the key: set -- KEY VALUE.
     """
     return await client.set(
         key,
@@ -199,7 +199,7 @@ COMMANDS: Final = (get, set_, mk, update, rm, ls, mkdir, setdir, updatedir, rmdi
 
 
 def _on_key(settings: Settings, command: str, key: str, action: Action) -> None:
-    """Run an action. If the key is not found but exists in the v3 API, print a note."""
+    """Run an action, and print a note if `key` is missing from the v2 API but exists in v3."""
 
     async def act(client: Client) -> None:
         try:

@@ -48,7 +48,7 @@ async def list_(client: Client) -> None:
 async def add(client: Client, name: str, url: str) -> None:
     """Add a member to the cluster.
 
-    Prints the environment variables to start it with.
+    Prints the environment variables needed to start the new member.
     """
     added = await client.members.add(parse_urls([url]))
     click.echo(f"Added member named {name} with ID {added.id} to cluster")

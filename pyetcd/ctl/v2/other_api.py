@@ -31,7 +31,7 @@ def v3_command(command: str, key: str) -> str:
 async def note_on_v3(settings: Settings, endpoints: Sequence[str], command: str, name: str) -> str:
     """Return a note for the user if the key `name` exists in the v3 API, or "" otherwise."""
     path = "/" + name.strip("/")
-    # A password typed at the prompt is not saved, so connect anonymously rather than ask again.
+    # Connect anonymously if getting the password would mean prompting the user a second time.
     user = settings.find_user() if settings.has_password else ("", "")
     try:
         async with connect_directly(settings, endpoints, user) as cluster:

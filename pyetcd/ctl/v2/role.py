@@ -33,7 +33,7 @@ async def add(client: Client, name: str) -> None:
     try:
         await client.auth.role(name)
     except (ClientError, EtcdError):
-        pass  # Either the role is missing, or the next request will report the error.
+        pass  # A missing role is expected. Other errors are left for `add_role` to report.
     else:
         raise refuse(f"Role {name} already exists")
     await client.auth.add_role(name)

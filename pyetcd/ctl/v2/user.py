@@ -33,7 +33,7 @@ async def add(client: Client, argument: str) -> None:
     try:
         await client.auth.user(name)
     except (ClientError, EtcdError):
-        pass  # Either the user is missing, or the next request will report the error.
+        pass  # A missing user is expected. Other errors are left for `add_user` to report.
     else:
         raise refuse(f"User {name} already exists")
     name, password = split_user(argument, "New password: ")
@@ -47,7 +47,7 @@ async def get(client: Client, name: str) -> None:
     """Print a user's roles."""
     found = await client.auth.user(name)
     click.echo(f"User: {found.name}")
-    # etcdctl prints an extra space for each role, and scripts may rely on it.
+    # Print an extra space for each role, as etcdctl does, since scripts may rely on its format.
     click.echo(f"Roles: {' ' * len(found.roles)}{' '.join(found.roles)}")
 
 

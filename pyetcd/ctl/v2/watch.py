@@ -65,7 +65,7 @@ def exec_watch(
     key, *program = args
 
     async def action(client: Client) -> None:
-        # Programs run in parallel, and each must be awaited or it would become a zombie.
+        # One task per running program. Each task reaps its process, so that no zombies remain.
         running: set[asyncio.Task[None]] = set()
         try:
             async for event in Watcher(client, key, recursive=recursive, after_index=after_index):

@@ -74,9 +74,9 @@ def preview(settings: Settings, plan: Iterable[Planned], *, with_diff: bool) -> 
 
 
 async def apply(cluster: ClusterClient, batches: Sequence[Batch], verb: str, where: str) -> None:
-    """Write the batches in order. Raises Failed or ClientError.
+    """Write the batches in order. Raises Failed or ClientError if a batch fails.
 
-    Progress goes to stdout. A summary and the undo command go to stderr, even after a failure.
+    Progress goes to stdout. A summary and an undo command go to stderr, even after a failure.
     Signals take effect only between batches, so that the undo command covers everything written.
     """
     await _validate(cluster, batches)
@@ -146,8 +146,8 @@ def _common_prefix(keys: Sequence[bytes]) -> bytes:
 async def _validate(cluster: ClusterClient, batches: Sequence[Batch]) -> None:
     """Have the cluster check sizes and permissions up front, to avoid failing halfway through.
 
-    Each batch is sent with a condition that is never true. This works because members validate a
-    transaction before they evaluate its condition.
+    Each batch is sent with a condition that is never true, so nothing is written. Errors are still
+    reported, because members validate a transaction before they evaluate its condition.
     """
     largest = max(batches, key=lambda batch: sum(map(_size, batch.puts)))
     if len(batches) == 1 and sum(map(_size, largest.puts)) < MAX_BYTES:
@@ -179,7 +179,7 @@ async def _has_undo(cluster: ClusterClient, key: bytes, revision: int) -> bool:
 async def _undo_scopes(cluster: ClusterClient, batches: Sequence[Batch]) -> list[_Scope]:
     """Return the keys or prefixes that an undo must revert, one for each undo command."""
     written = [put.key for batch in batches for put in batch.puts]
-    # The bounds of the deleted ranges. Each range end is its last key plus a zero byte.
+    # The first and last key of each deleted range. `range_end` is the last key plus a zero byte.
     deleted = [key for it in batches for d in it.deletions for key in (d.key, d.range_end[:-1])]
     settings = cluster.settings
     scope = _scope(deleted + written)
@@ -205,7 +205,7 @@ async def _undo_scopes(cluster: ClusterClient, batches: Sequence[Batch]) -> list
 
 def _scope(keys: Sequence[bytes]) -> _Scope:
     """Return the key if there is only one, or else the keys' longest common prefix."""
-    # Cut the name at a zero byte, which command-line arguments cannot contain.
+    # Stop at the first zero byte, because the undo command's arguments cannot contain one.
     name = _common_prefix(keys).partition(b"\0")[0]
     return _Scope(name, is_prefix=len(set(keys)) > 1 or b"\0" in keys[0])
 
@@ -213,8 +213,8 @@ def _scope(keys: Sequence[bytes]) -> _Scope:
 async def _is_denied(cluster: ClusterClient, prefix: bytes) -> bool:
     """Return whether the user lacks the permission to revert a prefix.
 
-    The probe changes nothing: members check the permission first, and then reject the request
-    because it has no revision.
+    This sends a revert request with no revision, which changes nothing: members check the
+    permission first, and then reject the request as incomplete.
     """
     try:
         await cluster.call(RevertRequest(*selected(prefix, prefix=True)), RevertResponse)

@@ -39,8 +39,8 @@ from pyetcd.v3.messages.maintenance import AlarmAction, AlarmType, DowngradeActi
 
 _PEER_URLS: Final = string("--peer-urls", text="comma-separated peer URLs of the member")
 _NO_ID: Final = "member ID is not provided"
-# The timeout for looking up a member's ID for a hint. It is short, so that the command timeout does
-# not expire first and mask the argument error.
+# The timeout for looking up the ID to suggest when the user passes a member's name instead. It is
+# short because otherwise the whole command could time out, which would hide the argument error.
 _HINT_SECONDS: Final = 1.0
 _IDS: Final = ("cluster_id", "member_id", "ID")
 _TITLES: Final = ("ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER")

@@ -104,7 +104,7 @@ class ClusterClient:
     ) -> Answer:
         """Send a request and return the response. Raises ClientError or TimeoutError on failure.
 
-        If several methods take this request class, `method` selects one from the method table.
+        If several RPC methods accept this request type, `method` names the one to call.
         """
         path, _, is_read = route_of(request, method)
         call = partial(
@@ -168,7 +168,7 @@ def with_cluster(
 ) -> Result:
     """Run an action and return its result. If `limited` is true, the command timeout applies.
 
-    An action that waits for several things concurrently must set `needs_loop`.
+    Pass `needs_loop=True` if the action waits for several things concurrently.
     """
     if settings.output not in FORMATS:
         # Check this before sending the request, which may modify the cluster.
@@ -214,7 +214,7 @@ async def _reported(action: Awaitable[Result]) -> Result:
 async def find(settings: Settings) -> tuple[Sequence[str], tuple[str, str]]:
     """Return the endpoints and the credentials. Raises Failed if the settings are invalid."""
     if settings.endpoints and not settings.endpoints.strip(", "):
-        # Without this check, a script with an unset variable would silently use localhost.
+        # Without this check, --endpoints="$A,$B" would silently mean localhost if both were unset.
         hint = "--endpoints is empty; does a variable in it have no value?"
         raise failure("etcdclient: no available endpoints", Exit.BAD_CONNECTION, hint)
     try:

@@ -20,8 +20,8 @@ from pyetcd.v3.messages.kv import KeyValue
 _OVERWRITE: Final = switch("--overwrite", text="also replace existing keys")
 _LITERAL: Final = switch("--literal", text="use both names exactly as typed, not as folders")
 _WRONG: Final = "{} command needs the old and the new name"
-# The maximum number of keys that a move can guard with one condition each. Two conditions are
-# reserved for the source and target ranges.
+# The maximum number of keys whose existence a move can check in one transaction. Each key takes one
+# condition, and the source and target ranges take two more.
 _MAX_GUARDED_KEYS: Final = MAX_OPERATIONS - 2
 
 
@@ -109,7 +109,7 @@ def _target_prefix(source: bytes, target: bytes, kvs: list[KeyValue]) -> bytes:
         return target
     neighbors = [kv.key for kv in kvs if kv.key != source and not kv.key.startswith(folder)]
     if not neighbors:
-        # The rest of each key already starts with a slash, so drop the target's trailing slash.
+        # In each key, `source` is followed by a slash, so drop the target's trailing slash.
         return target.removesuffix(b"/") if kvs[-1].key != source else _target_key(source, target)
     example = f"{quoted(neighbors[0])} to {quoted(target + neighbors[0][len(source) :])}"
     if len(neighbors) < len(kvs):

@@ -30,8 +30,9 @@ from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
 def diff(settings: Settings, *keys: str, prefix: bool, start: str, end: str) -> None:
     """Compare keys at two points in time, or compare two keys or folders.
 
-    With one key, each change is shown with its time, user and revision. With two, the first is read
-    at --from and the second at --to, both now by default: diff --prefix /staging/ /prod/.
+    With one key, each change is shown with its time, user and revision. With two keys, the first is
+    read at --from and the second at --to; both flags default to now. To compare two folders: diff
+    --prefix /staging/ /prod/.
     """
     if len(keys) == 1 and not start:
         raise bad_arguments("--from is missing", f"pass {EXAMPLES}, or a second key to compare")
@@ -67,7 +68,7 @@ def _changed(difference: Difference, as_hex: bool) -> Iterator[str]:
     key = key_text((before or after or KeyValue()).key, as_hex)
     change = difference.change or HistoryEvent()
     yield f"{key}  ({origin_text(change)}, revision {change.kv.mod_revision})"
-    # When the output is not a terminal, compare the lines exactly as they are stored.
+    # Reformat JSON only on a terminal, so that scripts see the lines exactly as they are stored.
     yield from value_diff(before, after, as_hex=as_hex, splits_json=sys.stdout.isatty())
 
 

@@ -107,7 +107,7 @@ def _write(settings: Settings, name: str, revision: int, value: str) -> rpc.TxnR
 
 @contextmanager
 def _file(form: str, shown: str) -> Iterator[Path]:
-    """Create a temporary file for the editor. Edits are kept after an error or Ctrl-C."""
+    """Yield a temporary file for the editor. After an error or Ctrl-C, an edited file is kept."""
     descriptor, name = tempfile.mkstemp(f".{form or 'txt'}", "pyetcdctl-edit-")
     os.close(descriptor)
     path = Path(name)
@@ -132,7 +132,7 @@ def _write_file(path: Path, shown: str) -> None:
 
 
 def _edited(path: Path, before: str, form: str) -> str:
-    """Reopen the editor until the text is valid or the user chooses to keep it.
+    """Open the editor repeatedly until the text is valid or the user declines to fix it.
 
     The trailing newline is removed from the result unless `before` also ends with a newline.
     """

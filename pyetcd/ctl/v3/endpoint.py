@@ -45,7 +45,7 @@ from pyetcd.v3.messages.rpc import RangeRequest
 from pyetcd.v3.messages.slow_requests import SlowRequest, SlowRequestsRequest
 
 _CLUSTER: Final = switch("--cluster", text="use the endpoints that the members advertise")
-# The key that a health check reads. Any key would do, since a linearizable read requires a quorum.
+# The key that a health check reads. Any key will do, because the read only tests for a quorum.
 _HEALTH_KEY: Final = b"health"
 _NO_PERMISSION: Final = "etcdserver: permission denied"
 # The maximum number of concurrent health checks

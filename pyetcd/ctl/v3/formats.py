@@ -43,9 +43,9 @@ def problem(text: str, form: str) -> str:
 
 
 def with_line_breaks(text: str) -> str:
-    """Pretty-print single-line JSON, or return "" if `on_one_line` could not reverse that.
+    """Pretty-print single-line JSON. Return "" if `on_one_line` could not restore the original.
 
-    Only whitespace is changed. Decoding and re-encoding could round numbers and drop fields.
+    Only whitespace is changed, because a full parse could round numbers and drop duplicate fields.
     """
     if "\n" in text.removesuffix("\n") or not _START.match(text):
         return ""

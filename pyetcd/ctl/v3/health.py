@@ -23,8 +23,8 @@ _UNKNOWN: Final = 3
 def health(settings: Settings) -> None:
     """Check the cluster's health, and suggest a remedy for each problem.
 
-    The exit code is 0 if it is healthy, 1 if something needs attention, 2 if that is critical, and
-    3 if no member returns a report.
+    The exit code is 0 if the cluster is healthy, 1 if something needs attention, 2 if there is a
+    critical problem, and 3 if no member returns a report.
     """
     if settings.output not in ("simple", "json"):
         raise unsupported(settings.output)
@@ -67,9 +67,9 @@ def _sees_leader(verdict: dict[str, Any]) -> bool:
 def _credibility(verdict: dict[str, Any]) -> tuple[bool, bool, bool, int]:
     """Return a sort key that is highest for the most credible verdict.
 
-    A verdict without `writable` ranks lower, because it comes from release 1.2, which overlooks
-    hung disks. Among members that see a working cluster, the one that reports the lowest failure
-    tolerance wins.
+    First prefer verdicts from members that see a leader. Then prefer those with a `writable` field,
+    because the rest come from release 1.2, which overlooks hung disks. Finally, prefer the lowest
+    failure tolerance that is not negative (a negative one means that there is no quorum).
     """
     tolerance = verdict["failure_tolerance"]
     return _sees_leader(verdict), "writable" in verdict, tolerance >= 0, -tolerance

@@ -120,8 +120,8 @@ def _line(change: HistoryEvent, as_hex: bool, *, has_key: bool) -> str:
 async def undelete(cluster: ClusterClient, name: str, without_lease: bool) -> None:
     """Restore a deleted key's last value and lease.
 
-    If the lease has expired, this requires --without-lease, which makes the key permanent. A
-    permanent lock or election key would block everyone else.
+    If the lease has expired, you must pass --without-lease, which makes the key permanent. Do not
+    use that flag on a lock or election key, because the key would then block everyone else.
     """
     key = encoded(name)
     events = await changes(cluster, key)
@@ -154,8 +154,8 @@ async def changes(cluster: ClusterClient, key: bytes) -> list[Event]:
         newest = header_of(now).revision
         watched, last = rpc.WatchCreateRequest(key), await _deletion(cluster, key, newest)
         if last == 0:
-            # The key's last change is unknown, so watch all keys. Every revision then produces an
-            # event, and we can tell when the watch has caught up. This is slow on a large cluster.
+            # The key's last revision is unknown, so we could not tell when to stop watching it.
+            # Instead, watch all keys up to `newest`, although this is slow on a large cluster.
             watched, last = rpc.WatchCreateRequest(b"\0", b"\0"), newest
     watched.start_revision = 1
     events: list[Event] = []
@@ -169,7 +169,7 @@ async def changes(cluster: ClusterClient, key: bytes) -> list[Event]:
 async def _deletion(cluster: ClusterClient, key: bytes, newest: int) -> int:
     """Return the revision that deleted a key, or 1 if the key has no retained history.
 
-    Return 0 if the server cannot tell, because it is etcd or because the member is lagging.
+    Return 0 if the revision is unknown, because the server is etcd or has not reached `newest`.
     """
     try:
         found = await cluster.call(
@@ -191,7 +191,7 @@ async def _collect(
 ) -> int:
     """Append a key's events, up to the revision `last`, to `events`.
 
-    Return the compaction revision if the watch started before it, or else 0.
+    Return the compaction revision if the watch's start revision has been compacted, or else 0.
     """
     if watched.start_revision > last or last == 1:  # Revision 1 is the empty store.
         return 0

@@ -24,8 +24,8 @@ from pyetcd.v3.key_files.writing import to_text
 def export(settings: Settings, key: str, name: str = "-", *, prefix: bool) -> None:
     """Export keys to a YAML or JSON file.
 
-    The format is YAML with --write-out=yaml or if the file name ends in .yaml or .yml, and JSON
-    otherwise. Without a file, the keys are printed. For a folder: export --prefix /app/ app.yaml.
+    The format is JSON, unless you pass --write-out=yaml or the file name ends in .yaml or .yml. If
+    no file is given, the keys are printed. To export a folder: export --prefix /app/ app.yaml.
     """
     as_yaml = settings.output == "yaml" or name.lower().endswith((".yaml", ".yml"))
     if settings.output == "yaml":

@@ -144,7 +144,7 @@ async def read_ttls(cluster: ClusterClient, kvs: Iterable[KeyValue]) -> dict[int
     ttls = {0: -1}
     for lease in {kv.lease for kv in kvs} - {0}:
         answer = await cluster.call(LeaseTimeToLiveRequest(lease), LeaseTimeToLiveResponse)
-        # The lease may have expired since the keys were read.
+        # A lease that has expired since the keys were read has a negative TTL. Report it as 0.
         ttls[lease] = max(answer.TTL, 0)
     return ttls
 
@@ -201,7 +201,7 @@ def range_request(
 
 
 def is_serializable(consistency: str) -> bool:
-    """Return whether the flag selects serializable reads. Raises Failed if it is invalid."""
+    """Return whether --consistency selects serializable reads. Raises Failed if it is invalid."""
     if consistency not in ("l", "s"):
         raise failure(f'unknown consistency flag "{consistency}"', Exit.BAD_FEATURE)
     return consistency == "s"
@@ -218,8 +218,8 @@ def is_serializable(consistency: str) -> bool:
 def put(settings: Settings, /, args: tuple[str, ...], ttl: str | None, **flags: Any) -> None:
     """Set a key.
 
-    If the value is omitted, it is read from stdin. If it starts with a dash, put two dashes before
-    the key: put -- KEY VALUE.
+    If the value is omitted, it is read from stdin. If the value starts with a dash, put two dashes
+    before the key: put -- KEY VALUE.
     """
     seconds = 0 if ttl is None else _ttl_seconds(ttl)
     request = put_request(args, **flags)
@@ -255,7 +255,7 @@ def put_request(
     if ignore_value and len(args) > 1:
         raise bad_arguments("put command needs only 1 argument when 'ignore-value' is set")
     if len(args) > 2:
-        # Reject extra arguments. etcdctl ignores them and stores a truncated value.
+        # Unlike etcdctl, reject extra arguments: ignoring them would truncate an unquoted value.
         raise bad_arguments(
             f"put takes a key and a value; quote the value: {in_quotes(' '.join(args[1:]))}"
         )
@@ -299,7 +299,7 @@ def delete(
     """
     key, end = key_range("del", args, prefix=prefix, from_key=from_key)
     if len(args) == 2 and not is_range:
-        # The user may have meant to delete just these two keys.
+        # Warn and pause, in case the user meant to delete two keys rather than a range.
         click.echo(
             f"Warning: Keys between {quoted(args[0])} and {quoted(args[1])} will be deleted."
             f" Please interrupt the command within next {_DELAY_SECONDS} seconds to cancel."
@@ -340,7 +340,7 @@ async def note_missing(
 @switch("--physical", text="wait until the old revisions are physically removed")
 @cluster_command("<revision>", "compaction command needs 1 argument")
 async def compaction(cluster: ClusterClient, revision_text: str, physical: bool) -> None:
-    """Discard the history before a revision. It can no longer be read or watched."""
+    """Discard the history before a revision. Earlier revisions can no longer be read or watched."""
     try:
         revision = integer(revision_text)
     except ValueError as error:

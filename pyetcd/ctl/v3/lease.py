@@ -132,7 +132,7 @@ def keep_alive(settings: Settings, id_text: str, once: bool) -> None:
             try:
                 answer = await _renew(cluster, lease_id)
             except (Unavailable, Refused):
-                # The member may have stopped or lost its leader, so retry until the lease expires.
+                # This may be a brief outage or an election, so retry until the lease expires.
                 if monotonic() > ends_at:
                     raise
                 await cluster.sleep(_RETRY_SECONDS)

@@ -15,7 +15,7 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 
-# Keys per read request, kept low because a whole page may collapse into a single subfolder name.
+# Keys per read request, kept low because all but the first key read from a subfolder are discarded.
 _PAGE_KEYS: Final[StepSize] = 200
 
 
@@ -42,7 +42,7 @@ async def children(
         response = await cluster.call(request, RangeResponse)
         for kv in response.kvs:
             name = child_name(prefix, kv.key)
-            # "0" is the character after "/", so this skips the rest of a subfolder.
+            # To skip the rest of a subfolder, replace its final "/" with the next character, "0".
             start = kv.key + b"\0" if name == kv.key else name[:-1] + b"0"
             if name != last:
                 yield (last := name)

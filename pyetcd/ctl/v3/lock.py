@@ -35,8 +35,8 @@ def lock(settings: Settings, args: tuple[str, ...], ttl: int) -> None:
     """Acquire a lock, and hold it until interrupted or while a program runs.
 
     The program's environment contains ETCD_LOCK_KEY and ETCD_LOCK_REV. Even after a signal, the
-    lock is held until the program exits. The exit code is the program's, or 1 if it succeeded but
-    the lock was lost or could not be released.
+    lock is held until the program exits. This command returns the program's exit code, or 1 if the
+    program succeeded but the lock was lost or could not be released.
     """
     if not args:
         raise bad_arguments("lock takes a lock name argument and an optional command to execute")
@@ -91,10 +91,10 @@ async def _own(
     """Acquire a lock or leadership, and hold it until a signal arrives or `run` finishes.
 
     Raises Failed if `run` returns a nonzero exit code, or if the lock was lost or not released.
-    Scripts rely on exit code 0 meaning that the lock was held throughout.
+    Losing the lock is an error because scripts take exit code 0 to mean it was held throughout.
     """
     code = 0
-    # The message to print if our key disappears
+    # The message to print if the lock's key or lease disappears
     loss = f"{name} was not acquired"
     try:
         async with hold(cluster.gateway, ttl) as lease:

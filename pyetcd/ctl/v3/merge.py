@@ -28,8 +28,9 @@ def merge(base: str, mine: str, theirs: str) -> tuple[str, bool]:
     while any(queues):
         start = end = min(queue[0].start for queue in queues if queue)
         taken: list[list[Hunk]] = [[], []]
-        # Collect the changes that overlap. This includes insertions at the same position, whose
-        # order is ambiguous, and any change after a line that has lost its newline.
+        # Collect the changes that overlap. Insertions at the same position count as overlapping,
+        # because their order is ambiguous. So does any change after a line that has lost its
+        # newline, because the two would otherwise run together.
         while more := [
             (queue, changes)
             for queue, changes in zip(queues, taken, strict=True)

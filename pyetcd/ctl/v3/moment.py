@@ -38,7 +38,7 @@ def parse(typed: str, now: float) -> Moment:
         moment = parse_moment(typed, now)
     except ValueError as error:
         raise bad_arguments(f"{error}, or a revision") from None
-    # Keep relative times relative, because the cluster's clock may differ from ours.
+    # Let the cluster resolve a relative time, because the cluster's clock may differ from ours.
     ago = seconds_ago(typed)
     return Moment(time=int(moment)) if ago is None else Moment(seconds_ago=round(ago))
 

@@ -30,7 +30,7 @@ async def note_on_v2(cluster: ClusterClient, key: bytes, command: str) -> str:
 async def read_v2_node(cluster: ClusterClient, path: str) -> dict[str, Any]:
     """Return a key or directory of the v2 API, or {} if there is none. Raises ClientError.
 
-    This must be the client's last request, because it replaces the v3 token with the password.
+    Do not use `cluster` afterwards, because this replaces its v3 token with basic authentication.
     """
     user = cluster.endpoints.credentials
     cluster.endpoints.authorization = user.header() if user else ""

@@ -121,7 +121,7 @@ def show_table(titles: Sequence[str], rows: Sequence[Sequence[str]]) -> None:
     """
     widths = [max(map(_width, column)) for column in zip(titles, *rows, strict=True)]
     line = "+".join(["", *("-" * (width + 2) for width in widths), ""])
-    # The width is 0 if the terminal doesn't report its size.
+    # `columns` is 0 if the terminal doesn't report its size.
     if sys.stdout.isatty() and 0 < get_terminal_size().columns < len(line):
         click.echo(_transposed(titles, rows, get_terminal_size().columns))
         return

@@ -112,7 +112,7 @@ async def revert(
 
 
 async def _check_neighbors(cluster: ClusterClient, prefix: bytes, request: RevertRequest) -> None:
-    """Warn if keys outside the folder would be reverted too.
+    """Warn if reverting `prefix` would also change keys outside its folder.
 
     On a terminal, also ask for confirmation, and raise Failed if the user declines.
     """
@@ -121,8 +121,8 @@ async def _check_neighbors(cluster: ClusterClient, prefix: bytes, request: Rever
         part = RevertRequest.decode(request.encode())
         part.key, part.range_end, part.dry_run = *key_range, True
         found = await cluster.call(part, RevertResponse)
-        # Count renamed keys too. This partial dry run leaves them out, but the full revert may
-        # change them by restoring their old names.
+        # Count renamed keys too. This dry run covers only part of the prefix and may leave them
+        # out, whereas the real revert may restore their old names and so undo the renames.
         keys += [it.key for it in found.keys if it.outcome not in _REASONS or it.renamed_from]
         count += found.put + found.deleted + sum(bool(it.renamed_from) for it in found.keys)
     if not count:
@@ -156,8 +156,8 @@ async def _diffs(
     restored = await read_each(cluster, keys, request.revision or request.only[0] - 1)
     undone = set(request.only)
     if undone and request.only[-1] - request.only[0] >= len(undone):
-        # The list of revisions has gaps. Each key reverts to its last change that is not being
-        # undone, and that change may lie in a gap.
+        # The revisions to undo are not contiguous, so a key's last surviving change may lie between
+        # them. In that case, the key reverts to the value that this change left.
         for key in keys:
             changes = ChangesRequest(key, min_revision=request.only[0], keys_only=True)
             events = (await cluster.call(changes, ChangesResponse)).events

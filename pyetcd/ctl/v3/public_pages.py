@@ -22,8 +22,8 @@ def ask_members(
 ) -> tuple[list[Page], dict[str, Exception]]:
     """Fetch `path` from each endpoint. Return the pages that have `field`, and the errors by URL.
 
-    The error is NotEtcd if an endpoint lacks the page. If no page satisfies `is_enough`, the other
-    members are queried too, since the endpoints may be partitioned or running an older release.
+    The error is NotEtcd if an endpoint lacks the page. If no page satisfies `is_enough`, the rest
+    of the cluster is queried too, in case the given endpoints are partitioned or on an old release.
     """
     found = _ask_all(settings, find_now(settings)[0], path, field)
     pages = [it for it in found.values() if isinstance(it, dict)]

@@ -77,7 +77,7 @@ def read_options(argv: Sequence[str]) -> Options:
 def store_config(options: Options) -> Config:
     """Return the configuration of the service's embedded store.
 
-    It opens no ports, because any local user could use them to tamper with the tokens.
+    The store opens no ports; otherwise, any local user could connect and tamper with the tokens.
     """
     url = "http://127.0.0.1:1"
     flags = ["-name", "discovery", "-data-dir", str(options.data_dir)]

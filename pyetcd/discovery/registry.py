@@ -26,15 +26,15 @@ DEFAULT_SIZE: Final = 3
 MAX_VALUE_BYTES: Final = 4096
 # How many registrations are allowed beyond the cluster size, in case many members start at once
 MAX_EXTRA_REGISTRATIONS: Final = 10
-# The rate limit per client. A member waiting for its peers sends only one request a minute.
+# The rate limit per client, far above the one request a minute that a waiting member sends
 REQUESTS_PER_MINUTE: Final = 1200
 # The maximum number of concurrent requests per client
 MAX_WAITING: Final = 64
 # The maximum number of clients that the rate limiter tracks.
 MAX_CLIENTS: Final = 10_000
 
-# Matches a token, one of its registrations or its cluster size. No other path is passed to the
-# store, where `..` could reach other users' tokens.
+# Matches a token, one of its registrations or its cluster size. Other paths are never passed to the
+# store, because a path containing `..` could reach other users' tokens.
 _PAGE: Final = re.compile(r"([0-9a-f]{32})(/[0-9a-f]{1,16}|/_config/size)?")
 _HOST: Final = re.compile(rb"[A-Za-z0-9.:\[\]-]{1,255}")
 _FORM_HEADERS: Final = (("Content-Type", "application/x-www-form-urlencoded"),)
@@ -65,7 +65,7 @@ class Rate:
     def __init__(self, per_minute: int, clock: Callable[[], float]) -> None:
         self._per_minute = per_minute
         self._clock = clock
-        # Maps each client to its remaining requests and the time at which they were last counted.
+        # Maps each client to (requests remaining, time of the last request).
         self._left: OrderedDict[str, tuple[float, float]] = OrderedDict()
 
     def take(self, client: str) -> None:

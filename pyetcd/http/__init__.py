@@ -6,10 +6,10 @@
     listener = Listener(Router([Route(b"/", {b"GET": hello})]), clock=time.time)
     await listener.start(bind("127.0.0.1", 0))
 
-A handler is a plain function that responds either before it returns or later, so no task is needed
-per request. `listener.py` accepts connections, `protocol.py` reads requests from each one, and
-`pipeline.py` starts those requests and sends the responses in order. Start with `request.py`, which
-is the interface that handlers see.
+A handler is a plain function, not a coroutine, so no task is needed per request. It may respond
+before it returns, or later. `listener.py` accepts connections, `protocol.py` reads requests from
+each one, and `pipeline.py` starts those requests and sends the responses in order. Start with
+`request.py`, which is the interface that handlers see.
 
 HTTP/2 shares the port and is detected from a connection's first bytes. `http2.py` reads its frames,
 and `streams.py` sends the responses. Applications can subclass `Http2Stream`.

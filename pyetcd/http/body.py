@@ -78,7 +78,10 @@ class ChunkedBody(Body):
         return position
 
     def _is_last(self, line: bytes) -> bool:
-        """Parse a size or trailer line, and return whether it ends the body. Raises Refused."""
+        """Parse a size or trailer line, and return whether it ends the body.
+
+        Raises Refused if the line is malformed or a size limit is exceeded.
+        """
         self._overhead += len(line) + len(_LINE_END)
         if self._overhead > _OVERHEAD_BYTES + len(self.received):
             raise Refused(413)

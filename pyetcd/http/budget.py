@@ -6,12 +6,12 @@ read. Three rules keep the total within the budget without letting one client lo
 
 1. A connection may use three quarters of the memory that other connections leave free. Beyond that,
    its requests are refused.
-2. Responses may use the remaining quarter freely. Beyond that, the budget is *congested*: streams
-   buffer one piece instead of a window, and large responses are queued (`reservation.py`). While
-   any response is queued, stalled streams are reset.
-3. The last eighth is a reserve. While it is in use, stalled streams are reset and a client must
-   read before it is sent more. If the reserve runs out, connections are closed, starting with the
-   largest connections from the host that holds the most memory.
+2. Unread responses may use a quarter of the memory that is otherwise free. Beyond that, the budget
+   is *congested*: each stream buffers a single write instead of WINDOW_BYTES, and large responses
+   are queued (`reservation.py`). While any response is queued, stalled streams are reset.
+3. The last eighth of the budget is a reserve. While it is in use, stalled streams are reset and a
+   client must read its pending responses before it is sent more. If the reserve runs out,
+   connections are closed, starting with the largest ones from the host that holds the most memory.
 
 Large requests are queued as well (`uploads.py`), so that a burst of them never reaches the reserve.
 """
@@ -37,7 +37,7 @@ CONNECTION_BYTES: Final = 2500
 TLS_CONNECTION_BYTES: Final = 32_000
 REQUEST_BYTES: Final = 1000
 # The fixed overhead charged per header. In addition, the name and value are charged twice, because
-# handlers keep decoded copies, for example of a token.
+# handlers keep decoded copies of headers such as the auth token.
 HEADER_FIELD_BYTES: Final = 100
 
 # The causes that `ConnectionBudget.refusals` counts
@@ -154,7 +154,7 @@ class ConnectionBudget:
         self.is_wanted = False
 
     def _close_stalled(self, accounts: list["Account"]) -> None:
-        """Close connections whose clients have stopped reading, while memory is short."""
+        """While memory is short, close the connections whose clients have stopped reading."""
         for account in accounts:
             is_stuck = account.socket_bytes > 0 and account.stalled_seconds >= STALLED_SECONDS
             if is_stuck and self._is_short and account in self.accounts:
@@ -189,7 +189,7 @@ class ConnectionBudget:
 
 
 class Account:
-    """The memory held for one connection. After `close`, it no longer affects the budget."""
+    """The memory held for one connection. A closed account no longer affects the budget."""
 
     def __init__(self, budget: ConnectionBudget, owner: Owner, *, is_secure: bool) -> None:
         self.budget = budget
@@ -234,8 +234,8 @@ class Account:
     def can_spare(self, size: int) -> bool:
         """Return whether work that needs `size` bytes may start, and log a refusal if not.
 
-        This is stricter than `admit`, which would accept an expensive request from each of many
-        connections until rule 3 forced those connections to close.
+        Unlike `admit`, this limits a whole host. Otherwise, a host could start an expensive request
+        on each of many connections, until rule 3 forced those connections to close.
         """
         if size <= self.budget.spare or self.host != self.budget.largest_host():
             return True
@@ -243,7 +243,7 @@ class Account:
         return False
 
     def admit(self, size: int) -> bool:
-        """Charge memory for a request, or log a refusal and return False if rule 1 forbids it."""
+        """Charge for a request. If that would break rule 1, log a refusal and return False."""
         budget = self.budget
         held = self.used - self.unsent + size
         if held > 3 * (budget.limit - budget.used - size):

@@ -1,13 +1,13 @@
 """Cross-origin requests from browsers: `--cors` and `--host-whitelist`.
 
 A web page can send requests to any server that the browser can reach, including one on the loopback
-interface. The browser hides a cross-origin response from the page unless the server allows access,
-but it still submits the page's forms, so this module rejects cross-origin writes. The origins of
-all cluster members are allowed, because each member's web UI shows the whole cluster.
+interface. The browser hides a cross-origin response from the page unless the server allows access.
+A form submitted by the page still takes effect, however, so this module rejects cross-origin
+writes. All members' origins are allowed, because each member's web UI shows the whole cluster.
 
 With DNS rebinding, a foreign page's host name resolves to this server, so the page's requests
 appear to be same-origin. A page may therefore write only if this server recognizes the host name.
-The same check applies to v3 GET requests, although browsers send them without an Origin header.
+Browsers send v3 GET requests without an Origin header, so the Host header is checked instead.
 
 Responses to allowed origins carry the same CORS headers as in etcd 2.3.8.
 """
@@ -45,8 +45,9 @@ def wrap(
 ) -> Handler:
     """Wrap a handler so that it checks the Origin and Host headers.
 
-    `member_urls` returns the client URLs of all members; a proxy omits it. While `has_v3_auth`
-    returns true, v3 GET requests skip the DNS rebinding check, because a foreign page has no token.
+    `member_urls` returns the client URLs of all members, and is omitted in proxy mode. While
+    `has_v3_auth` returns true, v3 GET requests skip the DNS rebinding check, because they then
+    require an auth token, which a foreign page does not have.
     """
     if ANY in origins:
         head = _HEAD % ANY.encode()
@@ -73,7 +74,7 @@ def wrap(
             return
         site, members = _site(origin.decode("latin-1")), [_site(url) for url in member_urls()]
         if origin in allowed or site in members:
-            # Safe to echo, because the request parser rejects control characters.
+            # The origin is safe to echo, because the request parser rejects control characters.
             request.add_head(_HEAD % origin)
         elif request.method not in SAFE_METHODS:
             # TLS rules out DNS rebinding, because the certificate must match the host name.
@@ -89,7 +90,7 @@ def wrap(
 def allow_options(routes: Iterable[Route], other_paths: Handler = not_found) -> list[Route]:
     """Extend the routes so that an OPTIONS request for any path gets an empty 200 response.
 
-    `other_paths` handles any other request whose path matches no route.
+    `other_paths` handles non-OPTIONS requests whose path matches no route.
     """
 
     def answer(request: Request) -> None:

@@ -1,7 +1,8 @@
 """Closes the connections of disconnected clients, a batch per event-loop iteration.
 
 Thousands of clients can disconnect at once, for example when their machine restarts. The scheduler
-cannot pace this work, because most of its cost is incurred after the `close` call has returned.
+cannot pace the closing, because most of the work happens outside its time slice, after the `close`
+call has returned.
 """
 
 from collections import deque

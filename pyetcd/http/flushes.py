@@ -13,7 +13,8 @@ from pyetcd.step_size import StepSize
 
 # How many connections to flush per iteration: about a tenth of a millisecond of work
 FLUSHED_PER_ITERATION: Final[StepSize] = 8
-# How long a flush may wait before it bypasses the limit above, since a busy loop iterates slowly
+# How long a flush may wait before it bypasses FLUSHED_PER_ITERATION. Without this deadline, the
+# queue would drain too slowly when the event loop is busy.
 MAX_DELAY_SECONDS: Final = 0.005
 
 

@@ -14,7 +14,7 @@ FORM_TYPE: Final = b"application/x-www-form-urlencoded"
 FORM_METHODS: Final = frozenset((b"PUT", b"POST", b"PATCH"))
 # The maximum size of a form body, as in Go
 FORM_BYTES: Final = 10 << 20
-# Bounds the memory and time spent on a form. No request needs more than a dozen fields.
+# The field limit, which bounds parsing time and memory. No request needs more than a dozen fields.
 MAX_FIELDS: Final = 1000
 _MEDIA_TYPE_BYTES: Final = 1024
 
@@ -46,7 +46,7 @@ class BadEscape(FormError):
 def read_form(request: Request) -> Fields:
     """Return the form fields in the body and the query. Raises FormError if either is invalid.
 
-    Values from the body come first. If a field is repeated, its first value takes precedence.
+    Each name maps to a list of values, body before query. The first value takes precedence.
     """
     decoded = request.form
     if decoded is not None:
@@ -113,11 +113,11 @@ def unquote(text: bytes) -> bytes:
     """Decode percent escapes. Raises BadEscape if any is malformed."""
     if 0x25 not in text:  # "%"
         return text
-    # Convert to quoted-printable, which uses "=" where URLs use "%", because its decoder is written
-    # in C. `unquote_to_bytes` would take a second for a few megabytes.
+    # Decode as quoted-printable, which uses "=" where URLs use "%". `a2b_qp` is written in C,
+    # whereas `unquote_to_bytes` would take a second for a few megabytes.
     decoded = a2b_qp(text.replace(b"=", b"=3D").translate(_QUOTED_PRINTABLE))
-    # Detect malformed escapes. The decoder copies them to its output, unless the "%" is last or
-    # precedes a line break. The cheap checks come first, so most inputs skip the slow ones.
+    # Detect malformed escapes, which either make the output longer than expected or consist of "%"
+    # and a line break. The first condition is a cheap filter that rules out most inputs.
     if (0x3D in decoded or 0x0A in text or 0x0D in text or text[-1] == 0x25) and (
         len(decoded) != len(text) - 2 * text.count(b"%") or b"%\n" in text or b"%\r" in text
     ):

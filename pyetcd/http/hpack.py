@@ -1,7 +1,7 @@
 """HTTP/2 header compression (HPACK, RFC 7541).
 
-A `Decoder` reads one client's header blocks, and an `Encoder` writes blocks for it. Both sides keep
-a table of earlier fields, so a decoder must read every block, even those of refused requests.
+Each connection has a `Decoder` for requests and an `Encoder` for responses. Any header block can
+update the table of earlier fields, so a decoder must read every block, even for a refused request.
 """
 
 from itertools import chain
@@ -17,7 +17,7 @@ Field: TypeAlias = tuple[bytes, bytes]
 _Entry: TypeAlias = tuple[bytes, ...]
 
 # The header that carries a gRPC call's deadline. Its value differs in every request, so the decoder
-# keeps it separate, which lets consecutive requests share all their other headers.
+# stores it outside the header dict. Consecutive requests can then share one dict.
 TIMEOUT: Final = b"grpc-timeout"
 # The maximum size of a dynamic table. A client may set a lower limit for response headers.
 TABLE_BYTES: Final = 4096
@@ -153,8 +153,8 @@ class Decoder:
         self.has_forbidden_names = False
         # Whether the last block exceeded HEADER_BYTES, in which case its headers were dropped
         self.is_too_large = False
-        # The number of pseudo-headers, such as `:path`, in the last block, or -1 if one was
-        # repeated or followed a regular field
+        # The number of pseudo-headers, such as `:path`, in the last block, or -1 if one of them was
+        # duplicated or came after a regular field
         self.pseudo_fields = 0
         # The value of the `grpc-timeout` header in the last block, or None
         self.timeout: bytes | None = None
@@ -164,13 +164,13 @@ class Decoder:
         self._table: list[_Entry] = []
         self._table_bytes: i64 = 0
         self._limit: i64 = TABLE_BYTES
-        # A cache of the previous request, unless it was large or repeated a name. Clients usually
-        # send the same block again, or one that differs in a single value such as a deadline.
+        # The previous request, cached because clients usually repeat a block or change only one
+        # value, such as a deadline. A request that is large or has duplicate names is not cached.
         self._last_fields: list[_Entry] = []
         self._last_headers: dict[bytes, bytes] = {}
         self._last_bytes: i64 = 0
-        # The encoded form of the cached request. Empty if that block changed the table, because the
-        # same bytes would then decode differently.
+        # The cached request's encoded block. Empty if decoding the block changed the table, because
+        # the same bytes would decode differently the next time.
         self._last_block = b""
         self._has_table_changed = False
         # The most recent `_last_headers` that `is_request` accepted
@@ -194,8 +194,7 @@ class Decoder:
             self.new_bytes = 0 if self.timeout is None else len(self.timeout)
         else:
             self.new_bytes = 2 * total + (HEADER_FIELD_BYTES - 2 * _FIELD_OVERHEAD) * count
-        # Don't cache a large block, or an idle connection would hold memory that is not accounted
-        # for.
+        # Cache only small blocks, because this memory is not charged to the connection's account.
         if total <= TABLE_BYTES and len(block) <= TABLE_BYTES and count == len(fields):
             self._last_fields, self._last_headers = fields, headers
             self._last_block = b"" if self._has_table_changed else block
@@ -326,8 +325,8 @@ class Decoder:
 class Encoder:
     """Encodes header blocks for one client.
 
-    The first few fields are added to the client's table and take only one byte when repeated.
-    Blocks must therefore be sent in the order in which they were encoded.
+    The first few fields are added to the client's table, so that later blocks can refer to each
+    with a single byte. Blocks must therefore be sent in the order in which they were encoded.
     """
 
     def __init__(self) -> None:

@@ -1,8 +1,8 @@
 """Reads the frames of one HTTP/2 connection and starts its requests.
 
-Applications can subclass `Http2Stream` (see `streams.py`). All other requests go to the HTTP/1.1
-handlers (see `http2_request.py`). The listener switches a connection to HTTP/2 if it starts with
-the HTTP/2 preface.
+An application can claim a request by subclassing `Http2Stream` (see `streams.py`). Unclaimed
+requests go to the HTTP/1.1 handlers (see `http2_request.py`). The listener switches a connection to
+HTTP/2 if the client starts with the HTTP/2 preface.
 """
 
 import asyncio
@@ -69,8 +69,8 @@ _MAX_ABANDONED: Final = 1000
 _MAX_EMPTY_FRAMES: Final = 1000
 # The number of requests that one connection may start per event-loop iteration
 _REQUESTS_PER_ITERATION: Final[StepSize] = 128
-# How many bytes of input to process per iteration, since uvloop can read megabytes at once. The
-# rest is deferred. Applications add to `Streams.read_bytes` to account for any extra work.
+# The limit on input processed per iteration, needed because uvloop can read megabytes at once.
+# Excess input is deferred. Applications count extra work by adding to `Streams.read_bytes`.
 _READ_BYTES_PER_ITERATION: Final[StepSize] = 256 << 10
 # The extra cost added to `Streams.read_bytes` per frame, and per opened or cancelled request
 _FRAME_COST: Final = 64
@@ -90,7 +90,7 @@ class Http2Connection:
 
     Invariants:
     1. `_partial[_position:]` is empty or holds an incomplete preface or frame. If `_has_deferred`
-       is set, it starts with complete frames that were deferred to the next iteration.
+       is set, the slice instead starts with complete frames deferred to the next iteration.
     2. `_continued` is not empty while a header block is incomplete.
     """
 
@@ -123,8 +123,8 @@ class Http2Connection:
         self._waiting: deque[Http2Stream] = deque()
         self._reading_paused = False
         self._empty_frames = 0
-        # The pending PING acknowledgement. While any stream is open, it is held until the next
-        # write, because gRPC clients send a PING after most messages.
+        # The pending PING acknowledgement. gRPC clients send a PING after most messages, so while
+        # any stream is open, the acknowledgement waits to share a write with other output.
         self._pong = b""
         self._has_pong_timer = False
         # Whether the client has been told to use another connection
@@ -188,7 +188,8 @@ class Http2Connection:
             if self._has_preface:
                 position = self._read_frames(data, position)
             if self._has_deferred:
-                # Keep an offset to avoid copying, since draining can take thousands of iterations.
+                # Keep an offset, because slicing would copy the rest of `data` in every iteration,
+                # and processing it can take thousands of iterations.
                 self._partial, self._position = data, position
             elif position < len(data):
                 self._partial, self._position = data[position:], 0
@@ -252,8 +253,8 @@ class Http2Connection:
         if self._is_shutting_down:
             return
         self._is_shutting_down = True
-        # Requests already in flight arrive before the PING is acknowledged, so keep accepting
-        # requests until then.
+        # Send a provisional GOAWAY and a PING. Keep accepting requests until the PING is
+        # acknowledged, by which time all requests that were in flight have arrived.
         self._send_goaway(number(MAX_WINDOW), NO_ERROR, _SHUTDOWN_TEXT)
         self._streams.send(frame(PING, 0, CONNECTION, _LAST_PING))
         self._end_streams()
@@ -282,7 +283,7 @@ class Http2Connection:
 
     def _begin_iteration(self) -> None:
         self._streams.hold()
-        # Reset the counters, because responses sent between iterations also add to them.
+        # Start from zero, discarding any cost added by responses sent between iterations.
         self._started = self._empty_frames = self._streams.read_bytes = 0
 
     def _end_iteration(self) -> None:
@@ -291,7 +292,7 @@ class Http2Connection:
         if self._pong and (streams.has_output or not self._can_hold_pong()):
             self._send_pong()
         streams.write()
-        # From here on, work counts against the limits of the next iteration.
+        # Reset the counters, so that `_may_start` gives the answer for the next iteration.
         self._started = streams.read_bytes = 0
         can_read = self._has_deferred and not self._is_held_up()
         if can_read or (self._waiting and self._may_start()):
@@ -343,9 +344,9 @@ class Http2Connection:
     def _is_held_up(self) -> bool:
         """Return whether to stop reading, because the socket is backed up or requests are queued.
 
-        Large responses are paced, so they never back up the socket enough to block requests.
-        Reading also continues while responses are blocked by flow control, because only the
-        client's window updates can unblock them.
+        Large responses are paced, so they never back up the socket that far. Reading continues if
+        the queued requests are waiting for the client to read earlier responses, because those
+        responses may be blocked until the server reads the client's window updates.
         """
         account = self._account
         return account.socket_bytes > WINDOW_BYTES or (
@@ -370,7 +371,8 @@ class Http2Connection:
         self._streams.write()
         self._streams.cancel_all()
         if self._transport.can_write_eof():
-            # Only half-close, so that a client that is still sending does not miss the error.
+            # Only half-close. If the client is still sending, a full close would reset the
+            # connection, and the client could miss the error.
             self._transport.write_eof()
         else:
             self._transport.close()
@@ -543,7 +545,8 @@ class Http2Connection:
             return stream
         stream.on_refused()
         if stream.state == ENDING:
-            # Reset the stream, or a refusal blocked by flow control would hold uncharged memory.
+            # The refusal could not be sent in full. Reset the stream, because the queued data would
+            # otherwise hold memory beyond the budget.
             stream.reset_with(ENHANCE_YOUR_CALM)
         return None
 

@@ -101,7 +101,7 @@ class RequestStream(Http2Stream):
             self.crash(bug)
 
     def on_reset(self) -> bool:
-        """Notify the handler of the cancellation, if it has registered a callback."""
+        """Report the cancellation to the handler's disconnect callback, if there is one."""
         request, self._incoming = self._started, None
         if request is None or not (request.stream or request.on_disconnect):
             return request is not None
@@ -224,11 +224,11 @@ class RequestStream(Http2Stream):
         if self.abort():
             self.streams.open.pop(self.id, None)
             self.streams.send(frame(RST_STREAM, 0, self.id, number(INTERNAL_ERROR)))
-        # Defer the callback, because the caller may be iterating over its streams.
+        # Notify the handler later, because the caller may be iterating over a set of streams.
         assert self._shared.call_soon is not None, "HTTP/2 needs an event loop"
         self._shared.call_soon(self._on_dropped)
 
     def _on_dropped(self) -> None:
         self.on_reset()
-        # The handler has stopped working on the request.
+        # Mark the request as finished, because the handler has stopped working on it.
         self._end()

@@ -27,7 +27,7 @@ from pyetcd.http.streams import Streams
 # How much unread data a client may send on one stream, and on the whole connection
 STREAM_WINDOW: Final = 1 << 20
 CONNECTION_WINDOW: Final = 16 << 20
-# The limit on concurrent streams. A client can have thousands of watches, each on its own stream.
+# The limit on concurrent streams, set high because a client can open thousands of watch streams
 MAX_STREAMS: Final = 100_000
 _MAX_SETTINGS: Final = 32
 

@@ -17,7 +17,7 @@ MAX_BYTES: Final = 64 << 10
 _SURROGATE: Final = r"[\ud800-\udfff]"
 # Matches brackets, and also whole strings so that brackets inside them are skipped.
 _BRACKETS: Final = re.compile(r'[\[\]{}]|"(?:[^"\\]|\\.)*"', re.DOTALL)
-# JSON allows fewer whitespace characters than `str.strip` removes.
+# The whitespace that JSON allows, which is a subset of what `str.strip` removes by default
 _BLANKS: Final = " \t\r\n"
 # Go's name for each type of decoded value
 _KINDS: Final[dict[type, str]] = {

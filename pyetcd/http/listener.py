@@ -24,14 +24,14 @@ from pyetcd.http.tls_port import TlsPort
 from pyetcd.system.socket_options import detect_lost_peer, try_options
 from raft.transport import addresses
 
-# The accept queue length. A thousand watchers may reconnect at once after a restart.
+# The accept queue length, sized for a thousand watchers reconnecting at once after a restart
 BACKLOG = 4096
 # The TLS handshake timeout, which keeps idle clients from holding file descriptors
 HANDSHAKE_SECONDS = 10.0
 # How long a client has to acknowledge the TLS shutdown
 SHUTDOWN_SECONDS = 2.0
-# The limit on unsent data in the kernel's buffer. With megabytes buffered there, small responses
-# would queue behind a large one, and a slow client would appear stalled while it drained them.
+# The limit on unsent data in the kernel's socket buffer. Without it, small responses would queue
+# behind megabytes of a large one, and a slow client would appear stalled while reading that data.
 UNSENT_BYTES = 128 << 10
 
 log = logging.getLogger(__name__)

@@ -26,7 +26,8 @@ _NO_RECORD: Final = (
 def status(settings: Settings) -> None:
     """Check whether a pyetcd cluster can roll back to the previous release.
 
-    The exit code is 0 if it can, 2 if it has used a newer feature, and 3 if no member can tell.
+    Exits with 0 if a rollback is possible, 2 if the cluster has used a newer feature, and 3 if no
+    member can tell.
     """
     if settings.output not in ("simple", "json"):
         raise unsupported(settings.output)

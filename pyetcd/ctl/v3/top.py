@@ -67,7 +67,7 @@ COMMANDS: Final = (top,)
 
 
 def _merged(rows: Iterable[TopRow], name: Callable[[TopRow], object], order: str) -> list[TopRow]:
-    """Sum the rows from several members. A client's prefix is taken from its busiest row."""
+    """Sum the rows that have the same `name`. Each total keeps the prefix of its busiest row."""
     totals: dict[object, TopRow] = {}
     for row in sorted(rows, key=attrgetter("requests"), reverse=True):
         total = totals.setdefault(name(row), TopRow(row.user, row.host, row.prefix))

@@ -21,17 +21,18 @@ from pyetcd.v3.messages.rpc import (
 MAX_OPERATIONS: Final = 128
 # The size limit for a batch, safely below the default --max-request-bytes of 1.5 MiB
 MAX_BYTES: Final = 1024**2
-# The maximum number of keys in a batch. Nested transactions keep a batch within MAX_OPERATIONS.
+# The maximum number of keys in a batch. This can exceed MAX_OPERATIONS because a large batch is
+# split into nested transactions.
 _MAX_NESTED: Final = 4000
 # Keys per read request, kept low because each value can exceed 1 MB.
 _PAGE_KEYS: Final[StepSize] = 100
 
 
 def nested(operations: Sequence[RequestOp], max_operations: int) -> list[RequestOp] | None:
-    """Nest operations so that they fit in one transaction with a slot to spare.
+    """Nest operations so that they fit in one transaction and leave room for one more operation.
 
-    Return None if they cannot fit. A transaction with N operations can contain nested transactions
-    of up to `max_operations` - N operations each.
+    Returns None if there are too many: a transaction with N operations can contain nested
+    transactions of at most `max_operations` - N operations each.
     """
     if len(operations) < max_operations:
         return [*operations]
@@ -75,7 +76,7 @@ def count_deleted(response: TxnResponse) -> int:
 
 
 async def read_keys(cluster: ClusterClient, key: bytes, *, prefix: bool) -> RangeResponse:
-    """Return a key, or all keys with a prefix. Raises Failed if there is none."""
+    """Return a key, or all keys with a prefix. Raises Failed if no key matches."""
     answer = await cluster.call(RangeRequest(*selected(key, prefix=prefix)), RangeResponse)
     if not answer.kvs:
         hint = "" if prefix else "for a folder, add --prefix"

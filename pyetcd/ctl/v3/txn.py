@@ -42,8 +42,8 @@ _TARGETS: Final = {
 def txn(settings: Settings, interactive: bool) -> None:
     """Run a transaction read from stdin.
 
-    Enter the conditions, one per line, then the requests to run if they all hold, and then the
-    requests to run otherwise. End each section with an empty line.
+    Enter the conditions, one per line, then the requests to run if every condition holds, and then
+    the requests to run otherwise. End each section with an empty line.
 
     \b
         mod("key") > "0"

@@ -32,7 +32,7 @@ def undo_command(
 
 
 def lacks_undo(error: Refused | NotEtcd) -> bool:
-    """Return whether a request with `only` failed because the server does not support it."""
+    """Return whether a revert request failed because the server lacks support for `--only`."""
     if not isinstance(error, Refused):
         return True
     return error.status in (404, 405) or "a revision is missing" in str(error)

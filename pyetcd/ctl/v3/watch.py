@@ -154,8 +154,8 @@ async def _show_progress(cluster: ClusterClient, followed: list[rpc.WatchCreateR
 async def _reached(cluster: ClusterClient, request: rpc.WatchCreateRequest) -> int:
     """Wait until a watch has printed all current values, and return the current revision.
 
-    The watch's connection accepts no further requests, so this polls for newer values over a
-    separate connection.
+    A progress request cannot be sent on the watch's own connection, so this polls over a separate
+    connection until no key is newer than the revision that the watch has reached.
     """
     while True:
         begin = request.start_revision
@@ -171,7 +171,7 @@ async def _reached(cluster: ClusterClient, request: rpc.WatchCreateRequest) -> i
 async def _follow_line(
     cluster: ClusterClient, line: str, followed: list[rpc.WatchCreateRequest]
 ) -> None:
-    """Run the watch command in `line`, keeping it in `followed` while it runs. Print any errors."""
+    """Run the watch in `line` and print any errors. `followed` lists the watch while it runs."""
     request = None
     try:
         name, *words = split_words(line) or [""]
@@ -206,7 +206,7 @@ async def follow(
     """
     lines = await cluster.open(rpc.WatchRequest(request))
     while True:
-        # A refusal may have a temporary cause, such as a lost leader, so ignore it and reconnect.
+        # Reconnect after a refusal, because the cause may be temporary, such as a lost leader.
         with closing(lines), suppress(Refused):
             while answer := await receive(lines, rpc.WatchResponse):
                 if answer.canceled:

@@ -29,6 +29,6 @@ def unquoted(text: str) -> bytes:
 def _unescaped(escape: re.Match[bytes]) -> bytes:
     if len(escape[1]) < 2 and escape[1] not in b'abfnrtv\\"':
         raise ValueError(f"unknown escape sequence {escape[0]!r}")
-    # In Python, \xff denotes a character; in Go, a byte.
+    # In Go, \xff is a byte. Python decodes it to a character, so Latin-1 must convert it back.
     encoding = "utf-8" if escape[1][:1] in b"uU" else "latin-1"
     return escape[0].decode("unicode_escape").encode(encoding)

@@ -4,7 +4,7 @@
     mirror.py    copies all keys, then follows the changes
     changes.py   batches changes into transactions and encodes the progress, without I/O
 
-The progress is stored in a key on the destination. Each transaction updates that key along with the
-copied keys, provided that no other mirror has changed it. A mirror can therefore stop at any time
-and resume without losing or repeating a change.
+A mirror stores its progress in a key on the destination. Each transaction saves the progress along
+with the copied keys, and fails if another mirror has changed the progress key. A mirror can
+therefore stop at any time and resume without losing or repeating a change.
 """

@@ -52,8 +52,8 @@ def mirror(
     """Continuously replicate keys to another cluster until interrupted.
 
     <destination> is a comma-separated list of that cluster's client URLs. When restarted, the
-    command resumes where it stopped. The copies have no leases; instead, the mirror deletes them
-    when the original lease expires.
+    command resumes where it stopped. Copied keys have no leases; instead, the mirror deletes a copy
+    when the original key's lease expires.
     """
     if no_dest_prefix and dest_prefix:
         raise bad_arguments(

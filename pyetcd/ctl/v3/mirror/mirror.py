@@ -44,7 +44,7 @@ class _Compacted(Exception):
 
 
 class _Overtaken(Exception):
-    """The saved progress was changed by another process or by an earlier attempt of this one."""
+    """Another process, or an earlier attempt by this process, has changed the saved progress."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,9 +65,9 @@ class Keys:
         return key[len(self.prefix) :]
 
     async def read(self, name: bytes, revision: int = 0) -> tuple[dict[bytes, bytes], bytes | None]:
-        """Return a page of values starting at `name`, and the name at which the next page starts.
+        """Return (values, next_name) for the page of keys that starts at `name`.
 
-        That name is None on the last page. Raises _Compacted if `revision` has been compacted.
+        `next_name` is None on the last page. Raises _Compacted if `revision` has been compacted.
         """
         request = rpc.RangeRequest(*self.range_from(name), limit=_PAGE_KEYS, revision=revision)
         answer = await self.ask(request)
@@ -142,7 +142,7 @@ class Mirror:
                 pass  # Continue from the saved progress.
             except Unavailable as error:
                 if self._once and self._problem == "":
-                    raise  # The cluster has never responded, so its address may be wrong.
+                    raise  # A cluster is unreachable at startup, so its address may be wrong.
                 self._report(error)
             except Refused as error:
                 if not _is_temporary(error):
@@ -212,8 +212,9 @@ class Mirror:
     async def _check_clusters(self) -> None:
         """Raise Failed if the mirror would copy its own output.
 
-        Two distinct clusters can have the same ID if their members use the same URLs on different
-        machines, so this grants a lease on the destination and checks whether the source sees it.
+        Comparing cluster IDs is not enough, because two clusters on different machines have the
+        same ID if their members use the same URLs. Instead, this grants a lease on the destination
+        and checks whether the source sees that lease.
         """
         if not _overlap(self._source.prefix, self._destination.prefix):
             return
@@ -289,7 +290,7 @@ class Mirror:
         return rpc.RequestOp(request_put=rpc.PutRequest(key, value))
 
     async def _deleted_ranges(self, names: list[bytes], revision: int) -> list[rpc.RequestOp]:
-        """Merge `names` into a few range deletions that spare every key present at `revision`."""
+        """Return a few range deletions that cover `names` but no key that exists at `revision`."""
         if not names:
             return []
         first, last = names[0], names[-1]

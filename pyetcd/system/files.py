@@ -1,6 +1,7 @@
 """Creates private files, and makes files and directories durable. Failures raise OSError.
 
-`raft.storage.filesystem` has its own flush functions, because raft and the client ship separately.
+`raft.storage.filesystem` has similar flush functions. The two sets cannot be merged, because the
+client, which needs this module, is also shipped without raft.
 """
 
 import errno
@@ -23,8 +24,8 @@ def private_opener(name: str, flags: int) -> int:
 def create_private(path: Path) -> BinaryIO:
     """Replace `path` with an empty file that only this user can read, and open it for writing.
 
-    The file is created and opened in one call, because another user with write access to the
-    directory could replace it between two calls.
+    The file is created and opened in one call. Otherwise, another user with write access to the
+    directory could swap in a different file between the two steps.
     """
     path.unlink(missing_ok=True)
     return open(path, "xb", opener=private_opener)

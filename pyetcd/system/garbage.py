@@ -1,8 +1,8 @@
 """Keeps garbage collection pauses short in a member's process.
 
-Most objects live only as long as a request. The rest belong to the store, which has no reference
-cycles, so the oldest generation rarely needs collecting. A collection visits every young object and
-blocks all requests while it runs.
+A collection blocks all requests while it visits every young object, so the young generations must
+stay small. The oldest generation rarely needs collecting, because the objects that outlive a
+request belong to the store, which has no reference cycles.
 """
 
 import asyncio
@@ -11,13 +11,13 @@ from collections.abc import Callable
 from itertools import cycle
 from typing import Final
 
-# The arguments to `gc.set_threshold`. If the first threshold were lower, a few hundred concurrent
-# requests would trigger a collection for every batch. The second limits the number of objects that
-# a collection visits to about twice the first threshold.
+# The arguments to `gc.set_threshold`. If the first threshold were lower, every batch of a few
+# hundred concurrent requests would trigger a collection. The second threshold limits the number of
+# objects that a collection visits to about twice the first threshold.
 THRESHOLDS: Final = (20_000, 0, 100_000)
 CHECK_SECONDS: Final = 0.1
-# The number of log entries between forced collections. Collecting more often would promote
-# short-lived cycles, and any that survive two collections stay in memory for a long time.
+# The number of log entries between forced collections. With a lower value, more short-lived
+# reference cycles would survive two collections and reach the rarely collected oldest generation.
 ENTRIES_PER_COLLECTION: Final = 2_500
 
 

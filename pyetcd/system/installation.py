@@ -1,6 +1,6 @@
 """Refuses to run if an unrelated package was installed over this one.
 
-On PyPI, `pyetcd` and `raft` are third-party libraries that install into the same directories.
+The third-party PyPI libraries `pyetcd` and `raft` install into the same directories as our code.
 """
 
 import os

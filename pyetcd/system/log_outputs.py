@@ -73,7 +73,7 @@ class LogFile:
         try:
             self._begin_file_if_due(len(data))
         except OSError:
-            pass  # Keep using the old file; the next write tries again.
+            pass  # Keep the old file for now; the next write retries opening a new one.
         self._size += len(data)
         self._file.write(data)
         return len(text)

@@ -18,8 +18,8 @@ TRACE: Final = 5
 # etcd's level for normal but important events, between info and warning
 NOTICE: Final = 25
 
-# For each level: its letter in etcd 2's log, its name in etcd 3's, and every spelling that either
-# accepts, in uppercase.
+# For each level: its letter in etcd 2's log, its name in etcd 3's log, and every spelling that
+# either version accepts, in uppercase.
 _LEVELS: Final = {
     logging.CRITICAL: ("C", "fatal", "CRITICAL C DPANIC PANIC FATAL"),
     logging.ERROR: ("E", "error", "ERROR E 0"),
@@ -53,7 +53,7 @@ PACKAGES: Final = {
     "raft.storage.wal": "wal",
 }
 
-# Libraries whose warnings go to the same log. Their per-request info lines are suppressed.
+# Libraries whose warnings go to pyetcd's log. Their per-request info lines are suppressed.
 LIBRARIES: Final = ("aiohttp", "asyncio")
 
 
@@ -150,7 +150,7 @@ def setup(
     default = levels.get("*", logging.INFO)
     logging.addLevelName(NOTICE, "NOTICE")
     logging.addLevelName(TRACE, "TRACE")
-    # Set each logger's level explicitly, so that rafthttp does not inherit `raft=DEBUG`.
+    # Set each logger's level explicitly. Otherwise, `raft=DEBUG` would also apply to rafthttp.
     for name, package in PACKAGES.items():
         logging.getLogger(name).setLevel(levels.get(package, default))
     for name in LIBRARIES:

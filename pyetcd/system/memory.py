@@ -12,8 +12,8 @@ _NO_LIMIT: Final = 1 << 62
 # Parameter numbers for glibc's `mallopt`
 _M_TRIM_THRESHOLD: Final = -1
 _M_MMAP_THRESHOLD: Final = -3
-# The lowest memory limit at which we let glibc reuse large buffers. At or above this limit, a
-# member's headroom is at least twice the free memory that glibc may retain.
+# The lowest memory limit at which we let glibc reuse large buffers. Reuse is safe from this limit
+# up, because a member's headroom is then at least twice the free memory that glibc may retain.
 _ROOMY_LIMIT_BYTES: Final = 512 << 20
 
 
@@ -66,12 +66,12 @@ def anonymous_memory() -> int:
 def keep_large_buffers(limit: int | None = None) -> None:
     """Let glibc reuse the buffers of large messages, instead of faulting in new pages for each.
 
-    Reuse leaves tens of megabytes of free holes in the heap. If the memory `limit` is too low to
-    afford them, glibc instead returns each large buffer to the kernel as soon as it is freed.
+    Reuse leaves tens of megabytes of free holes in the heap. If the memory `limit` is too low for
+    that overhead, make glibc return each large buffer to the kernel as soon as it is freed.
     """
     has_room = limit is None or limit >= _ROOMY_LIMIT_BYTES
-    # The 2 MiB mmap threshold is just above the largest request. A higher value would leave a hole
-    # in the heap whenever a dictionary grows.
+    # The 2 MiB mmap threshold is just above the size of the largest request. With a higher one,
+    # large dictionaries would also live in the heap, and leave a hole there each time they grow.
     _call_glibc("mallopt", _M_MMAP_THRESHOLD, 2 << 20 if has_room else 512 << 10)
     _call_glibc("mallopt", _M_TRIM_THRESHOLD, 16 << 20 if has_room else 4 << 20)
 

@@ -22,8 +22,8 @@ _USUAL_DESCRIPTORS: Final = 512 if sys.platform == "win32" else 1024
 # The highest soft limit that macOS accepts, even though the hard limit is usually "unlimited".
 _MACOS_DESCRIPTORS: Final = 10_240
 _UNLIMITED: Final = 2**64 - 1
-# The interval within which a repeated signal is ignored. The `timeout` command sends its signal
-# twice: once to the process and once to the process group.
+# The interval within which a repeated signal is ignored. This is needed because the `timeout`
+# command sends its signal twice: once to the process and once to the process group.
 _REPEAT_SECONDS: Final = 1.0
 
 
@@ -36,7 +36,7 @@ def open_standard_streams() -> None:
         try:
             os.fstat(descriptor)
         except OSError:
-            # The kernel assigns the lowest free descriptor, which is this one.
+            # The kernel assigns the lowest free descriptor, which is `descriptor`.
             opened = os.open(os.devnull, os.O_RDWR)
             assert opened == descriptor, f"standard stream {descriptor} has number {opened}"
             os.set_inheritable(descriptor, True)
@@ -59,13 +59,13 @@ def name_process() -> None:
         first = name if directory in os.get_exec_path() else sys.argv[0]
         _replace_arguments([first, *sys.argv[1:]])
     except (OSError, ValueError, IndexError):
-        pass  # These files exist only on Linux, and sandboxes may protect or truncate them.
+        pass  # /proc/self exists only on Linux, and sandboxes may protect or truncate its files.
 
 
 def _replace_arguments(words: list[str]) -> None:
     """Replace what /proc/PID/cmdline and `ps` show, as PostgreSQL and nginx do."""
     with open("/proc/self/stat", "rb") as file:
-        # The second field is a name in parentheses, which may contain spaces.
+        # Split after the second field, a name in parentheses that may itself contain spaces.
         fields = file.read().rpartition(b")")[2].split()
     start, end = int(fields[45]), int(fields[46])  # address range of argv, or 0 if hidden
     line = b"\0".join(map(os.fsencode, words))
@@ -90,7 +90,8 @@ def end_on_signals() -> None:
 def interrupted_by_signals() -> Iterator[None]:
     """Make SIGTERM and SIGHUP act like Ctrl-C inside the block, so that cleanup code runs.
 
-    The signal terminates the process once the block exits. This only works in the main thread.
+    If either signal arrives, it is raised again once the block exits, which terminates the process.
+    Outside the main thread, this context manager does nothing.
     """
     received: dict[int, float] = {}
 
@@ -152,7 +153,7 @@ def _soft_limit(name: str, default: int) -> int:
 def raise_descriptor_limit() -> None:
     """Raise the open file limit to the maximum, because each connection needs a descriptor.
 
-    The usual limit of 1024 exists only to protect programs that call `select`.
+    This is safe, because the usual limit of 1024 only protects programs that call `select`.
     """
     if sys.platform == "win32":
         return

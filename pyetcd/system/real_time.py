@@ -10,8 +10,8 @@ from importlib.util import module_from_spec
 from time import struct_time
 from typing import Final
 
-# Load a private instance of `time`. The shared module may already be patched, and freezegun also
-# replaces any references to its functions that other modules hold.
+# Load a private instance of `time`, because the shared module may already be patched. Saving
+# references to its functions would not help, because freezegun replaces those too.
 _time: Final = module_from_spec(ModuleSpec("time", BuiltinImporter()))
 BuiltinImporter.exec_module(_time)
 

@@ -27,7 +27,7 @@ def detect_lost_peer(connection: socket.socket, idle_seconds: int = 30) -> None:
 
     If `connection` is a listening socket, the sockets that it accepts inherit these options.
     """
-    # TCP_USER_TIMEOUT is left out, because Linux also applies it to a live peer that reads nothing.
+    # Don't set TCP_USER_TIMEOUT: Linux would then also disconnect a live peer that stops reading.
     options = {
         "SO_KEEPALIVE": 1,
         "TCP_KEEPIDLE": idle_seconds,

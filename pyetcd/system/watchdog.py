@@ -1,7 +1,7 @@
 """Sends keep-alives to the systemd watchdog, so that systemd can restart a hung process.
 
-The unit enables this with `WatchdogSec=`. A member sends a keep-alive only if its event loop is
-running and its WAL writer thread has responded since the previous one.
+`WatchdogSec=` in the unit file enables the watchdog. A member sends a keep-alive only if its event
+loop is running and its WAL writer thread has responded since the previous keep-alive.
 """
 
 import asyncio

@@ -27,7 +27,7 @@ class Authority:
     def issue(self, name: str, *hosts: str) -> tuple[str, str]:
         """Issue a certificate for this machine and `hosts`. Return the certificate and key paths.
 
-        Any earlier certificate with the same name is overwritten.
+        Any earlier certificate that was issued for `name` is overwritten.
         """
         leaf = self._ca.issue_cert(
             "127.0.0.1", "::1", *hosts, common_name=name, key_type=self._key_type

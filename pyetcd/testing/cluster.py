@@ -83,7 +83,7 @@ class Cluster(Startable):
         for member in self.members:
             if not member.is_running:
                 member.start()
-        # Catch up twice: first each member publishes its URLs, then it sees everyone else's.
+        # The first round waits for each member to publish its URLs, the second for all to see them.
         self._catch_up()
         self._catch_up()
         self._first_memberships = self._first_memberships or self._memberships()
@@ -169,7 +169,8 @@ class Cluster(Startable):
     def inject_faults(self, seed: int) -> None:
         """Randomly delay or drop responses and change the leader, using the given seed.
 
-        `endpoints` returns different URLs until `end_faults` is called, so connect after this call.
+        Call this method before connecting: responses are only affected on separate URLs, which
+        `endpoints` returns until `end_faults` is called.
         """
         for number, member in enumerate(self.members):
             member.inject_faults(seed + number)
@@ -234,4 +235,4 @@ class Cluster(Startable):
                 try:
                     leader.transfer_leadership(random.choice(successors))
                 except RuntimeError:
-                    pass  # The test stopped one of the two members.
+                    pass  # The test stopped the leader or its successor.

@@ -65,7 +65,7 @@ def _run(command: Sequence[str], environment: dict[str, str]) -> int:
     def forward(signum: int, _frame: FrameType | None) -> None:
         if process is None:
             early_signals.append(signum)
-        # In the foreground, the command already gets signals such as Ctrl-C from the terminal.
+        # Don't forward terminal signals such as Ctrl-C: a foreground command already gets them.
         elif signum == signal.SIGTERM or not _is_in_foreground():
             process.send_signal(signum)
 

@@ -39,7 +39,7 @@ class Executable(OtherProcess):
         if url.startswith("http:"):
             self.next_write = NextWrite()
             self._own_url = f"http://{self._ports[2].address}"
-            # Move etcd to a private port behind the relay. This overrides the earlier flag.
+            # Move etcd to a private port behind the relay, overriding the URL from `client_flags`.
             flags.append(f"--listen-client-urls={self._own_url}")
         self._directory = Path(mkdtemp(prefix="etcd-"))
         self._log_path = self._directory / "log"
@@ -141,6 +141,6 @@ class Executable(OtherProcess):
             raise RuntimeError(f"{self.name} keeps the leadership: {error}") from None
 
     def reset(self) -> None:
-        """Start a fresh server, because etcd cannot reset its revision."""
+        """Replace the server with a fresh one, because a real etcd cannot reset its revision."""
         self.erase()
         self.start()

@@ -141,8 +141,8 @@ def _keys_of_v2(url: str) -> list[str]:
 
 def client_of(url: str, password: str) -> "Client":
     """Return a client, which logs in as root if a password is given."""
-    # Imported lazily, because the import takes half as long as starting a server, and many tests
-    # bring their own client.
+    # Imported lazily, because many tests never need this client, and importing it takes half as
+    # long as starting a server.
     from pyetcd.client import Client
 
     tls = certificates().context() if url.startswith("https") else None
@@ -164,9 +164,10 @@ def member_and_leader(url: str, password: str = "") -> tuple[int, int]:
 
 
 def has_published(url: str, password: str = "") -> bool:
-    """Return whether all members have published their client URLs; some requests fail until then.
+    """Return whether all members have published their client URLs.
 
-    The read is linearizable, so the member first applies all earlier writes.
+    Some requests fail until they have. The member list is read linearizably, so the member at `url`
+    first applies all earlier writes.
     """
     try:
         token = _log_in(url, password)

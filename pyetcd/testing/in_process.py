@@ -62,7 +62,7 @@ class InProcess:
         self._network = network or Network()
         self.holders = holders or LeaseHolders()
         self._watch_streams = WatchStreams()
-        # The parsed flags, kept across restarts in case a test changes the working directory.
+        # The flags, parsed once so that relative paths survive a change of working directory.
         self._config: Config | None = None
         self._files = MemoryFiles()
         self.next_write = NextWrite()
@@ -71,7 +71,7 @@ class InProcess:
         # The error that crashed the member. It is kept across resets, so that `close` can raise it.
         self._failure: BaseException | None = None
         self._has_failed = False
-        # The initial membership of a standalone server. For cluster members, `Cluster` tracks this.
+        # The initial membership of a standalone server. None in a `Cluster`, which tracks its own.
         self._first_membership: object = None
 
     # ------------------------------------------------------------------------------- start, stop
@@ -185,8 +185,8 @@ class InProcess:
 
     def reset(self) -> None:
         self.holders.clear()
-        # Start afresh if the membership has changed, because an added member that is not running
-        # would block all later writes.
+        # Start afresh if the membership has changed: an added member that is not running would
+        # leave the cluster without a quorum, and so block all later writes.
         has_other_members = self._first_membership not in (None, self.membership())
         if self._has_failed or has_other_members or self._running.predates_gevent:
             self.erase()
@@ -238,14 +238,14 @@ class InProcess:
     async def _advance(self, nanoseconds: int, keep_alive: bool) -> None:
         server, clock = self._member.server, self._clock
         config = server.config
-        # A leader limits how far cluster time advances between two entries, so we move the clock in
-        # steps of at most that size.
+        # A leader limits how far cluster time advances between two entries, so move the clock in
+        # steps within that limit, and propose an entry after each step.
         longest_step = config.election_ticks * config.heartbeat_milliseconds * 1_000_000
         steps, rest = divmod(nanoseconds, longest_step)
         sync = encode(0, Sync(SYNC_LIMIT))
         renew = self._renew_connected if keep_alive else lambda: math.inf
-        # The time until the next renewal. One renewal per step is enough, because every TTL is
-        # longer than a step.
+        # Nanoseconds until the leases must be renewed again. Checking this once per step is enough,
+        # because every TTL is longer than a step.
         due_in = renew()
         for number in range(1, steps + 1):
             clock.ahead += longest_step
@@ -255,7 +255,7 @@ class InProcess:
             server.node.propose(sync)
             if number % _BATCH == 0:
                 await self._propose(Sync(SYNC_LIMIT))
-                due_in = 0  # Clients may have granted shorter leases in the meantime.
+                due_in = 0  # Renew next step: clients may have created shorter leases meanwhile.
         clock.ahead += rest
         renew()
         await self._propose(Sync(SYNC_LIMIT))

@@ -24,8 +24,8 @@ Resource: TypeAlias = str | threading.Thread
 class LeakCheck:
     """Detects leaks by comparing the watches and threads before and after each test.
 
-    A program that runs across several tests can start watches and threads during any of them. These
-    only count as leaks if they remain after the program has stopped.
+    A program under test may keep running across several tests, and start watches and threads during
+    any test. Such resources only count as leaks if they remain after the program has stopped.
     """
 
     def __init__(self, server: Server) -> None:
@@ -42,7 +42,7 @@ class LeakCheck:
         self._before = self._find(self._server.watched)
 
     def end_test(self, test: str, *, has_program: bool) -> list[str]:
-        """Return warnings about the test's leaks, or postpone them if a program is running."""
+        """Return warnings about the test's leaks, or postpone them if `has_program` is true."""
 
         def new() -> list[Resource]:
             return [it for it in self._find(self._server.watched) if it not in self._before]

@@ -29,7 +29,7 @@ class LeaseHolders:
             self._connections.pop((member, str(port)), None)
 
     def connected(self) -> tuple[int, ...]:
-        """Return the IDs of the leases whose link is connected. Some may have been revoked."""
+        """Return the IDs of leases whose link is connected, possibly including revoked leases."""
         return tuple(lease for lease, link in self._holders.copy().items() if link.is_connected)
 
     def clear(self) -> None:

@@ -60,7 +60,7 @@ class ClientLink:
         self._change("crashed")
 
     def cut(self) -> None:
-        """Hold up all traffic, as a network partition does. Requests time out rather than fail."""
+        """Hold up all traffic, as a network partition does. Requests hang until they time out."""
         self._change("cut")
 
     def heal(self) -> None:
@@ -112,8 +112,8 @@ class Route(Relay):
         if self.link._state == "crashed":
             await self._close()
         elif self.link.is_connected and not self._target.is_running:
-            # Stop listening while the server is down, because clients retry a write on another
-            # member only if the connection was refused.
+            # Refuse connections while the server is down, rather than accept and close them.
+            # Clients retry a write on another member only if the connection was refused.
             await close_ports(self._listeners)
         elif not self._listeners:
             await self._listen(urlsplit(self.url).hostname or "", self._port.number)

@@ -9,7 +9,7 @@ from pyetcd.system import real_time as time
 from raft import Envelope, Transport
 from raft.transport.addresses import address_text
 
-# A private generator, so that servers don't affect tests that seed `random`.
+# A private generator, so that picking ports does not disturb tests that seed the `random` module.
 _random: Final = SystemRandom()
 # How many random ports to try. If this many fail, the cause is something other than a collision.
 _ATTEMPTS: Final = 100
@@ -28,8 +28,8 @@ def loopback() -> str:
 class Port:
     """A free local port that no other `Port` can take, even while no server is bound to it.
 
-    The port is reserved by binding a UDP socket, which also works across processes. It is chosen
-    from below the ephemeral range that the OS uses for outgoing connections and for port 0.
+    Binding a UDP socket to the port reserves it, even across processes. The number is below the
+    ephemeral range, so the OS never assigns it to an outgoing connection or a bind to port 0.
     """
 
     def __init__(self) -> None:

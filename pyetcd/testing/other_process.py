@@ -11,7 +11,7 @@ from pyetcd.testing.lease_holders import LeaseHolders
 from pyetcd.testing.next_write import NextWrite
 from pyetcd.testing.thread import sleep
 
-# Extra time for `advance` to sleep, because etcd can delete an expired lease half a second late
+# Extra time for `advance` to sleep, because etcd may take half a second to delete an expired lease
 _EXPIRY_SECONDS: Final = 1.0
 
 
@@ -22,7 +22,7 @@ def _print_to_stderr(line: str) -> None:
 class OtherProcess:
     """The base class of `Executable` and `Remote`."""
 
-    # Tells the user why a test is waiting. Replaceable, because pytest captures stderr.
+    # Tells the user why a test is waiting. The pytest plugin replaces it to bypass output capture.
     announce: Callable[[str], None] = staticmethod(_print_to_stderr)
     # The write fault injector, or None if the clients' requests cannot be intercepted
     next_write: NextWrite | None = None
@@ -30,7 +30,7 @@ class OtherProcess:
     def __init__(self, url: str) -> None:
         self.url = url
         self.member_id = 0
-        # Always empty, because clients renew their own leases while `advance` sleeps.
+        # Holds no leases. None need tracking, because clients renew them while `advance` sleeps.
         self.holders = LeaseHolders()
         # The root password, or "" if authentication is disabled
         self._password = ""

@@ -29,7 +29,7 @@ class Relay:
         """Start relaying from `url` to `server_url`. If `url` is empty, the OS picks a port."""
         self._server = urlsplit(server_url)
         own = urlsplit(url)
-        # The listening servers; empty while the relay refuses connections
+        # The relay's listeners; empty while it refuses connections
         self._listeners: list[asyncio.Server] = []
         self._thread = LoopThread("etcd relay")
         try:

@@ -60,7 +60,7 @@ class Resetting:
             # Make the watch look compacted, so that its client is told of the cancellation.
             watcher.next_revision = -sys.maxsize
             watcher.on_outdated()
-        # Clear the index first, because the store refuses to restore a lower one.
+        # Zero the index first, because the store refuses to restore a state with a lower index.
         self._v2.store.index = 0
         for state, chunks in self._empty:
             finish(state.restore_in_steps(iter(chunks)))()
@@ -85,7 +85,7 @@ class Resetting:
         pass
 
     def capture(self) -> Iterator[bytes]:
-        # Capture no state, so that ordinary members can still read the snapshots.
+        # Add nothing to snapshots, so that servers without `Reset` support can still read them.
         return iter(())
 
     def restore_in_steps(self, chunks: Iterator[bytes]) -> Steps[Callable[[], None]]:

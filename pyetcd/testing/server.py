@@ -174,7 +174,7 @@ class Server(Startable):
     def advance(self, seconds: float, *, keep_alive: bool = False) -> None:
         """Advance the clock for leases and TTLs. Expired keys are deleted before this returns.
 
-        Clients get no chance to renew their leases in that time. If `keep_alive` is true, the
+        Clients cannot renew their leases during the skipped time. If `keep_alive` is true, the
         server itself renews every lease last granted or renewed through a connected `link`.
         """
         self._check_answers()
@@ -183,7 +183,8 @@ class Server(Startable):
     def inject_faults(self, seed: int) -> None:
         """Randomly delay or drop responses, reproducibly for a given seed.
 
-        `url` returns a different URL until `end_faults` is called, so connect after this call.
+        Call this method before connecting: responses are only affected on a separate URL, which
+        `url` returns until `end_faults` is called.
         """
         self.end_faults()
         self._faults = Faults(self._backend.url, seed)

@@ -84,7 +84,7 @@ class LoopThread:
         wait = self._submit(coroutine)
         if self.predates_gevent:
             self._loop.call_soon_threadsafe(self._yield_to_greenlets)
-        # Resume last, so that the coroutine runs before anything that arrived during the pause.
+        # Resume only now, so that the coroutine runs before any I/O that arrived during the pause.
         self.resume()
         try:
             wait()
@@ -141,7 +141,7 @@ class LoopThread:
                 self._loop.run_forever()
             if self._had_gevent:
                 gevent = sys.modules["gevent"]
-                # Let helper threads, which are greenlets, exit before their hub is destroyed.
+                # Helper threads are greenlets here. Let them exit before destroying gevent's hub.
                 gevent.sleep(_YIELD_SECONDS)
                 gevent.get_hub().destroy()
         finally:

@@ -1,4 +1,7 @@
-"""Records the keys watched on each stream. Streams stay open when a reset cancels their watches."""
+"""Records the keys watched on each stream, so that leaked watches can be found after a reset.
+
+A reset removes all watches from the store, but leaves their streams open.
+"""
 
 from typing import Any
 

@@ -1,6 +1,6 @@
 """Injects faults into individual v3 writes when the server is an external process.
 
-To find the writes, it parses client requests, both JSON over HTTP/1.1 and gRPC over HTTP/2.
+To find the writes, the relay parses client requests, both JSON over HTTP/1.1 and gRPC over HTTP/2.
 """
 
 import json
@@ -62,7 +62,7 @@ class _Http1:
 
     async def forward(self) -> None:
         while True:
-            # Forward the headers first, because the client may be waiting for 100 Continue.
+            # Forward the headers now: the client may await 100 Continue before it sends the body.
             await write(self._link.server, self._head)
             line, *lines = self._head.removesuffix(_HEAD_END).split(b"\r\n")
             headers = Headers(tuple(map(read_header, lines)))
@@ -142,11 +142,11 @@ class _Http2:
     async def _refuse(self, stream: bytes, size: int) -> None:
         """Refuse a write by resetting its stream before the server has the whole request.
 
-        gRPC clients report the ENHANCE_YOUR_CALM error code as RESOURCE_EXHAUSTED.
+        The reset's error code is ENHANCE_YOUR_CALM, which gRPC clients treat as RESOURCE_EXHAUSTED.
         """
         reset = partial(frames.frame, frames.RST_STREAM, 0, stream)
         await write(self._link.server, reset(frames.number(frames.ENHANCE_YOUR_CALM)))
-        # The server never sees the last frame, so return its flow-control credit ourselves.
+        # The server never sees the last DATA frame, so refund that frame's flow-control credit.
         update = frames.frame(frames.WINDOW_UPDATE, 0, frames.CONNECTION, frames.number(size))
         await write(self._link.client, update + reset(frames.number(frames.ENHANCE_YOUR_CALM)))
 

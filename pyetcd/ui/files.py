@@ -9,7 +9,7 @@ from typing import Final
 
 from pyetcd.http import Request, not_found, redirect
 
-# The pattern cannot match "..", so requests cannot escape the directory.
+# Valid file names. The pattern cannot match "..", so requests cannot escape the `static` directory.
 _FILE_NAME: Final = r"(?:[a-z0-9_-]+/)*[a-z0-9_-]+\.([a-z0-9]+)"
 _MEDIA_TYPES: Final = {
     "css": b"text/css; charset=utf-8",
@@ -17,7 +17,8 @@ _MEDIA_TYPES: Final = {
     "js": b"text/javascript; charset=utf-8",
     "svg": b"image/svg+xml",
 }
-# `no-cache` makes the browser revalidate each time, so files of different versions never mix.
+# Common response headers. `no-cache` makes the browser revalidate each file, so that it never mixes
+# files from different pyetcd versions.
 _HEAD: Final = (
     b"Content-Type: %b\r\n"
     b"Cache-Control: no-cache\r\n"
@@ -26,7 +27,7 @@ _HEAD: Final = (
     b"Referrer-Policy: no-referrer\r\n"
     b"X-Content-Type-Options: nosniff\r\n"
 )
-# The Content Security Policy. Requiring trusted types makes any assignment to `innerHTML` fail.
+# The Content Security Policy. It requires trusted types, which blocks injection via `innerHTML`.
 _POLICY: Final = (
     b"Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self';"
     b" img-src 'self' data:; connect-src %b; base-uri 'none'; form-action 'none';"
@@ -42,7 +43,7 @@ class Files:
     member_urls: Callable[[], Iterable[str]]
     _: KW_ONLY
     can_edit: bool = True
-    # Whether the server is `scripts/local_cluster.py`, which can stop and start members
+    # Whether the server is `scripts/local_cluster.py`, whose UI can stop and start members
     has_buttons: bool = False
 
     def add_slash(self, request: Request) -> None:

@@ -1,8 +1,8 @@
 """Streams a member's state to the web UI ten times per second.
 
 `GET /ui/live` responds with server-sent events. Each event is a JSON object with the member's state
-and the messages that it has received since the previous event. Nothing is counted while no page is
-open.
+and counts of the Raft messages that the member has received since the previous event. Messages are
+counted only while a page is open.
 """
 
 import json

@@ -1,6 +1,7 @@
 """The v2 API's commands, which change keys, users and roles.
 
-They are registered in `state.py`. A TTL starts at the cluster time in the command's log entry.
+The commands are registered in `state.py`. A TTL counts from the cluster time that is recorded in
+the command's log entry.
 """
 
 from typing import Final, NamedTuple, TypeAlias

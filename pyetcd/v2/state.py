@@ -55,8 +55,8 @@ class V2State:
     def outcome(self, result: object) -> tuple[int, str]:
         """Return the number and string that represent `result` in the consistency digest.
 
-        They are derived from the store's index and from either the replaced value or the error
-        code. Increment DIGEST_VERSION if you change how they are computed.
+        The pair is derived from the store's index and from either the replaced value or the error
+        code. Increment DIGEST_VERSION if you change this computation.
         """
         index = self.store.index
         if type(result) is Event:
@@ -100,7 +100,7 @@ class V2State:
 
         def install() -> None:
             self.auth.install(auth)
-            # Install the store last, because installing it sends watchers the events they missed.
+            # Install the store last: that notifies watchers, which must see fully restored state.
             self.store.install(store)
 
         return install

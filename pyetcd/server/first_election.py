@@ -14,8 +14,8 @@ CHECKS_APART: Final = 10
 class FirstElection:
     """Starts a campaign when this member can reach a quorum and knows of no leader.
 
-    If a leader does exist, the members that hear from it reject the pre-vote, and the campaign has
-    no effect.
+    This is harmless if a leader does exist, because the members that hear from that leader reject
+    the pre-vote.
     """
 
     def __init__(self, member_id: int, node: RaftNode, peers: Peers) -> None:

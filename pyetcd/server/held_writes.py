@@ -39,11 +39,11 @@ class HeldWrites:
         budget.listeners.append(self._start_oldest)
 
     def add(self, proposal: Proposal, client: Client) -> None:
-        """Start a write that needs space. If the budget does not allow it yet, queue it."""
+        """Start a write that needs space, or queue it until the budget allows it to start."""
         # Keep only the size: storing the encoding would double a waiting write's memory use.
         size = len(encode(0, proposal.command))
-        # Don't charge for a v3 command: it is the decoded request, which the transport has already
-        # charged to the client.
+        # Charge only for v2 commands, which are tuples. A v3 command is the decoded request itself,
+        # which the transport has already charged to the client.
         charge = size if isinstance(proposal.command, tuple) else 0
         if self._budget.can_start(size):
             self._begin(proposal)
@@ -56,7 +56,7 @@ class HeldWrites:
         """Reject overdue writes, and let small writes overtake a large one that is waiting."""
         if not self._queue:
             return
-        # Update the budget here, because nothing else does when time passes or a reader finishes.
+        # Update the budget here, as no update is triggered when time passes or a reader finishes.
         self._budget.update()
         for held in self._take_all():
             if held.client.has_left:
@@ -90,8 +90,8 @@ class HeldWrites:
         if held.client.has_left:
             cause = TOO_MANY_REQUESTS
         elif budget.room <= 0 or budget.has_alarm:
-            # Earlier writes have filled the quota. Don't compare `held.size` with the free space,
-            # because that size includes data that is never stored, such as comparisons.
+            # Earlier writes have filled the quota. The condition above ignores `held.size`, because
+            # that size includes data that is never stored, such as a transaction's comparisons.
             cause = budget.refusal(held.size, held.client)
         self._end(held, cause)
 

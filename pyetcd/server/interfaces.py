@@ -55,7 +55,7 @@ class RaftNode(Protocol):
 class RaftObserver(Protocol):
     """Observes Raft's activity on this member.
 
-    Its methods run as separate event-loop callbacks, so that a bug in them cannot stop the member.
+    Each call runs as a separate event-loop callback, so an observer's bug cannot stop the member.
     """
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:

@@ -1,8 +1,8 @@
 """Transfers leadership to the healthy member with the highest `--leader-priority`.
 
-Any voter can win an election; the winner then hands over with an ordinary leadership transfer. Each
-member announces its priority in the peer handshake, where earlier releases ignore it, so priorities
-never appear in the log.
+Any voter can win an election; the winner then hands over with an ordinary leadership transfer.
+Priorities are announced in the peer handshake and never appear in the log. Earlier releases ignore
+the announcement.
 """
 
 import asyncio
@@ -18,9 +18,10 @@ log = logging.getLogger(__name__)
 
 # A member must be healthy for this many election timeouts before it is made the leader.
 WAIT_ELECTION_TIMEOUTS: Final = 5
-# How long a member must lead to count as stable. Each time a member fails to take over or loses
-# leadership sooner, its waiting period doubles, up to this same limit. Otherwise, each crash in a
-# crash loop would interrupt writes twice.
+# How long a member must lead to count as stable. If it fails to take over, or loses leadership
+# before then, the time it must stay healthy to be chosen again doubles, up to STABLE_SECONDS.
+# Otherwise, a member in a crash loop would keep regaining leadership and interrupting writes, once
+# with each crash and once with each handover.
 STABLE_SECONDS: Final = 600.0
 # How long priorities are suspended after an operator overrides them with `move-leader`.
 SUSPENSION_SECONDS: Final = 600.0
@@ -70,8 +71,8 @@ class LeaderPriority:
         # The followers that were healthy at the last check, and the commit index at that time.
         self._healthy: dict[int, _Streak] = {}
         self._commit_index = 0
-        # The previous leader, if it handed over to this member despite having an equal or higher
-        # priority; otherwise 0
+        # The previous leader, if it handed over even though its priority is at least as high as
+        # this member's; otherwise 0
         self._predecessor = 0
         self._suspension = _Streak(None, 0.0)
         self._is_moving = False
@@ -150,7 +151,8 @@ class LeaderPriority:
     def _is_suspended(self, now: float) -> bool:
         """Return whether this member leads because of a recent `move-leader`.
 
-        The previous leader must still be connected, which rules out a handover during shutdown.
+        A leader also hands over when it shuts down. To rule that out, the previous leader must have
+        stayed connected since the handover.
         """
         connected_at, began = self._suspension
         return (

@@ -26,7 +26,7 @@ log = logging.getLogger(__name__)
 MAX_ID: Final = 2**64 - 1
 # The largest ID that JavaScript, and jq before 1.7, can read from JSON without losing precision
 MAX_EXACT_ID: Final = 2**53 - 1
-# The maximum number of removed members. Their IDs are kept forever; this many take about 30 MB.
+# The limit on removed members, whose IDs are kept forever. This many IDs take about 30 MB.
 MAX_REMOVED: Final = 100_000
 
 
@@ -94,7 +94,7 @@ class TooManyRemoved(MembershipError):
 
 
 class LastMember(MembershipError):
-    """The change would leave no voting member. In etcd 2, such a request times out."""
+    """The change would leave no voting member. etcd 2 lets such a request time out instead."""
 
     message = (
         "etcdserver: the last member of a cluster can't be removed: to end the cluster, stop the "
@@ -196,7 +196,8 @@ class Membership:
     # The highest command version that may be proposed. It decreases when a member is downgraded,
     # but never below a version that has already been used.
     command_version: int = 1
-    # The first use of the highest command version, or None until one exceeds `UNRECORDED_VERSION`.
+    # The first log entry that used the highest command version so far. None until a version above
+    # `UNRECORDED_VERSION` is used.
     used_feature: UsedFeature | None = None
     # The names of members removed since startup. For display only, so not saved in snapshots.
     former_names: dict[int, str] = field(default_factory=dict, compare=False)
@@ -248,7 +249,7 @@ class Membership:
         log.log(NOTICE, "added %s %x %s to cluster %x", kind, member.id, _go(member), self.id)
 
     def add_learner(self, member_id: int, peer_urls: Urls, max_learners: int) -> Member:
-        """Add a learner and return it. Raises MembershipError on a conflict or at the limit."""
+        """Add and return a learner. Raises MembershipError on a conflict or too many learners."""
         learner = Member(member_id, "", peer_urls, is_learner=True)
         self._check_is_new(member_id, peer_urls)
         if sum(member.is_learner for member in self.members.values()) >= max_learners:
@@ -335,7 +336,7 @@ class Membership:
     def check_command_version(self, version: int, *, besides: int = 0) -> None:
         """Raise ValueError unless all members understand commands of this version.
 
-        `besides` is a member to ignore because the command removes it.
+        If the command removes a member, pass its ID as `besides` to exempt it from the check.
         """
         others = [it.command_version for it in self.members.values() if it.id != besides]
         if version > self.command_version and not (besides and version <= min(others, default=0)):
@@ -414,8 +415,9 @@ def member_id(peer_urls: Iterable[str], token: str, *, added_at_seconds: int | N
     """Compute a member's ID.
 
     For a member added to a running cluster, the hash includes the Unix time, so a machine that is
-    removed and added again becomes a new member. Only the proposer computes that ID, so it can be
-    truncated to `MAX_EXACT_ID`. Initial IDs keep all 64 bits, as all releases must agree on them.
+    removed and added again becomes a new member. That ID is truncated to `MAX_EXACT_ID`, which is
+    safe because only the proposer computes it. Initial IDs keep all 64 bits, because each member
+    computes them independently, possibly with a different release.
     """
     text = "".join(sorted(peer_urls)) + token
     if added_at_seconds is not None:

@@ -8,8 +8,8 @@ The top quarter of the limit is headroom. The process, its data and its history 
 The quota counts each key at slightly more than its size, which is accurate for large values. Small
 keys or a fragmented heap can need up to 50% more. Rather than always assume the worst case, the
 guard measures the process whenever the data has grown. If the process has reached the ceiling, the
-budgets are capped at what the member currently holds. Only writes trigger this check, and it
-excludes connection memory, so readers cannot lower the quota.
+budgets are capped at what the member currently holds. Readers cannot cause such a cap, because only
+writes trigger the measurement and it excludes connection memory.
 """
 
 import logging
@@ -25,10 +25,11 @@ from pyetcd.system.memory import anonymous_memory, release_free_memory
 log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 2.0
-# The minimum headroom, because even small containers get large requests. Capped at half the limit.
+# The minimum headroom, needed because even small containers get large requests. The headroom never
+# exceeds half the memory limit, however.
 MIN_HEADROOM_BYTES: Final = 64 << 20
-# The memory set aside for the process itself. This is slightly less than an empty member needs, so
-# that the plan never rejects data that would fit.
+# The memory set aside for the process itself. It is deliberately a little less than an empty member
+# needs, because an overestimate would make the member reject data that fits.
 PROCESS_BYTES: Final = 24 << 20
 # The process is measured whenever data and history have grown by this much.
 MEASURED_BYTES: Final = 1 << 20
@@ -72,9 +73,9 @@ class MemoryGuard:
         self._read_limit = read_limit
         self._measure = measure
         self._plan = plan_for(UNLIMITED)
-        # The bytes available to data and history. Lower than planned if they outgrow the estimate.
+        # The bytes available to data and history; lowered if they use more memory than estimated
         self._capacity = UNLIMITED
-        # The memory usage at which the capacity will next be lowered
+        # The process memory usage at or above which the capacity is lowered
         self._mark = UNLIMITED
         # The smallest combined size of data and history since the process was last measured
         self._measured_at = 0
@@ -130,7 +131,7 @@ class MemoryGuard:
         self._connections.resize(self._connection_limit(max(self._plan.ceiling - own_memory, 0)))
 
     def _connection_limit(self, unused: int) -> int:
-        """Return the connection budget, which includes half of the `unused` memory."""
+        """Return the connection budget, including half the `unused` bytes below the ceiling."""
         config = self._config
         if config.is_connection_quota_given:
             return config.connection_quota_bytes
@@ -163,7 +164,7 @@ class MemoryGuard:
         budget, plan, quota = self._budget, self._plan, self._budget.quota
         # The process reuses freed memory, so only further growth justifies another reduction.
         self._mark = own_memory + plan.margin
-        # Take the excess out of the history budget.
+        # Subtract the memory used above the ceiling from the history budget.
         fitting = max(total - (own_memory - plan.ceiling), budget.size + plan.margin)
         # Overwriting a key needs some free quota, so leave a little even if there is no history.
         held = max(total, budget.size + plan.margin // 4)
@@ -180,7 +181,7 @@ class MemoryGuard:
     def _on_timer(self) -> None:
         self._server.call_later(CHECK_SECONDS, self._on_timer)
         if not self._measure():
-            return  # Probably out of file descriptors, in which case the limit is unreadable too.
+            return  # The process is probably out of file descriptors and cannot read the limit.
         self._follow_limit()
         if self._budget.memory_limit != UNLIMITED:
             if self._capacity < self._plan.capacity:

@@ -1,7 +1,7 @@
 """Queues the retries of concurrent changes to users and roles.
 
 Applying one change invalidates all other changes that are in flight. If those were all retried at
-once, a hundred changes would need five thousand log entries.
+once, only one would succeed per round, and a hundred changes would need five thousand log entries.
 """
 
 from collections import deque
@@ -48,6 +48,6 @@ class PermissionChanges:
         # If the cluster is unresponsive, start the remaining retries together, so that they do not
         # time out one after another.
         waits = not isinstance(result, RaftInternal)
-        # Defer the next change, so that any writes invalidated by this change are retried first.
+        # Defer the next change, so that writes invalidated by the completed one are retried first.
         self._server.call_later(0, partial(self._continue, waits=waits))
         done(result)

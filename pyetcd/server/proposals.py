@@ -13,8 +13,9 @@ applied:
   applied never will be.
 
 The retry has a new request ID, so a late rejection of the original does not affect it. A member
-that installs a snapshot from the leader cannot tell which proposals the snapshot includes. Those
-requests time out, which tells their clients that the outcome is unknown.
+that installs a snapshot from the leader cannot tell which proposals the snapshot includes, so it
+retries none that were in flight. Unless they are applied later, they time out, which tells their
+clients that the outcome is unknown.
 
 A proposal is never retried after its deadline or after its client has disconnected. Otherwise, a
 write could take effect long after its client was told that it failed.
@@ -58,11 +59,12 @@ SWEEP_SECONDS: Final = 0.25
 PATIENCE_SECONDS: Final = 3.0
 # Proposals that never reached a log are retried at this interval until they time out.
 RETRY_SECONDS: Final = 0.05
-# The maximum total size of proposals kept for disconnected clients, which no memory budget covers.
-# Some are kept because a client that has only half-closed its connection can still read a result.
+# The limit on the total size of disconnected clients' proposals, which no memory budget covers.
+# They are not all dropped, because a client that has only half-closed can still read its result.
 MAX_ABANDONED_BYTES: Final = 16 << 20
 
-# How many timed-out reads may be pending in Raft. Beyond that, new reads are left to time out.
+# How many timed-out reads may be pending in Raft. At this limit, new reads are not passed to Raft,
+# and simply time out.
 MAX_ABANDONED_READS: Final = 100_000
 
 # The bytes that a proposal reserves in addition to its data, enough to store a lease or a key
@@ -165,7 +167,7 @@ class Pending:
     # ------------------------------------------------------------------------------- requests
 
     def last_sweep(self) -> int:
-        """Return the deadline of a request that starts now."""
+        """Return the deadline, as a sweep number, of a request that starts now."""
         return self.sweeps + self._timeout_sweeps
 
     def propose(
@@ -299,7 +301,7 @@ class Pending:
             self._queue(proposal)
 
     def _reaches_leader(self) -> bool:
-        """Return whether the leader is reachable, so that a proposal would not be lost."""
+        """Return whether this member is the leader or is connected to the leader."""
         leader = self._node.core.leader
         return leader == self._member_id or self._transport.active_since(leader) is not None
 
@@ -317,8 +319,8 @@ class Pending:
     def _drop(self, proposal: Proposal, reason: str) -> None:
         """Retry or fail a proposal that did not reach any log."""
         if reason == NO_ROOM:
-            # If this member's disk has space, several other disks must be full, because a single
-            # full disk would not block writes.
+            # Too few members have disk space to form a quorum. Name this member in the error if its
+            # own disk is among the full ones.
             is_own = self._node.core.disk_full
             owner = f"member {self._member_id:x}" if is_own else "too many members"
             self._refuse(proposal, RaftInternal(f"etcdserver: {NO_ROOM} of {owner}"))
@@ -331,7 +333,7 @@ class Pending:
     def _refuse(self, proposal: Proposal, refusal: RaftInternal | MembershipError) -> None:
         if self._waiters.pop(proposal.request_id, None) is not None:
             self.failed += 1
-            # Deferred, because `propose` may not have returned yet.
+            # Defer the result, so that `done` is never called before `propose` has returned.
             self._loop.call_soon(proposal.answer, refusal)
 
     def _queue(self, proposal: Proposal) -> None:

@@ -12,8 +12,9 @@ from typing import Final, Protocol, TypeAlias
 BACKUP_SECONDS: Final = 3.0
 PACING_SECONDS: Final = 30.0
 
-# A callback that asks a reader to stop. It receives one of the reasons below, which is logged after
-# "client, which", and how many seconds writes have been delayed (infinity if the reader must stop).
+# A callback that asks a reader to stop. Its arguments are one of the reasons below, worded to
+# follow "client X, which" in the log, and the number of seconds that writes have been delayed
+# (infinity if the reader must stop immediately).
 Interrupt: TypeAlias = Callable[[str, float], None]
 KEEPS_HISTORY: Final = "keeps more history in memory than its budget allows"
 KEEPS_REPLACED_KEYS: Final = "reads keys that a snapshot from the leader is replacing"

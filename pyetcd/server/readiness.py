@@ -1,11 +1,11 @@
 """Holds client requests until this member has applied everything committed before it started.
 
-Until then, the member may be missing keys, or the users that protect them. A quorum must confirm
-that nothing is missing. The state on disk is not enough, because it may lack the last entries that
-this member applied, such as the revocation of a permission.
+Until then, the member may be missing keys, or the users and roles that protect those keys. A quorum
+must confirm that nothing is missing, because the state on disk may lack the last entries that this
+member applied, such as the revocation of a permission.
 
-Requests wait briefly, since startup is usually quick. After that, they fail immediately with the
-reason, so that clients can fail over to another member.
+Requests wait during the first few seconds, since startup is usually quick. If the member is still
+not ready, they fail immediately with an explanation, so that clients can fail over.
 """
 
 import asyncio
@@ -20,7 +20,8 @@ from pyetcd.server.proposals import Pending, ReadDone
 
 log = logging.getLogger(__name__)
 
-# How long a request waits for readiness: less than most client timeouts, so clients see the reason.
+# How long a request waits for readiness. It is shorter than most client timeouts, so that clients
+# receive the error that explains the delay.
 PATIENCE_SECONDS: Final = 3.0
 # How often to repeat the warning that explains why there is no leader.
 COMPLAINT_SECONDS: Final = 30.0
@@ -113,7 +114,7 @@ class Readiness:
         self._rejections.pop(peer_id, None)
 
     def on_leader(self, leader: int) -> None:
-        """Record the new leader (0 for none). If there is still none after a while, log why."""
+        """Record the leader (0 for none). If the member stays leaderless for a while, log why."""
         if leader:
             self._stop_complaining()
         elif self._complaint is None and not self._has_ended:
@@ -131,7 +132,7 @@ class Readiness:
         text = self.reason
         if self.is_ready:
             text = f"member {self._member_id:x} cannot accept writes: {self._missing()}"
-        # Log a changed reason at once, for example when a hung peer is finally detected.
+        # If the reason has changed, as when a hung peer is finally detected, log it immediately.
         last, again_at = self._last_complaint
         if text != last or self._loop.time() >= again_at:
             self._last_complaint = text, self._loop.time() + COMPLAINT_SECONDS

@@ -1,7 +1,7 @@
 """The rules of `--strict-reconfig-check`, as in etcd 3.6.
 
-They reject a change after which the quorum would depend on members that have never started, or that
-this member cannot reach. Learners are ignored, because they do not vote.
+A change is rejected if the resulting quorum would depend on members that have never started or are
+unreachable from this member. Learners are ignored, because they do not vote.
 """
 
 import logging
@@ -37,7 +37,7 @@ def check_change(change: MemberChange, members: Iterable[Member], connected: Set
         case AddLearner(member_id):
             _require_connected(len(connected), len(voters) + 1, member_id)
         case PromoteMember(member_id):
-            # Count the learner as started, because the leader would not promote it otherwise.
+            # Count the learner as started, because the leader only promotes one that has caught up.
             _require_started(len(started) + 1, len(voters) + 1, member_id)
         case RemoveMember(member_id) | ReplaceMember(_, member_id) if member_id in voters:
             rest = len(voters) - 1

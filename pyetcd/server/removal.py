@@ -8,7 +8,7 @@ from pyetcd.server.interfaces import Peers, RaftNode
 
 log = logging.getLogger(__name__)
 
-# How long a removed member keeps running. Extended until a peer knows of the removal.
+# How long a removed member keeps running. The wait is repeated until a peer knows of the removal.
 REMOVAL_SECONDS: Final = 1.0
 # How long a removed member waits for in-flight requests before failing them.
 LAST_RESULTS_SECONDS: Final = 0.1
@@ -61,9 +61,9 @@ class Removal:
     def _shut_down_if_known(self) -> None:
         """Shut down if another member knows that the removal is committed, or else check again.
 
-        If this member was the leader, it may be the only one that knows. The remaining members may
-        then be unable to elect a leader until they learn the commit index from this member's
-        responses to their vote requests.
+        If this member was the leader, it may be the only one that knows. It must then keep running,
+        because the others may be unable to elect a leader until they learn the commit index from
+        its responses to their vote requests.
         """
         another_leads = self._peers.active_since(self._node.leadership.leader) is not None
         if another_leads or self._is_known:

@@ -6,19 +6,20 @@ then asks to be promoted.
 
 No acknowledged write is lost in any of these scenarios:
 
-- **The old member had voted or acknowledged entries.** Its ID never votes again, so it is
-  equivalent to a member that is down.
+- **The old member had voted or acknowledged entries.** Its ID never votes again, so to Raft it is
+  simply a member that is down.
 - **A crash occurs between the removal and the addition.** Both are a single log entry, applied as
   one change through joint consensus.
 - **The new member also loses its disk.** It is replaced like the old one. Until its log exists, its
   ID is only stored in a file and has not been used in any message.
 - **That file is restored from an old copy.** A saved ID is reused only if all members confirm that
   the cluster has never had a quorum. Otherwise, the member generates a new ID.
-- **`member add` has already assigned an ID.** The member still generates its own, because that ID
-  may have voted. The exception is the second voter, without which nothing can be committed.
+- **`member add` has already assigned an ID.** The member still generates its own, because the
+  assigned ID may have voted. Only a cluster's second voter uses the assigned ID, since a
+  replacement could not be committed without that voter.
 - **Two members have lost their disks.** Each change needs a quorum of the current voters, so a
   cluster of three does nothing, and a cluster of five replaces both.
-- **The old member is still running.** The leader rejects the request while connected to it.
+- **The old member is still running.** If the leader is connected to it, the request is rejected.
   Otherwise, the old member is removed, and can then neither commit a write nor confirm a read.
 - **A member that is cut off has a stale member list.** The new member asks each member to replace
   the ID in that member's own list. Only the leader can accept, so stale lists have no effect.
@@ -26,12 +27,12 @@ No acknowledged write is lost in any of these scenarios:
   which all the others are empty and none claims that role (`bootstrap/founding.py`).
 - **Members see different backups.** Only the member with the most recent backups restores them, and
   the others receive its snapshot through Raft.
-- **A directory is corrupt or outdated.** The member is replaced as if it were empty, but still
-  prevents a bootstrap. An outdated copy is marked on disk, so that it never votes again.
+- **A directory is corrupt or outdated.** The member is replaced as if it were empty, but its
+  data still prevents a bootstrap. An outdated copy is marked on disk, so that it never votes again.
 - **A member with data is not in `--initial-cluster`.** It dials its former peers, and an empty
-  member that has been dialed does not bootstrap. A partition can defeat this, so a second cluster
-  stops when the first one reaches it (`bootstrap/succession.py`).
-- **`--initial-cluster-token` differs.** Both the leader and a bootstrapping member reject it.
+  member that has been dialed does not bootstrap. If a partition lets a second cluster form anyway,
+  that cluster stops when the original one reaches it (`bootstrap/succession.py`).
+- **`--initial-cluster-token` differs.** The leader and any bootstrapping member reject the request.
 """
 
 import logging
@@ -54,7 +55,7 @@ LATER: Final = "later: "
 REFUSED: Final = "refused: "
 # How often a learner requests its promotion while it is catching up
 VOTE_SECONDS: Final = 0.2
-# The delay before retrying a rejected change, unless the learner is merely catching up
+# The delay before retrying a rejected change. A learner that is still behind uses VOTE_SECONDS.
 RETRY_SECONDS: Final = 2.0
 
 _REQUEST: Final = "replace"

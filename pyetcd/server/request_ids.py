@@ -17,7 +17,7 @@ class RequestIds:
     __slots__ = ("_counter", "_prefix")
 
     def __init__(self, member: int, first: int) -> None:
-        """`first` seeds the counter. It must be random, since a timestamp could repeat."""
+        """`first` seeds the counter. Use a random value, as a timestamp could recur on restart."""
         self._prefix = (member & 0xFFFF) << 48
         self._counter = first
 
@@ -36,7 +36,7 @@ def peek_request_id(data: bytes) -> int:
     """Read an encoded command's request ID without decoding the rest. Return 0 on failure.
 
     The result is arbitrary for data that did not come from `commands.encode`, so callers must also
-    compare the data.
+    compare `data` with the data of the request that has this ID.
     """
     if len(data) < 11 or data[2] != _UINT64_TAG:
         return 0

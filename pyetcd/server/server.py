@@ -101,11 +101,12 @@ class MemberServer:
         first_request: int,
         on_removed: Callable[[], None],
     ) -> None:
-        """`connect` receives the partially constructed server, and may only read `applier`.
+        """Create a server without starting it.
 
-        `known_members` is the member list from this member's first start, which a joining member
-        needs because it has no log yet. `wall_clock` returns nanoseconds since the epoch.
-        `on_removed` must stop the member. See `RequestIds` for `first_request`.
+        `connect` receives the partially constructed server, and may only read its `applier`.
+        `known_members` is the member list from this member's first start. A joining member has no
+        log yet, so it finds its peers there. `wall_clock` returns nanoseconds since the
+        epoch. `on_removed` must stop the member. See `RequestIds` for `first_request`.
         """
         self.config = config
         self.member_id = member
@@ -148,7 +149,7 @@ class MemberServer:
         # Set once this member is ready to serve clients.
         self.ready = self._readiness.opened
         self._expiry = Expiry(self.applier, self.pending, self.node)
-        # Returns the cluster time in nanoseconds. That clock can pause when idle; see `Expiry.now`.
+        # Returns the cluster time in nanoseconds. It can pause in an idle cluster (`Expiry.now`).
         self.cluster_time = self._expiry.now
         self._snapshots = MemberSnapshots(
             self.applier,
@@ -171,8 +172,8 @@ class MemberServer:
             self.node, self.transport, self._end_requests, on_removed, self.call_later
         )
         self._stopping = False
-        # Pending `call_later` callbacks by number. Timers refer to this dict instead of to the
-        # callbacks, so that `close` can drop them all.
+        # Pending `call_later` callbacks, by sequence number. Timers refer to this dict instead of
+        # to the callbacks, so that `close` can release every callback by clearing the dict.
         self._calls: dict[int, Callable[[], object]] = {}
         self._last_call = 0
         self._is_closed = False
@@ -191,7 +192,7 @@ class MemberServer:
         self.pending.start()
         self._expiry.start()
         self._snapshots.start()
-        # Enable digest reports only after log replay, whose entries have already been reported.
+        # Enable digest reports only after log replay, so that old digests are not reported again.
         self.applier.consistency_check.report = self._report_digest
         self._first_election.check()
         self._readiness.start(self._publish)
@@ -333,8 +334,8 @@ class MemberServer:
                 budget.refuse(size, client, done)
                 return
             if budget.has_alarm and row.blocked_by is ANY_ALARM:
-                # Only log and count the rejection here. The write is rejected on apply, unless
-                # another member has already cleared the alarm.
+                # Call `refusal` only to log and count the rejection. The write is still proposed,
+                # and is rejected when applied, unless another member has cleared the alarm by then.
                 budget.refusal(size, client)
         auth_revision = self.applier.auth_revision(command)
         if user and self.cluster.command_version < USERS_VERSION:
@@ -482,7 +483,7 @@ class MemberServer:
             request_promotion(self)
 
     def _report_digest(self, version: int, raft_index: int, digest: int) -> None:
-        # Deferred, because entries are still being applied.
+        # Defer the proposal, because this method is called while entries are being applied.
         self._loop.call_soon(self._propose_digest, version, raft_index, digest)
 
     def _propose_digest(self, version: int, raft_index: int, digest: int) -> None:
@@ -514,10 +515,10 @@ class MemberServer:
         if member_id == self.member_id:
             self._leave()
         elif self.transport.active_since(member_id) is None:
-            # Block the removed member now, since its replacement may already be using its URLs.
+            # Block the removed ID now, since a replacement may already be using the same URLs.
             self.transport.mark_removed([member_id])
         else:
-            # Wait, so that the removed member still receives the entry that removes it.
+            # Delay the block, so that the removed member still receives the entry that removes it.
             self.call_later(REMOVAL_SECONDS, lambda: self.transport.mark_removed([member_id]))
 
     def on_cluster_replaced(self) -> None:
@@ -542,7 +543,8 @@ class MemberServer:
 
     def on_term_began(self, term: int) -> None:
         self.pending.on_term_began(term)
-        # Check the version only now, because an entry from an earlier term may have set it.
+        # Check the cluster version only now that all entries from earlier terms have been applied,
+        # because one of them may have set it.
         if self.is_leader:
             if self.cluster.version is None:
                 self.propose(SetVersion(CLUSTER_VERSION), lambda _: None)
@@ -571,7 +573,7 @@ class MemberServer:
         now = time.monotonic()
         if self.observer is not None:
             self._loop.call_soon(self.observer.on_envelopes, envelopes)
-        # Deliver the messages before updating statistics, because clients may be waiting on them.
+        # Deliver the messages before updating statistics, so that waiting clients are not delayed.
         self.node.receive(envelopes)
         traffic = self.traffic
         for envelope in envelopes:
@@ -602,7 +604,7 @@ class MemberServer:
         return member_id == self.member_id or self.transport.is_connected(member_id)
 
     def _check_leader(self, peer_id: int) -> None:
-        """Trigger an election if both connections to the leader are lost.
+        """Trigger an election if the connections to and from the leader are both lost.
 
         Both break when the leader's process exits. If one is still open, the leader is running.
         """

@@ -1,7 +1,7 @@
 """Records the most recent slow requests, and what each of them waited for.
 
-Fast requests incur no overhead: a timer scans for requests that are already waiting, and only those
-are tracked to completion. `Applier` reports the commands that are slow to apply.
+Fast requests incur no overhead: a timer periodically scans the pending requests, and tracks only
+those that were already pending at the previous scan. `Applier` reports slow applies separately.
 """
 
 import asyncio
@@ -22,8 +22,8 @@ log = logging.getLogger(__name__)
 # The maximum and minimum scan interval. A request is only tracked after waiting a whole interval.
 LOOK_SECONDS: Final = 0.1
 MIN_LOOK_SECONDS: Final = 0.01
-# How many slow requests are recorded, in total and per second. Without the per-second limit, one
-# slow disk write could evict all other records.
+# How many slow requests are recorded, in total and per second. Without the per-second limit, the
+# many requests delayed by one slow disk write could evict all other records.
 MAX_REMEMBERED: Final = 100
 MAX_PER_SECOND: Final = 5
 # If disk writes take longer than this on average, delays are attributed to the disk.
@@ -177,7 +177,7 @@ class SlowRequests:
         peer = "" if client is None else client.remote_address
         slow = SlowRequest(ended_at, seconds, kind, key, range_end, peer, cause)
         self.latest.append(slow)
-        # The message starts like etcd's, because that is what operators search for.
+        # Start with the same words as etcd's message, because operators search the log for them.
         log.warning(
             "apply request took too long: %s %s%s from %s took %.2f s, because it waited for %s",
             kind,

@@ -13,14 +13,14 @@ from raft import SnapshotPolicy
 
 # Before the next snapshot, the log must grow by this fraction of the last snapshot's size. This
 # keeps snapshot I/O proportional to client writes, however large the state is. The cost is that a
-# restart reads that whole log into memory.
+# large state has a long log, all of which is read into memory on restart.
 LOG_SHARE: Final = 1 / 3
 # The log size at which a snapshot is due regardless of `--snapshot-count`. With large values, the
 # log could otherwise exhaust memory long before it reaches that count.
 MAX_LOG_BYTES: Final = 64 << 20
-# Unless `--snapshot-count` is set, a snapshot is also delayed until the log reaches MIN_LOG_BYTES
-# or MAX_COUNTS times the default count. Otherwise, a small state that changes quickly would be
-# saved every second.
+# Unless `--snapshot-count` is set, a snapshot is also delayed until the log has MIN_LOG_BYTES of
+# data or MAX_COUNTS times the default number of entries. Otherwise, a small state that changes
+# quickly would be saved every second.
 MIN_LOG_BYTES: Final = 16 << 20
 MAX_COUNTS: Final = 10
 # How much of the log stays in memory for followers that briefly disconnect: this size or this
@@ -30,8 +30,8 @@ KEPT_LOG_SHARE: Final = 0.05
 # A single-member cluster keeps only this much log, as a joining member can start from a snapshot.
 KEPT_ALONE_BYTES: Final[StepSize] = 256 << 10
 # In a small container, MAX_LOG_BYTES and KEPT_LOG_BYTES are capped at this fraction of the memory
-# limit. A log of twice that size triggers a snapshot regardless of LOG_SHARE, so that a member
-# whose quota is full still has enough memory to restart.
+# limit. A log that reaches twice this fraction triggers a snapshot regardless of LOG_SHARE, so that
+# a member whose quota is full still has enough memory to read its log on restart.
 MEMORY_SHARE: Final = 1 / 16
 # How often to check whether a follower needs a snapshot, while part of the log is only on disk
 POLL_SECONDS: Final = 0.25

@@ -41,7 +41,7 @@ def pack_in_steps(record: list[object]) -> Iterator[bytes]:
 
 def _pack(record: list[object]) -> Iterator[bytes]:
     packer = msgpack.Packer(unicode_errors="surrogateescape")
-    # The result can be almost as large as the quota. Unlike bytearray, BytesIO avoids a final copy.
+    # Use BytesIO to avoid bytearray's final copy, as the result can be nearly the quota's size.
     packed = BytesIO()
     packed.write(packer.pack_array_header(len(record)))
     for field in record:

@@ -1,7 +1,7 @@
 """Peer traffic statistics for `/v2/stats/self` and `/v2/stats/leader`.
 
-Every message is counted, so counting is kept to a few additions, and derived figures are computed
-on request. Callers pass in the time, in seconds on a monotonic clock.
+Counting runs for every message and must be cheap, so derived figures are only computed on request.
+Callers pass in the time, in seconds on a monotonic clock.
 """
 
 import math

@@ -108,7 +108,7 @@ class Proposal(Waiter):
         self.place = Place.QUEUED
         # The term in which the command was last proposed
         self.term = 0
-        # The budget in which the proposal holds `reserved` bytes until it completes
+        # The budget that `reserved` bytes are charged to until the proposal completes
         self.budget: StateBudget | None = None
         self.reserved = 0
 

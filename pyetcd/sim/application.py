@@ -7,14 +7,14 @@ It checks these properties in addition to Raft's:
    writes creates one revision, which is the same on all members (`v3_history.py`).
 2. Writes, quorum reads and errors are linearizable. Local reads from one member never go back in
    time.
-3. Each accepted request was permitted by the users and roles at that time, and each rejected one
+3. Each accepted request was permitted by the users and roles at that time, and each denied one
    was not (`rights.py`, `v3_rights.py`).
 4. A watcher receives every matching event exactly once and in order, even if it reads slowly or
    resumes on another member (`watchers.py`, `v3_watchers.py`).
 5. No key or lease expires before its TTL has elapsed, and each expires soon afterwards if there is
    a leader (`ttl_checker.py`).
-6. A running member responds within the request timeout. After starting, it never serves state older
-   than what was committed at that moment.
+6. A running member responds within the request timeout. It never serves state older than what had
+   been committed when it started.
 7. Whatever a v3 client decodes is correct, however it stalls, retries or disconnects. A stream is a
    gapless prefix of whole messages, and complete if its status is OK (`v3_protocols.py`,
    `v3_downloads.py`). A watch can resume from the revision in any header (`v3_watchers.py`). A key

@@ -26,7 +26,7 @@ class KeyRequests:
     # Writes by HTTP method
     writes: Counter[bytes] = field(default_factory=Counter)
     # Error responses by HTTP method and status. The router accepts only known methods, so clients
-    # cannot grow this without bound.
+    # cannot add an unbounded number of entries.
     refused: Counter[tuple[str, int]] = field(default_factory=Counter)
 
 
@@ -79,5 +79,5 @@ def leader_document(leader: int, followers: Mapping[int, PeerStats], traffic: Tr
 
 
 def _number(value: float) -> float | int:
-    """Convert a whole number to an int, because Go writes it to JSON without ".0"."""
+    """Return an int if `value` is a whole number, because Go's JSON encoder omits the ".0"."""
     return int(value) if value.is_integer() else value

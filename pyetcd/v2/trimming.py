@@ -1,10 +1,10 @@
 """Keeps the v2 event history within its share of the history budget.
 
 The history always covers the last 1000 indexes, regardless of the size of the events. To drop
-events early, the leader advances the index with a command that has no other effect and that every
+events early, the leader therefore advances the index by proposing a no-op command that every
 release understands. Watchers that fall behind get the usual error for a cleared index.
 
-Every member also uses the rest of the budget as a limit on the old nodes that slow clients retain.
+On each member, the unused budget also caps the old nodes that slow clients may keep in memory.
 """
 
 import logging

@@ -4,8 +4,8 @@ The mutating methods are called by replicated commands, and only ever see passwo
 and verifying passwords is left to the API.
 
 etcd 2 stores users and roles in hidden keys. We reproduce the visible side effects: each change
-advances the store's index (`on_key`), the first change advances it by four more, and listings omit
-names that begin with "_".
+advances the store's index by one (via `on_key`), the first change advances it by a further four,
+and listings omit names that begin with "_".
 """
 
 from collections.abc import Callable, Iterable, Iterator
@@ -16,7 +16,7 @@ from pyetcd.server.sizes import text_size
 from pyetcd.server.tables import Table, pack_in_steps
 from pyetcd.v2.commands import Names, Permissions
 
-# The name of the root user, which must exist to enable auth, and of the role with all permissions
+# The name of both the root user (required to enable auth) and the role with all permissions
 ROOT: Final = "root"
 # The role that applies to requests without credentials
 GUEST: Final = "guest"
@@ -45,7 +45,8 @@ class User:
     name: str
     # A bcrypt hash, which includes the salt and cost
     password_hash: str = field(repr=False)
-    # The names of the user's roles, which need not exist. In JSON, None is null and () is [].
+    # The names of the user's roles, which may include nonexistent ones. None is encoded as JSON
+    # null, and () as [].
     roles: Names
 
     def document(self) -> dict[str, object]:
@@ -58,7 +59,7 @@ class Role(NamedTuple):
 
     name: str
     permissions: Permissions
-    # Fields of the request that created the role. They have no effect, but etcd returns them.
+    # Copied from the request that created the role. They have no effect, but etcd returns them.
     grant: Permissions | None = None
     revoke: Permissions | None = None
 
@@ -99,8 +100,8 @@ class Access(NamedTuple):
     def allows(self, key: bytes, *, write: bool, recursive: bool) -> bool:
         """Return whether the key may be written (if `write` is true) or read (otherwise).
 
-        Pass the key exactly as it was requested, including any trailing slash, because "/*" permits
-        "/" but not the empty key. Recursive requests need a permission that ends with `*`.
+        Pass the key exactly as it was requested, including any trailing slash: the pattern "/*"
+        matches "/" but not the empty key. Recursive requests need a pattern that ends with `*`.
         """
         if self.is_root:
             return True
@@ -251,7 +252,7 @@ class V2Auth:
         if ROOT not in self.users:
             raise AuthError(409, "No root user available, please create one")
         if GUEST not in self.roles:
-            # As in etcd, guests keep full access until root changes this role.
+            # As in etcd, guests keep full access until root restricts the guest role.
             self._store(self.roles, Role(GUEST, _EVERYTHING))
         self.enabled = True
         self._write_key()
@@ -271,7 +272,7 @@ class V2Auth:
         return sum(map(size_of, (*self.users.values(), *self.roles.values())))
 
     def _prepare(self) -> None:
-        """Account for the keys that etcd creates before the first change, even a rejected one."""
+        """Account for the hidden keys that etcd creates when a change is first attempted."""
         if not self._is_prepared:
             self._is_prepared = True
             for _ in range(_KEYS_AT_FIRST):

@@ -22,8 +22,8 @@ from pyetcd.v3.transport.call import Methods
 from pyetcd.v3.transport.gateway import Gateway
 from pyetcd.v3.transport.grpc import GrpcServer
 
-# The largest store that a running member keeps serving while it restores a snapshot. The limit
-# exists because the old and new data must then be in memory at the same time.
+# The maximum size of a store that remains readable while the member restores a snapshot. It is
+# limited because the old and new data must then be in memory at the same time.
 MAX_DOUBLED_BYTES: Final = 32 << 20
 
 
@@ -55,7 +55,8 @@ class V3Api:
         self._call_later = server.call_later
         served = methods(server, state, config, passwords, v2_access, load)
         served = wrap_methods(served)
-        # As in etcd, add headroom so that a slightly oversized write gets "request is too large".
+        # As in etcd, add headroom so that a slightly oversized write fails with "request is too
+        # large" rather than with a gRPC message size error.
         max_message_bytes = config.max_request_bytes + (512 << 10)
         fields = max_fields(config.max_txn_operations)
         grpc = GrpcServer(

@@ -4,12 +4,12 @@ Compactions go through the log, so that all members drop the same revisions. Eac
 the memory at its own pace.
 
 With --auto-compaction-retention, the history may fill the whole `StateBudget.history_allowance`.
-Without that flag, it stays within the lower `history_limit`. Keys that were deleted in the last
-hour are exempt, so that the deletion can be reverted. This is affordable because a deletion frees
-as much of the quota as its history needs.
+Without that flag, the history stays within the lower `history_limit`. Keys that were deleted in the
+last hour are exempt from the lower limit, so that the deletion can be reverted. This is affordable
+because a deletion frees as much of the quota as it adds to the history.
 
-Compacted versions stay in memory while they are needed. A backup needs all of them, and a large
-response needs only those that it has pinned. While writes are waiting for that memory, these
+Compacted versions stay in memory while a reader needs them. A backup needs all of them, whereas a
+large response needs only those that it has pinned. If writes are waiting for that memory, the
 readers are asked to release it; see `pyetcd/server/readers.py`.
 """
 
@@ -31,7 +31,7 @@ log = logging.getLogger(__name__)
 CHECK_SECONDS: Final = 5.0
 # How long deleted keys are protected from compaction
 PROTECTED_SECONDS: Final = 3600
-# The number of compactions per retention period. Each one adds a log entry.
+# The number of compactions per retention period. Each compaction adds a log entry.
 _STEPS: Final = 100
 # With revision-based retention, a compaction drops at least this many revisions.
 _MIN_REVISIONS: Final = 100
@@ -60,7 +60,7 @@ class AutoCompaction:
 
     def _check(self) -> None:
         self._server.call_later(CHECK_SECONDS, self._check)
-        # A reader may have released old versions since the last change.
+        # Refresh the budget, because a reader may have released old versions since the last change.
         self._budget.update()
         if not self._server.is_leader:
             return
@@ -130,14 +130,15 @@ class AutoCompaction:
         return size > 0 and size > self._room_for_pins()
 
     def _limit(self) -> int:
-        """Return the size limit on the history, not counting recent deletions."""
+        """Return the size limit on the history. Recently deleted keys do not count toward it."""
         return min(self._config.history_bytes, self._budget.history_limit) or UNLIMITED
 
     def _free(self) -> None:
         """Free compacted versions, one step per event-loop iteration.
 
         This bypasses the scheduler, which would spend whole time slices on this work and delay
-        writes. A busy member still keeps up, because each write also frees a batch.
+        writes. One step per iteration is enough even on a busy member, because each write also
+        frees a batch of versions.
         """
         if self._store.can_discard:
             self._state.discard()
@@ -150,12 +151,13 @@ class AutoCompaction:
             self._budget.update()
 
     def _begin_compaction(self) -> None:
-        # Wait until the previous compaction has freed its memory. Only then does the size drop.
+        # Wait until the previous compaction's versions are freed. Until then, the history would
+        # still appear too large.
         if self._is_compacting or self._store.is_discarding:
             return
         server, budget = self._server, self._budget
         # A follower proposes a compaction only if it is well over budget or writes are waiting.
-        # That happens when the leader has more memory, and so sees no need to compact yet.
+        # This can happen when a leader with more memory sees no need to compact yet.
         excess = budget.history_size - budget.history_allowance
         is_urgent = excess > budget.slack // 2 or (excess > 0 and budget.waiting > 0)
         if server.is_leader or (is_urgent and server.is_ready):
@@ -168,7 +170,7 @@ class AutoCompaction:
         if store.is_dropped:
             self._is_compacting = False
             return
-        # Compaction cannot free pinned versions, so the target applies only to the rest.
+        # Compaction cannot free pinned versions, so exclude them from both the size and the limit.
         pinned = store.pinned_size
         over_budget = _excess(budget.history_size - pinned, budget.history_allowance - pinned)
         if over_budget > 0:
@@ -223,7 +225,7 @@ class AutoCompaction:
         if result is None:
             self._allow_compaction()
         else:
-            # Wait before retrying, because an alarm may reject every attempt.
+            # Wait before retrying, because every attempt may fail while an alarm is active.
             self._server.call_later(1.0, self._allow_compaction)
 
     def _allow_compaction(self) -> None:

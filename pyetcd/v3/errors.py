@@ -104,8 +104,8 @@ TRANSFER_TIMED_OUT: Final = (
 NO_LEADER: Final = (UNAVAILABLE, "etcdserver: no leader")
 RESTORING: Final = (UNAVAILABLE, "etcdserver: the member is restoring a snapshot from the leader")
 TIMED_OUT: Final = (UNAVAILABLE, "etcdserver: request timed out")
-# Use this only for writes that are certain never to be applied. etcd's Go client retries a write on
-# this message, as well as on any error with the code DEADLINE_EXCEEDED or CANCELED.
+# Use this only for writes that are certain never to be applied, because etcd's Go client retries a
+# write when it sees this message, or any error with the code DEADLINE_EXCEEDED or CANCELED.
 NOT_SENT: Final = (UNAVAILABLE, "there is no connection available")
 PROPOSAL_TIMED_OUT: Final = (DEADLINE_EXCEEDED, "context deadline exceeded")
 UNKNOWN_SERVICE: Final = (NOT_FOUND, "unknown service")

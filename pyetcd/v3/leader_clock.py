@@ -9,7 +9,8 @@ from pyetcd.v3.machine.commands import SetClock
 from pyetcd.v3.machine.state import V3State
 
 CHECK_SECONDS: Final = 0.25
-# The drift at which we assume that the clock was adjusted or the machine was suspended
+# If the wall clock drifts this far from cluster time, we assume that it was adjusted or that the
+# machine was suspended.
 _JUMP_NANOSECONDS: Final = SECOND
 _COMMAND_VERSION: Final = version_of(SetClock(0, 0))
 
@@ -28,8 +29,8 @@ class LeaderClock:
         self._is_waiting = False
         state.on_members = self.check
         server.on_leading = self._begin
-        # Check before applying entries, so that the `SetClock` for a jump follows every write that
-        # was acknowledged before the jump.
+        # Check for a jump before applying entries, so that the resulting `SetClock` covers the
+        # writes that are applied after the jump, but no earlier ones.
         server.applier.before_apply = self.check
 
     def start(self) -> None:
@@ -38,7 +39,7 @@ class LeaderClock:
         self.check()
 
     def _begin(self) -> None:
-        """Set the clock for a new term, because cluster time stops while there is no leader."""
+        """Set the clock for a new term, because cluster time paused while there was no leader."""
         self._term = self._server.term
         self._since = self._state.store.revision
         self._is_set = False
@@ -47,7 +48,8 @@ class LeaderClock:
     def check(self) -> None:
         """Propose `SetClock` if it is needed and all members support it."""
         server = self._server
-        # Wait for `_begin`. Otherwise a new leader would change the timestamps of old revisions.
+        # A new leader must wait until `_begin` has updated `_since`. Otherwise, its `SetClock`
+        # would change the timestamps of old revisions.
         if self._is_waiting or not server.is_leader or server.term != self._term:
             return
         if server.cluster.command_version < _COMMAND_VERSION:

@@ -32,7 +32,8 @@ class Load:
 
     def __init__(self) -> None:
         self.sampler = Sampler(self._record)
-        # Returns a call's user. Must have no side effects, as it runs while commands are applied.
+        # Returns the user who made a call. It must have no side effects, because it runs while
+        # commands are being applied.
         self.user_of: Callable[[Call], str] = lambda call: ""
         # One bucket per second, newest last, with estimates of (requests, bytes in, bytes out)
         self.seconds: deque[dict[Source, tuple[float, float, float]]] = deque(maxlen=WINDOW_SECONDS)

@@ -24,7 +24,7 @@ class Guard:
     def __init__(self, auth: V2Auth, passwords: Passwords, administrators: Users[Rights]) -> None:
         """Create a guard. `administrators` are the users of the v3 API.
 
-        While v3 auth is enabled, they replace the v2 users for every request that requires root.
+        While v3 auth is enabled, requests that require root are checked against the v3 users only.
         """
         self.auth = auth
         self.passwords = passwords
@@ -62,7 +62,7 @@ class Guard:
             recursive = False
         if access.allows(key, write=request.method not in _READING, recursive=recursive):
             return True
-        # Omit the key: it may be secret, and anyone can change the log level.
+        # Don't log the key, even at debug level: it may be secret, and anyone can change the level.
         log.debug("auth: access to a key refused")
         refuse(request)
         return False

@@ -47,7 +47,7 @@ class Backups:
         server = self._server
         core, applier = server.node.core, server.applier
         raft_index = applier.raft_index
-        # We cannot capture the state during a snapshot install, because it does not match the log.
+        # The state cannot be captured during a snapshot install, when it does not match the log.
         if self._running >= MAX_BACKUPS or core.restoring or core.applied_index != raft_index:
             answer_message(request, 503, "the member is busy with snapshots, try again later")
             return

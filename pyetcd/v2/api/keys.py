@@ -1,11 +1,11 @@
 """Serves `/v2/keys`, which reads, writes and watches keys.
 
 For a write, `put` parses the parameters and builds a command, `_write` checks the permission and
-proposes the command, and `_answer_write` receives the result once this member has applied it.
-Malformed requests are rejected before anything is proposed.
+proposes the command, and `_answer_write` receives the result once this member has applied the
+command. Malformed requests are rejected before anything is proposed.
 
-A read is served from this member's store. With quorum=true, it first waits for the leader to
-confirm its leadership. This is the hot path, so there is no task or future per request.
+A read is served from this member's store. A read with quorum=true first waits for the leader to
+confirm its leadership. This is the hot path, so we avoid creating a task or future per request.
 """
 
 from functools import partial
@@ -48,13 +48,13 @@ from pyetcd.v2.store import Event, Store
 PREFIX: Final = "/v2/keys"
 _PREFIX_BYTES: Final = len(PREFIX)
 _SLASH: Final = 0x2F
-# Bodies larger than this take several tenths of a millisecond to handle, so we pass those requests
-# to the scheduler.
+# The body size above which a request is handed to the scheduler, because handling it takes several
+# tenths of a millisecond
 _LARGE_BYTES: Final[StepSize] = 64 << 10
 
 
 class Server(Protocol):
-    """The part of `MemberServer` that the handlers use. A protocol lets tests pass a fake."""
+    """The part of `MemberServer` that the handlers use, as a protocol so that tests can fake it."""
 
     @property
     def cluster_id(self) -> int: ...
@@ -123,7 +123,7 @@ class Keys:
         self._write(request, _put_command(path, wanted, self._ttl(wanted)), wanted)
 
     def post(self, request: Request) -> None:
-        """Handle POST: create a key in a directory, using the new store index as its name."""
+        """Handle POST: create a key in a directory, and name the key after the new store index."""
         if is_long(request):
             self._scheduler.add(decode_first(request, self._post), request)
         elif len(request.body) > _LARGE_BYTES:

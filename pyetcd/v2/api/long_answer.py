@@ -17,7 +17,7 @@ def answer_in_pieces(
     pieces: Iterator[bytes],
     sources: Sequence[AddReader] = (),
 ) -> None:
-    """Send `pieces` as an ordinary response if there is only one, and stream them otherwise."""
+    """Send a single piece as an ordinary response, or several pieces as a streamed response."""
     first, second = next(pieces, b""), next(pieces, None)
     if second is None:
         request.respond(status, head, first)
@@ -36,8 +36,8 @@ def send_pieces(
 ) -> None:
     """Send the pieces in later time slices, and then finish the response.
 
-    Each function in `sources` registers the response as a reader of one store. That store can then
-    abort a response that keeps too much old data in memory.
+    Each function in `sources` registers the response as a reader of one store, so that the store
+    can abort the response if it keeps too much old data in memory.
     """
     readers: list[PastReader] = []
     rest = _then_release(pieces, readers)
@@ -48,7 +48,8 @@ def send_pieces(
         if not must_give_way(seconds, is_stalled=stream.is_stalled):
             return
         stream.give_up(reason)
-        # Free the data now, because many other responses may start before this one is resumed.
+        # Free the data now, because many other responses may start before the scheduler resumes
+        # this one and finds that it was aborted.
         if (it := find_rest()) is not None:
             it.close()
 

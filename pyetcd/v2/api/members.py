@@ -46,7 +46,7 @@ class Members:
             case b"":
                 request.respond(200, self._json_head, cluster.members_json())
             case b"leader":
-                # A joining member may learn its leader's ID before it has the member list.
+                # A joining member may know the leader's ID before it has the member list.
                 leader = cluster.members.get(self._server.leader)
                 if leader is None:
                     self._answer_message(request, 503, "During election")

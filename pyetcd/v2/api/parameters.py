@@ -1,7 +1,7 @@
 """Parses the parameters of key requests.
 
-They are parsed in the same order as in etcd 2.3.8, because the order determines which of several
-errors is reported. Booleans accept the same spellings as Go's ParseBool.
+Parameters are parsed in the same order as in etcd 2.3.8, so that we report the same error as etcd
+when several are invalid. Booleans accept the same spellings as Go's ParseBool.
 """
 
 from collections.abc import Mapping
@@ -25,7 +25,7 @@ _BOOLEANS: Final[Mapping[bytes, bool]] = {
     **dict.fromkeys((b"0", b"f", b"F", b"FALSE", b"false", b"False"), False),
 }
 _UINT64_MAX: Final = (1 << 64) - 1
-# Special characters in a form. They are ints because `in` is ten times slower with a bytes operand.
+# Special characters in a form, as ints because `x in body` is ten times slower if `x` is bytes
 _PERCENT: Final = 0x25
 _AMPERSAND: Final = 0x26
 _PLUS: Final = 0x2B
@@ -76,7 +76,7 @@ NONE: Final = Parameters()
 
 
 def read_plain_value(request: Request) -> str | None:
-    """Return the value if it is the PUT request's only parameter, or None otherwise.
+    """Return the `value` parameter of a PUT request that has no other parameters, or None.
 
     This is a fast path that lets most writes skip `read_parameters`.
     """
@@ -174,7 +174,8 @@ def _index(fields: Fields, name: bytes) -> int:
 
 def _number(text: bytes) -> int | None:
     """Parse an unsigned 64-bit decimal number, or return None if the input is invalid."""
-    # Limit the length, because `int` is slow on long input. Go allows leading zeros.
+    # Limit the number of digits, because `int` is slow on long input. Leading zeros don't count
+    # toward the limit, because Go accepts any number of them.
     digits = text.lstrip(b"0")
     if not text.isdigit() or len(digits) > 20:
         return None

@@ -92,7 +92,8 @@ def _after_start(server: MemberServer, *routes: Route) -> list[Route]:
 def _go_on(handler: Handler, request: Request, refused: EtcdError | None) -> None:
     """Resume a request once the member has caught up, or fail it if the wait was unsuccessful."""
     if refused is None and request.has_left:
-        # Fail the request: a watch started now would never learn that its client has disconnected.
+        # Fail the request. If it started a watch now, the watch would never be told that the client
+        # has disconnected.
         refused = RaftInternal("etcdserver: the client has left before the member was ready")
     if refused is not None:
         request.respond(refused.status, JSON_HEAD, refused.body())

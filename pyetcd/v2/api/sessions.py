@@ -1,7 +1,7 @@
 """Caches successful password checks as sessions.
 
-A password is verified once with bcrypt, which takes 50 ms in a thread. After that, the session is
-looked up by a keyed digest of the Authorization header. A session always reflects the user's
+A password is verified once with bcrypt, which takes 50 ms in a thread. Later requests find the
+session by a keyed digest of their Authorization header. A session always reflects the user's
 current permissions, and is dropped when the password changes. Wrong passwords are never cached.
 """
 
@@ -115,7 +115,7 @@ class Sessions(Generic[A_co]):
         request.on_disconnect = partial(self._leave, key, request)
 
     def _leave(self, key: tuple[bytes, str], request: Request) -> None:
-        """Stop waiting for a check, and cancel the check if no other request waits for it."""
+        """Detach a request from a password check, and cancel the check if no requests remain."""
         check = self._checks[key]
         del check.waiting[request]
         if not check.waiting:
@@ -160,7 +160,7 @@ class _Check:
 
     def __init__(self) -> None:
         self.waiting: dict[Request, tuple[Handler, Handler]] = {}
-        # Cancels the check. `Sessions._verify` sets it as soon as the check has started.
+        # A callback that cancels the check, assigned by `Sessions._verify` once the check starts
         self.cancel: Callable[[], object]
 
 

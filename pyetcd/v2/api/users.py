@@ -1,4 +1,4 @@
-"""Serves `/v2/auth`: users, roles, and whether authentication is enabled.
+"""Serves `/v2/auth`, which manages users and roles, and enables or disables authentication.
 
 Malformed requests are rejected here. All other errors arise when the command is applied, and are
 therefore the same on every member. Passwords leave this module only as hashes, and never appear in
@@ -122,7 +122,7 @@ class Accounts:
         self._answer(request, 200, self._user_document(user))
 
     def _user_document(self, user: User) -> dict[str, object]:
-        """Return a user as a JSON object, with the permissions of each role that exists."""
+        """Return a user and its roles as a JSON object, omitting any roles that do not exist."""
         roles = [role.document() for role in self._auth.roles_of(user)]
         return {"user": user.name, "roles": roles} if roles else {"user": user.name}
 
@@ -326,7 +326,7 @@ def _name_in(request: Request, prefix: bytes) -> str | None:
 
 
 def _is_allowed(request: Request, methods: tuple[bytes, ...]) -> bool:
-    """Return whether the request uses one of `methods`, and reject it if not."""
+    """Return whether the request uses one of `methods`. If not, respond with status 405."""
     if request.method in methods:
         return True
     method_not_allowed(request, b",".join(methods))

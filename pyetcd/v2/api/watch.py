@@ -2,11 +2,11 @@
 
 A poll (`wait=true`) finishes with its first event, whereas a stream (`stream=true`) stays open. The
 response headers are sent after a short delay even without an event, because Go clients would
-otherwise time out. An event that arrives sooner is sent together with the headers.
+otherwise time out. An event that arrives during that delay is sent together with the headers.
 
-Thousands of watchers can wait for the same event, so its chunk is formatted once for all of them.
-Each time slice writes to only some of the watchers, so that other requests need not wait for
-thousands of writes. Events that accumulate for a stream meanwhile are sent in a single write.
+Thousands of watchers can wait for the same event, so the event is encoded once for all of them. In
+each time slice we write to only some of the watchers, so that other requests need not wait for
+thousands of writes. Events that accumulate while a stream waits are sent in a single write.
 """
 
 from collections import deque
@@ -57,8 +57,8 @@ class Watches:
         # The most recently encoded event and its chunk, cached for the next watcher to reuse
         self._framed_event: Event | None = None
         self._framed = b""
-        # The last large event and its pieces. The pieces can take a hundred megabytes, so they are
-        # cached for only one event-loop iteration.
+        # The most recent large event and its encoded pieces. The pieces can use a hundred
+        # megabytes, so they are cached for only one event-loop iteration.
         self._long_event: Event | None = None
         self._pieces: Iterator[bytes] = iter(())
 
@@ -87,7 +87,7 @@ class Watches:
             return
         watch.begin(head, watcher)
         if event is not None:
-            # As in etcd, a stream that finds an event in the history receives no further events.
+            # As in etcd, a stream whose first event came from the history receives no more events.
             watch.on_event(event)
 
     def answer(
@@ -117,7 +117,7 @@ class Watches:
         self._pieces = iter(())
 
     def frame(self, event: Event) -> bytes:
-        """Encode an event as an HTTP chunk, or return b"" if it must be sent in pieces."""
+        """Encode an event as an HTTP chunk, or return b"" if it is too large for one chunk."""
         if event is not self._framed_event:
             self._framed_event = event
             self._framed = chunk(event.body()) if event.is_small else b""
@@ -130,8 +130,8 @@ class _Poll:
     Invariants:
       1. `_request` is None once the response is sent or the client has disconnected.
       2. `_stream` is None until the headers are sent.
-      3. `_watcher` is None once the watch has finished. Otherwise, each watch would leave a
-         reference cycle for the garbage collector, which rarely runs.
+      3. `_watcher` is None once the watch has finished. Keeping the watcher would leave a
+         reference cycle that only the garbage collector can free, and the collector rarely runs.
       4. `_event` holds the event while this poll waits in the `WatcherQueue`.
     """
 
@@ -155,7 +155,8 @@ class _Poll:
 
     def on_event(self, event: Event) -> None:
         assert self._request is not None, "a poll received a second event"
-        # The poll has its event now, so a graceful shutdown should wait for the response.
+        # A graceful shutdown does not wait for requests that have this callback. Clear it now that
+        # there is an event to send.
         self._request.on_disconnect = None
         self._watcher = None
         self._event = event
@@ -182,7 +183,8 @@ class _Poll:
             elif self._stream is None:
                 self._stream = request.start_stream(200, self._head, self.leave)
         except Exception as bug:
-            # Fail only this request: raising during a write to the store would stop the member.
+            # Fail only this request. We may be running inside a write to the store, where an
+            # exception would stop the member.
             request.crash(bug)
 
     def leave(self) -> None:
@@ -267,9 +269,10 @@ class _Stream:
             self._stream.give_up("has fallen too far behind")
 
     def _charge(self) -> bool:
-        """Charge the client for the events in `_long`. Return False if that exceeds its budget.
+        """Charge the events in `_long` to the client's budget. Return False if they don't fit.
 
-        Only a stalled client is charged, because clients that keep up share the same few events.
+        Only a backlogged client is charged. Clients that keep up all share the same few events, so
+        they use little extra memory.
         """
         if self._stream.is_backlogged:
             if not self._stream.hold(self._long_size - self._held_size):

@@ -1,7 +1,7 @@
 """The result of an operation on one key, and its JSON encoding.
 
-All watchers share an event, so its body is rendered only once, when it is first needed. Its nodes
-are immutable, so the body always shows the state at the time of the change.
+All watchers share the same event object, so its body is rendered only once, on first use. Because
+nodes are immutable, the body shows the state at the time of the change even if rendered later.
 """
 
 from collections.abc import Iterator

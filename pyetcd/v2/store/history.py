@@ -10,7 +10,7 @@ from typing import Final
 from pyetcd.errors import EventIndexCleared
 from pyetcd.v2.store.event import Event
 
-# The number of events that are kept. Clients rely on it being the same as in etcd.
+# The number of events that are kept. It must match etcd, because clients rely on this number.
 CAPACITY: Final = 1000
 
 
@@ -18,7 +18,7 @@ class EventHistory:
     """A ring buffer of the most recent events.
 
     Invariants:
-      1. Each index from `first_index` to `last_index` has an entry. There are at most CAPACITY.
+      1. There is one entry per index from `first_index` to `last_index`, at most CAPACITY in all.
       2. Both indexes are 0 if there are no entries.
       3. `size` is the total size of the nodes in all events.
     """
@@ -59,7 +59,7 @@ class EventHistory:
     def scan(self, path: str, since: int, *, recursive: bool) -> Event | None:
         """Return the first event at or after index `since` that matches `path`, or None.
 
-        As in etcd, the rules differ from those of a live watch: recursive watches see hidden keys,
+        As in etcd, matching is looser here than for live events: recursive watches see hidden keys,
         and removing the directory /foo matches a watch on /foobar. Raises EventIndexCleared if
         `since` is older than the history.
         """

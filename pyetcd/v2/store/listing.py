@@ -1,8 +1,8 @@
 """Renders the contents of a directory as JSON, in chunks.
 
-Rendering 200,000 nodes takes a third of a second, so the event loop does other work between chunks.
-The listing stays consistent because nodes are immutable and `Tree.lend` provides a copy-on-write
-view of the directories.
+Rendering 200,000 nodes takes a third of a second, so chunks let the event loop do other work in
+between. The listing stays consistent despite concurrent writes, because nodes are immutable and
+`Tree.lend` provides a copy-on-write view of the directories.
 """
 
 from collections.abc import Iterator
@@ -65,7 +65,7 @@ class Listing:
                 self.tree.end_loan()
 
     def _texts(self) -> Iterator[str]:
-        """Yield the JSON node by node. Paths can be hundreds of levels deep, so don't recurse."""
+        """Yield the JSON node by node. Uses a stack, as paths can be hundreds of levels deep."""
         now = self.now
         yield f'{{"action":"{GET}","node":{self.directory.opening_text(now)}'
         stack = [_Level(self.directory)]
@@ -123,8 +123,8 @@ def lent_nodes(tree: Tree) -> Iterator[KeyNode]:
 class _Level:
     directory: KeyNode
     children: Iterator[KeyNode] | None = None
-    # The text to emit before the next child. The first child opens the `nodes` array, so that an
-    # empty directory has no such field.
+    # The text to emit before the next child. The `nodes` array is not opened until the first child,
+    # so that an empty directory has no `nodes` field.
     separator: str = ',"nodes":['
 
 

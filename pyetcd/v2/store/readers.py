@@ -1,8 +1,9 @@
 """Limits the memory that clients retain while they read a past state of the store.
 
-A large response keeps its nodes in memory until the client has read it, even if the store replaces
-or removes them. The store does not track which nodes a response holds. Instead, a response is
-assumed to retain every node replaced or removed since it began, up to its own total size.
+Until the client has read a large response, the nodes in it stay in memory, even if the store
+replaces or removes them. The store does not track which nodes a response holds. Instead, it assumes
+that a response retains every node replaced or removed since the response began, up to the total
+size of the nodes being read.
 """
 
 import math

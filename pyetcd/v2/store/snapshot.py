@@ -28,7 +28,8 @@ from pyetcd.v2.store.node import Expiration, KeyNode
 from pyetcd.v2.store.stats import WRITE_COUNTERS, StoreStats
 from pyetcd.v2.store.tree import Tree
 
-# The limits on the size of a chunk (about 1 ms of work). One large node can exceed the byte limit.
+# The limits on the size of a chunk (about 1 ms of work). Nodes are never split, so a chunk with a
+# large node can exceed the byte limit.
 _CHUNK_BYTES: StepSize = 131_072
 _CHUNK_NODES: StepSize = 1024
 # The approximate size of a record without its strings.
@@ -170,7 +171,7 @@ class Restorer:
                 tree.expirations.put(path, node.expiration.time)
 
     def _siblings(self, path: str, cut: int) -> dict[str, KeyNode]:
-        """Return the dict of `path` and its siblings. `cut` is the index of its last slash."""
+        """Return the dict that will hold `path`. `cut` is the position of the path's last slash."""
         parent = self.tree.find(path[:cut] or "/") if path.startswith("/") else None
         if parent is None or parent.value is not None:
             raise CorruptSnapshot("a path without a directory")

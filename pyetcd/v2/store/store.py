@@ -44,8 +44,8 @@ from pyetcd.v2.store.stats import StoreStats
 from pyetcd.v2.store.tree import Tree
 from pyetcd.v2.store.watch import PathWatcher, WatcherHub
 
-# The start of the year 2000. As in etcd, `set` and `create` ignore any earlier expiration time.
-# Such times occur when a TTL overflows.
+# The start of the year 2000. As in etcd, `set` and `create` treat an earlier expiration time as no
+# expiration. A time that early results from a TTL that overflowed.
 _EARLIEST_EXPIRATION = 946_684_800 * 1_000_000_000
 # The length above which a value takes several tenths of a millisecond to encode
 _LONG_CHARACTERS: StepSize = 32 << 10
@@ -83,7 +83,7 @@ class Store:
     ) -> Event | Listing:
         """Return a key's value or a directory's listing. Raises EtcdError if `path` is missing.
 
-        The caller must start rendering a listing before the store next changes.
+        If the result is a listing, the caller must start rendering it before the store changes.
         """
         node = self._tree.find(path)
         if node is None:
@@ -119,7 +119,7 @@ class Store:
         since_index: int = 0,
         on_lost: Callable[[], None] = _ignore,
     ) -> PathWatcher:
-        """Create a watcher that starts at `since_index`, or at the next index if that is 0.
+        """Create a watcher that starts at `since_index`. A value of 0 means the next index.
 
         If the history already has a matching event, that event becomes the watcher's
         `history_event`, and the watcher is not registered. Raises EventIndexCleared if
@@ -236,7 +236,7 @@ class Store:
         directory: bool = False,
         expiration: Expiration | None = None,
     ) -> Event:
-        """Create a key in directory `path`. Its name is the new index, padded to 20 digits."""
+        """Create a key in directory `path`, named after the new index (padded to 20 digits)."""
         parent = "" if path == "/" else path
         name = f"{parent}/{self.index + 1:020d}"
         return self.create(name, value, now, directory=directory, expiration=expiration)
@@ -252,8 +252,8 @@ class Store:
     ) -> Event:
         """Change the value and expiration of an existing key, or the expiration of a directory.
 
-        As in etcd, the event for a directory shows a new `modified_index`, but the stored node
-        keeps the old one.
+        As in etcd, updating a directory yields an event with a new `modified_index`, but the stored
+        node keeps its previous `modified_index`.
         """
         if path == "/":
             self.stats.update_success += 1
@@ -306,7 +306,10 @@ class Store:
     def delete(
         self, path: str, now: int, *, directory: bool = False, recursive: bool = False
     ) -> Event:
-        """Remove a key. `directory` also allows empty directories; `recursive` allows all."""
+        """Remove a key or directory.
+
+        Removing a directory requires `recursive`. For an empty directory, `directory` is enough.
+        """
         if path == "/":
             self.stats.delete_success += 1
             raise self._root_read_only()
@@ -416,7 +419,8 @@ class Store:
     def skip_to(self, index: int) -> None:
         """Jump to a higher index and clear the history.
 
-        A restored cluster does this because clients may have seen indexes newer than the backup.
+        A cluster that is restored from a backup does this to avoid reusing indexes that clients may
+        have seen after the backup was taken.
         """
         self.index = index
         first_index = max(index - CAPACITY, 0) + 1

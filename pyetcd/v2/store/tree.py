@@ -1,9 +1,9 @@
 """The nodes of a store, grouped by directory.
 
-There is no dictionary of all nodes, because Python copies a dictionary when it grows, which would
-block the event loop in a large store. Directories are ordered by when they got their first child,
-and children by when they were created. Both orders are the same on every member, even after a
-snapshot, so iteration needs no sorting.
+We avoid a single dictionary of all nodes, because Python copies a dictionary as it grows, and
+copying a huge one would block the event loop. Directories are ordered by when they got their first
+child, and children by when they were created. Both orders are the same on every member, even after
+a snapshot, so iteration is deterministic without sorting.
 """
 
 from collections.abc import Iterable, Iterator
@@ -19,11 +19,12 @@ from pyetcd.v2.store.readers import Readers
 # The maximum depth of a key. Each directory stores its whole path, so memory grows with the square
 # of the depth.
 MAX_DEPTH: Final = 256
-# To find the subdirectories of a removed directory, we use set intersection instead of testing each
-# child if its children outnumber the tree's directories by more than this factor.
+# If the ratio of a removed directory's children to all directories in the tree exceeds this value,
+# we find its subdirectories by set intersection instead of testing each child.
 _FILES_PER_DIRECTORY: Final = 8
-# The number of nodes that `free_removed` frees per call. It exceeds the number that one command can
-# add. Freeing a large directory all at once would block the event loop.
+# The number of nodes that `free_removed` frees per call. It is limited so that freeing a large
+# directory does not block the event loop, but exceeds the number of nodes that one command can add,
+# so that freeing keeps up.
 _FREED_NODES: Final[StepSize] = 1000
 # The approximate number of bytes per item in a copied dictionary
 _ITEM_BYTES: Final = 40
@@ -37,7 +38,7 @@ class Tree:
     Invariants:
       1. `children` holds every node except the root, under its parent directory. It has no entry
          for a directory without children.
-      2. In `nodes`, children come after their directory.
+      2. `nodes()` yields each directory before its children.
       3. `expirations` holds exactly the nodes that expire.
       4. While there are loans, `_copied` lists the directories that share no dict with any loan.
       5. `size` is the total size of all nodes except the root, and `_sizes` holds the subtotal for
@@ -184,9 +185,9 @@ class Tree:
         while level:
             paths: Iterable[str] = chain.from_iterable(level)
             if len(level) == 1 and _FILES_PER_DIRECTORY * len(children) < len(level[0]):
-                # Most children are files, which an intersection skips without visiting them.
-                # However, an intersection also scans the dict slots left by removed directories, so
-                # use it only if this level has a single directory.
+                # Most children are files, and an intersection avoids visiting them. However, each
+                # intersection scans all slots of `children`, even those left by removed
+                # directories, so it is too slow to repeat for a level with several directories.
                 paths = sorted(children.keys() & level[0].keys())
             directories = list(filter(children.__contains__, paths))
             self.size -= sum(map(self._sizes.pop, directories))
@@ -217,8 +218,8 @@ class Tree:
     def lend(self) -> dict[str, dict[str, KeyNode]]:
         """Return a point-in-time view of the children of all directories.
 
-        Only the outer dictionary is copied. Until `end_loan` has been called for every view, a
-        write copies a directory's children before it changes them.
+        Only the outer dictionary is copied, so the inner ones are shared with the view. Until
+        `end_loan` has been called for every view, writes copy a shared dict before changing it.
         """
         self._loans += 1
         self._copied.clear()

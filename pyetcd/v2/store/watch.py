@@ -36,11 +36,12 @@ class PathWatcher:
     # The store's index when the watch started, which is reported in the response headers
     start_index: int
     on_event: Callable[[Event], None]
-    # Called when a snapshot is installed whose history lacks events that the watcher missed
+    # Called if the member installs a snapshot and some events that the watcher still needs are no
+    # longer in the snapshot's history
     on_lost: Callable[[], None]
     hub: "WatcherHub"
     # A matching event from the history, if any. A watcher with such an event is never registered,
-    # even if it is a stream, because etcd sends a stream that event and nothing more.
+    # even if it is a stream, because in etcd such a stream receives no further events.
     history_event: Event | None
 
     # Written by hand, because mypyc does not compile the `__init__` that `dataclass` generates.
@@ -94,7 +95,7 @@ class WatcherHub:
     def watch(self, watcher: PathWatcher) -> None:
         """Register a watcher, unless the history already contains a matching event.
 
-        Raises EventIndexCleared if its `since_index` is older than the history.
+        Raises EventIndexCleared if the watcher's `since_index` is older than the history.
         """
         watcher.history_event = self.history.scan(
             watcher.path, watcher.since_index, recursive=watcher.recursive
@@ -150,7 +151,7 @@ class WatcherHub:
     def install(self, history: EventHistory) -> None:
         """Switch to the history of a snapshot, and send watchers the events that they missed.
 
-        A watcher that needs older events is removed, and its `on_lost` is called.
+        If a watcher needs events that predate `history`, it is removed and its `on_lost` is called.
         """
         missed_from = self.history.last_index + 1
         self.history = history

@@ -1,8 +1,8 @@
 """Reads data written by pyetcd 0.1 and converts it to the current format.
 
-That release only had the v2 API. Its entries had no cluster time: each command carried its member's
-clock reading, and expirations were absolute times. The leader periodically published its time to
-the others, except in a single-member cluster.
+That release only had the v2 API, and its log entries had no cluster time: each command carried its
+member's clock reading, and expirations were absolute times. The leader periodically published its
+time to the other members, if there were any.
 
 The conversion of an entry depends only on the log before it, and preserves indexes and terms. The
 members of a cluster can therefore convert their files independently and continue as one cluster.
@@ -39,9 +39,9 @@ _ADD_MEMBER: Final = 100
 # The command kinds in 0.1. `_EXPIRATIONS` maps a kind to the index of its expiration field.
 _SYNC, _PUBLISH, _SET_VERSION, _REPORT_DIGEST, _ASK_TIME, _TELL_TIME = 8, 9, 11, 20, 21, 22
 _EXPIRATIONS: Final = {1: 3, 2: 3, 3: 3, 4: 2, 5: 4}
-# Commands now carry a TTL in seconds, which is added to the cluster time in 64-bit arithmetic.
-# Thanks to wraparound, any duration that is a multiple of _STEP nanoseconds can be expressed as a
-# whole number of seconds.
+# Each old expiration must become a TTL in whole seconds, which is added to the cluster time in
+# 64-bit arithmetic. Thanks to wraparound, a whole number of seconds can express any duration that
+# is a multiple of _STEP nanoseconds.
 _STEP: Final = 512
 _STEPS_TO_SECONDS: Final = pow(10**9 // _STEP, -1, 2**64 // _STEP)
 
@@ -137,7 +137,7 @@ def _convert_entry(entry: raft.Entry, clock: _Clock) -> raft.Entry:
 
 
 def _convert_command(data: bytes, clock: _Clock) -> bytes:
-    # The command numbers have not changed since 0.1.
+    # Command kinds are numbered as they were in 0.1, so `kind` needs no conversion.
     kind, _, now, auth_revision, *fields = _unpack(data)
     late = max(clock.time - now, 0)
     clock.see(now)
@@ -152,7 +152,7 @@ def _convert_command(data: bytes, clock: _Clock) -> bytes:
     elif kind in _EXPIRATIONS:
         place = _EXPIRATIONS[kind]
         expiration = fields[place]
-        # In 0.1, a delayed command still got its full TTL.
+        # In 0.1, a delayed command still got its full TTL, so add the delay to the expiration.
         fields[place] = _ttl(expiration + late, clock.time) if expiration else None
     converted = _pack([kind, 0, 1, auth_revision, *fields])
     try:

@@ -7,7 +7,7 @@ from pyetcd.monitoring.metric import Metric, gauges
 
 
 def certificate_metrics(*ports: Certificates) -> Iterator[Metric]:
-    # Ports may share a file, and Prometheus rejects a scrape that contains duplicate series.
+    # Deduplicate by path, because ports may share a file and Prometheus rejects duplicate series.
     expiries = {path: expiry for port in ports for path, expiry in port.expiries.items()}
     yield gauges(
         "pyetcd_certificate_expiry_timestamp_seconds",

@@ -1,7 +1,7 @@
 """Serves `/health/cluster`: collects the reports of all members, and responds with the verdict.
 
-Reports are fetched through the peer ports, so a client only has to reach one member. The page must
-work without a quorum, so it is public: logging in would require a quorum.
+Reports are fetched through the peer ports, so a client only has to reach one member. The page is
+public because it must work without a quorum, and logging in is impossible without one.
 """
 
 import asyncio
@@ -17,9 +17,9 @@ from pyetcd.server.membership import Member
 from pyetcd.server.server import MemberServer
 from raft.transport.dialing import StepTimeout, step_timeout
 
-# How long to wait for a member's report. The election timeout is used instead if it is longer.
+# How long to wait for a member's report, unless the election timeout is longer
 REPORT_SECONDS: Final = 2.0
-# The shorter timeout for a disconnected member, which is probed only to diagnose the problem
+# The report timeout for a disconnected member, kept short because the request is only diagnostic
 _CAUSE_SECONDS: Final = 1.0
 # The request steps in which a timeout suggests a frozen process. Earlier steps are handled by the
 # kernel, so they succeed even if the process is frozen.

@@ -23,7 +23,7 @@ def exposition(functions: Iterable[Collect]) -> bytes:
     collector = _Collector(functions)
     registry.register(collector)
     ProcessCollector(registry=registry)
-    # The library formats every number as a float, but scripts expect integers.
+    # Strip the ".0" that the library appends to whole numbers, because scripts expect integers.
     page = generate_latest(registry).replace(b".0\n", b"\n")
     for name in collector.short_counters:
         page = page.replace(b"# TYPE %b gauge\n" % name, b"# TYPE %b counter\n" % name)

@@ -141,10 +141,11 @@ class HealthChecks:
         elif not server.is_ready:
             respond(RaftInternal(f"etcdserver: {server.start_problem}"))
         elif not server.leader:
-            # Fail immediately, because the probe would give up before the request timed out.
+            # Fail immediately, because the probe would give up before `read_index` timed out.
             respond(RaftInternal("etcdserver: no leader"))
         elif not server.node.core.can_commit:
-            # A read would succeed without the disks, but probes expect a failure here, as in etcd.
+            # Too few members can write to their disks. A read needs no disk and would still
+            # succeed, but probes expect this check to fail, as it does in etcd.
             respond(RaftInternal(f"etcdserver: {_NO_PROGRESS}"))
         else:
             server.read_index(respond)

@@ -16,12 +16,12 @@ class AmbiguityCheck:
 
     def __init__(self, catalog: Catalog) -> None:
         self._catalog = catalog
-        # Whether each history is empty, keyed by its `End`. Cached to avoid replaying its changes.
+        # Whether each history is empty, keyed by `End`. Cached because checking requires a replay.
         self._is_empty: dict[End, bool] = {}
         self.is_ambiguous = False
-        # Histories that appear to have replaced this member's idle history
+        # The IDs of histories that appear to have replaced this member's history while it was idle
         self._successors: list[tuple[int, int]] = []
-        # Whether a full backup is needed to show that this history is live. The caller resets it.
+        # Set when a new full backup is needed to show that our history is live; reset by the caller
         self.needs_full_backup = False
 
     def run(self, history_id: tuple[int, int]) -> None:

@@ -1,8 +1,8 @@
 """Determines which histories in a backup location have been replaced by others.
 
-Every full backup carries two records: where its cluster branched from a predecessor (`Ancestry`),
-and how far the other histories reached when this one began (`Beginning`). A cluster created by a
-restore or by `--force-new-cluster` replaces the histories that had ended by then. Clocks are only
+Every full backup records where its history branched from a predecessor (`Ancestry`), and how far
+the other histories had reached when its own began (`Beginning`). A cluster created by a restore or
+by `--force-new-cluster` replaces the histories that ended before it began. Clocks are only
 consulted for histories started by release 1.2 or earlier, which lack these records.
 """
 
@@ -50,7 +50,7 @@ class Branches:
         return End(*newest.history_id, max(indexes), max(it.name.time for it in history))
 
     def ends(self) -> tuple[End, ...]:
-        """Return where each history ends, including unreadable ones that may be retrieved later."""
+        """Return where each history ends, counting backups that are unreadable for now."""
         times = {it.cluster_id: it.time for it in sorted(self.listing.unreadable)}
         unreadable = (End(cluster_id, UNREADABLE, 0, time) for cluster_id, time in times.items())
         return *map(self.end_of, self.listing.histories), *unreadable
@@ -72,14 +72,14 @@ class Branches:
         elif later is not next(
             it for it in self._of_cluster(later[0].name.cluster_id) if ancestry_of(it) == ancestry
         ):
-            # Only the first history with this ancestry counts. A cluster that was reverted to an
-            # old copy of its disk repeats the record without having been restored.
+            # Only the first history with this ancestry is a successor. Later ones merely inherit
+            # the record, as happens when a cluster is reverted to an old copy of its disk.
             is_successor = False
         elif self._ancestors(later) & self._ancestors(earlier):
             is_successor = True
         else:
-            # `earlier` is unrelated. If it ran at the same time as the predecessor of `later`, it
-            # merely shares the location and has not been replaced.
+            # The histories have no common ancestor. If `earlier` ran alongside the predecessor of
+            # `later`, then `earlier` merely shares the location and has not been replaced.
             parents = self._of_cluster(ancestry.cluster_id)
             is_successor = not parents or any(
                 self.follows(it, earlier) or self.follows(earlier, it) for it in parents
@@ -96,8 +96,8 @@ class Branches:
             if is_own and index <= raft_index and reached <= revision:
                 index, reached = raft_index, revision
             highest = max(highest, reached + self.end_of(history).raft_index - index)
-        # A cluster with no readable full backup may have been restored and skipped revisions
-        # itself, so leave a margin for each such cluster.
+        # A cluster with no readable full backup may itself have come from a restore, which skips
+        # revisions, so leave a margin for each such cluster.
         names = (*self.listing.unreadable, *list_folders(self.location))
         unknown = {it.cluster_id for it in names if not self._of_cluster(it.cluster_id)}
         return highest - revision + 2 * SKIPPED_REVISIONS * len(unknown - {cluster_id})

@@ -1,8 +1,8 @@
 """Lists the full backups in a backup location.
 
-A *history* is one unbroken sequence of log entries. A cluster ID is not enough to identify it,
-because a cluster keeps its ID after `--force-new-cluster` or a second bootstrap, so backups also
-have a generation number. A cluster never deletes backups that belong to another history.
+A *history* is one unbroken sequence of log entries. It is identified by a cluster ID together with
+a generation number, because the ID alone stays the same after `--force-new-cluster` or a second
+bootstrap. A cluster never deletes backups that belong to another history.
 """
 
 import re
@@ -81,7 +81,7 @@ class Listing(NamedTuple):
 
     @property
     def names(self) -> set[Name]:
-        """The names of all files, readable or not."""
+        """The names of all full backups, readable or not."""
         return {it.name for history in self.histories for it in history} | set(self.unreadable)
 
 
@@ -103,7 +103,7 @@ class Catalog:
             try:
                 summary = known[name, size] = known[name, size] or self._summarize(name, size)
             except FileNotFoundError:
-                continue  # Another member has just deleted it.
+                continue  # Another member has just deleted the file.
             except PermissionError as error:
                 summary = error.strerror or "permission denied"
             if isinstance(summary, str):

@@ -8,8 +8,8 @@
 The file is named `FIRST-LAST-TIME.changes`, after the first and last entries' indexes and the last
 entry's cluster time. Files may overlap, because two members can ship the same entries.
 
-A position includes the cluster time because a cluster that is bootstrapped again reuses its ID,
-indexes and terms.
+An entry's position consists of its index and its cluster time. The time is needed because a cluster
+that is bootstrapped again reuses its ID, indexes and terms.
 """
 
 import re
@@ -32,7 +32,8 @@ _MAGIC: Final = b"pyetcdchanges"
 _VERSION: Final = b"\1"
 _CHECKSUM_BYTES: Final = 4
 _NAME: Final = re.compile(r"(\d{16,20})-(\d{16,20})-(\d{1,20})\.changes", re.ASCII)
-# How many entries are encoded at a time. Encoding holds the GIL, which blocks the event loop.
+# How many entries are encoded at a time, kept low because encoding holds the GIL and would
+# otherwise stall the event loop
 _BATCH_ENTRIES: Final[StepSize] = 500
 # How many files are prefetched, to hide the latency of an object store
 _READ_AHEAD: Final = 4

@@ -57,8 +57,8 @@ def current_histories(
     """Return the histories that had begun by `moment` and had not been replaced yet."""
     begun = [it for it in branches.listing.histories if began_at(it) <= moment]
     left = [it for it in begun if not any(branches.replaces(other, it) for other in begun)]
-    # The heuristics for backups from earlier releases can contradict each other and eliminate every
-    # history. Keep them all in that case.
+    # The heuristics for backups from earlier releases can contradict each other, making every
+    # history appear to have been replaced. In that case, keep all of the histories.
     left = left or begun
 
     def is_false_start(history: History, other: History) -> bool:

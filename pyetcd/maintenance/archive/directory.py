@@ -11,13 +11,13 @@ from pyetcd.bootstrap.data_dir import UNFINISHED
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.system.files import create_private, flush_directory, flush_file
 
-# A file is fsynced after this many bytes, because one large fsync at the end would delay writes to
-# the Raft log.
+# How many bytes are written between fsyncs. We sync as we go because a single large fsync at the
+# end of a backup would delay writes to the Raft log.
 _FLUSH_BYTES: Final = 1024 * 1024
 
 
 class Directory:
-    """Implements `Location`. The directory must exist, so that a missing mount is an error."""
+    """A `Location` that never creates its root directory, so that a missing mount is an error."""
 
     def __init__(self, path: Path, writer: str = "") -> None:
         self._path = path
@@ -29,7 +29,7 @@ class Directory:
     def files(self, folder: str = "", after: str = "") -> dict[str, int]:
         sizes = {}
         for entry in self._entries(folder):
-            with suppress(FileNotFoundError):  # Another member may have just deleted it.
+            with suppress(FileNotFoundError):  # Another member may have just deleted the file.
                 if entry.name > after and entry.is_file():
                     sizes[entry.name] = entry.stat().st_size
         return sizes
@@ -70,7 +70,7 @@ class Directory:
     def delete_abandoned(self, before: float) -> None:
         cluster = self._writer.partition("-")[0]
         for path in self._path.glob(f"{cluster}-*{UNFINISHED}"):
-            with suppress(FileNotFoundError):  # Another member may have just completed it.
+            with suppress(FileNotFoundError):  # Another member may have just finished this upload.
                 if path.stat().st_mtime < before:
                     path.unlink()
 

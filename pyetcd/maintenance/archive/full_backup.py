@@ -54,7 +54,7 @@ class End(NamedTuple):
     generation: int
     # The index of the last log entry that was backed up
     raft_index: int
-    # The timestamp of the latest full backup. This advances even if the cluster is idle.
+    # The time of the latest full backup. Unlike the index, it advances while the cluster is idle.
     time: int
 
     def includes(self, other: "End") -> bool:
@@ -78,20 +78,21 @@ class Summary(NamedTuple):
     # The position of the last entry in the backup
     position: Position
     revision: int
-    # The key count across both APIs. Backups without a summary report 1 if they may have keys.
+    # The key count across both APIs. For a file with no stored summary, this is 1 if the file may
+    # contain keys and 0 otherwise.
     keys: int
     # Increases whenever a cluster branches or starts from scratch under the same cluster ID.
     generation: int = 0
     # Whether continuous backup was enabled when this backup was saved
     has_changes: bool = False
     peer_urls: tuple[str, ...] = ()
-    # The offset from cluster time to Unix time when the backup's revision was written, or 0 if it
-    # is unknown. The offset is unique to a history, so it also identifies the history.
+    # The offset from cluster time to Unix time when the backup's revision was written, or 0 if
+    # unknown. Offsets differ between histories, so this value also identifies the backup's history.
     clock: int = 0
     # Release 1.2 neither saves nor reads the following fields.
     ancestry: Ancestry | None = None
     beginning: Beginning | None = None
-    # The log ranges before this backup whose change files are retained; see `retention.Span`
+    # The earlier log ranges for which change files are retained; see `retention.Span`
     kept_changes: tuple[tuple[int, int], ...] = ()
     # The offset from cluster time to Unix time for the changes after the backup; 0 if unknown
     offset: int = 0

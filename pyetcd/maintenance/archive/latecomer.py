@@ -1,8 +1,7 @@
 """Recognizes a member that is restored after the rest of its new cluster has started.
 
-By then, the new cluster has saved backups of its own. A restore normally skips past all revisions
-in the location, which would give the late member a different revision and cluster ID than its
-peers.
+By then, the location also holds the new cluster's backups. A normal restore would skip past their
+revisions too, giving the late member a different revision and cluster ID than its peers.
 """
 
 from collections.abc import Callable

@@ -1,7 +1,7 @@
 """Buffers a member's most recently applied log entries until continuous backup ships them.
 
-The Raft log cannot serve this purpose, because it is discarded at each snapshot regardless of
-backups. This buffer has a fixed size. If it fills up while the backup storage is failing, the
+The Raft log cannot serve this purpose, because a snapshot discards entries whether or not they have
+been shipped. The buffer has a fixed size. If it fills up while the backup storage is failing, the
 oldest entries are dropped, and a new full backup becomes necessary.
 """
 
@@ -89,7 +89,7 @@ class RecentEntries:
         for history in reversed(listing.histories):
             newest = history[-1].summary
             position = newest.position
-            # State and backups written by release 1.2 have no ancestry.
+            # Release 1.2 saved no ancestry in state or backups, so a mismatch alone proves nothing.
             is_same_branch = own is None or own == ancestry_of(history)
             is_before_branch = own is not None and position.index <= own.raft_index
             if newest.revision > state.store.revision or (is_before_branch and not is_same_branch):
@@ -97,8 +97,9 @@ class RecentEntries:
             if self.contains(position):
                 return history
             if position.index < self.start.index and position.time <= self.start.time:
-                # Any short history passes the test above, even one begun while our data disks were
-                # detached. Only a matching clock offset proves that the history is ours.
+                # The newest backup precedes our buffer, but that is true of any short history, even
+                # one begun while our data disks were detached. Only a matching clock offset proves
+                # that the history is ours.
                 if newest.clock and newest.clock == state.revision_times.offset_of(newest.revision):
                     return history
                 if is_same_branch:
@@ -106,7 +107,8 @@ class RecentEntries:
         return plausible
 
     def _drop_oldest(self) -> None:
-        # Drop more than necessary, because each deletion shifts the whole list.
+        # Each deletion shifts the whole list, so drop extra entries to make deletions less
+        # frequent.
         count, size = _count_for(self._entries, self._bytes - self._max_bytes * 31 // 32)
         dropped = self._entries[count - 1]
         self.start = Position(dropped.index, dropped.time)

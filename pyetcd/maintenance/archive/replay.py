@@ -43,8 +43,8 @@ log = logging.getLogger(__name__)
 # How far the clocks of two members may differ without a warning
 _SKEW_SECONDS: Final = 5
 _SECOND: Final = 1_000_000_000
-# How many recent writes are tracked so that their times can be corrected. This exceeds the number
-# of writes that a leader can commit between a clock jump and the entry that announces the jump.
+# How many recent writes are tracked so that their times can be corrected. This is enough because a
+# leader commits fewer writes than this between a clock jump and the entry that announces the jump.
 _RECENT_WRITES: Final = 10_000
 
 
@@ -55,7 +55,7 @@ class Restored(NamedTuple):
     next_backup: Backup | None
     # How many log entries were applied after the full backup
     entries: int
-    # Unix time of the last replayed entry, or of the full backup if there is none
+    # Unix time of the last replayed entry, or of the full backup if no entries were replayed
     time: int
     # Warnings about data that is missing or in doubt because of damage, gaps or clock errors
     problems: list[str]
@@ -119,7 +119,8 @@ def read_archive(
         )
     # Alarms belong to the members of the old cluster.
     v3.alarms.clear()
-    # Add a nanosecond, so that the new cluster cannot continue the old cluster's chain of changes.
+    # Add a nanosecond, so that the new cluster's log position differs from the old cluster's.
+    # Otherwise, the new cluster could continue the old chain of change files.
     meta = raft.SnapshotMeta(last.index, last.term, raft.Configuration(), last.time + 1)
     following = next((it for it in history if it.name.time > moment), None)
     count = last.index - backup.summary.position.index
@@ -231,7 +232,7 @@ def _change_files(
     files = [file for name in names for file in list_changes(location, name.folder)]
     known_index = max([history[-1].summary.position.index, *(it.last.index for it in files)])
     if place:
-        # Members keep shipping to the previous folder until they notice a new full backup.
+        # Include the previous backup's folder: members ship to it until they notice the new backup.
         files += list_changes(location, history[place - 1].name.folder)
     return sorted(it for it in files if it.last.index > backup.summary.position.index), known_index
 
@@ -267,7 +268,8 @@ class _Replay:
     def is_past_moment(self) -> bool:
         """Whether the last entry is after the target time, going by the leader's clock.
 
-        The time in the backup's name comes from one member's clock, and may disagree.
+        That clock may disagree with the time in the backup's name, which comes from the member that
+        saved the backup.
         """
         offset = self.state.v3.revision_times.offset
         return offset is not None and (self.state.last.time + offset) // _SECOND > self._moment
@@ -300,7 +302,7 @@ class _Replay:
         self.time = name.time
         self.shipped_at = float(name.time)
         self.problems: list[str] = []
-        # The first entry after the target time and its timestamp, once the replay has reached it
+        # (entry, timestamp) for the first entry after the target time, or None if not yet reached
         self._next: tuple[raft.Entry, int] | None = None
         # The entries at the start of a term, collected until the new leader publishes its clock
         self._undated: list[raft.Entry] | None = None
@@ -353,8 +355,8 @@ class _Replay:
             if self._undated is not None:
                 self._date_again(entry, offset, times.offset)
             elif times.offset != offset:
-                # The leader's clock has stepped. The leader may have noticed only after some
-                # writes, so recheck the times of the recent writes.
+                # The leader's clock has jumped, possibly several writes before this entry announced
+                # the jump, so recheck the times of the recent writes.
                 self._stop_before([(index, times.time_of(it)) for index, it in self._writes])
         else:
             self.shipped_at = shipped_at
@@ -385,8 +387,8 @@ class _Replay:
     def _check_next(self, newest: ChangeFile, entry: raft.Entry, second: int) -> None:
         """Report a problem if the newest file shows that the first omitted entry is misdated.
 
-        Cluster time never runs faster than real time, so the time at which that file was shipped
-        gives an upper bound for the entry's timestamp.
+        Cluster time never runs faster than real time, so `entry` was written no later than the
+        file's shipping time minus the cluster time between `entry` and the file's last entry.
         """
         with suppress(ValueError):  # Damage after the target time does not affect this restore.
             shipped_at = read_changes(self._location, newest).shipped_at

@@ -10,12 +10,12 @@ from pyetcd.maintenance.archive.location import Location
 
 _DAY: Final = 86_400
 _WEEK: Final = 7 * _DAY
-# 1970 began on a Thursday, and weeks begin on Monday.
+# Added to a Unix time so that weeks begin on Monday, since the epoch fell on a Thursday
 _WEEK_OFFSET: Final = 3 * _DAY
-# The age at which an unfinished upload counts as abandoned. No upload takes this long.
+# The age at which an unfinished upload counts as abandoned, set longer than any upload can take
 _ABANDONED_SECONDS: Final = _DAY
 
-# A range of log indexes that excludes the first index and includes the second
+# A range of log indexes, as an (exclusive start, inclusive end) pair
 Span: TypeAlias = tuple[int, int]
 
 
@@ -29,11 +29,11 @@ def retained(
     """
     if not config.max_files:
         return {it.name for it in history}, {it.name for it in history}
-    # A future timestamp means that a clock is wrong, so keep those backups but don't count them.
+    # A backup dated in the future indicates a wrong clock. Keep it, but exempt it from the limits.
     future = {it.name for it in history if it.name.time > now + 1}
     names = [it.name for it in history if it.name not in future]
-    # Keep the scheduled backups as well as the newest, so that a burst of unscheduled backups
-    # cannot displace them.
+    # Keep the last `max_files` backups, and also the last `max_files` scheduled ones, which a burst
+    # of unscheduled backups would otherwise displace.
     recent = {*names[-config.max_files :], *_scheduled(names, config)}
     with_changes = {*recent, *future, *_before_mass_deletions(history)}
     daily = _last_of_periods(names, config.max_daily, _DAY, 0)
@@ -58,7 +58,7 @@ def most_scheduled(config: BackupConfig) -> int:
 
 
 def describe_retention(config: BackupConfig) -> str:
-    """Describe the retention policy for the log."""
+    """Return a log message that describes the retention policy."""
     if not config.max_files:
         return "keeping all backups (--max-backups=0)"
     return (
@@ -115,13 +115,13 @@ def prune(
 
 
 def _scheduled(names: Sequence[Name], config: BackupConfig) -> list[Name]:
-    """Return the first backup in each of the last `max_files` schedule slots that have one."""
+    """Return the first backup in each of the last `max_files` non-empty schedule slots."""
     slots = groupby(names, key=lambda it: it.time // config.interval_seconds)
     return [next(backups) for _, backups in slots][-config.max_files :]
 
 
 def _last_of_periods(names: Sequence[Name], count: int, seconds: int, offset: int) -> set[Name]:
-    """Return the last backup in each of the last `count` days or weeks that have one."""
+    """Return the last backup in each of the last `count` days or weeks that have any backups."""
     last: dict[int, Name] = {}
     for name in reversed(names):
         if len(last) < count:

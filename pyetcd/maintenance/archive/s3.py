@@ -23,7 +23,8 @@ from pyetcd.parsers.backup_location import S3Url
 
 T = TypeVar("T")
 
-# S3 requires parts of at least 5 MiB, and allows 10,000 of them. One part is held in memory.
+# S3's minimum part size and maximum part count for multipart uploads. We use the smallest parts
+# possible, because the current part is held in memory.
 _PART_BYTES: Final = 5 << 20
 _MAX_PARTS: Final = 10_000
 # The maximum number of keys in one page of an S3 listing
@@ -86,9 +87,9 @@ class Bucket:
             except ClientError as error:
                 if _code(error) == "InvalidRange":
                     return b""
-                # An old backup may need a KMS key that is no longer accessible, so only that file
-                # counts as unreadable. Denied access to the newest backup is a storage failure,
-                # because future backups would be unreadable too.
+                # Access to an old backup can be denied because its KMS key is no longer available,
+                # so treat only that file as unreadable. For the newest backup, treat the denial as
+                # a storage failure, because future backups would be unreadable too.
                 if _code(error) == "AccessDenied" and self._has_backup_after(name):
                     raise PermissionError(errno.EACCES, str(error), f"{self}/{name}") from None
                 raise
@@ -125,7 +126,7 @@ class Bucket:
     def call(self, operation: str, name: str, **arguments: Any) -> Any:
         """Run an S3 operation on one object and return the response. Raises OSError on failure."""
         arguments |= self._object(name)
-        # Object Lock requires Content-MD5, but directory buckets do not support it.
+        # Object Lock requires Content-MD5, but directory buckets do not support that header.
         if "Body" in arguments and not self._url.bucket.endswith("--x-s3"):
             digest = hashlib.md5(arguments["Body"], usedforsecurity=False).digest()
             arguments["ContentMD5"] = base64.b64encode(digest).decode()
@@ -139,8 +140,8 @@ class Bucket:
             except (ClientError, NoCredentialsError) as error:
                 if isinstance(error, ClientError) and _code(error) not in _REJECTED:
                     raise
-            # Retry with a new client. A client reads the credentials file only once, and an agent
-            # may have rewritten the file since.
+            # Retry with a new client, because a client reads the credentials file only once and
+            # another process may have rewritten the file since.
             vars(self).pop("_client", None)
             return send(self._client)
         except _FAILURES as error:

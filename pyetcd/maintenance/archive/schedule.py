@@ -1,4 +1,4 @@
-"""Saves a full backup in each slot of `--backup-interval`, and whenever an extra one is needed.
+"""Saves a full backup once per `--backup-interval` (a *slot*), and an extra one whenever needed.
 
 The event loop encodes the file in short steps and a worker writes it, so requests are not delayed
 by storage that is slow, full or hung.
@@ -51,11 +51,11 @@ _FIRST_RETRY_SECONDS: Final = 2.0
 _LAST_RETRY_SECONDS: Final = 60.0
 # The minimum time between a backup and the next unscheduled backup
 _SPACING_SECONDS: Final = 30.0
-# How long each follower waits for the previous member to save a backup. The wait is shortened if
-# needed, so that _FOLLOWERS_PER_SLOT followers fit into one interval.
+# The delay between successive followers' attempts to save a backup that is due. It is shortened if
+# necessary, so that _FOLLOWERS_PER_SLOT attempts fit into one backup interval.
 _FOLLOWER_SECONDS: Final = 60.0
 _FOLLOWERS_PER_SLOT: Final = 20
-# How often the wall clock is polled. A timer would not notice when the clock jumps.
+# How often the wall clock is read. Polling is necessary because a timer would miss clock jumps.
 _POLL_SECONDS: Final = 1.0
 # How often a member checks which cluster a restore would choose
 _AMBIGUITY_SECONDS: Final = 60.0
@@ -104,7 +104,7 @@ class ScheduledBackups:
         self._failures = Failures(f"could not save a backup in {self._location}")
 
     def start(self) -> None:
-        """Start the backup tasks. The first backup runs early, to reveal any misconfiguration."""
+        """Start the backup tasks now, not at the next slot, to reveal misconfiguration early."""
         log.info("%s", describe_retention(self._config))
         self._tasks.append(asyncio.create_task(self._run()))
         if self._config.changes_seconds:
@@ -202,7 +202,10 @@ class ScheduledBackups:
     # ------------------------------------------------------------------------------ one backup
 
     async def _back_up(self, slot: float, *, is_needed: bool) -> None:
-        """Save a backup unless the slot has one. Raises BackupError or OSError on failure."""
+        """Save a backup if none exists for this time slot, or if an extra one is needed.
+
+        Raises BackupError or OSError on failure.
+        """
         listing, history = await self._list()
         slot_start, now = slot * self._config.interval_seconds, self._now()
         in_slot = [it.name.time for it in history if slot_start <= it.name.time <= now + 1]
@@ -335,7 +338,8 @@ class ScheduledBackups:
     async def _prune(self, listing: Listing, history: History, now: float) -> None:
         deletions = prune(self._location, listing, history, self._config, now)
         try:
-            # Delete in batches, because deleting a folder in an object store can take minutes.
+            # Delete in batches, because deleting a whole folder from an object store can take
+            # minutes and would exceed the worker's timeout.
             while await self._worker.run(lambda: list(islice(deletions, _DELETED_AT_ONCE))):
                 pass
         except OSError as error:

@@ -1,8 +1,8 @@
 """Continuous backup: ships committed log entries to the folder of the newest full backup.
 
 Each member reads the location to find where the chain of changes ends, and continues from there, so
-no state has to survive a restart or a leader change. Followers stay idle while another member is
-shipping, which makes shared and separate locations work the same way.
+no state has to survive a restart or a leader change. A follower ships only if it sees no new files
+from other members, so the same logic works whether or not the members share a location.
 """
 
 import asyncio
@@ -29,7 +29,8 @@ log = logging.getLogger(__name__)
 _FILE_BYTES: Final = 4 << 20
 # A follower takes over after this many intervals without a file from another member.
 _TAKEOVER_INTERVALS: Final = 1.5
-# Shipping must leave disk space for this many full backups: the next one and its reserve.
+# How many full backups' worth of disk space shipping must leave free. Saving the next full backup
+# requires twice its size.
 _RESERVED_BACKUPS: Final = 2
 _CHECKPOINTS: Final = 32
 # How long the last shipment may delay a shutdown
@@ -66,7 +67,7 @@ class Shipper:
         self._chain: _Chain | None = None
         # The chain of the full backup in progress, which other members cannot see yet
         self._next_chain: _Chain | None = None
-        # Pairs of a Unix time and an index that covers all writes acknowledged by that time
+        # (Unix time, index) pairs: the log up to the index has all writes acknowledged by that time
         self._checkpoints: deque[tuple[float, int]] = deque(maxlen=_CHECKPOINTS)
         # When this member last noticed a new file from another member, in event-loop time
         self._other_shipped_at = -math.inf
@@ -119,7 +120,10 @@ class Shipper:
         return not usable or (self._chain is not None and self._chain.backup == usable[-1])
 
     def begin_full_backup(self, backup: Backup) -> None:
-        """Also ship to the new backup's folder, since the buffer may overflow during the upload."""
+        """Start shipping to a new backup's folder as well, without waiting for its upload.
+
+        Otherwise, the entries that follow the backup could be dropped from the buffer meanwhile.
+        """
         self._next_chain = _Chain(backup, backup.summary.position)
 
     def end_full_backup(self, *, is_saved: bool) -> None:
@@ -165,7 +169,8 @@ class Shipper:
             self._next_chain = None
         if self._chain is not None and self._chain.backup == newest:
             return
-        # Extend the previous chain up to the new full backup, in case that backup is damaged.
+        # Extend the previous chain up to the new full backup, so that a restore can still reach the
+        # same state if the new backup is damaged.
         previous = self._chain
         if previous is None and len(usable) > 1:
             previous = _Chain(usable[-2], usable[-2].summary.position)

@@ -15,7 +15,7 @@ from pyetcd.maintenance.errors import Archived, BackupError
 T = TypeVar("T")
 
 _SECOND: Final = 1_000_000_000
-# The maximum number of times to run a check, which can fail spuriously while members modify files
+# The maximum number of attempts at a check, which can fail spuriously as files are added or deleted
 _MAX_ATTEMPTS: Final = 4
 
 
@@ -132,8 +132,9 @@ class _Verification:
             if reached >= known_index:
                 last = max(last, newest.name.time)
             elif last_file is not None:
-                # End the period one second before the last entry. The gap may begin in the same
-                # second as that entry, long before the file was shipped.
+                # Entries are missing after `last_file`, so end the period one second before its
+                # last entry: the first missing entry may fall in the same second as that entry,
+                # long before the file was shipped.
                 offset = newest.summary.offset or newest.summary.clock
                 last = min(last, (last_file.last.time + offset) // _SECOND) - 1
             if first.name.time < last:
@@ -156,7 +157,7 @@ def _gaps(
         (max(after, _index(backup)), min(last, _index(following)))
         for backup, following in pairwise(history)
         for after, last in history[-1].summary.kept_changes
-        # Skip spans that start later: they belonged to a backup that an operator has deleted.
+        # Skip spans that start after `backup`: an operator has deleted the backup they belonged to.
         if after <= _index(backup)
     ]
     reached, remaining = 0, iter(files)

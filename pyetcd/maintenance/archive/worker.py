@@ -114,7 +114,7 @@ class Failures:
 
 
 async def catch_up(server: MemberServer) -> None:
-    """Wait until all acknowledged writes are applied here. Raises BackupError without a quorum."""
+    """Wait until acknowledged writes are applied locally. Raises BackupError if quorum is lost."""
     for ask in (server.wait_ready, server.read_index):
         response: asyncio.Future[EtcdError | None] = asyncio.get_running_loop().create_future()
         ask(partial(_resolve, response))

@@ -141,7 +141,7 @@ def read_data_dir(directory: Path, progress: Callable[[int], None] = ignore) -> 
 def _replay(log: Path, snapshot: Snapshot, database: Database | None) -> Data:
     """Replay the log over the saved state. Raises ValueError or OSError if either is unreadable.
 
-    Like the v2 snapshot, the database can lag behind the log if the member was killed.
+    The saved state is the v2 snapshot and the database. Both can lag behind a killed member's log.
     """
     saved = snapshot.metadata or SnapshotMetadata()
     applied, _ = read_applied(database) if database is not None else (0, 0)
@@ -236,7 +236,7 @@ def _changes(request: LoggedRequest) -> Iterator[tuple[Message, Command]]:
 
 def _password_hash(request: AuthUserAddRequest | AuthUserChangePasswordRequest) -> str:
     if request.password and not request.hashedPassword:
-        # Hashing the password here would give each member a different hash, so data would diverge.
+        # Hashes are salted, so hashing the password here would give each member different data.
         raise ValueError(
             "its log has a new password that etcd 3.4 has not saved yet: start and stop etcd, and"
             " try again"

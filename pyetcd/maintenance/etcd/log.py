@@ -38,7 +38,7 @@ def read_entries(directory: Path, index: int) -> list[LogEntry]:
             position = entry.index - entries[0].index if entries else 0
             if not 0 <= position <= len(entries):
                 raise ValueError(f"{directory} has no entry {entries[-1].index + 1}")
-            # A new leader replaces entries that were not committed.
+            # An index repeats if a new leader overwrote uncommitted entries, so drop the old ones.
             entries[position:] = [entry]
     if entries and entries[0].index > index + 1:
         raise ValueError(f"{directory} has no entry {index + 1}")

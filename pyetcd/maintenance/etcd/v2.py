@@ -1,8 +1,8 @@
 """Restores etcd 2's keys and users from a snapshot and the log that follows it.
 
 etcd 2 keeps everything in one store: client keys under /1, members under /0 and users under /2.
-pyetcd keeps the client keys in a separate store. That store's index must still count changes to
-members and users, because a logged request can depend on a key's index.
+pyetcd keeps the client keys in a separate store. Changes to members and users must still advance
+that store's index, as they did in etcd, because a logged request can be conditional on an index.
 """
 
 import json
@@ -30,7 +30,7 @@ class V2Replay:
     """Replays logged requests on top of an etcd 2 store."""
 
     def __init__(self, snapshot: bytes, index: int) -> None:
-        """Load a JSON `snapshot` taken at `index`, if any. Raises ValueError if it is invalid."""
+        """Load an optional JSON `snapshot` taken at `index`. Raises ValueError if it is invalid."""
         self._first_index = index + 1
         # The time up to which keys have expired, in nanoseconds since the epoch
         self.time = 0

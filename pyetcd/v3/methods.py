@@ -238,5 +238,5 @@ METHODS: Final = by_name(
 )
 # fmt: on
 
-# Rows by request class. Includes `WatchCreateRequest`, as permissions are checked for each watch.
+# Rows by request class. `WatchCreateRequest` is added so that each watch in a stream is checked.
 BY_REQUEST: Final = by_request(METHODS.values()) | {rpc.WatchCreateRequest: METHODS["Watch.Watch"]}

@@ -167,7 +167,7 @@ def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | H
 
 
 def _store_metrics(store: Store, counted: int) -> Iterator[Metric | Histogram]:
-    # Leave the history out of the total size, because alerts compare that size with the quota.
+    # Alerts compare the total size with the quota, so omit the history, which has its own budget.
     yield gauge(
         "etcd_mvcc_db_total_size_in_bytes",
         "Size of the data that counts towards the quota.",
@@ -244,7 +244,7 @@ def _compaction_metrics(times: CompactionTimes) -> Iterator[Metric | Histogram]:
         "Unix time at which the last compaction finished, or 0.",
         times.last_at,
     )
-    # Each step frees both versions and their index entries, so it counts for both pause metrics.
+    # Each step frees versions along with their index entries, so both pause metrics include it.
     for name, text, durations in (
         ("index_compaction_pause", "Duration of compaction steps.", times.index_steps),
         ("db_compaction_pause", "Duration of compaction steps.", times.steps),
@@ -351,7 +351,7 @@ def _operation(kind: type[Command]) -> tuple[str, str]:
 
 
 def _labels_of(name: str) -> tuple[str, ...]:
-    """Return a method's type, service and name labels. Extensions use the `pyetcd` package."""
+    """Return a method's gRPC type, service and name. Extension services are named `pyetcd.*`."""
     path = _GRPC_PATHS.get(name) or f"/pyetcd.{name.replace('.', '/')}"
     return _type_of(METHODS[name].method), *path[1:].split("/")
 

@@ -45,7 +45,7 @@ class Touches(Enum):
     """What a method reads or changes.
 
     As in etcd, only methods marked NEITHER accept a signed token that was issued before a password
-    change. That exception keeps leases from expiring while their holder logs in again.
+    change. They include LeaseKeepAlive, so leases don't expire while their holder logs in again.
     """
 
     # Key names or values
@@ -63,7 +63,7 @@ class Effect(Enum):
 
 
 class Served(Enum):
-    """Which members serve a method. A member must catch up first, unless the value is STARTING."""
+    """Which members serve a method. Only STARTING methods run before a member has caught up."""
 
     VOTERS = 1
     # Voters, even while they are still starting
@@ -122,9 +122,9 @@ def by_name(*rows: Row) -> dict[str, Row]:
 
 
 def by_request(rows: Iterable[Row]) -> dict[type[Message], Row]:
-    """Map each request class to its first row, for permission lookups.
+    """Map each request class to the first row that uses it, for permission lookups.
 
-    Raises ValueError if methods that share a request class are guarded differently.
+    Raises ValueError if rows that share a request class differ in `permission` or `touches`.
     """
     found: dict[type[Message], Row] = {}
     for row in rows:

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar
 import yaml
 
 MAX_DEPTH: Final = 64
-# The limit on %TAG directives, which libyaml parses in quadratic time and without pausing.
+# The limit on %TAG directives, needed because libyaml parses them in quadratic time without pausing
 _MAX_DIRECTIVES: Final = 20
 _LOADER: Final = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
 _STANDARD_TAG: Final = "tag:yaml.org,2002:"
@@ -46,7 +46,7 @@ class InvalidFile(ValueError):
 
 
 class Node(NamedTuple):
-    """A scalar, a list or a mapping. An alias is the same object as its anchor."""
+    """A scalar, a list or a mapping. A YAML alias resolves to the same node as its anchor."""
 
     line: int
     content: "str | bytes | list[Node] | dict[str, Node]"
@@ -198,7 +198,7 @@ class _Yaml:
             value = yield from self._node(next(self._events), depth)
             plain = event.value if isinstance(event, yaml.ScalarEvent) and not event.style else ""
             if plain.startswith("\N{NO-BREAK SPACE}"):
-                # Text copied from the web often has these spaces. YAML would add them to the name.
+                # No-break spaces, common in text from the web, would become part of the name.
                 raise InvalidFile("the line is indented with no-break spaces", name.line)
             if plain == "<<" and isinstance(value.content, dict | list):
                 merged += value.content if isinstance(value.content, list) else [value]

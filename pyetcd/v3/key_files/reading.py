@@ -12,7 +12,7 @@ from pyetcd.v3.messages.kv import KeyValue
 
 # Aliases and long folder names can make a small file expand without bound, so the total size of its
 # keys and values is limited to `_FREE_BYTES` plus `_GROWTH` times the size of the file. Each item
-# also counts `_OVERHEAD_BYTES`.
+# adds an extra `_OVERHEAD_BYTES` to that total.
 _FREE_BYTES: Final = 8 << 20
 _GROWTH: Final = 16
 _OVERHEAD_BYTES: Final = 32
@@ -92,7 +92,7 @@ class KeyFileReader:
             self.warnings[_MAX_WARNINGS:] = ["further warnings are not shown"]
 
     def _warn_if_ambiguous(self, name: str, record: Node) -> None:
-        """Warn about `name: {text: x}`. It may be nested data, since `export` never writes it."""
+        """Warn that `name: {text: x}` may be nested data, as `export` never uses this form."""
         if isinstance(record.content, dict) and record.content.keys() == {"text"}:
             self._warn(
                 f'line {record.line}: "text" is taken as the value of {excerpt(name)}; to store it'
@@ -176,11 +176,11 @@ def _record(name: str, node: Node) -> KeyValue | None:
 def _binary_name(name: str, node: Node) -> bytes:
     """Decode a record's `key` field. Raises InvalidFile if the key does not match `name`."""
     try:
-        # A key longer than `name` cannot match, so truncate it to keep escaping fast.
+        # Truncate the key so that it is cheap to escape. A key longer than `name` cannot match.
         key = from_base64(node)[: len(name) + 1]
     except InvalidFile:
         key = b""
-    # Accept either form, because the web UI escapes names differently from pyetcdctl.
+    # The web UI and pyetcdctl escape names differently, so accept either form.
     in_ui = key.decode("latin-1").translate(_UI_ESCAPES)
     if not key or not name.startswith((escaped_name(key), in_ui)):
         cause = f'the field "key" of {excerpt(name)} is not that name in base64'

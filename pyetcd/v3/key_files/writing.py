@@ -14,8 +14,8 @@ _PLAIN_LINES: Final = re.compile(
 )
 _BLANK_END: Final = re.compile(r"[ \t]$", re.MULTILINE)
 _ESCAPED: Final = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
-# Names longer than this get an explicit "?" indicator. YAML's limit is 1024 characters, but libyaml
-# may count bytes, and a character takes up to four.
+# Names longer than this get an explicit "?" indicator. YAML allows 1024 characters without it, but
+# libyaml may count bytes instead, and a character takes up to four bytes.
 _MAX_PLAIN_NAME: Final = 250
 
 

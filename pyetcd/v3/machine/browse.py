@@ -160,7 +160,7 @@ class Search:
         self._has_lease = has_lease
         # The first matches in key order. When searching deleted keys, this holds the latest
         # deletions instead, newest first. Deleted keys whose lease no longer exists have `lease`
-        # set and sort last, because expired locks leave many of them behind.
+        # set and sort last, so that the many keys of expired locks don't crowd out other results.
         self.found: list[KeyValue] = []
 
     def step(self, keys: Keys, compact_revision: int) -> bool:
@@ -230,7 +230,7 @@ def _check_search_size(size: int, limit: int, unit: str) -> None:
 def history(keys: Keys, key: bytes, compact_revision: int) -> list[KeyValue]:
     """Return the versions of a key, newest first and without their values.
 
-    Each version can be read at the revision just before the key's next change.
+    To get a version's value, read the key at the revision just before the key's next change.
     """
     found: list[KeyValue] = []
     version = keys.newest(key)

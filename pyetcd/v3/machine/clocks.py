@@ -1,8 +1,8 @@
 """The wall clocks of successive leaders, and which of them can be trusted.
 
-Cluster time never runs faster than real time, so a correct clock's offset from it can only grow. If
-a clock has a smaller offset than an earlier one, one of the two is wrong, and the log cannot tell
-which. Revisions under an untrusted clock get no timestamp rather than a possibly wrong one.
+Cluster time never runs faster than real time, so the offset (Unix time minus cluster time) can only
+grow. If the offset shrinks from one clock to a later one, one of the two clocks is wrong, and the
+log does not show which. Revisions written under an untrusted clock therefore get no timestamp.
 """
 
 from collections.abc import Sequence
@@ -33,8 +33,8 @@ class Clock(NamedTuple):
 def trusted(clocks: Sequence[Clock]) -> list[bool]:
     """Return whether each clock's timestamps can be trusted. Clocks are ordered oldest first.
 
-    A clock that is ahead of the current one is not trusted, because users read timestamps relative
-    to the current clock. If two of the remaining clocks contradict each other, neither is trusted.
+    A clock that is too far ahead of the latest clock is not trusted, because its timestamps could
+    appear to be in the future. If two other clocks contradict each other, neither is trusted.
     """
     limit = clocks[-1].offset + _MAX_SKEW if clocks else 0
     result = [clock.offset <= limit for clock in clocks]

@@ -143,7 +143,7 @@ class DisableAuth(NamedTuple):
 
 
 class AddToken(NamedTuple):
-    """Add a token for a user. It expires `ttl` seconds after its last renewal."""
+    """Add a token for a user. The token expires `ttl` seconds after its last renewal."""
 
     digest: bytes
     user: str

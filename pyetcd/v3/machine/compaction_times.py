@@ -12,7 +12,7 @@ _TOTAL_BOUNDS: Final = tuple(2**step / 10 for step in range(14))
 
 
 class CompactionTimes:
-    """Histograms of compaction times, in total and per step. Each step blocks all requests."""
+    """Histograms of how long compactions take, and of how long each step blocks all requests."""
 
     def __init__(
         self, clock: Callable[[], float] = float, wall_clock: Callable[[], int] = int

@@ -49,7 +49,7 @@ EXTRA: Final = b"pyetcd"
 _REVISION: Final = Struct(">QcQ")
 _NUMBER: Final = Struct(">Q")
 _LEASE_ID: Final = Struct(">q")
-# The upper limit on revisions, indexes and terms, low enough that they can keep growing
+# The upper limit on revisions, indexes and terms, which leaves them room to grow within 64 bits
 _MAX_NUMBER: Final = 2**62
 # The keys in the `meta` bucket that hold the compacted revision
 _COMPACTIONS: Final = (b"scheduledCompactRev", b"finishedCompactRev")
@@ -70,8 +70,8 @@ class Extra(NamedTuple):
     format: str
     # The cluster time that key and lease expirations are relative to
     time: int
-    # The index of the last applied entry. If it differs from the index in `meta`, etcd has written
-    # to the file since.
+    # The index of the last applied entry. If it differs from the index in `meta`, etcd has modified
+    # the file since pyetcd saved it.
     raft_index: int
     # Expiration times by lease ID
     expirations: dict[int, int]
@@ -137,7 +137,7 @@ class DatabaseFile:
     def prepare(self) -> Iterator[None]:
         """Sort the keys and determine the size, in steps of about 1 ms.
 
-        The frozen store may then be released, because this object holds on to the versions.
+        The frozen store may then be released, as this object has its own list of the key versions.
         """
         yield from self._sort()
         yield from self._writer.measure()
@@ -248,12 +248,12 @@ def read_revision(database: Database) -> int:
 
 
 def read_storage_version(database: Database) -> str:
-    """Return the storage version, such as "3.6.0", or "" before etcd 3.6. Raises ValueError."""
+    """Return the storage version ("" before etcd 3.6). Raises ValueError on corrupt data."""
     return dict(database.rows(b"meta")).get(b"storageVersion", b"").decode()
 
 
 def key_of_row(row: bytes, value: bytes) -> tuple[bytes, bool]:
-    """Return the key that a row changes, and whether the row deletes it. Raises ValueError."""
+    """Return (key, is_deletion) for a row of the `key` bucket. Raises ValueError if corrupt."""
     # Fast path: the key is the first field, and a length below 128 is encoded in one byte.
     if value[:1] == b"\n" and value[1] < 128:
         key = value[2 : 2 + value[1]]
@@ -323,8 +323,8 @@ def read_store(database: Database, now: int, expirations: Mapping[int, int] | No
 def read_store_with_history(database: Database, extra: Extra) -> Store:
     """Return the exact store that `DatabaseFile` saved. Raises ValueError on corrupt data.
 
-    Any log entry can be applied to the store, even one that reads old revisions. The history size
-    is not computed, so the store must be captured and restored before a member serves it.
+    Any log entry can be applied to the store, even one that reads old revisions. However, its
+    `history_size` is not set, so a member may only serve a copy made by capturing and restoring it.
     """
     compact_revision = read_compact_revision(database)
     newest: dict[bytes, Version] = {}
@@ -377,6 +377,6 @@ def _read_version(kv: KeyValue, revision: int, leases: Container[int]) -> Versio
     created, modified = kv.create_revision, kv.mod_revision
     if modified != revision or not 0 < created <= modified or kv.version < 1:
         raise BadDatabase(f"key {kv.key!r:.60} contradicts its revision {revision}")
-    # Drop a reference to a lease that no longer exists. etcd allows one, but it has no effect.
+    # etcd lets a key refer to a lease that no longer exists. Treat such a key as having no lease.
     lease = kv.lease if kv.lease in leases else 0
     return Version(kv.key, created, modified, kv.version, kv.value, lease)

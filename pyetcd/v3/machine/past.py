@@ -230,8 +230,8 @@ class Reversion:
             self._left_out.append(Reverted(key, Outcome.CHANGED_SINCE))
             return
         if now is not None and now.lease and (old is None or now.lease != old.lease):
-            # Leave the key on its current lease, which a program is probably using. An undo may
-            # detach any key except a lock key, as the key is unchanged since the undone revision.
+            # Leave the key on its current lease, which a program is probably using. An undo does
+            # this only for lock keys, as nobody has written the key since the undone revision.
             if not self._undone or key.endswith(b"/%x" % now.lease):
                 self._left_out.append(Reverted(key, Outcome.IN_USE))
                 return

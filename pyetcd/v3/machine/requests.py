@@ -49,10 +49,10 @@ def max_fields(max_operations: int) -> int:
 def check_fields(request: type[Message], data: bytes, limit: int) -> int:
     """Count the fields of an encoded request. Small requests are not scanned and count as 0.
 
-    This runs before decoding, because each field can decode to an object of about 100 bytes. Raises
-    V3Error if the count exceeds `limit`, and DecodeError if the data is malformed.
+    Call this before decoding to limit memory use, as even a tiny field can decode to about 100
+    bytes. Raises V3Error if the count exceeds `limit`, and DecodeError if the data is malformed.
     """
-    # Each field takes at least two bytes.
+    # Each field takes at least two bytes, so `2 * limit` bytes cannot hold too many fields.
     if len(data) <= _SMALL_BYTES and len(data) <= 2 * limit:
         return 0
     is_txn = request is TxnRequest
@@ -120,7 +120,7 @@ def check_txn(request: TxnRequest, max_operations: int) -> TxnContent:
 
     Raises V3Error if it is invalid or has too many operations. Unlike etcd, this also limits the
     total cost of all nested transactions, because a single request could otherwise stall the member
-    for seconds. One range read costs as much as many writes.
+    for seconds. A range read adds much more to that total than a write does.
     """
     content = TxnContent()
     # A range read costs more than other operations, but little enough that a transaction without
@@ -164,8 +164,8 @@ def count_operations(request: TxnRequest) -> int:
 
 
 def _max_cost(max_operations: int) -> int:
-    # Allow for the comparisons and both branches, plus the most writes that one branch can hold
-    # with one level of nesting. By default that is 4,096 writes, which take about 20 ms.
+    # The first term covers the comparisons and both branches. The second is the most writes that
+    # one branch can hold with one level of nesting: 4,096 by default, which take about 20 ms.
     return 3 * max_operations + max_operations * max_operations // 4
 
 

@@ -1,9 +1,9 @@
 """Plans a revert so that it never removes the only copy of a renamed value.
 
 The `Revert` and `Undo` commands treat each key independently, so they delete a renamed key's new
-name even if they cannot restore the old one. The commands cannot be changed, because members of
-earlier releases apply them too. If a command would lose a value, the plan is executed as an
-ordinary transaction instead.
+name even if they cannot restore the old one. This behavior cannot change, because members running
+earlier releases must compute the same result. So if a command would lose a value, the plan is
+executed as an ordinary transaction instead.
 """
 
 from collections import defaultdict
@@ -152,7 +152,7 @@ class RevertPlan(Reversion):
         return sum(2 * len(it) + 32 for it in keys) + sum(len(it.value) for it, _ in self._puts)
 
     def transaction(self) -> TxnRequest:
-        """Return the changes as a transaction that fails if one of its keys has changed since."""
+        """Return the plan as a transaction that fails if any affected key has since changed."""
         conditions = []
         for key in chain(self._deleted, (past.key for past, _ in self._puts)):
             revision = self._examined[key].mod_revision if key in self._examined else 0

@@ -17,9 +17,9 @@ from pyetcd.v3.machine.runs import Runs
 
 # How many timestamps of compacted revisions are kept, so that old keys and locks can show their age
 MAX_OLD_TIMES: Final = 10_000
-# How many clocks are kept (each leader adds one). Revisions before the oldest have no timestamp.
+# How many clocks are kept (one per leader). Revisions that predate all of them have no timestamp.
 _MAX_CLOCKS: Final = 1000
-# The number of recorded authors above which compaction drops those that have no revisions left
+# The size of the author list above which compaction drops authors with no retained revisions
 _MAX_USERS: Final = 1000
 _LAST_SECOND: Final = 2**32 - 1
 _revision_of: Final = attrgetter("revision")
@@ -67,7 +67,7 @@ class RevisionTimes:
         """Record the time and author of the revisions that an entry added after `before`."""
         second = self._second_of(now)
         if second > self._seconds.last:
-            # The first record also covers the preceding revision, which is at least as old.
+            # Start the first run at revision `before`, which was written no later than `now`.
             self._seconds.add(before + 1 if len(self._seconds) else before, second)
         place = self._places.get(user)
         if place is None:
@@ -97,8 +97,8 @@ class RevisionTimes:
         since = max(min(since, newest), first.revision)
         earliest = self.time_of(since)
         if since == first.revision:
-            # No earlier change has a timestamp, so if the new clock is behind the first clock,
-            # assume that the first clock was wrong all along.
+            # The new clock replaces the first clock, so no earlier timestamps need preserving. If
+            # the new clock is behind, assume that the first clock was wrong all along.
             second = self._seconds.at(since) or 0
             earliest = min(first.earliest, second + offset // SECOND)
         kept = [it for it in clocks[1 - _MAX_CLOCKS :] if it.revision < since]
@@ -158,9 +158,10 @@ class RevisionTimes:
         return (spans[0][0], self.time_of(spans[0][0])) if spans else (oldest, 0)
 
     def newest_at(self, time: int, oldest: int, newest: int) -> int:
-        """Return the revision that was current at a Unix time, or 0 if that precedes `known_since`.
+        """Return the revision that was current at a Unix time.
 
-        Raises UncertainTime if the result depends on a revision without a timestamp.
+        Returns 0 if `time` is earlier than the timestamp from `known_since`. Raises UncertainTime
+        if the result depends on a revision without a timestamp.
         """
         found, first_time = self.known_since(oldest, newest)
         if not 0 < first_time <= time:

@@ -18,7 +18,7 @@ MAX_DISTANCE: Final = 2**32 - 1
 
 
 class Runs:
-    """Maps each revision to a number. A run takes 8 bytes and extends to the start of the next.
+    """Maps revisions to numbers, using 8 bytes per run of revisions that share a number.
 
     Invariants:
       1. Revisions increase, and adjacent runs have different numbers.

@@ -51,7 +51,7 @@ class V3State:
         self.store = Store()
         self.auth = V3Auth()
         self.alarms: set[Alarm] = set()
-        # The number of alarm activations since startup, including those of already active alarms
+        # How many times an alarm was activated since startup, even if it was already active
         self.alarm_activations = 0
         self.compaction_times = CompactionTimes()
         self.revision_times = RevisionTimes()
@@ -75,8 +75,8 @@ class V3State:
     def history_size(self) -> int:
         """The bytes that count towards the history budget.
 
-        A fully compacted history counts as empty. Its remaining versions cannot be freed until the
-        next write, so they must not block that write.
+        A fully compacted history counts as empty. Otherwise, its remaining versions could block the
+        next write, and they cannot be freed until that write happens.
         """
         store = self.store
         can_shrink = store.compact_revision < store.revision or store.is_discarding
@@ -217,7 +217,7 @@ def _renew_leases(state: V3State, command: commands.RenewLeases, now: int, user:
 
 
 def _set_alarm(state: V3State, command: commands.SetAlarm, now: int, user: str) -> bool:
-    """Set or clear an alarm. Return True unless it was inactive and remains so."""
+    """Set or clear an alarm, and return whether it was active before or is active now."""
     alarm = Alarm(command.member_id, AlarmType(command.kind))
     was_active = alarm in state.alarms
     if command.is_active:
@@ -270,7 +270,7 @@ _COMMANDS: Final = declare(
     # Number, class, command version, handler, check, space, blocking alarms
     CommandRow(40, PutRequest, 1, _put, check_put, put_bytes, ANY_ALARM),
     CommandRow(41, DeleteRangeRequest, 1, _delete, check_delete_range, None, CORRUPT),
-    # The operation limit is not checked here, because the proposing member has enforced its own.
+    # Skip the limit on operations, because the proposing member has already enforced its own limit.
     CommandRow(42, TxnRequest, 1, _txn,
         lambda it: check_txn(it, sys.maxsize), txn_bytes, ANY_ALARM),
     CommandRow(43, commands.Compact, 1, _compact, None, None, CORRUPT),

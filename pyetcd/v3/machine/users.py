@@ -40,8 +40,8 @@ MAX_TOKENS: Final = 10_000
 MAX_NAME_BYTES: Final = 4096
 # The memory overhead of a user, role, role grant or permission, excluding its strings
 _ITEM_BYTES: Final = 300
-# The size limit on the `_ranges` cache, which stores a separate copy of a role's permissions for
-# each role combination that includes the role
+# The size limit on the `_ranges` cache, needed because a role's permissions are copied for each
+# role combination that includes the role
 _MAX_MERGED_BYTES: Final = 64 << 20
 
 
@@ -109,8 +109,8 @@ class V3Auth:
     def accepts_token_of(self, user: str, revision: int) -> bool:
         """Return whether a user's account and password are unchanged since a login at `revision`.
 
-        Returns False for logins that predate the last restored snapshot, which does not record when
-        passwords changed. Permission changes are ignored, as every request is checked anyway.
+        Returns False for logins that predate the last restored snapshot, because snapshots don't
+        record password changes. Permission changes are ignored, as every request is checked anyway.
         """
         return revision >= self._valid_from.get(user, self._all_valid_from)
 
@@ -291,7 +291,7 @@ class V3Auth:
 
     def next_expiration(self) -> int | None:
         """Return the cluster time at which the oldest token expires, or None if there is none."""
-        # If members' TTLs differ, a newer token may expire first and will simply be freed late.
+        # If members use different token TTLs, a newer token may expire first and be freed late.
         token = next(iter(self.tokens.values()), None)
         return None if token is None else token.expiration
 

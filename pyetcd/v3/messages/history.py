@@ -68,7 +68,7 @@ class ChangesResponse(RareMessage):
 
 
 class CompareRequest(RareMessage):
-    """Asks for the keys in a range that differ between two revisions; 0 means the latest."""
+    """Asks which keys in a range differ between two revisions. Revision 0 means the latest."""
 
     key: bytes = field(1, bytes)
     range_end: bytes = field(2, bytes)
@@ -101,8 +101,8 @@ class Outcome(IntEnum):
     DELETE = 1
     LEASE_ENDED = 2  # The key stays deleted, because its lease no longer exists.
     IN_USE = 3  # The key is kept, because it is attached to a lease that is still in use.
-    LOCK = 4  # The key stays deleted, because it would block a lock or an election.
-    NOT_PERMITTED = 5  # The key stays as it is, because the user may not change its lease.
+    LOCK = 4  # The key stays deleted, because restoring it would block a lock or an election.
+    NOT_PERMITTED = 5  # The key is skipped: the user may not write all keys on its old lease.
     CHANGED_SINCE = 6  # The key is left alone, because a revision not listed in `only` changed it.
 
 
@@ -111,7 +111,7 @@ class Reverted(RareMessage):
 
     key: bytes = field(1, bytes)
     outcome: int = field(2, Outcome)
-    # For a renamed key that is left in place, the old name that the revert cannot restore
+    # If this key is skipped because its rename cannot be undone, the name it had before the rename
     renamed_from: bytes = field(3, bytes)
 
 
@@ -122,7 +122,7 @@ class RevertRequest(RareMessage):
     range_end: bytes = field(2, bytes)
     revision: int = field(3, INT64)
     dry_run: bool = field(4, bool)  # Only report what would change.
-    # Also restore keys whose lease no longer exists. They become permanent.
+    # Also restore keys whose lease no longer exists. They are restored as permanent keys.
     without_lease: bool = field(5, bool)
     # An alternative to `revision`: undo only the changes made by these revisions.
     only: list[int] = field(6, [INT64])

@@ -33,8 +33,8 @@ Kind: TypeAlias = type | range
 # Maps each field name to its kind. A repeated field's kind is wrapped in a list.
 Fields: TypeAlias = dict[str, Kind | list[Kind]]
 
-# The ASCII encoder is five times faster, but escapes all non-ASCII characters. It suffices for most
-# messages, because bytes are encoded as base64.
+# The ASCII encoder is five times faster than the Unicode one, but it escapes non-ASCII characters.
+# Most messages contain no such characters, because bytes are encoded as base64.
 _encode_ascii: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
 _encode_unicode: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 # The JSON encoders inspect every character, so long byte strings are replaced by the placeholder
@@ -42,8 +42,8 @@ _encode_unicode: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", "
 _LONG_BYTES: Final[StepSize] = 16 << 10
 _LONG: Final = "*"
 _LONG_TEXT: Final = '"*"'
-# How many three-byte groups are base64-encoded at a time. With whole groups, only the last piece
-# needs padding.
+# How many three-byte groups are base64-encoded at a time. Pieces consist of whole groups, because
+# padding would otherwise appear in the middle of the output.
 _PIECE_GROUPS: Final[StepSize] = 4 << 10
 # Matches a lone surrogate, which JSON can contain but UTF-8 cannot encode.
 _SURROGATE: Final = r"[\ud800-\udfff]"
@@ -143,7 +143,7 @@ class Message:
 class Encoded(Message):
     """A message that is encoded in advance, so that many responses can share its bytes.
 
-    Concatenating two encoded messages of the same type yields one message with the fields of both.
+    `data` may concatenate several messages of one type, which protobuf merges when decoding.
     """
 
     def __init__(self, data: bytes) -> None:

@@ -30,9 +30,9 @@ class Parts(Message):
     ) -> None:
         """Create a message from the parts that `draw` yields.
 
-        `name` is the repeated field; if it is empty, each part is sent as a separate message.
-        `draw` must yield the same parts on every call, because one pass measures them and another
-        sends them. It yields None where the caller may pause. `collected_bytes` is the memory
+        `name` is the name of the repeated field, or "" to send each part as a separate message.
+        `draw` yields None where the caller may pause. It must yield the same parts on every call,
+        because one pass measures them and another sends them. `collected_bytes` is the memory
         needed to produce the parts, for example to sort keys.
         """
         self.name = name

@@ -34,7 +34,7 @@ class LeaderChange(RareMessage):
 class SlowRequestsResponse(RareMessage):
     """Recent slow requests and leader changes, newest first.
 
-    Only some requests are retained, so `count` gives the total since startup.
+    `requests` holds only some of the slow requests, whereas `count` is the total since startup.
     """
 
     requests: list[SlowRequest] = field(1, [SlowRequest])

@@ -13,7 +13,7 @@ from mypy_extensions import i64
 MAX_DEPTH: Final = 100
 UINT64_MASK: Final = 2**64 - 1
 UINT32_MASK: Final = 2**32 - 1
-# The limit on the length of a packed list. Only lists of enums are packed, and they are short.
+# The maximum length of a packed list. This is enough because only short lists of enums are packed.
 MAX_PACKED: Final = 1000
 
 _VARINT: Final = 0

@@ -72,7 +72,8 @@ COMMANDS: Final[Mapping[type[Message], Callable[[Any], Command]]] = {
     api.AuthRoleGrantPermissionRequest: _grant_permission,
     api.AuthRoleRevokePermissionRequest: lambda it: RevokePermission(it.role, it.key, it.range_end),
 }
-# Log formats, filled in with each command's leading fields. Keys may be secret and are not logged.
+# The log format for each command, filled in with the command's leading fields. A permission's key
+# range is not logged, because key names may be secret.
 _NOTICES: Final[Mapping[type[Command], str]] = {
     EnableAuth: "auth: enabled auth",
     DisableAuth: "auth: disabled auth",

@@ -7,10 +7,11 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import is_between
 
-# How many changes a queue may replay, plus one per cached key. A queue further behind is reloaded.
+# The base limit on how many changes a queue replays to catch up. Each cached key raises the limit
+# by one. A queue with more changes to replay is reloaded from the store instead.
 _CHANGES: StepSize = 1000
-# How far the total number of cached keys may exceed the store's key count. Only nested names such
-# as "a" and "a/b" can reach this limit, because their queues contain the same keys.
+# How far the total number of cached keys may exceed the store's key count. The limit is reached
+# only with nested lock names such as "a" and "a/b", whose queues cache the same keys.
 _EXTRA_KEYS: StepSize = 10_000
 
 
@@ -32,7 +33,7 @@ class CandidateQueue:
         self._total = total
         # The number of keys that this queue has added to the total
         self._counted = 0
-        # "0" is the character after "/", so this range covers the prefix.
+        # "0" is the character after "/", so this range covers all keys that start with "NAME/".
         self._range = (name + b"/", name + b"0")
         # Sorted (create revision, key) pairs
         self._order: list[tuple[int, bytes]] = []
@@ -97,7 +98,7 @@ class CandidateQueues:
         self._total = _Total()
 
     def get(self, name: bytes) -> CandidateQueue:
-        """Return the queue for a name. It stays cached only while the caller holds a reference."""
+        """Return the named queue, which stays cached only while some caller references it."""
         queue = self._queues.get(name)
         if queue is None:
             queue = self._queues[name] = CandidateQueue(self._store, name, self._total)

@@ -1,8 +1,8 @@
 """The keys behind locks and elections, laid out as in etcd's Go package `concurrency`.
 
-Each candidate has the key NAME/LEASE, with the lease ID in hexadecimal. The oldest key holds the
-lock or is the leader. Every other candidate waits for the deletion of the key just before its own,
-so each release wakes only one waiter.
+Each candidate has the key NAME/LEASE, with the lease ID in hexadecimal. The candidate with the
+oldest key holds the lock or is the leader. Every other candidate waits for the deletion of the key
+created just before its own, so each release wakes only one waiter.
 """
 
 from collections.abc import Callable
@@ -112,8 +112,8 @@ class Contention:
         server = self.kv.server
         while (older := queue.newest_before(create_revision)) is not None:
             await until_or_cancel(partial(self._watch_for_deletion, older, call))
-            # Catch up before continuing. If this member lags, the lease may already have expired
-            # and the lock may have passed to another client.
+            # Catch up before continuing. If this member lags, the candidate's lease may already
+            # have expired and the lock may have passed to another client.
             while await until(server.read_index) is not None or self.kv.store.is_dropped:
                 await until(partial(server.call_later, _RETRY_SECONDS))
 
@@ -131,11 +131,11 @@ class Contention:
         return partial(store.unwatch, watcher)
 
     def _withdraw(self, key: bytes, create_revision: int, call: Call) -> None:
-        """Delete the key of a disconnected client, even if the client has lost its permission.
+        """Delete a disconnected client's key, even if the client may no longer write to it.
 
-        If the client's token is no longer valid, the key stays until its lease expires. A failed
-        deletion is not retried: the client may have reconnected to another member with the same
-        key, and a late attempt would take away its lock.
+        If the client's token is no longer valid, the key stays until its lease expires. A deletion
+        that has failed is not attempted again, because the client may have reconnected to another
+        member and reused the key. A late deletion would then release the client's lock.
         """
         inner = _InnerCall(call, lambda _: None, is_cleanup=True)
         inner.invoke(self.kv.txn, removal(key, create_revision))
@@ -143,7 +143,7 @@ class Contention:
 
 def _entry(name: bytes, key: bytes, value: bytes, lease: int) -> TxnRequest:
     """Return the transaction that puts a candidate's key, or reads it if it exists."""
-    # Count the keys under the name so that, as in etcd, the client needs permission to read them.
+    # The count is unused. It forces a check that the client may read these keys, as in etcd.
     every = RangeRequest(name + b"/", oldest_key(name).range_end, count_only=True)
     count = RequestOp(request_range=every)
     return TxnRequest(
@@ -155,7 +155,7 @@ def _entry(name: bytes, key: bytes, value: bytes, lease: int) -> TxnRequest:
 
 def oldest_key(name: bytes) -> RangeRequest:
     """Return a request for the key of the current lock holder or leader."""
-    # "0" is the character after "/", so this range covers the prefix.
+    # "0" is the character after "/", so this range covers all keys that start with "NAME/".
     return RangeRequest(name + b"/", name + b"0", limit=1, sort_target=SortTarget.CREATE)
 
 
@@ -180,8 +180,8 @@ def removal(key: bytes, create_revision: int) -> TxnRequest:
 class _InnerCall:
     """A unary call that one service makes to another on a client's behalf.
 
-    `done` receives the response or a V3Error. A cleanup call is retried even if the client has
-    disconnected. All other attributes are delegated to the client's call.
+    `done` receives the response or a V3Error. If `is_cleanup` is true, the call proceeds as though
+    the client were still connected. Attributes not defined here are delegated to the client's call.
     """
 
     call: Call

@@ -52,7 +52,7 @@ class ElectionService(Contention):
         """Stream the leader's key and value, initially and after each change."""
         count = oldest_key(request.name)
         count.count_only = True
-        # Read the keys once, which also checks the client's permissions.
+        # The result is unused. This read catches up and checks the client's permissions.
         await self.ask(self.kv.range, count, call, self.kv.scheduler)
         if not call.is_closed:
             _Observer(self.kv, self.queues.get(request.name), request.name, call).look()
@@ -86,7 +86,8 @@ class _Observer:
         except V3Error as error:
             self._call.fail(V3Error(UNKNOWN, error.message))
             return
-        # While a snapshot is being restored, report no leader. The watcher waits for the new keys.
+        # While a snapshot is being restored, act as if the election has no leader. The watcher
+        # created below fires once the restored keys are available.
         leader = None if store.is_dropped else self._queue.oldest()
         found = [] if leader is None else store.range(RangeRequest(leader)).kvs
         key, range_end = (
@@ -98,7 +99,7 @@ class _Observer:
         store.watch(self._watcher, limit=1)
         if found and found[0].mod_revision != self._sent_revision:
             self._sent_revision = found[0].mod_revision
-            # Send last, because sending cancels the call if the client reads too slowly.
+            # Do this last, because `send` cancels the call if the client reads too slowly.
             self._call.send(api.LeaderResponse(self._kv.header(), found[0]))
 
     def _on_changes(self, revision: int, changes: list[KeyChange]) -> None:

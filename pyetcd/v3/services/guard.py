@@ -28,7 +28,7 @@ STREAMS_PER_STEP: Final[StepSize] = 100
 
 
 class Login(NamedTuple):
-    """The user who opened a stream. A stream can outlive the user's token and password."""
+    """The user who opened a stream, saved because streams can outlive tokens and passwords."""
 
     user: str
     # The auth revision at which the token was valid, or None for a client certificate
@@ -132,8 +132,8 @@ class Guard:
                 raise V3Error(*USER_NAME_EMPTY)
             check_permission(self.state, user, request)
             if revision is not None and not auth.accepts_token_of(user, revision):
-                # A member that has restored a snapshot does not know when passwords changed. Hashes
-                # are salted, so an equal hash proves that this password is unchanged.
+                # `accepts_token_of` rejects any login that predates a restored snapshot, even if
+                # the password is unchanged. Hashes are salted, so an equal hash rules out a change.
                 if not password_hash or password_hash != auth.password_hash(user):
                     raise V3Error(*INVALID_TOKEN)
 

@@ -57,7 +57,8 @@ class HistoryService(WaitingService):
         """Return the revision that was current at a given time."""
         if not request.serializable:
             if not self.server.is_leader:
-                # An idle follower has no recent entry that shows the leader's time, so commit one.
+                # A follower learns the leader's time from log entries. Commit an entry now, because
+                # an idle cluster has no recent ones.
                 result = await until(partial(self.server.propose, Sync(1)))
                 if isinstance(result, EtcdError):
                     raise unavailable(result)
@@ -173,8 +174,9 @@ def _command_for(request: RevertRequest) -> Revert | Undo:
 def _needs_transaction(plan: RevertPlan, command: Revert | Undo) -> bool:
     """Return whether the revert should use a transaction to avoid losing a renamed key's value.
 
-    Even an undo that is safe now can lose a value if a client writes to the old name before the
-    undo is applied. Raises V3Error if a value must be kept but the transaction would be too large.
+    A transaction is required if the plan leaves a renamed key in place, and this raises V3Error if
+    that transaction would be too large. An undo that reverses a rename also uses a transaction,
+    size permitting, because a concurrent write to the old name could otherwise lose the value.
     """
     if not (plan.kept or (plan.reverses_rename and isinstance(command, Undo))):
         return False

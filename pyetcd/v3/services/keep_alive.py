@@ -93,7 +93,7 @@ class KeepAlive:
         self.try_renewal(request)
 
     def try_renewal(self, request: LeaseKeepAliveRequest) -> None:
-        """Renew a lease if the client may write its keys, and fail the stream otherwise."""
+        """Renew a lease if the client may write the attached keys. Otherwise, fail the stream."""
         self._service.guard.admit(request, self._call, self._renew, self.fail)
 
     def _renew(self, request: LeaseKeepAliveRequest, _: Call) -> None:

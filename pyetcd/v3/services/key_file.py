@@ -14,7 +14,7 @@ from pyetcd.v3.transport.call import Call, charge_work
 
 # The maximum file size. `ui/static/keys/import.js` checks the same limit before uploading.
 MAX_FILE_BYTES: Final = 1536 << 10
-# The maximum file size if libyaml is unavailable. It is lower because pure-Python PyYAML takes
+# The maximum file size if libyaml is unavailable. It is kept low because pure-Python PyYAML takes
 # about a microsecond per byte and cannot pause in the middle of a scalar.
 _MAX_FILE_BYTES_WITHOUT_LIBYAML: Final = 64 << 10
 MAX_KEYS: Final = 50_000

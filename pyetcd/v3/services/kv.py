@@ -78,7 +78,7 @@ class KVService(Service):
         """Read a range, and stream it in several messages.
 
         Filters and sort orders apply to the whole range. By contrast, etcd 3.7 rejects all filters
-        and most sort orders here, or sorts each message separately.
+        and most sort orders here, and applies the remaining orders to each message separately.
         """
         check_range(request)
         if request.serializable:
@@ -157,7 +157,10 @@ class KVService(Service):
         return self._read_branch(self.header(), self.store.choose(request))
 
     def _read_branch(self, header: ResponseHeader, branch: Branch) -> Message:
-        """Execute a branch. Its results are unaffected by writes that happen between steps."""
+        """Execute a read-only branch.
+
+        Large ranges are read later, in steps, but writes in the meantime do not affect the results.
+        """
         results: list[ResponseOp | Outer] = []
         for operation, nested in branch.operations:
             if nested is not None:

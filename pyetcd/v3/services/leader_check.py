@@ -12,7 +12,8 @@ from pyetcd.v3.errors import NO_LEADER, V3Error
 from pyetcd.v3.transport.call import Call
 
 CHECK_SECONDS: Final = 1.0
-# Streams fail after this many consecutive checks without a leader. Most elections finish sooner.
+# The number of consecutive checks without a leader after which streams fail. This leaves enough
+# time for most elections to finish.
 MAX_MISSES: Final = 3
 
 

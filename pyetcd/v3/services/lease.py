@@ -72,7 +72,7 @@ class LeaseService(WaitingService):
             # An expired lease counts as missing even if it has not been revoked yet.
             return LeaseTimeToLiveResponse(self.header(), request.ID, -1)
         keys = list(lease.keys) if request.keys else []
-        # Match etcd, which never reports the full TTL because some time has always elapsed.
+        # Subtract 1 ns so that, as in etcd, the remaining time is always less than the full TTL.
         seconds = max(0, left - 1) // NANOSECONDS
         response = LeaseTimeToLiveResponse(self.header(), request.ID, seconds, lease.ttl)
         if len(keys) <= PAGE_KEYS and sum(map(len, keys)) <= PAGE_BYTES:

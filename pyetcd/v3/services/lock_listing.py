@@ -46,7 +46,7 @@ class CandidatesService(WaitingService):
         """Add the candidates to `found`, which is indexed by (lock name, key)."""
         # The create revision of the newest candidate for each name
         newest: dict[bytes, int] = {}
-        # The chain must be lazy, because `_keys_below` needs the names of all candidates.
+        # `chain` is lazy, so `_keys_below` starts only after the loop has filled `newest`.
         keys = chain(_leased_keys(self.store.leases), self._keys_below(newest))
         for count, (name, key) in enumerate(keys, start=1):
             # The key may have been deleted since the last step.
@@ -91,7 +91,10 @@ def _oldest_first(found: dict[tuple[bytes, bytes], Candidate]) -> list[Candidate
 
 
 def _leased_keys(leases: Leases) -> Iterator[tuple[bytes, bytes]]:
-    """Yield (name, key) for each candidate, and (b"", b"") for other keys and empty leases."""
+    """Yield (name, key) for each candidate.
+
+    Other keys and empty leases yield (b"", b""), so that the caller can count them as work.
+    """
     for id, lease in leases.by_id().items():
         end = b"/%x" % id
         for key in [*lease.keys] or [b""]:

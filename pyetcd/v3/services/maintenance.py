@@ -110,7 +110,8 @@ class MaintenanceService(WaitingService):
 
     async def hash_kv(self, request: api.HashKVRequest, call: Call) -> Message:
         """Hash the keys at a revision, where 0 means the current one."""
-        # Build the header first: older clients assume that the hash is for the header's revision.
+        # Build the header now, because the store's revision can advance during hashing, and older
+        # clients assume that the hash is for the revision in the header.
         header, store = self.header(), self.store
         store.check_revision(request.revision)
         compacted, revision = store.compact_revision, request.revision or store.revision

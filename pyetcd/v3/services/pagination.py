@@ -136,7 +136,7 @@ def range_in_parts(header: ResponseHeader, found: LargeRange) -> Parts:
             elif has_begun:
                 yield from _in_parts(response.kvs, size_of, _range_with)
                 if len(response.kvs) < PAGE_KEYS:
-                    yield None  # End the step, because skipping keys takes time too.
+                    yield None  # Pause after a short page too, since skipping keys takes time.
             else:
                 response.header = header
                 has_begun = True

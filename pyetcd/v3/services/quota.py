@@ -1,8 +1,9 @@
 """Raises and clears the NOSPACE alarm.
 
 The first write that exceeds the quota raises the alarm. All members then reject writes that need
-space, until enough keys are deleted or a user disarms the alarm. A member also raises the alarm if
-the data outgrows its own memory, because it cannot refuse writes that other members have accepted.
+space, until enough keys are deleted or a user disarms the alarm. A member also raises the alarm
+when it has too little memory for the data. It has no other way to stop the data from growing,
+because it cannot refuse writes that other members have accepted.
 """
 
 import logging

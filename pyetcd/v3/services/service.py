@@ -64,7 +64,7 @@ class Context:
         self.leader_check = LeaderCheck(server)
 
 
-@mypyc_attr(allow_interpreted_subclasses=True)  # Only the busiest services are compiled.
+@mypyc_attr(allow_interpreted_subclasses=True)  # for the services that are not compiled
 class Service:
     def __init__(self, context: Context) -> None:
         server = context.server

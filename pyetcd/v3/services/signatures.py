@@ -19,8 +19,8 @@ log = logging.getLogger(__name__)
 
 # RFC 7518 requires a secret at least as long as the hash, which is 32 bytes for HS256.
 MIN_SECRET_BYTES: Final = 32
-# The bytes that count as blank in a key file. A script that writes an unset variable to the file
-# can still produce whitespace, quotes or, on Windows, a byte order mark.
+# The bytes that count as blank in a key file. They are what a script may leave in the file when it
+# writes an unset variable: whitespace, quotes or, on Windows, a byte order mark.
 _BLANK: Final = b"\xef\xbb\xbf\xff\xfe\0\t\n\v\f\r \"'"
 # PEM markers that identify a public key or a certificate, which must not be used as a secret
 _PUBLIC: Final = (b"PUBLIC KEY-----", b"-----BEGIN CERTIFICATE")

@@ -1,8 +1,8 @@
 """Prevents a slow client from retaining more old versions than the history budget allows.
 
-A large response refers to versions until the client has read them, which may never happen. The
-response therefore pins them in the store, where they count towards the budget, and fails if it
-blocks writes for too long.
+A large response holds on to old versions until the client has read them, which may never happen.
+The response therefore pins those versions in the store, so that they count towards the budget. If
+writes have to wait too long for that memory, the response is aborted.
 """
 
 from collections.abc import Sequence

@@ -38,15 +38,16 @@ class SnapshotService(WaitingService):
             log.warning(
                 "the snapshot for %s may be outdated: %s", call.remote_address, refused.cause
             )
-        # Wait for a time slice, because the applier may be in the middle of a batch, and because
-        # many downloads can begin at once.
+        # Continue in a later time slice. This lets the applier finish its current batch before the
+        # store is frozen, and spreads out the work if many downloads begin at once.
         await self.next_slice(request, call)
         if call.is_closed:
             return
         store = self.store
         versions = store.key_count + store.history.count_since(store.compact_revision)
         # Cap the charge, so that a small budget limits concurrent downloads instead of refusing all
-        # of them. Undercharging is tolerable, because references are much smaller than versions.
+        # of them. Undercharging is tolerable, because a download holds only references, which take
+        # much less memory than the versions that they point to.
         charge(call, min(REFERENCE_BYTES * versions, call.account.budget.limit // 4))
         frozen = store.freeze()
         v2 = self.server.applier.states[0]

@@ -13,7 +13,7 @@ from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
 ROOT: Final[Credential] = ("root", "toor")
 USERS: Final = ("alice", "bob")
-# Each user's password is one of these at any time. Clients try both, so some logins fail.
+# The passwords that users switch between. Clients pick one at random, so some logins fail.
 PASSWORDS: Final = ("p1", "p2")
 
 # The key patterns that guests may access initially: everything except the private keys

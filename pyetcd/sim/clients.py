@@ -1,4 +1,4 @@
-"""Simulated clients that read and write keys. Each usually stays with one member until it fails."""
+"""Simulated v2 clients that read and write keys. Each client rarely switches members."""
 
 from collections.abc import Callable
 from functools import partial
@@ -107,8 +107,8 @@ class Client(Actor):
     ) -> None:
         """Abandon a request that timed out. Raises Unsafe if the member should have responded.
 
-        A timeout is acceptable if the member was paused or has exited, or if permissions have
-        changed, which forces the member to check the request again.
+        A timeout is acceptable if the member was paused or has exited. It is also acceptable if
+        permissions have changed, because the member then needs time to authorize the request again.
         """
         if attempt != self._attempt or call.is_over:
             return

@@ -1,8 +1,8 @@
 """All committed events, and the value of every key at every index.
 
 Events are taken from whichever member applies an entry first, and `raft.sim` checks that all other
-members reach the same state. Each event must be consistent with the previous state of its key.
-These checks are independent of the store's code.
+members reach the same state. This module checks, independently of the store's code, that each event
+is consistent with the previous state of its key.
 """
 
 from bisect import bisect_right

@@ -1,6 +1,6 @@
 """A simulated HTTP/2 client, which checks that the member respects flow control.
 
-The client ignores the member's receive windows, because its requests are too small to fill them.
+Requests are too small to fill the member's receive windows, so the client ignores those windows.
 """
 
 from collections.abc import Callable
@@ -142,7 +142,7 @@ class Http2Client(Link):
     def _replenish(self, stream_id: bytes, used: int, window: int) -> int:
         """Send WINDOW_UPDATE once a quarter of `window` is used, as Go's client does.
 
-        Returns the number of bytes of the window that remain in use.
+        Returns 0 if an update was sent, and `used` otherwise.
         """
         if used > window:
             raise Unsafe(f"a member sends {used} bytes into a window of {window}")

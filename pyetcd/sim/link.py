@@ -96,7 +96,7 @@ class Link(asyncio.Transport):
         self.world = world
         self.delay_us = delay_us
         self.capacity = capacity
-        # Whether the client has closed the connection, or knows that it is lost.
+        # Whether the client has closed the connection or has noticed its loss.
         self.is_over = False
         self._certificate = {"subject": ((("commonName", user),),)}
         self._up = _Pipe(self, self._wake_member)

@@ -57,8 +57,8 @@ class LostDisks:
     def _has_published(self, member: int) -> bool:
         """Return whether any running member knows which command version `member` supports.
 
-        A member may only lose its disk after publishing its version. Otherwise, two members that
-        had lost their disks could wait for each other until an operator removed one of them.
+        Only then may `member` lose its disk. A member can be replaced only if the versions of all
+        others are known, so two lost members with unknown versions would block each other.
         """
         known = (self._members[it.server_id].server.cluster for it in self._cluster.running())
         return any(member in it.members and it.members[member].command_version for it in known)

@@ -71,7 +71,7 @@ class SimulatedMember:
         self._etcd = etcd
         world = etcd.world
         self._crash: BaseException | None = None
-        # The cluster's commit index at startup. This member must never serve an older state.
+        # The commit index when this member started. The member must never serve an older state.
         self._first_answer_index = world.facts.last_committed
         # The open connections, oldest first. The dict serves as an ordered set.
         self._links: dict[Link, None] = {}
@@ -119,8 +119,8 @@ class SimulatedMember:
             with suppress(StopIteration):
                 self._listener.start().send(None)
         self.applier = self.server.applier
-        # Measure the duration of work with a fake clock that advances by seeded random steps. With
-        # a real clock, the order of responses would differ between runs with the same seed.
+        # Time the member's work with a fake clock that advances by seeded random steps. Timings
+        # affect the order of responses, so a real clock would make runs irreproducible.
         random = world.stream(f"work {process.server_id} {world.clock.now}")
         times = accumulate(random.expovariate(1 / _WORK_SECONDS) for _ in count())
         self.applier.clock = self.server.scheduler.clock = partial(next, times)
@@ -135,7 +135,7 @@ class SimulatedMember:
     # ------------------------------------------------------------------------------- clients
 
     def accept(self, link: Link) -> None:
-        """Accept a connection after the network delay, unless the process has exited."""
+        """Accept a connection after the network delay, unless this member has exited."""
         protocol = cast(asyncio.Protocol, self._listener.connect())
         self._links[link] = None
         link.connect(self.process, protocol, partial(self._links.pop, link))
@@ -171,7 +171,7 @@ class SimulatedMember:
     # ------------------------------------------------------------------ raft's state machine
 
     def apply(self, entries: list[Entry]) -> None:
-        """Apply entries, ending a batch at each auth command so the checkers see its effect."""
+        """Apply entries, splitting them after each auth command so checkers see every change."""
         first = 0
         for position, entry in enumerate(entries, start=1):
             if _changes_auth(entry):

@@ -10,11 +10,11 @@ from raft import ConfigChange, Core, DiskDurations, Leadership, Stopped
 from raft.sim import SECOND, Process, Unsafe
 from raft.transport import MemberRemoved, PeerStats
 
-# How often a member dials its peers, so that an idle member also learns that it was removed
+# How often a member dials its peers. Dialing lets even an idle member learn of its own removal.
 _DIAL_US: Final = SECOND
-# How many timeout sweeps (see `pyetcd.server.proposals`) may pass between receiving a request and
-# proposing it, if its client has disconnected. This allows for a client that disconnects while its
-# password is being checked.
+# The maximum delay between receiving a request and proposing it for a client that has disconnected,
+# in timeout sweeps (see `pyetcd.server.proposals`). Some delay is allowed because a client may
+# disconnect while its password is being checked.
 _SWEEPS_OF_PASSWORDS: Final = 1
 
 

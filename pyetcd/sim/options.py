@@ -29,19 +29,19 @@ class Load:
     skew_seconds: float = 0.0
     jump_seconds: float = 0.0
     strict_reconfig_check: bool = False
-    # The number of v3 clients. Two watchers and a downloader are added for every second client.
+    # The number of v3 clients. Each even-numbered client comes with two watchers and a downloader.
     v3_clients: int = 0
     # The minimum size of the values that v3 clients write
     value_bytes: int = 0
     # Whether v3 clients have slow links and small windows, and stall or disconnect at any point
     bad_clients: bool = False
-    # The length of the longest client stall. `Options.heal_seconds` must allow for it.
+    # The length of the longest client stall. `Options.heal_seconds` must include this time.
     stall_seconds: float = 0.0
     # The number of large responses that a greedy client leaves unread. See `v3_bystanders.py`.
     greedy_streams: int = 0
     # The value of --quota-connection-bytes, or 0 for the default
     connection_bytes: int = 0
-    # The mean interval between outages, in which all followers pause until requests time out
+    # The mean interval between outages, which pause all followers long enough to time out requests
     outage_seconds: float = 0.0
     # Whether operators also add and promote learners
     learners: bool = False
@@ -84,7 +84,8 @@ def draw_small_steps(seed: int) -> World:
 def draw_bad_clients(seed: int) -> World:
     """Return a run whose faults come mostly from misbehaving v3 clients.
 
-    It has either tiny steps or large values, so that responses have to wait for their clients.
+    The run uses either `small_steps` or large values, so that members have to wait for slow clients
+    partway through a response.
     """
     # Derive choices from the seed arithmetically, so that consecutive seeds cover every case.
     stall_seconds = 40 if seed % 25 else _LONGEST_STALL_SECONDS

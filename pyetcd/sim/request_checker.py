@@ -3,7 +3,7 @@
 The store's index totally orders all events, so each response identifies the moment at which its
 request took effect, and the checks need not search for a valid order:
 
-1. A write, a quorum read or a rejection takes effect after every request that completed before it.
+1. A write, quorum read or rejection is ordered after all requests completed before it was sent.
 2. A client's reads from one member never go back in time.
 3. A rejected write produces no event, and any other write produces at most one.
 4. The client had permission at the index where its request took effect.
@@ -34,7 +34,7 @@ REGISTERS = "/r/"
 
 @dataclass(slots=True)
 class Session:
-    """A client's session with one member. Tracks the highest index seen in its responses."""
+    """A client's session with one member. Tracks the highest index that the member has returned."""
 
     member: SimulatedMember
     etcd_index: int = 0
@@ -70,7 +70,7 @@ class RequestChecker:
         self._histories: dict[str, list[Operation]] = {}
 
     def new_value(self) -> str:
-        """Return a unique value for a write, so that its event can be traced back to it."""
+        """Return a unique value to write, so that the event can be traced back to its request."""
         return str(next(self._values))
 
     def ask(self, request: KeyRequest, session: Session) -> Entry:
@@ -204,7 +204,7 @@ class RequestChecker:
             self.raise_answered_index(index)
 
     def _check_order(self, entry: Entry, index: int, *, least: int = 0) -> None:
-        """Check that the request took effect after every request that completed before it.
+        """Check that the request took effect after all those that completed before it was sent.
 
         `least` is 1 for a successful write, which must also advance the index.
         """

@@ -1,7 +1,7 @@
 """v2 key requests, and the rules that their responses must follow.
 
-Each write has a unique value, which identifies its event in the history. The response to a write
-must be that event, and an error must be correct for the state at its index.
+Each write has a unique value, which identifies its event in the history. A successful response must
+contain that event. An error must be consistent with the store's state at the reported index.
 """
 
 import json

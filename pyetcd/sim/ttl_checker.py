@@ -1,7 +1,7 @@
 """Checks key expiration against the simulation's true time.
 
-No key may expire sooner than one TTL after its request was sent, whatever happens to members and
-their clocks. If there is a leader, the key must expire soon after that.
+A key must live for its full TTL, counted from when the write was sent, whatever happens to members
+and their clocks. If there is a leader, the key must expire soon after the TTL has elapsed.
 """
 
 from typing import Final
@@ -21,8 +21,8 @@ class TtlChecker:
     def __init__(self, world: World) -> None:
         self._world = world
         self._until: dict[int, int] = {}
-        # Expiration times that can't be checked until the TTL is known, by the index of the key's
-        # last write. Needed because a key can expire before the response to its refresh arrives.
+        # Expiration times that can't be checked yet, by the index of the key's last write. A key
+        # may expire before the response to its refresh arrives and reveals the refresh's index.
         self._ends: dict[int, int] = {}
 
     def asked(self, request: KeyRequest) -> None:

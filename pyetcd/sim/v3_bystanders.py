@@ -155,7 +155,7 @@ class _WatchingWriter(_Bystander):
 
     def _act(self) -> None:
         self.is_busy = True
-        # Use distinct values, because the history checks for writes that are applied twice.
+        # Use distinct values, because the history treats a repeated value as a put applied twice.
         value = (b"%d" % self._written).ljust(self._random.choice((10, 10, 10, 40_000)))
         self._channel.ask_once("KV.Put", PutRequest(self._key, value), self._on_written)
 

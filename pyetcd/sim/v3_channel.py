@@ -42,7 +42,7 @@ def is_retried(name: str, response: object) -> bool:
     """Return whether etcd's Go client would retry a call to `name` after this response.
 
     Unlike the Go client, we don't retry a lease request that was sent and failed with UNAVAILABLE,
-    because the checker could then no longer tell how long the lease must live.
+    because a retry would leave the checker unable to tell how long the lease must live.
     """
     if not isinstance(response, V3Error):
         return False

@@ -56,8 +56,8 @@ _LEASES: Final = 3
 class V3Client(Actor):
     """Sends one request at a time, and switches members periodically and after failures.
 
-    Every third client is read-only. A client that also writes would soon block on an isolated
-    member, and so would rarely test reads there.
+    Every third client is read-only, in order to test reads on isolated members. A client that also
+    writes would soon get stuck on a write to such a member.
     """
 
     def __init__(
@@ -72,7 +72,7 @@ class V3Client(Actor):
     ) -> None:
         """Start a client that picks members with `find`.
 
-        Its compactions keep at least `kept_revisions` revisions, so that watches can resume.
+        The client's compactions keep at least `kept_revisions` revisions, so watches can resume.
         """
         super().__init__(world, f"v3 client {number}", world.options.think_us)
         self._history = history
@@ -205,7 +205,7 @@ class V3Client(Actor):
     # ------------------------------------------------------------------------------------- reads
 
     def _see(self, response: RangeResponse | TxnResponse, least: int) -> int:
-        """Return the revision of a linearizable response. Raises Unsafe if it is below `least`.
+        """Return a linearizable response's revision. Raises Unsafe if it is below `least`.
 
         `least` is the highest revision returned before the request was sent, plus one for a write.
         """

@@ -3,8 +3,8 @@
 Changes are taken from whichever member reports them first. Every other member must make the same
 changes in the same revisions, even after a restart or a snapshot.
 
-The simulation fills the history before any client receives a response. The fault tests fill it from
-watches, so a response may arrive first, in which case `when` defers its check.
+The simulation records each revision before any client can see it. The fault tests rely on watches,
+so a response may report a revision that is not yet recorded; `when` then defers the check.
 """
 
 from collections.abc import Callable, Iterable
@@ -19,8 +19,8 @@ from raft.sim import SECOND, Unsafe, World
 ALL: Final = b"\0"
 # The prefix of keys that are written only once
 ONCE: Final = b"once/"
-# How late a lease may expire. The leader looks for expired leases four times a second, and an
-# unacknowledged renewal may still be applied until it times out.
+# How late a lease may expire. This allows for the leader's polling, four times a second, and for an
+# unacknowledged renewal, which can take effect at any point until the request times out.
 _MOST_LATE_US: Final = 10 * SECOND
 
 
@@ -31,13 +31,13 @@ class V3Lease:
         # The TTL, in seconds rather than microseconds
         self.ttl = ttl
         # When the latest grant or renewal was sent, and when the latest acknowledged one was sent.
-        # The lease might not exist until a request has been acknowledged.
+        # While `acknowledged` is None, the lease might not exist.
         self.asked = asked_at
         self.acknowledged: int | None = None
         self.is_revoked = False
 
     def acknowledge(self, asked_at: int, ttl: int) -> None:
-        """Record a successful grant or renewal. The member may have chosen a longer TTL."""
+        """Record a successful grant or renewal, whose `ttl` may exceed the requested TTL."""
         self.ttl = ttl
         self.acknowledged = max(self.acknowledged or 0, asked_at)
 
@@ -90,7 +90,7 @@ class V3History:
             pass
 
     def take(self, events: list[Event]) -> None:
-        """Record the events of new revisions, and check that known revisions match the record."""
+        """Record the new revisions in `events`, and compare known revisions with the history."""
         for revision, group in groupby(events, key=lambda event: kv_of(event).mod_revision):
             changes = list(group)
             encoded = [(kv_of(event).key, encode(event)) for event in changes]
@@ -125,7 +125,7 @@ class V3History:
     def _check_value(self, kv: KeyValue) -> None:
         """Check that a put was authorized, was not reported as rejected, and is not a duplicate."""
         if kv.key.startswith(PRIVATE[0]):
-            # Permissions may have changed since the put, so start from those in effect before it.
+            # Look back to just before the put, because permissions may have changed since then.
             first = self.rights.change_before(kv.mod_revision)
             self.rights.require(first, write=True, permitted=True)
         if (kv.key, kv.value) in self._refused:
@@ -193,9 +193,9 @@ class V3History:
     def require_events(
         self, events: list[Event], key_range: tuple[bytes, bytes], first: int, last: int
     ) -> None:
-        """Raise Unsafe unless a watch of `key_range` received exactly the right `events`.
+        """Raise Unsafe unless `events` are exactly the events that a watch should have received.
 
-        These are the events of revisions `first` to `last`, inclusive.
+        The watch covers `key_range`, from revision `first` to revision `last`, inclusive.
         """
         expected = [
             change
@@ -213,7 +213,7 @@ class V3History:
             self._check_prev_kv(event)
 
     def _check_prev_kv(self, event: Event) -> None:
-        """Check an event's `prev_kv`, which may be missing if it was compacted."""
+        """Check an event's `prev_kv`, which may be missing if the previous value was compacted."""
         kv = kv_of(event)
         previous = self.contents[kv.mod_revision - 1].get(kv.key)
         if event.prev_kv is None:

@@ -24,8 +24,8 @@ from pyetcd.v3.messages.rpc import (
 )
 from raft.sim import Clock, Unsafe, World
 
-# How often the client sends a request while a watch response is only partly received: once in this
-# many opportunities. This tests that the member does not interleave its responses.
+# The interruption interval: on every Nth read that ends partway through a watch response, the
+# client sends another request. This tests that the member does not interleave its responses.
 _INTERRUPTED: Final = 10
 
 

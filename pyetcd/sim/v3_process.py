@@ -59,7 +59,7 @@ class ClientProcess:
     ) -> None:
         """Create a process that picks members with `find`.
 
-        If `stall_seconds` is not 0, some of its stalls last that long.
+        If `stall_seconds` is not 0, the process sometimes stalls for that long.
         """
         self.world = copy(world)
         self.world.clock = self._clock = _StallingClock(world.clock)

@@ -1,7 +1,7 @@
 """A model of a v3 user's permissions over time, independent of the production code.
 
-A request takes effect at some point between being sent and receiving its response. Its result must
-match the permissions that were in effect at some point in that interval.
+A request may take effect at any time while it is in flight, so its result only has to match the
+permissions that were in effect at some point in that interval.
 """
 
 from typing import Final, NamedTuple
@@ -40,7 +40,7 @@ class V3Rights:
         self._raft_index = 0
 
     def learn(self, raft_index: int, revision: int, auth: V3Auth) -> None:
-        """Record the permissions in `auth` as of `raft_index`. Old indexes are ignored."""
+        """Record the permissions in `auth`, unless the history has already reached `raft_index`."""
         if raft_index > self._raft_index:
             self._raft_index = raft_index
             access = Access.of(auth)

@@ -34,8 +34,8 @@ class V3Admin(Actor):
     def __init__(self, world: World, find: Find, root: Credential, mean_seconds: float) -> None:
         """Start making changes, with a mean interval of `mean_seconds`.
 
-        `find` must return a channel that is authenticated as `root`. The first request creates that
-        user.
+        `find` must return a channel that identifies itself as `root`. That user need not exist yet,
+        because the first request creates it.
         """
         super().__init__(world, "v3 admin", mean_seconds * SECOND)
         self._find = find
@@ -52,7 +52,7 @@ class V3Admin(Actor):
         if channel is None:
             self._rest()
         elif self._first_steps:
-            # Repeat each setup step until it succeeds, or fails because it was already applied.
+            # Repeat each setup step until it succeeds or turns out to have been applied already.
             channel.ask(*self._first_steps[0], self._prepared)
         else:
             channel.ask(*self._draw(self._random), lambda _: self._rest())

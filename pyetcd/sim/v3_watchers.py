@@ -18,10 +18,10 @@ RANGES: Final = (EVERYTHING, (b"register/", b"register0"), (b"twin/1", b""), (b"
 
 
 class V3Watcher:
-    """A client that watches one member after another, resuming where it left off.
+    """A client that moves its watch from member to member, resuming where it left off.
 
-    A watcher of all keys also records its events in the history. A watcher of the private keys
-    expects to be denied permission at times.
+    A watcher of all keys also adds the events it receives to the history. A watcher of the private
+    keys expects to be denied permission at times.
     """
 
     def __init__(

@@ -44,7 +44,7 @@ class V3Writer(Actor):
         if channel is None or self._is_over or attempt > MAX_ATTEMPTS:
             return
         put = PutRequest(self._key(number), b"attempt %d" % attempt)
-        # Delete old keys, or every read of all keys would take longer and longer.
+        # Delete old keys. Otherwise, reading all keys would take longer and longer.
         old = DeleteRangeRequest(self._prefix, self._key(number - _KEPT_KEYS))
         request = TxnRequest(
             success=[RequestOp(request_put=put), RequestOp(request_delete_range=old)]

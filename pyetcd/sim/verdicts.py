@@ -1,9 +1,9 @@
 """Checks the health verdict against reality, while faults persist on an idle cluster.
 
-1. A member that sees a leader reports that writes work if and only if a test write succeeds. If a
-   test write succeeds, at least one member reports that writes work.
-2. A member that sees a leader names each faulty member and the cause in its verdict.
-3. If a verdict reports that a failure can be tolerated, writes survive the loss of another member.
+1. If a member sees a leader, its verdict says that writes work if and only if a test write
+   succeeds. Whenever a test write succeeds, at least one verdict says that writes work.
+2. If a member sees a leader, its verdict names each faulty member and the cause.
+3. If a verdict says that a failure can be tolerated, writes survive the loss of another member.
 4. Once the faults are healed, all verdicts are healthy again.
 """
 
@@ -196,7 +196,7 @@ class VerdictCheck:
         return False
 
     def _write(self, member_id: int, succeeded: Callable[[], None]) -> None:
-        """Propose a no-op as a test write, because the checkers would flag a real change."""
+        """Propose a no-op as a test write, because the checkers only accept changes by clients."""
         member = self._etcd.members[member_id]
 
         def done(result: object) -> None:

@@ -211,7 +211,7 @@ class V2Watcher:
         self._watch = None
         if not call.is_over:
             close = partial(self._close, call, watch, watch.member.etcd_index)
-            # If `small_steps` is set, the member takes much longer to deliver the events.
+            # Wait longer if `small_steps` is set, because the member then delivers events slowly.
             waits = SECOND if self._world.options.small_steps else _ON_THE_WAY_US
             self._world.clock.after(waits, close)
         self._next(self._draw(self._random))

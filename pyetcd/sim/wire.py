@@ -12,8 +12,8 @@ Credential = tuple[str, str]
 
 _FORM: Final = "application/x-www-form-urlencoded"
 _JSON: Final = "application/json"
-# How long a client pauses if `hiccups` is set, and how much data it appears to leave unread during
-# the pause. The amount makes a member hold back events without disconnecting the client.
+# How long a client pauses if `hiccups` is set, and how much data it appears to leave unread. This
+# is enough data to make a member hold back events, but not enough to make it disconnect the client.
 _PAUSE_US: Final = 100 * MILLISECOND
 _UNREAD_BYTES: Final = 3 << 20
 
@@ -50,8 +50,8 @@ class Call(Link):
     ) -> None:
         """Create a call. `on_head` receives the headers, and `on_body` each part of the body.
 
-        If `hiccups` is true, the member sees megabytes of unread data half of the time, so that a
-        few small events are enough to cause back pressure.
+        If `hiccups` is true, the client pretends half of the time to have megabytes of unread data,
+        so that a few small events are enough to cause back pressure.
         """
         super().__init__(world, delay_us, capacity, user)
         self.answer = Answer()

@@ -62,7 +62,7 @@ class Machine:
 
     @property
     def server(self) -> MemberServer | None:
-        """The running member's server, or None if no member is running or it has failed."""
+        """The running member's server, or None if no member is running or the server has failed."""
         member = self.member
         return member.server if member is not None and not member.server.failure else None
 
@@ -118,7 +118,7 @@ class Machine:
             await asyncio.sleep(_RESTART_SECONDS)
 
     async def _run(self) -> BaseException | None:
-        """Run the member until it exits, and return its error, or None if it was removed."""
+        """Run the member until it exits. Return its error, or None if the member was removed."""
         ends: asyncio.Queue[BaseException | None] = asyncio.Queue()
         flags = [
             f"--name={self.name}",
@@ -149,7 +149,7 @@ class Machine:
         finally:
             self._process = None
             notifying.cancel()
-            # Shield the abort from `kill`, because interrupting it would leave the files locked.
+            # Shield the abort from `kill`: an interrupted abort would leave the files locked.
             aborting = asyncio.create_task(process.abort())
             try:
                 await asyncio.shield(aborting)

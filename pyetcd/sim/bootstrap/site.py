@@ -34,7 +34,7 @@ _ALL_KEYS: Final = RangeRequest(key=b"\0", range_end=b"\0", keys_only=True)
 class Site:
     """The machines of one simulation.
 
-    Used as an async context manager, it stops the machines on exit and raises if a check failed.
+    At the end of an `async with` block, the site stops its machines and raises if a check failed.
     """
 
     def __init__(self, root: Path, size: int, seed: int = 0) -> None:
@@ -77,7 +77,7 @@ class Site:
 
     @property
     def leader(self) -> Machine | None:
-        """The original cluster's leader, or None. If there are several, the highest term wins."""
+        """The original cluster's leader (the one with the highest term, if several), or None."""
         terms = {
             machine: server.term
             for machine in self.machines

@@ -2,9 +2,9 @@
 
 Most are exported under both their etcd 2.3 and etcd 3.6 names.
 
-etcd 2.3 also times every request (`etcd_http_successful_duration_second`) and every message
-(`etcd_rafthttp_message_sent_latency_seconds`). pyetcd avoids that overhead, and samples a few
-proposals per second instead.
+Unlike etcd 2.3, pyetcd does not time every request (`etcd_http_successful_duration_second`) or
+every message (`etcd_rafthttp_message_sent_latency_seconds`). To keep the overhead low, it samples a
+few proposals per second instead.
 """
 
 import os

@@ -1,4 +1,4 @@
-"""The endpoints on the client and peer ports that are not specific to an API version.
+"""The client and peer endpoints that are not specific to an API version.
 
 Their paths and responses match etcd 2.3.8.
 """

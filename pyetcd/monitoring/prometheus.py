@@ -24,7 +24,7 @@ class MetricsPage:
         self._functions = functions
         self._waiting: list[Request] = []
         self._answered = 0
-        # The thread that imports `_WRITER`, which would otherwise block the event loop for 50 ms
+        # Imports `_WRITER` in the background, so that the event loop is not blocked for 50 ms.
         self._importing: Thread | None = None
 
     def get(self, request: Request) -> None:

@@ -17,7 +17,7 @@ class Observed(NamedTuple):
     report: Report | None = None
     # Whether the member responded, but runs a release that does not support reports
     is_outdated: bool = False
-    # Lower and upper bounds on how many seconds its clock is ahead of the evaluating member's
+    # Lower and upper bounds, in seconds, on how far the member's clock is ahead of the observer's
     clock_ahead: tuple[float, float] = (0.0, 0.0)
     # Whether the member exchanges Raft messages with the evaluating member
     is_connected: bool = True
@@ -75,7 +75,8 @@ def assess(own: Report, members: Sequence[Observed]) -> Quorum:
         stalled={*newest.stalled, *(it.id for it in reports if it.id in it.stalled)},
         behind=set(newest.lagging),
     )
-    # Release 1.2 does not report stalled disks, so also trust members that say writes have stopped.
+    # Release 1.2 does not report stalled disks, so `quorum.working` may include stalled members. As
+    # a second check, see whether the reports agree that writes have stopped.
     writes = {it.writes for it in reports if it.leader == leader and it.writes}
     if not leader or writes == {STOPPED} or _tolerance(quorum, quorum.working, reports) < 0:
         return quorum
@@ -98,6 +99,7 @@ def _tolerance(quorum: Quorum, working: set[int], reports: Sequence[Report]) -> 
             for other in working - set(report.responsive):
                 reached[report.id].discard(other)
                 reached[other].discard(report.id)
-    # To survive n failures, n + 1 voters must each be able to lead after losing n of their peers.
+    # To survive n failures, the cluster needs a voter that can still lead after losing n peers. It
+    # needs n + 1 such voters, because n of them could be the ones that fail.
     spare = sorted((failure_tolerance(voters, len(it)) for it in reached.values()), reverse=True)
     return sum(count >= failures for failures, count in enumerate(spare)) - 1

@@ -14,7 +14,7 @@ from pyetcd.system.memory import anonymous_memory
 from pyetcd.version import VERSION
 from raft import STALL_SECONDS
 
-# Returns each active alarm as a pair of its name and the ID of the member it was raised for.
+# A function that returns the active alarms as (alarm name, affected member ID) pairs
 OwnedAlarms: TypeAlias = Callable[[], Collection[tuple[str, int]]]
 
 # The values of `Report.writes`
@@ -24,7 +24,7 @@ STOPPED: Final = "stopped"
 
 @dataclass(slots=True)
 class Report:
-    """The state of one member. Timestamps are Unix times by its own clock, or 0 if unknown."""
+    """One member's state. Timestamps are Unix times from that member's clock, or 0 if unknown."""
 
     id: int = 0
     version: str = ""
@@ -66,10 +66,10 @@ class Report:
 
     @property
     def is_too_slow_to_vote(self) -> bool:
-        """Whether an election that needs this member's disk would time out.
+        """Whether this member's disk is too slow for it to vote before an election times out.
 
         The candidate and the voter write to their disks one after the other. Both writes must fit
-        into the randomized election timeout, which averages 1.5 times the configured one.
+        into the randomized election timeout, which averages 1.5 times `election_seconds`.
         """
         return 2 * self.disk_seconds > 1.5 * self.election_seconds > 0
 

@@ -1,7 +1,7 @@
 """Serves `/rollback`, which reports whether the cluster can roll back to the previous release.
 
-The result depends on the replicated `UsedFeature`, so any up-to-date member can provide it, even if
-the other members are down or run a different release.
+The result is based on the replicated `UsedFeature`, so any member that has caught up with the log
+can provide it, even if the other members are down or run a different release.
 """
 
 import json
@@ -38,8 +38,8 @@ class RollbackPage:
         release, understood = PREVIOUS_RELEASE, PREVIOUS_COMMAND_VERSION
         feature = server.cluster.used_feature
         if any(_minor(it) > _minor(VERSION) for it in versions):
-            # A peer runs a newer release, so the rollback target is this member's release, which
-            # has understood every entry so far.
+            # A peer runs a newer release, so a rollback would return to this member's release. That
+            # release clearly understands every entry that this member has already applied.
             release, understood = major_minor(VERSION), server.cluster.used_version
         status, reason = "possible", ""
         if feature is not None and feature.version > understood:

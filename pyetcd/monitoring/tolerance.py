@@ -1,6 +1,6 @@
 """Failure tolerance: how many more members can fail before writes stop.
 
-A voter counts only while it is making entries durable, which `raft.consensus.lag` measures.
+A voter counts as working only while it makes entries durable, as measured by `raft.consensus.lag`.
 """
 
 from collections.abc import Iterator
@@ -48,7 +48,8 @@ def tolerance_metrics(server: MemberServer) -> Iterator[Metric]:
     voters = {it.id for it in server.cluster.in_order() if not it.is_learner}
     tolerance = failure_tolerance(len(voters), len(voters & observe_members(server).working))
     if not server.is_leader:
-        # Don't go below 0, because the leader may reach a quorum even if this member cannot.
+        # A negative value would mean that writes have stopped, but the leader may still reach a
+        # quorum even if this member cannot.
         tolerance = max(tolerance, 0)
     yield gauge("pyetcd_server_voters", "Voting members of the cluster.", len(voters))
     yield gauge(

@@ -1,6 +1,6 @@
 """Evaluates the cluster's health from its members' reports, without any I/O.
 
-The web UI and `pyetcdctl health` only display the result, so they always agree.
+The web UI and `pyetcdctl health` both display the resulting verdict, so they always agree.
 """
 
 from collections.abc import Iterator, Sequence
@@ -20,7 +20,7 @@ CRITICAL: Final = "critical"
 _QUOTA_SHARE: Final = 0.8
 _CERTIFICATE_SECONDS: Final = 14 * 86400
 _FIRST_BACKUP_SECONDS: Final = 600
-# The fraction of the memory limit that triggers a warning, shortly before `MemoryGuard` intervenes
+# The fraction of the memory limit at which to warn, shortly before `MemoryGuard` intervenes
 _MEMORY_SHARE: Final = 0.7
 _SLOW_DISK_SECONDS: Final = 0.1
 _SKEW_SECONDS: Final = 1.0

@@ -82,7 +82,10 @@ def _parse(text: str, now: float) -> float:
 
 
 def _resolve(local: datetime, now: float, *, most_recent: bool) -> float:
-    """Convert a local time to a Unix time. The result may be later than `now`."""
+    """Convert a local time to a Unix time, which may be later than `now`.
+
+    Raises _UnclearTime if the clock skipped `local`, or showed it twice and `most_recent` is false.
+    """
     past = [it for it in _occurrences(local) if it <= now]
     if len(past) == 1 or (past and most_recent):
         return past[-1]
@@ -95,7 +98,7 @@ def _resolve(local: datetime, now: float, *, most_recent: bool) -> float:
 
 
 def _occurrences(local: datetime) -> list[float]:
-    """Return the Unix times at which the local clock shows `local`: zero, one or two."""
+    """Return the zero, one or two Unix times at which the local clock shows `local`."""
     candidates = sorted({local.replace(fold=fold).timestamp() for fold in (0, 1)})
     shown = local.replace(microsecond=0)
     return [it for it in candidates if _local(it).replace(tzinfo=None) == shown]

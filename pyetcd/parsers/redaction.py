@@ -7,14 +7,14 @@ from typing import Final
 from pyetcd.parsers.urls import without_credentials
 
 _HIDDEN: Final = "***"
-# Patterns for the names of sensitive flags. Matching by name also covers the flags of a program
-# that embeds a member.
+# Patterns for the names of sensitive flags. Unlike a fixed list, patterns also match the flags of a
+# program that embeds a member.
 _SECRET: Final = "(?i)passw|secret"
 _USER: Final = "(?i)user(name)?$"
 
 
 def redacted_value(name: str, value: str) -> str:
-    """Return the value of a flag or variable without any password that it contains."""
+    """Return the value of a flag or variable, with any password hidden."""
     if re.search(_SECRET, name):
         return _HIDDEN
     if re.search(_USER, name) and ":" in value:

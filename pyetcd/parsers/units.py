@@ -31,8 +31,8 @@ _BYTES: Final = {"b": 1, "byte": 1, "bytes": 1} | {
     for power, letter in enumerate("kmgt", 1)
     for suffix, base in (("b", 1000), ("ib", 1024), ("i", 1024))
 }
-# Units that are rejected as ambiguous: a single letter is decimal in Kubernetes but binary in
-# Docker, and "Mb" usually means megabits.
+# Units that are rejected as ambiguous: a bare prefix such as "M" is decimal in Kubernetes but
+# binary in Docker, and "Mb" usually means megabits.
 _AMBIGUOUS_SIZE: Final = re.compile("[kmgtKMGT]|[KMGT]b")
 _TIME_EXAMPLES: Final = {
     MILLISECOND: "whole milliseconds, such as 100, 100ms or 5s",

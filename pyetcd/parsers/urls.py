@@ -1,8 +1,8 @@
 """Validates member URLs: a scheme, a host and a port, without a path.
 
-A URL is a `str` in canonical form, and a list of URLs is a sorted tuple, because member IDs are
-hashes of these strings. The rules and messages are those of etcd 2.3.8, except that invalid hosts
-and ports are rejected here, whereas etcd only notices them on first use.
+Member IDs are computed by hashing URLs, so spelling and order must not vary: a URL is a `str` in
+canonical form, and a list of URLs is a sorted tuple. The rules and messages are those of etcd
+2.3.8, except that invalid hosts and ports are rejected here rather than on first use.
 """
 
 import re
@@ -99,7 +99,8 @@ def duplicate_url(urls_map: Mapping[str, Iterable[str]]) -> str | None:
 def address(url: str) -> tuple[str, int]:
     """Return the host and port of a URL from `parse_urls`, without brackets around an IPv6 host.
 
-    For a unix socket, return its path and port 0. Unlike a host, the path always contains a slash.
+    For a unix socket, return its path and port 0. The path always contains a slash, so callers can
+    tell it from a host.
     """
     if is_unix(url):
         path = url.partition("://")[2]
@@ -124,9 +125,9 @@ def is_unix(url: str) -> bool:
 
 
 def two_schemes(listening: Urls, advertised: Urls) -> tuple[str, str] | None:
-    """Return a listen URL and an advertised URL that differ only in TLS, or None.
+    """Find a listen URL and an advertised URL for the same address, only one of which uses TLS.
 
-    Clients that use the advertised URL of such a pair cannot connect.
+    Clients would fail to connect to such an advertised URL. Returns None if there is no such pair.
     """
     for ours in listening:
         for told in advertised:

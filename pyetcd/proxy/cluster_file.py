@@ -3,7 +3,7 @@
     {"PeerURLs":["http://10.0.1.10:2380","http://10.0.1.11:2380"]}
 
 The file lets a proxy restart without discovery, even if all the members named in its flags have
-been replaced. After a crash, the file has either the old or the new content.
+been replaced. Updates are atomic, so a crash leaves either the old or the new content.
 """
 
 import json

@@ -1,7 +1,7 @@
 """The client URLs to which a proxy forwards requests.
 
-A member that fails is skipped for a while. The order is randomized so that proxies don't all use
-the same member.
+A member that fails is skipped for a while. Each proxy shuffles its URLs, so that proxies don't all
+use the same member.
 """
 
 import asyncio
@@ -80,7 +80,7 @@ class Endpoints(ABC):
             log.info("marked endpoint %s available", endpoint.url)
 
     async def run(self, sleep: Sleep = asyncio.sleep) -> None:
-        """Refresh the list periodically until cancelled. Call `refresh` once first."""
+        """Call `refresh` periodically until cancelled. The caller must do the initial refresh."""
         while True:
             seconds = max(self.refresh_seconds, MIN_REFRESH_SECONDS)
             if not self.available():
@@ -109,9 +109,9 @@ class Endpoints(ABC):
 
 @dataclass(eq=False)
 class MemberEndpoints(Endpoints):
-    """Fetches the member list from the peer URLs, and saves those URLs for the next start.
+    """Fetches the member list from a peer, and saves the latest peer URLs for the next start.
 
-    If no member responds, the last list is kept, because the client ports may still work.
+    If no peer port responds, the previous list is kept, because the client ports may still work.
     """
 
     peer_urls: Urls
@@ -156,7 +156,7 @@ class ListedEndpoints(Endpoints):
     """The endpoints given on the command line, optionally refreshed from the member list."""
 
     initial_urls: Sequence[str]
-    # Asks the given URLs for the client URLs of all members. It must not raise.
+    # A function that queries the given endpoints for all members' client URLs. It must not raise.
     list_members: Callable[[Sequence[str]], Awaitable[Sequence[str]]] | None = None
 
     def __post_init__(self) -> None:

@@ -1,12 +1,12 @@
 """Forwards a request to another HTTP server and relays the response to the client.
 
-A response of known length is forwarded whole, and a stream such as a watch chunk by chunk. If a
-request fails, the exception type tells whether the server may have received it, in which case
-retrying a write could apply it twice.
+A response of known length is forwarded whole, whereas a stream, such as a watch, is forwarded chunk
+by chunk. If a request fails, the exception type tells whether the server may have received it, in
+which case retrying a write could apply it twice.
 
-This is the only module that sends requests with aiohttp. `pyetcd.client.http` supports only what
-etcd's APIs need, whereas a proxy must pass on any request: repeated headers in their original
-spelling and order, HEAD, and bodies with a per-chunk timeout.
+This is the only module that sends requests with aiohttp. `pyetcd.client.http` cannot be used here
+because it supports only what etcd's APIs need. A proxy must also handle repeated headers in their
+original spelling and order, HEAD requests, and bodies with a per-chunk timeout.
 """
 
 import asyncio
@@ -119,7 +119,7 @@ class Relay:
     def start(self, request: Request, answering: Coroutine[None, None, None]) -> asyncio.Task[None]:
         """Handle a request in a task that is cancelled if the client disconnects.
 
-        A client that only half-closes still gets its response, unless the request waits for events.
+        A half-close counts as a disconnect only for v2 watches and for the paths in `_CANCELED`.
         """
         task = asyncio.get_running_loop().create_task(answering)
         self._tasks.add(task)
@@ -195,7 +195,7 @@ async def answer(request: Request, response: ClientResponse, *, drops_cors: bool
     status = response.status
     length = response.content_length
     if request.method == b"HEAD" or status in BODYLESS:
-        # A response to HEAD has a length but no body.
+        # For HEAD, pass a dummy body, which sets Content-Length but is not sent.
         request.respond(status, head, bytes(length or 0) if request.method == b"HEAD" else b"")
     elif length is not None:
         request.respond(status, head, await read_body(response))
@@ -220,7 +220,8 @@ def request_headers(request: Request) -> list[tuple[str, str]]:
         if name in _NOT_SENT_ON or name in named:
             continue
         if name == b"origin" and request.method not in SAFE_METHODS:
-            continue  # The proxy has checked Origin, which would not match the server's host.
+            # Drop Origin: the proxy has already checked it, and it won't match the server's host.
+            continue
         text = value.strip().decode("utf-8", "replace")
         if name == b"x-forwarded-for":
             forwarded.append(text)

@@ -1,7 +1,7 @@
 """Forwards requests to the members, failing over to the next member on errors.
 
-Reads are always retried. A write is retried only if the connection could not be established, since
-it might otherwise be applied twice. A header lists the IDs of all proxies that a request has passed
+Reads are always retried. To avoid applying a write twice, the proxy retries it only if the
+connection could not be established. A header lists the IDs of all proxies that a request has passed
 through, which lets a proxy detect loops.
 
 HTTP/2 connections, such as those of gRPC clients, are tunneled to one member; see `tunnels.py`.
@@ -214,7 +214,7 @@ class Proxy:
         self._listener = Listener(
             cors.wrap(self._forwarder.handle, cors_origins, host_whitelist),
             clock=time.time,
-            # A read-only proxy cannot tunnel HTTP/2, because it has to inspect each request.
+            # A read-only proxy must inspect each request, so it cannot tunnel HTTP/2.
             take_http2=None if readonly else self._tunnels.take_over,
         )
         pages = [Route(path, {b"GET": self._forwarder.handle}) for path in PAGES]

@@ -1,7 +1,7 @@
 """Relays whole connections between clients and members, regardless of protocol.
 
-The requests on a gRPC connection share its flow control and keepalive, so the bytes must pass
-through unchanged in both directions.
+All requests on a gRPC connection share its flow control and keepalive, so they are not forwarded
+individually. Instead, the bytes pass through unchanged in both directions.
 """
 
 import asyncio
@@ -64,8 +64,8 @@ class Tunnels:
             if connection is None:
                 return
             from_member, to_member = connection
-            # An error means that one side has disconnected. uvloop raises RuntimeError on a write
-            # to a closed connection.
+            # Ignore the errors that occur when either side disconnects. These include RuntimeError,
+            # which uvloop raises on a write to a closed connection.
             try:
                 async with asyncio.TaskGroup() as directions:
                     directions.create_task(_copy(reader, to_member))

@@ -3,8 +3,8 @@
 A write passes through these modules:
 
     server.py       `MemberServer.propose` receives a command from an API handler
-    proposals.py    assigns it an ID, proposes it to Raft, and tracks the waiting request
-    held_writes.py  delays it first if `budget.py` cannot admit it yet
+    proposals.py    assigns the command an ID, proposes it to Raft, and tracks the waiting request
+    held_writes.py  delays the proposal until `budget.py` admits the write
     apply.py        applies the committed entry to the replicated state, and returns the result
 
 Each API version keeps its keys and users in an `ApiState` (see `apply.py` and `pyetcd/v2`). The

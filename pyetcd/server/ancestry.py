@@ -1,8 +1,8 @@
 """Records the point at which a cluster branched from its predecessor.
 
-The record is used to tell which cluster's backups are current. A restore writes it into the new
-cluster's first snapshot, and `--force-new-cluster` replaces it through log entries. Other members
-receive it with the rest of the replicated state.
+When there are backups of several clusters, this record shows which cluster is the current one. A
+restore writes the record into the new cluster's first snapshot, and `--force-new-cluster` replaces
+it through log entries. Other members receive it with the rest of the replicated state.
 """
 
 from collections.abc import Iterator
@@ -25,7 +25,7 @@ class Ancestry(NamedTuple):
     # The predecessor's ID, or 0 after a restore from a snapshot or a data directory
     cluster_id: int
     raft_index: int
-    # The term of the entry at `raft_index`, or of the next entry after `--force-new-cluster`
+    # The term of the entry at `raft_index` (with `--force-new-cluster`, of the following entry)
     term: int
     # The last common revision, or 0 after `--force-new-cluster`, which keeps all revisions
     revision: int
@@ -47,9 +47,10 @@ def capture_ancestry(ancestry: Ancestry | None) -> list[bytes]:
 
 
 def take_ancestry(chunks: Iterator[bytes]) -> tuple[Ancestry | None, Iterator[bytes]]:
-    """Return the ancestry record (None unless it is the next chunk) and the remaining chunks.
+    """Return the ancestry record and the remaining chunks.
 
-    Raises ValueError if the record is malformed.
+    The record is None if the next chunk is not an ancestry chunk. Raises ValueError if the record
+    is malformed.
     """
     chunk = next(chunks, None)
     if chunk is None:

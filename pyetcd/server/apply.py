@@ -1,8 +1,9 @@
 """Applies committed log entries to the replicated state, and hands results to waiting requests.
 
 `Applier` is a member's `raft.StateMachine`. Applying entries is deterministic, so every member
-reaches the same state: the only time used is the cluster time that the leader stamped on the entry.
-A rejected command is a result like any other. Any other exception is a bug and stops the member.
+reaches the same state. In particular, commands use the cluster time that the leader stamped on the
+entry instead of the local clock. If a command is rejected, the error becomes its result. Any other
+exception is a bug and stops the member.
 
 Each version of etcd's API keeps its keys and users in an `ApiState`. The membership is kept here,
 because all versions share it.
@@ -170,8 +171,8 @@ class Applier:
         self.waiters: dict[int, Proposal] = {}
         # The size of the latest snapshot written or restored, or 0 if there is none
         self.snapshot_bytes = 0
-        # To report slow commands, a member sets `clock` and `on_slow_apply`, which receives the
-        # command, its waiter and the duration in seconds.
+        # To report slow commands, a member sets `clock` and the `on_slow_apply` callback, which
+        # receives the command, its waiter and the duration in seconds.
         self.clock: Callable[[], float] = lambda: 0.0
         # Commands that block the event loop for longer than this are reported.
         self.slow_seconds = 0.1
@@ -203,8 +204,9 @@ class Applier:
         """
         self.before_apply()
         waiters = self.waiters
-        # A sole member skips the digest, as it has no peers to compare with. `apply_config` always
-        # updates the digest, because every cluster briefly has a single member during bootstrap.
+        # A sole member skips the digest, as it has no peers to compare with. `apply_config` never
+        # skips it, because every cluster briefly has a single member during bootstrap, and skipping
+        # then would leave the first block of entries unchecked.
         is_alone = len(self.cluster.members) == 1
         check = self.consistency_check
         used_version = self.cluster.used_version
@@ -281,7 +283,7 @@ class Applier:
         request = _decode(entry.index, change.context)
         self._record_use(request.command)
         if request.request_id == FORCED:
-            # Each run of --force-new-cluster writes its entries in a new term.
+            # Record each --force-new-cluster run only once. Its entries all share one new term.
             if self.ancestry is None or self.ancestry.term != entry.term:
                 self.ancestry = Ancestry(self.cluster.id, entry.index - 1, entry.term, 0)
         result: Result = None
@@ -399,7 +401,8 @@ class Applier:
 
     def _remove(self, command: RemoveMember, now: int, user: str) -> None:
         self.cluster.remove(command.member_id)
-        # etcd deletes the member's key and creates a tombstone, so that the ID is never reused.
+        # etcd 2 makes two writes: it deletes the member's key, and it creates a tombstone that
+        # prevents the ID from being reused.
         self._advance_indexes(2)
         self._observer.on_member_removed(command.member_id)
 
@@ -418,8 +421,8 @@ class Applier:
     def restore(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> None:
         """Replace the state with the contents of a snapshot.
 
-        Raises CorruptRecord or UnknownFormat, in which case the old state is kept, except for
-        whatever `before_restore` has freed.
+        Raises CorruptRecord or UnknownFormat if the snapshot cannot be decoded. The old state is
+        then kept, except for whatever `before_restore` has freed.
         """
         finish(self.restore_in_steps(meta, chunks))
 
@@ -472,7 +475,8 @@ def encode_head(cluster: Membership) -> bytes:
     name = SNAPSHOT_FORMAT if cluster.command_version < USERS_VERSION else DATED_FORMAT
     fields: list[object] = [name, cluster.encode()]
     if cluster.used_feature is not None:
-        # Release 1.2 would report a third field as corruption rather than as a newer format.
+        # Nest the feature inside the second field, because release 1.2 would report a third field
+        # as corruption rather than as a newer format.
         fields = [FEATURE_FORMAT, [cluster.used_feature, cluster.encode()]]
     head: bytes = msgpack.packb(fields, unicode_errors=_UNICODE)
     return head

@@ -8,9 +8,9 @@ loads.
     history   up to `history_allowance`; the rest is compacted
 
 Compaction takes time, and cannot free anything that a reader, a backup or a snapshot still needs,
-so the history may exceed its allowance by `slack`. The slack is released evenly over
-`PACING_SECONDS`, and each write waits for its portion (see `held_writes.py`). This gives readers
-time to finish while barely delaying small writes.
+so the history may exceed its allowance by `slack`. The slack becomes available at a steady rate
+over `PACING_SECONDS`, and each write waits until there is enough for it (see `held_writes.py`).
+This gives readers time to finish while barely delaying small writes.
 
 Writes in flight, which are proposed but not yet applied, reserve space in both budgets. A member
 cannot see the others' writes in flight, so it may only reserve its own share of the free space.
@@ -88,7 +88,8 @@ class StateBudget:
         self.listeners: list[Callable[[], object]] = []
         # Called when a write exceeds the quota
         self.on_full: Callable[[], object] = lambda: None
-        # Error responses deferred until a pending NOSPACE alarm is applied; None if none is pending
+        # Error responses waiting for a proposed NOSPACE alarm to be applied, or None if no alarm is
+        # pending
         self.after_alarm: list[Callable[[], object]] | None = None
         self.has_alarm = False
         # The container's memory limit
@@ -99,7 +100,7 @@ class StateBudget:
         # writes may have to wait.
         self.in_flight = 0
         self.in_flight_limit = 0
-        # This member's share of the free space, which can exceed `in_flight_limit`
+        # This member's share of the free space. Unlike `in_flight_limit`, it ignores the history.
         self._share = 0
         # The number of writes waiting for the budget
         self.waiting = 0
@@ -128,7 +129,7 @@ class StateBudget:
         self.limit_to(UNLIMITED, UNLIMITED)
 
     def limit_to(self, capacity: int, margin: int) -> None:
-        """Limit the state to `capacity` bytes, and the history to the remainder plus `margin`.
+        """Limit the state to `capacity` bytes, and state plus history to `capacity + margin`.
 
         The slack may add at most another `margin` bytes. Pass UNLIMITED to remove these limits.
         """
@@ -179,8 +180,8 @@ class StateBudget:
     def can_start(self, size: int) -> bool:
         """Return whether a write of `size` bytes may be proposed without waiting.
 
-        If the write exceeds the remaining slack, `pressure_seconds()` reports the slack as
-        exhausted from then on.
+        As a side effect, a write that exceeds the remaining slack makes `pressure_seconds()` report
+        the slack as exhausted for the rest of the pacing period.
         """
         if not self._is_pacing:
             return self.in_flight <= self.in_flight_limit
@@ -202,9 +203,9 @@ class StateBudget:
     def pressure_seconds(self) -> float:
         """Return how long the history has been delaying writes.
 
-        The result is negative if no write is waiting, and infinite if the slack is exhausted.
-        Writes through other members can exhaust the slack early, since they do not wait for this
-        member's readers.
+        The result is negative if no write is waiting, and infinite if the slack is exhausted. The
+        slack can run out before `PACING_SECONDS` have passed, because writes proposed by other
+        members do not wait for this member's readers.
         """
         if self.history_size > self.history_allowance + self.slack:
             return math.inf
@@ -227,7 +228,7 @@ class StateBudget:
         return NO_SPACE
 
     def refuse(self, size: int, client: Client, done: Callable[[OverBudget], object]) -> None:
-        """Reject a write that does not fit, once any proposed NOSPACE alarm has been applied."""
+        """Reject a write that does not fit. The response waits for any pending NOSPACE alarm."""
         respond = partial(done, OverBudget(self.refusal(size, client)))
         if self.after_alarm is None:
             respond()

@@ -9,8 +9,8 @@ With authentication enabled, the auth revision is replaced by the pair [auth rev
 requires command version 2 or later.
 
 A command with its own binary encoding, such as a v3 API request, is stored as a single field. The
-request ID matches the result to the request waiting on the proposing member, and is 0 if there is
-none. Strings may contain bytes that are not valid UTF-8 (surrogateescape).
+proposing member uses the request ID to find the request that is waiting for the result; the ID is 0
+if no request is waiting. Strings may contain bytes that are not valid UTF-8 (surrogateescape).
 
 This module defines the commands that members propose internally; each API defines its own
 elsewhere. A command must be declared before it can be encoded; see `declarations.py`.
@@ -45,8 +45,8 @@ class Binary(Protocol):
 Command: TypeAlias = tuple[Any, ...] | Binary
 
 # The highest command version that this release understands. Raise it when you add a command or
-# change the fields or effect of one. A changed command must be declared as a new command with its
-# own number, because members of two releases have to reach the same state.
+# change the fields or effect of one. Declare a changed command as a new command with its own
+# number; otherwise, members of two releases would apply the same entry differently.
 COMMAND_VERSION: Final = 3
 
 # The first command version in which commands carry their user
@@ -104,7 +104,7 @@ def check_command(command: Command) -> None:
 class Sync(NamedTuple):
     """Remove everything that has expired by this entry's cluster time, earliest first."""
 
-    # The maximum number of keys to remove per API version. Removing keys blocks all other requests.
+    # Limits the number of keys removed per API version, because removal blocks all other requests.
     limit: int
 
 

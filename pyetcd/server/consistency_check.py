@@ -1,13 +1,13 @@
 """The consistency check, in which members compare digests of their states through the log.
 
-Every member hashes each entry that it applies, together with its outcome (`ApiState.outcome`).
-After each block of `BLOCK_ENTRIES` entries, it proposes the digest as a `ReportDigest` command. A
-member whose digest differs from the majority's has corrupt memory, a corrupt file or a bug, so it
-exits rather than serve its state. An idle cluster reports nothing.
+Every member hashes each entry that it applies, along with the entry's outcome (`ApiState.outcome`).
+After each block of `BLOCK_ENTRIES` entries, the member proposes its digest as a `ReportDigest`
+command. A member whose digest differs from the majority's has corrupt memory, a corrupt file or a
+bug, so it exits rather than serve its state. An idle cluster reports nothing.
 
 A digest only covers the state that its block's entries changed, so a key that differs between
-members is detected when it is next written. Snapshots do not store digests, so a member restored
-from one resumes checking with the next block.
+members goes unnoticed until the key is next written. Snapshots do not store digests, so a member
+restored from a snapshot resumes checking with the next block.
 """
 
 import logging
@@ -21,18 +21,21 @@ from pyetcd.server.commands import ReportDigest
 log = logging.getLogger(__name__)
 
 # Raise this with any change that affects the digests, such as a different `BLOCK_ENTRIES`. Members
-# only compare digests of the same version; otherwise, the first member to be upgraded would exit.
+# only compare digests of the same version; otherwise, the first member to be upgraded would
+# disagree with the majority and exit.
 DIGEST_VERSION: Final = 2
 BLOCK_ENTRIES: Final = 1_000
-# How many block digests to keep. Reports can lag behind when thousands of entries are in flight.
+# How many block digests to keep. Older ones are needed because reports can arrive several blocks
+# late when thousands of entries are in flight.
 BLOCKS_KEPT: Final = 16
-# For speed, a digest covers only the two ends of a long entry and the start of an outcome string. A
-# long outcome string is usually an overwritten value, which was hashed when it was stored.
+# For speed, a digest covers only the two ends of a long entry and the start of an outcome string.
+# Truncating the string loses little, because a long one is usually an overwritten value that was
+# already hashed when it was stored.
 _END_BYTES: Final = 2_048
 _LONG_BYTES: Final = 2 * _END_BYTES
 _TEXT_CHARACTERS: Final = 64
-# Data is buffered up to this size and then hashed in one call. Above 5 kB, zlib would release the
-# GIL, and the event loop would have to wait to reacquire it.
+# How much data to buffer before hashing it in one call. This is kept below 5 kB because zlib
+# releases the GIL for larger inputs, and the event loop would then have to wait to reacquire it.
 _GATHERED_BYTES: Final = 4_096
 # The numeric digest is limited to 30 bits, because Python multiplies larger integers more slowly.
 _FACTOR: Final = 31
@@ -51,7 +54,7 @@ class Diverged(Exception):
 
 
 class ConsistencyCheck:
-    """This member's digests of the most recent blocks, and those that members have reported.
+    """This member's digests of the most recent blocks, and the digests reported by all members.
 
     Invariants:
       1. If `_is_known` is True, the digests and the buffered data cover every entry since the last
@@ -97,7 +100,7 @@ class ConsistencyCheck:
             self.restored(raft_index)
 
     def restored(self, raft_index: int) -> None:
-        """Skip the rest of the current block, whose earlier entries were not hashed."""
+        """Skip the rest of the current block, because its earlier entries were not hashed."""
         self._begin_block()
         self._is_known = raft_index % BLOCK_ENTRIES == 0
 

@@ -13,7 +13,7 @@ class BlockedBy(Enum):
 
     NO_ALARM = 1
     # CORRUPT and ANY_ALARM are for v3 commands. Alarms are part of the v3 state, so every member
-    # checks them when it applies a command.
+    # can check them while it applies a v3 command.
     CORRUPT = 2
     ANY_ALARM = 3
     # NOSPACE is for non-v3 commands, where only the proposing member checks the alarm.

@@ -57,8 +57,8 @@ class ExpirationQueue(Generic[T]):
             del expirations[item]
         removed = count - len(expirations)
         if removed > max(_SMALLEST_REBUILD, count // 10):
-            # Without a rebuild, `first` might have to pop all the stale entries one by one, which
-            # is ten times slower.
+            # Rebuild now. Otherwise, `first` might have to pop all the stale entries one by one,
+            # which is ten times slower than rebuilding.
             self._rebuild()
         else:
             self._forget_stale()

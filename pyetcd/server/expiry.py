@@ -1,12 +1,12 @@
 """Cluster time, and the removal of expired keys.
 
-The leader stamps a cluster time on each log entry, and members estimate it between entries. When a
-key expires, the leader proposes `Sync`, and every member removes the keys that have expired by the
-time of that entry.
+The leader stamps a cluster time on each log entry, and members extrapolate from the latest entry.
+When a key expires, the leader proposes `Sync`, and every member removes the keys that have expired
+as of the `Sync` entry's timestamp.
 
-A new leader continues from the time of the last entry. While any key has a TTL, the leader
-therefore proposes `Sync` at least every `IDLE_SECONDS`, so that a leader change extends a TTL by
-little more than that.
+A new leader resumes cluster time from the last entry, so a leader change extends every TTL by the
+time since that entry. To limit this extension to little more than `IDLE_SECONDS`, the leader
+proposes `Sync` at least that often while any key has a TTL.
 """
 
 import asyncio
@@ -22,9 +22,9 @@ from pyetcd.step_size import StepSize
 
 CHECK_SECONDS: Final = 0.25
 IDLE_SECONDS: Final = 5.0
-# SYNC_LIMIT caps the keys that one Sync removes, keeping it to a few milliseconds per member.
-# Watchers can multiply that cost by thousands, so the limit starts at FIRST_LIMIT. It doubles after
-# each Sync, or halves if that Sync took longer than SYNC_SECONDS.
+# SYNC_LIMIT caps the number of keys per Sync, so that applying one takes only a few milliseconds.
+# Watchers can multiply that cost by thousands, so the actual limit starts at FIRST_LIMIT. The limit
+# doubles after each Sync, or halves if that Sync took longer than SYNC_SECONDS.
 SYNC_LIMIT: Final[StepSize] = 1_000
 FIRST_LIMIT: Final[StepSize] = 32
 SYNC_SECONDS: Final = 0.004

@@ -1,4 +1,4 @@
-"""Checks Raft's safety properties across all servers and the whole run, raising `Unsafe`.
+"""Checks safety across all servers and the whole run, and raises `Unsafe` if any check fails.
 
 - The five properties in the thesis (figure 3.2) hold: Election Safety, Leader Append-Only, Log
   Matching, Leader Completeness and State Machine Safety.
@@ -7,7 +7,7 @@
 - A restarted server recovers everything that was durable.
 - Cluster time never runs faster than real time.
 
-`raft.sim.checked_core`, `raft.sim.process` and `raft.sim.server` report all events.
+`raft.sim.checked_core`, `raft.sim.process` and `raft.sim.server` report each event to `Facts`.
 """
 
 from collections.abc import Callable
@@ -24,7 +24,7 @@ from raft.sim.errors import Unsafe
 from raft.storage.recovery import LogImage
 from raft.types import CONFIG, NO_ENTRY, Configuration, Entry, EntryID
 
-# Messages that may be sent only once the state they refer to is durable.
+# Messages that must not be sent until the state they refer to is durable.
 _PROMISES: Final = (AppendResponse, Heartbeat, CommitTo, VoteResponse, TimeoutNow)
 
 
@@ -132,8 +132,8 @@ class Facts:
             raise Unsafe(f"{own:x} leads term {core.term} by the votes of {voters} alone")
         for raft_index in range(log.base.index + 1, len(self.committed)):
             term = self.committed[raft_index]
-            # Ignore entries committed in later terms. A server that was paused during its election
-            # may legitimately lack them.
+            # Ignore entries committed in later terms. This server may legitimately lack them if it
+            # was paused during its election and has since been superseded.
             if self.committed_in[raft_index] < core.term and not log.matches(raft_index, term):
                 raise Unsafe(
                     f"{own:x} leads term {core.term} without the committed {raft_index}@{term}"
@@ -146,14 +146,15 @@ class Facts:
             before = EntryID(raft_index - 1, log.term(raft_index - 1))
             before_time, before_at = self._times.get(before, (log.time(raft_index - 1), 0))
             time, most = log.time(raft_index), now - before_at
-            # Cluster time may fall behind after a pause, and stands still without a leader.
+            # The lower bound is loose, because cluster time may fall behind after a pause and does
+            # not advance while there is no leader.
             least = min(most, core._state.config.election_nanoseconds)
             if not (least if before.term == core.term else 0) <= time - before_time <= most:
                 raise Unsafe(f"{most} ns after {before}, cluster time goes {before_time} -> {time}")
             self._times[EntryID(raft_index, core.term)] = time, now
 
     def _see_commit(self, known_index: int, core: Core) -> None:
-        """Check that all servers commit the same entries, and only once a quorum stores them."""
+        """Check that all servers commit the same entries, and only after a quorum stores them."""
         log, committed = core.log, self.committed
         # Skip compacted entries, which were checked earlier or arrived in a snapshot.
         first_index = max(known_index, log.base.index) + 1
@@ -244,7 +245,7 @@ class Facts:
                 if term and not self.durable[envelope.recipient].holds(commit, term):
                     raise Unsafe(f"{envelope} leaves, and the recipient has no {commit}@{term}")
             case TimeoutNow():
-                # Skip aborted transfers, because the leader may have resumed appending entries.
+                # Skip this check after an aborted transfer, since the leader's log may have grown.
                 status, last = core.status(), core.log.last_id
                 is_current = (status.term, status.transferee) == (envelope.term, envelope.recipient)
                 if is_current and not self.durable[envelope.recipient].holds(*last):

@@ -67,7 +67,7 @@ class SimulatedCluster:
         self.start_all()
 
     def has_quorum_left(self, configuration: Configuration, *, besides: int = 0) -> bool:
-        """Return whether a quorum of voters has intact disks, counting `besides` as corrupt."""
+        """Return whether a quorum would have intact disks if server `besides` lost its disk too."""
         for voters in (configuration.voters, configuration.voters_outgoing):
             lost = sum(self._is_lost(voter) or voter == besides for voter in voters)
             if voters and 2 * lost >= len(voters):

@@ -229,8 +229,8 @@ class SimulatedDisk:
 
     def make_directory(self, path: Path) -> None:
         self._operate(grows=True)
-        # For simplicity, a new directory is durable immediately. Servers create their directories
-        # before they write any data.
+        # For simplicity, a new directory is durable immediately. This matters little, because the
+        # storage layer syncs each new directory's parent before it writes any data.
         self._directories[path] = _Directory()
 
     def flush_directory(self, path: Path) -> None:

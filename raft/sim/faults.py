@@ -123,7 +123,7 @@ class FaultInjector:
             self._start_later(server)
 
     def _fill_disk(self) -> None:
-        """Temporarily fill a server's disk. The server must keep running."""
+        """Temporarily fill a server's disk. This fault must not cause the server to exit."""
         if server := self._any_running():
             server.disk.is_full = True
             self._world.count("full disks")

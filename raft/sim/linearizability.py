@@ -63,7 +63,7 @@ def is_linearizable(history: list[Operation], initial: int = 0, budget: int = 50
         budget -= 1
         if budget == 0:
             raise Undecided(f"{count} operations")
-        # An operation can go next only if no other remaining operation finished before it began.
+        # An operation can go next only if it began before every other remaining operation finished.
         candidates, latest = [], NEVER
         for i in range(first, count):
             operation = operations[i]
@@ -118,7 +118,7 @@ def _result(operation: Operation, value: int) -> int | None:
 def _without_unseen(history: list[Operation]) -> list[Operation]:
     """Drop the operations that got no response, unless they wrote a value that was observed.
 
-    Every write uses a unique value, so no response depends on whether the dropped ones took effect.
+    Each write has a unique value, so if nobody observed it, we can assume the write never happened.
     """
     found = {operation.found for operation in history if operation.found is not None}
     kept = [operation for operation in history if operation.answered != NEVER]

@@ -58,7 +58,7 @@ class Options:
     keys: int = 5
     think_us: int = 100 * MILLISECOND
     # The fraction of writes that are padded with up to 3,000 bytes, so that they can span sectors.
-    # In runs that flip bits, the fraction is at least 0.3.
+    # Runs that flip bits raise this fraction to at least 0.3.
     large_share: float = 0.1
     # Network settings.
     delay_us: int = 2 * MILLISECOND
@@ -225,7 +225,7 @@ def draw(seed: int) -> Options:
     """Generate the options for a run, including its mix of faults, from `seed`."""
     rng = random.Random(f"options {seed}")
     choice = rng.choice
-    # Scale the time between faults, because some bugs only appear after a quiet period.
+    # Make faults rarer in some runs, because certain bugs only appear after a quiet period.
     fewer = choice((0.5, 1.0, 1.0, 4.0))
 
     def rate(likelihood: float, *seconds: float) -> float:
@@ -282,7 +282,7 @@ def draw(seed: int) -> Options:
         options.snapshot_entries, options.catch_up_entries = 5, 0
         options.think_us = 20 * MILLISECOND
     elif choice((True, *[False] * 9)):
-        # Delay responses until requests are retried, so that both attempts receive a response.
+        # Delay some responses long enough to cause a retry, so that both attempts get a response.
         options.reorder, options.loop_us = 0.2, 20 * MILLISECOND
         options.clients, options.think_us = 8, 10 * MILLISECOND
         options.election_ticks, options.delay_us = 4, 10 * MILLISECOND
@@ -291,8 +291,8 @@ def draw(seed: int) -> Options:
         options.hang_seconds = rate(0.6, 3, 8)
         options.mixed_versions = choice((True, False, False))
     if options.full_seconds:
-        # Write often to small log files, because a server only notices a full disk when it creates
-        # a new file.
+        # Fill log files quickly by making them small and writing often, because a server only
+        # notices a full disk when it creates a new file.
         options.segment_bytes = 4096
         options.think_us = min(options.think_us, 20 * MILLISECOND)
     return options

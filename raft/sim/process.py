@@ -77,7 +77,7 @@ class Process:
         # configuration last changed.
         self._led = (0, 0)
         self._led_configuration = Configuration()
-        # Called after each driver step, which is when `raft.runtime.node` checks for a new leader.
+        # Called after each driver step, at the point where a real `Node` checks for a new leader.
         self.on_step: Action = _do_nothing
         self.on_end: Action = _do_nothing
         # Returns whether a server's address is known. Messages to unknown servers are dropped.
@@ -88,7 +88,7 @@ class Process:
         snapshot = recovered.snapshot
         if snapshot is not None:
             self.machine.restore(snapshot, disk.read_snapshot(snapshot))
-        # Each process gets a different offset, because a monotonic clock's origin is arbitrary.
+        # Offset each process's clock differently, because a monotonic clock's origin is arbitrary.
         offset = world.stream(f"clock {config.server_id} {world.clock.now}").getrandbits(50)
         self.core = CheckedCore(
             config,

@@ -37,7 +37,7 @@ class RegisterWrite(NamedTuple):
 class Answer(NamedTuple):
     """The result of a request."""
 
-    # The register's previous value, which is initially 0.
+    # The register's value before the request, or 0 if the register had never been written.
     found: int
     raft_index: int
 

@@ -22,7 +22,7 @@ class SimulatedServer:
     """One server in the cluster.
 
     Invariants:
-      1. A server with a corrupt disk never runs again, because it may have lost a vote.
+      1. Once a server finds its disk corrupt, it never runs again: it may have forgotten its vote.
     """
 
     def __init__(
@@ -40,7 +40,7 @@ class SimulatedServer:
         self.process: Process | None = None
         # Whether a bit on the disk has been flipped.
         self.is_spoiled = False
-        # Whether the server has detected the corruption at startup and refused to run.
+        # Whether the server has found corruption on its disk at startup and refused to run.
         self.is_damaged = False
         self._is_retired = False
         self.transmit = transmit

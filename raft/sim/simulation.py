@@ -21,8 +21,8 @@ from raft.sim.world import Say, World
 
 _LOOK_US = SECOND // 2
 _PROBE_US = 3 * SECOND
-# The garbage collector's threshold during a run. It is high because a run creates about 100,000
-# objects and keeps nearly all of them alive.
+# The garbage collector's threshold during a run, set high because collections would free little: a
+# run creates about 100,000 objects and keeps nearly all of them alive.
 _OBJECTS_BEFORE_COLLECTION = 50_000
 
 
@@ -121,7 +121,7 @@ class Simulation:
             assert self.cluster.find(transferee) is not None, f"{transferee:x} is not running"
             self.cluster.transfer(leader, transferee)
             self.world.clock.run_until(self.world.clock.now + self.world.options.election_us)
-            # Check every later term, because the transferee may have won and then been removed.
+            # The transferee may have won and then been removed, so look at all subsequent leaders.
             later = [who for led, who in self.world.facts.leaders.items() if led > term]
             # Without pre-vote, a removed server can disrupt the transferee's election.
             is_undisturbed = self.world.options.pre_vote or not self._has_outsiders()

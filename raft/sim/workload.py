@@ -156,7 +156,7 @@ class Workload:
         if rng.random() < 0.3:
             kind = SWAP
             expected = history[-1].value or history[-1].found or 0 if history else 0
-        # Pad some requests so that they span sectors, sometimes with zeros to mimic a torn write.
+        # Pad some requests so that they span sectors. All-zero padding mimics a torn write.
         filling = b""
         options = self._world.options
         if rng.random() < max(options.large_share, 0.3 if options.flip_seconds else 0.0):

@@ -8,7 +8,7 @@
 The log may be in a separate directory. All `DiskStorage` methods block. `write_blocking`,
 `make_room` and `check_location` must be called from a single thread; the rest work from any thread.
 
-When the disk fills up, old files that `StorageConfig` would retain are removed immediately.
+When the disk fills up, old files are removed even if `StorageConfig` says to retain them.
 """
 
 from collections.abc import Iterable, Iterator
@@ -269,7 +269,7 @@ class DiskStorage:
     def release(self, meta: SnapshotMeta) -> None:
         """Remove old files that are not needed to restart from the durable snapshot `meta`.
 
-        Another thread may write to the log during this call. Raises OSError if I/O fails.
+        This is safe to call while another thread writes to the log. Raises OSError if I/O fails.
         """
         with self._removing:
             self._newest = meta
@@ -296,7 +296,7 @@ class DiskStorage:
 
 
 def bootstrap(disk: DiskStorage, voters: Iterable[int], context: bytes = b"") -> Recovered:
-    """Write the first entry of a new cluster, which lists the voters, and return the state.
+    """Write a new cluster's first entry, which lists the voters, and return the initial state.
 
     The entry is committed without a leader, so it must be the same on all servers.
     """
@@ -333,7 +333,7 @@ def _lock(files: Files, directory: Path, locks: ExitStack) -> None:
 def check_format(files: Files, config: StorageConfig) -> None:
     """Raise UnknownFormat if the log was written by another program or format version.
 
-    Call this before modifying anything, because etcd's files have the same names.
+    Call this before modifying anything, because etcd's files cannot be told from ours by name.
     """
     heads: list[bytes] = []
     for path in files.list_directory(config.wal_path):
@@ -342,12 +342,13 @@ def check_format(files: Files, config: StorageConfig) -> None:
                 heads.append(file.read(16))
     magics = [head[: len(MAGIC)] for head in heads]
     if MAGIC in magics or not any(magics):
-        # Any log file with different magic bytes is corrupt, and will be reported when it is read.
+        # The log is empty or has a file in the current format. Any log file with other magic bytes
+        # is therefore corrupt, which will be reported when that file is read.
         _check_snapshots(files, config)
     elif any(head[8:11] == _ETCD for head in heads):
         raise UnknownFormat(f"{config.wal_path} holds the log of etcd: use another directory")
     else:
-        # Prefer to report a file written by this program, since that gives a more helpful error.
+        # Prefer magic bytes from another version of this program, which give a more helpful error.
         magic = max(magics, key=lambda magic: magic[:-1] == MAGIC[:-1])
         error = UnknownFormat if magic[:-1] == MAGIC[:-1] else UnrecognizedLog
         raise error(f"the log in {config.wal_path} {describe_format(magic, MAGIC)}")
@@ -356,7 +357,7 @@ def check_format(files: Files, config: StorageConfig) -> None:
 def _check_snapshots(files: Files, config: StorageConfig) -> None:
     """Raise UnknownFormat if a snapshot has another format version or was renamed by etcd.
 
-    etcd 2 renames snapshots that it cannot read.
+    If etcd 2 is started on this directory, it appends ".broken" to the snapshots it cannot read.
     """
     for path in files.list_directory(config.snapshot_path):
         if path.name.endswith(".snap.broken"):
@@ -396,7 +397,7 @@ def _make_directories(files: Files, path: Path) -> None:
         files.make_directory(path)
     elif not files.may_be_new(path):
         return
-    # Sync even if the directory exists, since a killed process may have created it without syncing.
+    # Sync the parent even if `path` already existed, in case its creator was killed before syncing.
     files.flush_directory(path.parent)
 
 

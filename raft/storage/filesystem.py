@@ -1,8 +1,8 @@
 """The storage layer's file operations, behind an interface that tests and the simulator replace.
 
 Tests record the operations and simulate a crash after each one. The simulator keeps files in memory
-and injects faults. A failed operation is never retried: after a failed flush, the kernel may have
-dropped the pages that it could not write, so a second flush would succeed without them.
+and injects faults. A failed flush is never retried: the kernel may have dropped the pages that it
+could not write, so a second flush could report success even though the data is lost.
 """
 
 import errno
@@ -66,9 +66,9 @@ class Files(Protocol):
         """Return whether two paths refer to the same directory."""
 
     def lock(self, path: Path) -> int:
-        """Lock a file, creating it if necessary. The lock is held until the descriptor is closed.
+        """Lock a file, creating it if necessary, and return a descriptor that holds the lock.
 
-        Raises BlockingIOError if another process holds the lock.
+        Close the descriptor to unlock. Raises BlockingIOError if another process holds the lock.
         """
 
     def draw_salt(self) -> int:
@@ -259,7 +259,7 @@ def _open(path: Path, flags: int) -> int:
 def _open_locked(path: Path, flags: int) -> int:
     """Open a file for reading and writing, and lock it.
 
-    Because the lock is on the file being written, the kernel holds it until the last write
+    Because the lock is on the file being written, it is not released until the last write
     completes, even if the process is killed during that write.
     """
     if sys.platform == "win32":

@@ -1,4 +1,4 @@
-"""Inspects a server's files without changing them, and truncates a corrupt log.
+"""Provides read-only inspection of a server's files, and a way to truncate a corrupt log.
 
 If the server is running, inspect its files twice before reporting corruption, because the first
 pass may see a partially written record.
@@ -30,7 +30,7 @@ from raft.types import SnapshotMeta
 
 @dataclass(slots=True)
 class Inspection:
-    """A report on a server's files, including any problems that prevent it from starting."""
+    """A report on a server's files, including any problems that keep the server from starting."""
 
     # Whether a process holds the lock on the data or log directory.
     in_use: bool = False
@@ -98,7 +98,7 @@ def lock_storage(
 def is_locked_by_killed_process(config: StorageConfig) -> bool:
     """Return whether a killed process still holds the lock because its last write is in progress.
 
-    Also returns True for a running process in another container, which is not visible from here.
+    Also returns True if the holder is alive but not visible because it runs in another container.
     """
     return any(
         _is_locked(directory) and not _is_owner_running(directory)
@@ -129,7 +129,8 @@ def truncate_log(config: StorageConfig, damage: CorruptRecord, backup: Path) -> 
     for segment, copy in zip(segments[at:], copies, strict=True):
         _write(files, files.create(copy), files.read(segment.path), 0)
     files.flush_directory(backup)
-    # Remove the newest file first, because a gap would cause all earlier files to be ignored.
+    # Remove the newest file first, so that a crash cannot leave a gap in the file numbers. Any
+    # files before a gap would be ignored at startup.
     for segment in reversed(segments[at + keep :]):
         files.remove(segment.path)
         files.flush_directory(config.wal_path)

@@ -16,7 +16,7 @@ class Location:
         # Use absolute paths, because the program may change its working directory.
         self._wal_directory = wal_directory.absolute()
         self._snapshot_directory = snapshot_directory.absolute()
-        # Keeping the directory open stops a replacement from reusing its inode number.
+        # Keep the directory open, so that a new one at the same path cannot reuse its inode number.
         self._snapshots = os.open(snapshot_directory, os.O_RDONLY)
 
     def check(self, segment_name: str, segment_descriptor: int) -> None:

@@ -75,9 +75,10 @@ def recover(
 ) -> tuple[Recovered, bool]:
     """Combine the log with the newest intact snapshot.
 
-    Returns the state, and whether the snapshot replaces the whole log. If it does, the caller must
-    record the snapshot in the log before any other write, or the next restart would append new
-    entries to the old ones. Raises Unrecoverable if the files are incomplete or inconsistent.
+    Returns (state, replaced). If `replaced` is true, the whole log is obsolete. The caller must
+    then record the snapshot in the log before any other write, or the next restart would replay new
+    entries on top of the obsolete ones. Raises Unrecoverable if the files are incomplete or
+    inconsistent.
     """
     raft_index = snapshot.index if snapshot is not None else 0
     if image.marker.index > raft_index:
@@ -116,7 +117,7 @@ def recover(
 def _agrees(image: LogImage, snapshot: SnapshotMeta) -> bool:
     """Return whether the log contains the snapshot's last entry (thesis 5.3).
 
-    If not, the snapshot came from a leader and the server crashed before recording it in the log.
+    If not, the server received this snapshot from a leader and crashed before updating the log.
     """
     raft_index = snapshot.index
     if raft_index > image.last.index:

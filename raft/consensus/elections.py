@@ -81,7 +81,7 @@ class Elections:
 
     def step(self, envelope: Envelope) -> None:
         state, message = self._state, envelope.message
-        # Proposal rejections and reported commit indexes are valid whatever the message's term.
+        # Proposal rejections, and the commit index in a vote response, are valid in any term.
         if isinstance(message, ProposeReject):
             state.rejected += [
                 Rejected(kind, data, message.reason) for kind, data in message.proposals
@@ -196,7 +196,7 @@ class Elections:
     def _learn_commit(self, voter: int, entry_id: EntryID) -> None:
         """Commit up to an entry that `voter` knows to be committed, if this log contains it.
 
-        All preceding entries must then match as well (thesis 3.5, Log Matching).
+        If the two logs share that entry, they share all earlier ones (thesis 3.5, Log Matching).
         """
         log, state = self._log, self._state
         if isinstance(self.role, Leader) or not log.matches(*entry_id):
@@ -232,7 +232,7 @@ class Elections:
         is_vote = isinstance(message, Vote)
         if is_vote:
             # A server votes at most once per term, so that two candidates cannot both win a
-            # majority (thesis 3.4). Once it knows the term's leader, the election is over.
+            # majority (thesis 3.4). It casts no new vote if the term already has a known leader.
             granted = state.vote == candidate or (state.vote == 0 and state.leader == 0)
         else:
             granted = term > state.term and not self._hears_leader()
@@ -262,14 +262,15 @@ class Elections:
             state.send_after_write(candidate, VoteResponse(True, *commit_id))
             self._wait_for_candidate(candidate)
         else:
-            # Granting a pre-vote does not reset the election timeout, because the sender may lose.
+            # Unlike a vote, a pre-vote does not reset the election timeout, because the sender may
+            # never start a real election.
             response = PreVoteResponse(True, *commit_id)
             state.messages.append(Envelope(self._server_id, candidate, term, response))
 
     def _replace_candidate(self) -> None:
         """Campaign soon, because this server's log is more up to date than the candidate's."""
         role, state = self.role, self._state
-        # This can't use `_hears_leader`, which is always false without `check_quorum`.
+        # Check the timeout directly: `_hears_leader` is always false without `check_quorum`.
         if isinstance(role, Follower) and (
             state.leader == 0 or role.elapsed_ticks >= state.config.election_ticks
         ):
@@ -303,7 +304,7 @@ class Elections:
                     self._become_leader()
                     return
                 case Campaign(pre_vote=pre_vote, transfer=transfer):
-                    # A sole voter wins each round immediately, hence the loop.
+                    # A sole voter wins its pre-vote at once, so there may be another transition.
                     transition = self._become_candidate(pre_vote=pre_vote, transfer=transfer)
                 case unreachable:
                     assert_never(unreachable)
@@ -331,7 +332,7 @@ class Elections:
             state.logger.warning(
                 "%x cannot campaign at term %d: %s", self._server_id, state.term, reason
             )
-            # A candidate steps down as soon as it becomes ineligible; see `_learn_commit`.
+            # Only a follower gets here: `_learn_commit` makes an ineligible candidate step down.
             assert isinstance(self.role, Follower), f"{self.role_name} cannot campaign: {reason}"
             return None
         if not pre_vote:
@@ -362,6 +363,7 @@ class Elections:
             # Drop pending votes and acknowledgements. They are useless in a later term, and a new
             # leader may replace the acknowledged entries before they are written.
             state.messages_after_write.clear()
-            # A proposal may only be appended in the term in which it was made. A proposer that sees
-            # an entry from a later term can then be sure that its outstanding proposals were lost.
+            # A proposal may only be appended in the term in which it was made. This lets a proposer
+            # conclude that its outstanding proposals were lost once it applies an entry from a
+            # later term.
             state.reject_unsent_proposals()

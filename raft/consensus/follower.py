@@ -53,7 +53,7 @@ class Follower:
 
     Invariants:
       1. Only messages from `state.leader` change the log.
-      2. The entries that it acknowledges match the leader's, and are on disk.
+      2. The entries that this server acknowledges match the leader's, and are on disk.
     """
 
     state: State
@@ -93,8 +93,8 @@ class Follower:
     def report_received(self) -> None:
         """Tell the leader which entries have arrived, if this server's disk is slow to store them.
 
-        The leader then keeps sending, so local clients don't wait for the disk. If the disk falls
-        too far behind, the reports stop, and backpressure bounds memory use.
+        These reports let the leader keep sending entries, so that this server's clients don't wait
+        for its disk. To bound memory use, the reports stop if the disk falls too far behind.
         """
         state, log = self.state, self.state.log
         if log.disk_is_slow and self.received_index > log.stable_index and state.leader:
@@ -261,7 +261,7 @@ class Follower:
                 meta.index,
                 meta.term,
             )
-            # Discard the whole log, because later entries conflict with the snapshot (thesis 5).
+            # The log lacks the snapshot's last entry, so no later entry can be kept (thesis 5).
             log.restore(meta.id, meta.time)
             state.configuration = meta.configuration
             state.restoring = state.unwritten_snapshot = meta
@@ -281,5 +281,5 @@ class Follower:
             )
             return None
         state.transferred_by, state.transfer_term = leader, state.term + 1
-        # Skip the pre-vote, which the others would reject because they still hear from the leader.
+        # Skip the pre-vote, which other voters would reject while they still hear from the leader.
         return Campaign(pre_vote=False, transfer=True)

@@ -50,7 +50,7 @@ _NEXT_ROLES: Final = {
 class Moment(NamedTuple):
     """An observation of a core's state, excluding role-specific state and queued messages.
 
-    All fields are immutable, so a moment that equals the previous one does not need to be checked.
+    All fields are immutable, so `check` can compare two moments and skip work if nothing changed.
     """
 
     is_checked: bool  # False for moments from `observe`, so that they never equal a checked one

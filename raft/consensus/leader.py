@@ -3,8 +3,8 @@
 The message and proposal handlers only update state. `flush` then has `Replicator` send each
 follower everything it needs, so that many proposals are batched into one message.
 
-The leader writes its own log in parallel with its followers (thesis 10.2.1). Its own disk counts
-towards the quorum once `Core` hands back its AppendResponse after the write.
+The leader writes its own log in parallel with its followers (thesis 10.2.1). After each write, it
+receives an AppendResponse from itself, and only then does its copy count towards the quorum.
 
 `Elections` checks the term of each message before it gets here, and responds to vote requests.
 """
@@ -224,7 +224,7 @@ class Leader:
     def transfer_leadership(self, transferee: int) -> None:
         """Transfer leadership to `transferee`. Raises ProposalDropped if it is not a voter.
 
-        This avoids waiting for an election timeout, such as when the leader restarts (thesis 3.10).
+        A transfer before a planned restart spares the cluster an election timeout (thesis 3.10).
         """
         if self.leadership_transfer.begin(transferee, self._ticks):
             self.leadership_transfer.matched(transferee, self.progress[transferee].match_index)
@@ -245,7 +245,7 @@ class Leader:
             self._replicator.send_heartbeat(server_id, progress, self.reads.round)
 
     def receiving(self, server_id: int) -> None:
-        """Mark a server as active, because its responses may be queued behind a large message."""
+        """Mark a server as active, because the message it is sending may delay its responses."""
         progress = self.progress.get(server_id)
         if progress is not None:
             progress.heard()
@@ -369,7 +369,7 @@ class Leader:
         )
 
     def _has_caught_up(self, server_id: int) -> bool:
-        """Return whether a server has nearly the whole log.
+        """Return whether a learner has enough of the log to be promoted to voter.
 
         A voter that is far behind could stall all commits until it catches up (thesis 4.2.1).
         """

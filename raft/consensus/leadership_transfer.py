@@ -1,9 +1,9 @@
 """Transfers leadership to another voter (thesis 3.10, 4.2.2).
 
-Either an operator names the next leader, or the leader must step aside because it is no longer a
-voter or its disk is full. In the second case, any other voter may take over.
+An operator can name the next leader. A leader also starts a transfer on its own if it is no longer
+a voter or its disk is full, in which case any other voter may take over.
 
-The leader only asks the other voter to start an election. It steps down on seeing the new term.
+The leader only asks its successor to start an election, and steps down when it sees the new term.
 """
 
 from collections.abc import Mapping
@@ -68,7 +68,7 @@ class LeadershipTransfer:
             self._cancel("it timed out")
 
     def matched(self, server_id: int, match_index: int) -> None:
-        """Ask the transferee to start an election once it has the whole log and can win."""
+        """Ask the transferee to start an election once it has the leader's whole log."""
         state = self.state
         if server_id == self.transferee and match_index == state.log.last_index:
             state.logger.info(
@@ -81,9 +81,9 @@ class LeadershipTransfer:
     def configured(self) -> None:
         state = self.state
         if not state.is_voter and not self.leaving:
-            # The leader must not step down before it has a successor. The remaining voters may not
-            # know that the change is committed. They would then need votes from removed servers,
-            # and a removed server with a longer log would refuse (thesis 4.2.2).
+            # Keep leading until there is a successor. Otherwise, the remaining voters might not
+            # learn that this leader's removal is committed. They would then need votes from removed
+            # servers, and a removed server with a longer log would refuse (thesis 4.2.2).
             state.logger.info("%x is no longer a voter", state.config.server_id)
             self.leaving = True
         if self.transferee and self.transferee not in state.configuration.voters:

@@ -142,7 +142,7 @@ class Log:
     def writable_index(self) -> int:
         """The index of the last entry that is on disk or can be written now.
 
-        Raft's internal entries are small, so space is reserved for them even on a full disk.
+        A full disk still accepts Raft's small internal entries, because space is reserved for them.
         """
         if self.has_gap:
             return self.writing_index
@@ -163,8 +163,8 @@ class Log:
     def applicable_index(self) -> int:
         """The index of the last entry that can be applied.
 
-        A committed entry normally waits until it is on this server's disk too, but not while the
-        disk is full or slow. Either way, a quorum already has the entry on disk.
+        A committed entry normally waits until it is on this server's disk too. While the disk is
+        full or slow, the wait is skipped, which is safe because a quorum has the entry on disk.
         """
         if self.disk_full or self.disk_is_slow or self.has_gap:
             return self.commit_index
@@ -173,8 +173,8 @@ class Log:
     def is_up_to_date(self, last_index: int, last_term: int) -> bool:
         """Return whether a candidate's log is at least as up to date as this log (thesis 3.6.1).
 
-        Terms are compared first, because a longer log may end with entries that a later leader has
-        overwritten. A committed entry is on a majority, so a candidate that lacks it cannot win.
+        This check keeps a candidate that lacks a committed entry from winning a majority. Terms are
+        compared first, because a longer log may end with entries that a later leader overwrote.
         """
         own_index = self.promised_index
         return (last_term, last_index) >= (self.term(own_index), own_index)
@@ -227,8 +227,8 @@ class Log:
     def merge(self, entries: Sequence[Entry]) -> bool:
         """Merge the leader's entries into a follower's log, which must contain the preceding entry.
 
-        An existing entry is removed only if it conflicts with a new one. Otherwise, a delayed
-        Append would remove entries that a later Append has added (thesis 3.5).
+        An existing entry is removed only if it conflicts with a new one, so that a delayed Append
+        cannot remove entries that a later Append has added (thesis 3.5).
 
         Returns False and changes nothing if a term or time would decrease, which indicates a faulty
         leader.
@@ -296,11 +296,11 @@ class Log:
 
     def mark_stable(self, raft_index: int, term: int) -> None:
         """Record that the entries up to raft_index are durable."""
-        # Check the term, because a new leader may have replaced the entry during the write. If the
-        # original was then appended again, the term matches although the disk may still hold the
-        # replacement. The entry is then past `writing_index`, so it waits for its own write.
+        # A new leader may have replaced the entry during the write, so check its term. Also check
+        # `writing_index`: if the entry was replaced and then appended again, its term matches, but
+        # the disk may hold the replacement until the entry is rewritten.
         if self.stable_index < raft_index <= self.writing_index:
-            # A compacted entry was committed, so it is never replaced.
+            # A compacted entry needs no check: it was committed, so it cannot have been replaced.
             if raft_index <= self.base.index or self.matches(raft_index, term):
                 self.stable_index = raft_index
 

@@ -13,7 +13,7 @@ Because the network may lose messages, each heartbeat response allows the leader
 message. If the follower rejects that message, the leader learns what is missing.
 
 A follower with a full or slow disk holds entries beyond `match_index` in memory. The leader never
-resends what the follower has accepted, unless the follower rejects the next message.
+resends those entries unless the follower rejects a later message.
 """
 
 from collections import deque

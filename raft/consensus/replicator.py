@@ -34,7 +34,7 @@ class Replicator:
                 return
             is_due = False
             if progress.inflight_full:
-                # An empty Append reveals whether all the messages in flight were lost.
+                # The window is full, so send an empty Append to detect lost messages.
                 append = self._make_append(next_index, with_entries=False)
             else:
                 found = shared.get(next_index)
@@ -48,7 +48,7 @@ class Replicator:
 
     def send_heartbeat(self, server_id: int, progress: Progress, read_round: int) -> None:
         state = self._state
-        # Cap the commit index, because the follower's later entries may differ from the leader's.
+        # Cap the commit index: entries after `match_index` may differ from the leader's.
         commit = min(state.log.commit_index, progress.match_index)
         state.send(server_id, Heartbeat(commit, read_round, state.can_commit))
 
@@ -64,8 +64,8 @@ class Replicator:
     def _send_commit(self, server_id: int, progress: Progress) -> None:
         """Send the commit index to a follower that needs no entries.
 
-        Unless the follower's disk is full or slow, nothing is sent until it has acknowledged all
-        the committed entries.
+        Nothing is sent until the follower has acknowledged all the committed entries, unless its
+        disk is full or slow.
         """
         commit_index = self._state.log.commit_index
         if progress.sent_commit >= commit_index:

@@ -122,7 +122,7 @@ class State:
     def acknowledge(self, leader: int, match_index: int) -> None:
         """Send an AppendResponse once the entries are on disk.
 
-        It replaces a response that is still queued, because only the highest index matters.
+        If a response is already queued, the two are merged, because only the highest index matters.
         """
         self.log_is_complete = True
         waiting = self.messages_after_write
@@ -206,7 +206,7 @@ class State:
         if self.restoring is not None:
             return "it is restoring a snapshot"
         if self.log.commit_index > self.log.writable_index:
-            # This server could not win anyway, because it cannot write entries that a majority has.
+            # If elected, this server could not write its no-op, because earlier entries don't fit.
             return "its disk has no space for committed entries"
         # Committed configuration changes must be applied first, because counting votes against an
         # outdated configuration could elect a second leader.
@@ -259,7 +259,7 @@ class Status:
 
 @dataclass(slots=True, eq=False, repr=False)
 class Campaign:
-    """Start an election, or a pre-vote to find out whether it could be won (thesis 9.6)."""
+    """Start an election, or a pre-vote to find out whether this server could win (thesis 9.6)."""
 
     pre_vote: bool
     # Whether the leader requested the election in order to transfer leadership (thesis 3.10).
@@ -273,7 +273,7 @@ class Win:
 
 @dataclass(slots=True, eq=False, repr=False)
 class Follow:
-    """Follow the leader of this term, and handle its message again as a follower."""
+    """Follow the leader of this term, and handle the current message again as a follower."""
 
     leader: int
 

@@ -1,4 +1,4 @@
-"""The lab's scripts: text files that contain commands for a small cluster, and their output.
+"""The lab's scripts: text files that record a series of commands and the resulting output.
 
 A script consists of blocks separated by blank lines. Each block has comments (`#`), commands, a
 `---` line, and the output of the commands.

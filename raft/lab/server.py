@@ -68,7 +68,7 @@ class Disk:
 
 
 def bootstrap_disk(voters: tuple[int, ...]) -> Disk:
-    """Return the disk for a server in a new cluster, whose first entry adds all the voters."""
+    """Return a server's initial disk, whose only entry adds all of a new cluster's voters."""
     change = ConfigChange(tuple(Change(ADD_VOTER, voter) for voter in voters))
     entry = Entry(1, 1, CONFIG, encode_change(change))
     return Disk(hard_state=FIRST_HARD_STATE, entries=[entry])

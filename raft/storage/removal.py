@@ -26,7 +26,7 @@ def remove_gradually(path: Path, flush_directory: Callable[[Path], None]) -> Non
         return
     try:
         os.unlink(path)
-        # Sync the unlink first, or a power failure could bring the file back truncated.
+        # Sync the unlink before truncating, or a power failure could bring the file back damaged.
         flush_directory(path.parent)
         # If truncating fails, closing the file frees the remaining blocks.
         with suppress(OSError):
@@ -51,7 +51,7 @@ def _is_only_user(descriptor: int) -> bool:
     if sys.platform == "linux":
         with suppress(OSError):
             # If another process opens a leased file, the lease holder gets a signal. Ask for
-            # SIGURG, because the default signal is fatal.
+            # SIGURG, which is harmless, because the default (SIGIO) would kill this process.
             fcntl.fcntl(descriptor, fcntl.F_SETSIG, signal.SIGURG)
             fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_WRLCK)
             fcntl.fcntl(descriptor, fcntl.F_SETLEASE, fcntl.F_UNLCK)

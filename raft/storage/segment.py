@@ -34,14 +34,14 @@ MAX_METADATA_BYTES: Final = 64 * 1024
 _HEAD: Final = struct.Struct("<8sIII")
 _RECORD: Final = struct.Struct("<IIII")
 _RECORD_START: Final = struct.Struct("<II")
-# Each record ends with 1 to 16 bytes of 0xff, so that its last sector is never all zeros.
+# Each record ends with 1 to 16 bytes of 0xff, so that its last sector never looks unwritten.
 _FILLING: Final = [b"\xff" * (ALIGNMENT - rest) for rest in range(ALIGNMENT)]
 # This bit of the length field marks a masked payload. A payload is masked if it contains a run of
 # zeros long enough to be mistaken for a lost sector.
 _MASKED: Final = 1 << 31
 _LOST_SECTOR: Final = bytes(SECTOR)
-# Checksums are computed in pieces of this size. zlib releases the GIL for larger inputs, and
-# reacquiring it from a busy event loop can take a thousand times as long as the checksum.
+# Checksums are computed in pieces of this size, because zlib releases the GIL for larger inputs.
+# Reacquiring the GIL from a busy event loop can take a thousand times as long as the checksum.
 _CRC_BYTES: Final = 5 * 1024
 
 
@@ -84,9 +84,9 @@ def encode_head(head: Head) -> bytes:
 def decode_head(data: bytes, path: str, *, any_size: bool = False) -> tuple[Head, int]:
     """Return a segment's header and the offset of its first record.
 
-    Raises CorruptRecord if the header is invalid or, unless `any_size` is true, the file has the
-    wrong size. A crash cannot leave a torn header, because a segment is renamed into place only
-    once its header is durable.
+    Raises CorruptRecord if the header is invalid, or if the file size is wrong and `any_size` is
+    false. An invalid header cannot be the result of a crash, because a segment is renamed into
+    place only once its header is durable.
     """
     if len(data) < _HEAD.size:
         raise CorruptRecord(path, len(data), "the file is cut short")
@@ -151,7 +151,7 @@ class SegmentReader:
     """Reads the records of one segment, then checks the bytes after the last valid one."""
 
     def __init__(self, data: bytes, path: str) -> None:
-        """Decode the segment header. Raises CorruptRecord."""
+        """Decode the header. Raises CorruptRecord if it is invalid or the file size is wrong."""
         self.path = path
         self.head, self.end = decode_head(data, path)
         # The number of valid records before `end`.
@@ -188,8 +188,8 @@ class SegmentReader:
     def find_torn(self) -> tuple[int, int] | None:
         """Return the byte range of a torn final record, or None. Call this after `read`.
 
-        Raises CorruptRecord if a crash during the last write cannot explain the trailing bytes.
-        Such bytes might hold a vote or an acknowledged entry, so they must not be discarded.
+        Raises CorruptRecord if a torn write cannot explain the bytes after the last valid record.
+        Those bytes might hold a vote or an acknowledged entry, so they must not be discarded.
         """
         if self._is_zero_from(self.end):
             return None
@@ -204,7 +204,7 @@ class SegmentReader:
     def check_ends_clean(self) -> None:
         """Check that only zeros follow the valid records. Call this after `read`.
 
-        This must hold for every segment except the last.
+        Every segment must pass this check except the last, which may end in a torn record.
         """
         if not self._is_zero_from(self.end):
             raise self._corrupt("a damaged record with records after it")

@@ -47,8 +47,8 @@ class Snapshots:
     def __init__(self, files: Files, directory: Path) -> None:
         self._files = files
         self._directory = directory
-        # A counter that makes temporary file names unique, because a server may be saving a
-        # snapshot while it receives the same one from its leader.
+        # A counter for naming temporary files. A name based on the term and index could clash,
+        # because a server may be saving a snapshot while it receives the same one from its leader.
         self._numbers = count(1)
         # Called to free up space when the disk is full, before the operation is retried.
         self.on_full: Callable[[], None] = lambda: None

@@ -13,11 +13,12 @@ What a crash can leave behind, and how `open` handles it:
 4. While purging segments: a gap in their numbers. Segments before the gap are ignored.
 
 Anything else is corruption, and `open` rejects the log; see `SegmentReader.find_torn`. After a
-failed write or flush, the log accepts no more writes, because the state of the disk is unknown. A
-full disk is not such a failure: segments are preallocated, so only creating the next one can fail,
-which leaves the log unchanged. `make_room` allocates the next segment early, so the server can stop
-writing entries while there is still space for the terms and votes that Raft must record. If a batch
-does not fit in the rest of the segment, the server writes its term and vote without the entries.
+failed write or flush, the log accepts no more writes, because the state of the disk is unknown.
+
+A full disk is recoverable: segments are preallocated, so only creating the next one can fail, which
+leaves the log unchanged. `make_room` allocates the next segment early, so that the server detects a
+full disk and stops writing entries while there is still space for the terms and votes that Raft
+must record. If a batch is refused for lack of space, the server writes just its term and vote.
 """
 
 import logging
@@ -142,7 +143,8 @@ class Wal:
         wal = cls(files, directory, segment_bytes)
         wal._segments = list_segments(files, directory)
         assert wal._segments, f"there is no log in {directory}"
-        # Opening the file locks it. Do this first, because a killed process may still be writing.
+        # Opening the file locks it. Take the lock before reading the log, because a process that
+        # was just killed may still be finishing a write.
         wal._descriptor = files.open(wal._segments[-1].path)
         try:
             image, reader = load(files, wal._segments, snapshot_index)
@@ -203,8 +205,8 @@ class Wal:
     def make_room(self) -> bool:
         """Preallocate the next segment if the current one is half full.
 
-        Returns False if only the space reserved for terms and votes is left, or if a rejected write
-        still does not fit. Raises OSError for any failure other than a full disk.
+        Returns False if only the space reserved for terms and votes is left, or if a write that
+        raised NoRoom still would not fit. Raises OSError for any failure other than a full disk.
         """
         try:
             if self._missing_bytes:
@@ -221,7 +223,7 @@ class Wal:
     def purge(self, up_to_index: int, keep: int) -> None:
         """Remove the segments covered by a snapshot at `up_to_index`, but keep the last `keep`."""
         removed = 0
-        # Another thread may be appending to the list, so only remove segments from the front.
+        # Modify the list in place, because another thread may be appending to it.
         while len(self._segments) > max(keep, 1) and self._segments[1].base_index <= up_to_index:
             segment = self._segments.pop(0)
             self._files.remove(segment.path)
@@ -249,7 +251,8 @@ class Wal:
             if not is_full(error):
                 self._is_unsure = True
                 raise
-            # Even overwriting needs space on a copy-on-write file system. The file is unchanged.
+            # Even overwriting needs space on a copy-on-write file system. The failed write changed
+            # nothing, so the log is still usable.
             self._missing_bytes = self._segment_bytes
             raise NoRoom(error.errno, "no space to write the log", str(self._directory)) from error
 
@@ -326,8 +329,8 @@ class Wal:
             for at in range(start, stop, _REPAIR_BYTES):
                 zeros = bytes(min(_REPAIR_BYTES, stop - at))
                 self._files.write(self._descriptor, zeros, at)
-        # Flush, because some records may exist only in the page cache if the last process was
-        # killed. The server is about to act on them, so they must survive a later power failure.
+        # If the previous process was killed, some records may exist only in the page cache. Flush
+        # them before the server acts on them, so that they survive a later power failure.
         self._files.flush(self._descriptor)
         self._files.flush_directory(self._directory)
         self._metadata = reader.head.metadata

@@ -27,8 +27,9 @@ class Cluster(Generic[A]):
     Server IDs start at 1. `servers` and `applications` map these IDs to the running servers and
     their state machines.
 
-    Leaving the `async with` block fails the test if the servers have diverged. However, this check
-    cannot detect bugs caused by iterating over a set that is local to `apply`.
+    Leaving the `async with` block fails the test if the servers have diverged. This check cannot
+    detect bugs caused by iterating over a set that is local to `apply`, because such a set has the
+    same order on all test servers.
     """
 
     def __init__(
@@ -36,7 +37,7 @@ class Cluster(Generic[A]):
     ) -> None:
         """Create a cluster. `make_application` is a factory for the application, such as its class.
 
-        The same seed produces the same delays and lost writes. `options`, such as
+        `seed` makes the random network delays and lost writes reproducible. `options`, such as
         `snapshot_entries`, are passed to `Server`.
         """
         # The running servers and their applications.
@@ -119,7 +120,7 @@ class Cluster(Generic[A]):
     ) -> Server[Any]:
         """Start a server with a new application instance and its existing disk.
 
-        A server that is not one of the initial servers waits until it is added, as in `await
+        A server other than the initial ones joins the cluster only once it is added, as in `await
         leader.add_server(4, cluster.url(4))`. To test an upgrade, stop a server and start it with
         another `make_application` and `version=2`. That server keeps the new factory and options
         when it is started again.
@@ -165,7 +166,7 @@ class Cluster(Generic[A]):
     ) -> T:
         """Call a function that uses a `raft.BlockingServer`, and return its result.
 
-        Time passes only while the function waits for a server.
+        Virtual time advances only while the function is waiting for the server.
         """
         return await TestedServer(self.servers[server_id]).call(function)
 

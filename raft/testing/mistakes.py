@@ -1,6 +1,6 @@
 """Exposes common application bugs that would stay hidden when all servers share one process.
 
-Real servers have different clocks, and iterate over equal sets in different orders.
+It simulates two ways in which real servers differ: their clocks, and the iteration order of sets.
 """
 
 import time
@@ -40,7 +40,7 @@ class Disturbed(Runner[Any]):
         """Apply a command, with a different clock and set ordering on each server."""
         _reorder_sets(getattr(self.application, "__dict__", {}).values(), 3**self._server_id)
         clock = time.time
-        if clock is _CLOCK:  # The test has not patched the clock itself.
+        if clock is _CLOCK:  # Leave the clock alone if the test has patched it.
             time.time = lambda: _CLOCK() + self._server_id * _HOUR
         try:
             return super().apply(entry, command, version)
@@ -70,7 +70,7 @@ class Disturbed(Runner[Any]):
 def _reorder_sets(values: Iterable[object], factor: int, depth: int = 2) -> None:
     for value in islice(values, _MOST_VALUES):
         if type(value) is set and len(value) <= _MOST_VALUES:
-            # Grow and shrink the set, because its iteration order depends on its peak size.
+            # Change the set's order, which depends on its peak size, by growing and shrinking it.
             others = [object() for _ in range(len(value) * factor)]
             value.update(others)
             value.difference_update(others)
@@ -82,7 +82,7 @@ def find_difference(states: dict[int, State]) -> str:
     """Describe the first difference between the servers' states, or return "" if there is none.
 
     Equal states can produce different chunks, for example if they contain a set or a pickle, so
-    this restores each state and compares the attributes that both applications have.
+    this restores each state into a new application and compares the attributes they have in common.
     """
     (first_id, first), *others = states.items()
     for server_id, other in others:

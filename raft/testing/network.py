@@ -245,6 +245,6 @@ class _End(asyncio.Transport):
             self._protocol.connection_lost(None)
 
     def _forget_if_done(self) -> None:
-        # Stay registered while a partition may still be holding back data that this end has sent.
+        # Stay registered while data is pending, so that it is delivered when a partition heals.
         if self._is_lost and not self._sent:
             self._network.remove(self)

@@ -17,8 +17,8 @@ _END: Final = None
 class TestedServer(BlockingServer[Any]):
     """A `BlockingServer` for a server that runs on a test's event loop.
 
-    The event loop is blocked until the function passed to `call` uses the server, and the function
-    is then blocked until it gets the result. The two never run at once, so tests are deterministic.
+    The event loop and the function passed to `call` take turns, which keeps tests deterministic:
+    the loop runs only while the function is waiting for a result from the server.
     """
 
     __test__ = False  # Stops pytest from collecting this class as a test.

@@ -1,7 +1,7 @@
 """Parses peer URLs, binds and closes ports, and formats network errors the way Go does.
 
 An address is either a host and a port, or a Unix socket path and port 0. A path always contains a
-slash.
+slash, which distinguishes it from a host.
 """
 
 import asyncio
@@ -18,7 +18,7 @@ _WILDCARDS: Final = frozenset(("", "0.0.0.0", "::"))
 
 
 def parse_url(url: str) -> tuple[str, int, bool]:
-    """Return a peer URL's host, port and whether it uses TLS. Raises ValueError if it is invalid.
+    """Parse a peer URL into (host, port, uses_tls). Raises ValueError if the URL is invalid.
 
     The host is returned as ASCII, with any IPv6 zone in the form "fe80::1%eth0" (RFC 6874).
     unix://PATH and unixs://PATH refer to Unix sockets.
@@ -89,7 +89,7 @@ def bind_tcp(host: str, port: int) -> socket.socket:
                 raise
             return _bind(socket.AF_INET, ("0.0.0.0", port), what)  # this machine has no IPv6
     try:
-        # Pass bytes, because a string would make Python load its IDNA tables.
+        # Pass bytes, because a string would trigger the slow import of Python's IDNA tables.
         name = host.encode("ascii")
         found = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     except (OSError, UnicodeError):

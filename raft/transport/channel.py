@@ -121,7 +121,8 @@ class Channel:
                     sender, recipient = show_id(envelope.sender), show_id(envelope.recipient)
                     self.complain(f"sent a message from {sender} to {recipient}")
                 elif isinstance(envelope.message, InstallSnapshot):
-                    # Drop the message, or the core would assume that the snapshot file exists.
+                    # Snapshots use their own connection. If this message were delivered, the core
+                    # would wrongly assume that the snapshot file had arrived.
                     self.complain("sent InstallSnapshot without a snapshot file")
                 elif isinstance(envelope.message, CommandVersion):
                     self.command_version = envelope.message.version

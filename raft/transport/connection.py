@@ -84,7 +84,7 @@ class Connection(asyncio.Protocol):
 
     def write(self, data: bytes) -> None:
         """Send `data`, or drop it if the connection is closed."""
-        # uvloop raises an exception on writes to a closed connection.
+        # Check first, because uvloop raises an exception on writes to a closed connection.
         if not self._transport.is_closing():
             self._transport.write(data)
 
@@ -217,8 +217,9 @@ async def greet(
         try:
             magic = await connection.read(len(MAGIC))
         except OSError as error:
-            # With TLS 1.3, the peer checks our certificate only after our side of the handshake is
-            # complete. If the check fails, asyncio closes the connection without an error.
+            # A rejected certificate shows up here as a plain disconnect: with TLS 1.3, the peer
+            # checks it only after our side of the TLS handshake is complete, and asyncio then
+            # closes the connection without an error.
             hint = f", which happens if it does not accept this {noun}'s certificate"
             has_hint = secure and suspect_certificate
             raise Unanswered(f"{url}: {error}{hint if has_hint else ''}") from None

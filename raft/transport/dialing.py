@@ -22,8 +22,8 @@ log = logging.getLogger(__name__)
 
 # How long an attempt runs alone before the next one starts.
 HEAD_START_SECONDS: Final = 0.25
-# How often `race` restarts its attempts. The kernel backs off its retransmissions, so a single
-# attempt would be slow to notice that a host is back.
+# How often `race` restarts its attempts. Without restarts, it would be slow to notice that a host
+# is back, because the kernel waits longer and longer between retransmissions.
 RETRY_SECONDS: Final = 2.0
 # Steps that succeed but take longer than this are logged.
 SLOW_SECONDS: Final = 1.0
@@ -67,8 +67,8 @@ class _Steps:
             log.info("dial %s: slow %s took %.1f s", self._target, self.current, seconds)
 
 
-# The enclosing `step_timeout` block. It is a context variable because steps begin inside
-# `Network.connect`, which is pluggable.
+# The enclosing `step_timeout` block. A context variable lets `Network.connect` begin steps without
+# adding a parameter to that pluggable interface.
 _steps: Final[ContextVar[_Steps | None]] = ContextVar("steps", default=None)
 
 
@@ -87,8 +87,8 @@ async def step_timeout(seconds: float, target: str) -> AsyncIterator[None]:
         raise StepTimeout(target, steps.current, seconds) from None
     finally:
         _steps.reset(token)
-        # Break a cycle that would keep a closed connection's buffers alive: the connection holds a
-        # copy of this context, whose timeout refers to the task that returns the connection.
+        # Break a reference cycle that would keep a closed connection's buffers alive:
+        # connection -> context variables -> `steps` -> timeout -> task -> result (the connection).
         steps.timeout = None
     steps.log_if_slow()
 
@@ -225,8 +225,8 @@ async def _look_up(host: str) -> list[str]:
 def _start_lookup(host: str) -> Future[list[Any]]:
     """Return a future for the host's DNS lookup, starting one unless it is already in progress.
 
-    A lookup cannot be cancelled. In the event loop's small thread pool, repeated lookups of one
-    slow name would pile up and delay all other names, so each name gets its own thread.
+    Each name gets its own thread because a lookup cannot be cancelled: in the event loop's small
+    thread pool, repeated lookups of one slow name would pile up and delay all other names.
     """
     new: Future[list[Any]] = Future()
     new.set_running_or_notify_cancel()  # stops one caller from cancelling a shared lookup

@@ -12,9 +12,9 @@ from raft.codec import NEWEST_VERSION, OLDEST_VERSION, DecodeError, pack, unpack
 from raft.errors import PeerRejected, name_server, noun_for, show_id
 from raft.transport.addresses import parse_url
 
-# The first bytes of a connection. Neither an HTTP request nor a TLS handshake begins with a zero
-# byte. The line breaks make an HTTP server reject these bytes immediately instead of waiting for
-# the rest of a request.
+# The first bytes of a connection. The leading zero byte distinguishes them from an HTTP request or
+# a TLS handshake. The line breaks make an HTTP server reject these bytes immediately instead of
+# waiting for the rest of a request.
 MAGIC: Final = b"\0raft\r\n\r\n"
 
 MAX_HELLO_BYTES: Final = 64 * 1024
@@ -156,7 +156,8 @@ def check_answer(data: bytes, *, peer_id: int, url: str) -> str:
 def decode_hello(data: bytes, member_id: int, own_oldest: int = OLDEST_VERSION) -> Hello:
     """Decode a `Hello`. Raises Refusal if it is malformed or there is no common version."""
     try:
-        # Later versions may change everything after the first three fields.
+        # Check the version range first, because later protocol versions may change everything after
+        # the first three fields.
         match unpack(data):
             case (int(oldest), int(newest), str(text), *fields):
                 pass

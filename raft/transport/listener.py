@@ -73,8 +73,8 @@ class PeerListener:
     ) -> list[tuple[str, int]]:
         """Listen on all of `addresses`, and return them with their actual ports.
 
-        Addresses in `plain` are served without TLS. If any address fails, none is left open, and
-        the OSError names that address.
+        Addresses in `plain` are served without TLS. If an address cannot be bound, this closes the
+        sockets bound so far and raises an OSError that names the address.
         """
         assert not self._servers, "started twice"
         sockets: list[socket.socket] = []
@@ -142,7 +142,7 @@ class PeerListener:
         except Refusal as refusal:
             text = f"refused a {what} from {connection.remote_host}: {refusal}"
             if what == "snapshot" and refusal.__cause__ is not None:
-                # Log even repeated failures, or these transfers would appear never to finish.
+                # The start of every transfer is logged, so log every failure too, even a repeat.
                 log.warning("%s", text)
             else:
                 self._log_refusal(text)

@@ -48,7 +48,7 @@ class Tcp:
     def bind(self, host: str, port: int) -> socket.socket:
         bound = bind_unix(host) if is_path(host) else bind_tcp(host, port)
         try:
-            # A port conflict may not be detected until `listen`.
+            # Listen right away, because `bind` alone may not detect a port conflict.
             bound.listen(BACKLOG)
         except OSError:
             bound.close()

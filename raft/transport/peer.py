@@ -132,7 +132,8 @@ class Peer:
     def _dialable(self, urls: Iterable[str]) -> list[str]:
         """Return `urls` without this server's own URLs.
 
-        This server may have taken over a URL from a removed member that is still listed in the log.
+        `urls` can include them if this server took over the URL of a removed member that is still
+        listed in the log.
         """
         return [url for url in urls if url not in self._local.peer_urls]
 
@@ -203,8 +204,8 @@ class Peer:
         """
         urls = sorted(self._urls, key=lambda it: it != self.url)
         failures: dict[str, str] = {}
-        # A peer that is stopping may leave one handshake unanswered, but a peer that rejects our
-        # certificate never answers. Suspect the certificate only after two such failures in a row.
+        # Suspect our certificate only after two unanswered handshakes in a row: a peer that rejects
+        # the certificate never responds, whereas one that is stopping may miss a single handshake.
         suspects, self._unanswered = self._unanswered, set()
         while untried := [it for it in urls if it not in failures and it in self._urls]:
             attempts = [partial(self._connect, it, failures) for it in untried]
@@ -235,7 +236,7 @@ class Peer:
         try:
             yield
         except Exception as error:
-            # Record unexpected errors too, so that a bug does not stop the redialing.
+            # Record unexpected errors too, because `_try_urls` swallows them to keep redialing.
             is_bug = not isinstance(error, PeerRejected | OSError)
             failures[url] = f"dial {url}: {error!r}, which is a bug" if is_bug else str(error)
             if isinstance(error, PeerRejected):

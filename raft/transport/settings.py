@@ -91,7 +91,7 @@ class Tuning:
     first_backoff_seconds: float = 0.02
     last_backoff_seconds: float = 0.5
     # A snapshot transfer is aborted if it makes no progress for `stall_seconds`, or delivers fewer
-    # than `least_stall_bytes` in that time. The transfer as a whole may take hours.
+    # than `least_stall_bytes` in that time. There is no limit on its total duration.
     stall_seconds: float = 10.0
     least_stall_bytes: int = 64 * 1024
     # How long the receiver may take to verify and sync a snapshot after its last byte.
@@ -99,8 +99,8 @@ class Tuning:
     # Messages are dropped while a peer's write buffer exceeds this. Raft resends them if needed.
     max_buffer_bytes: int = 16 * 1024 * 1024
     max_frame_bytes: int = MAX_FRAME_BYTES
-    # The size limit for frames from unknown servers. Decoding a frame can use thirty times its size
-    # in memory. A larger message cannot be delivered until this member knows the sender.
+    # The size limit for frames from unknown servers, kept low because decoding a frame can use
+    # thirty times its size in memory. Larger messages get through only once the sender is known.
     max_unknown_frame_bytes: int = 16 * 1024 * 1024
     # How long `stop` waits for buffered data to be sent.
     stop_seconds: float = 1.0
@@ -134,8 +134,8 @@ class Local:
     files: SnapshotFiles
     random: Random
     tuning: Tuning
-    # Returns the TLS context for an https URL. It is called for each connection, so that renewed
-    # certificates take effect. If it is None, https URLs cannot be dialed.
+    # A factory for TLS contexts, called for each https connection so that renewed certificates take
+    # effect. Without a factory, https URLs cannot be dialed.
     client_tls: Callable[[], SSLContext] | None
     network: Network
     # Starts a task that is cancelled when the transport stops.

@@ -10,7 +10,7 @@ from typing import Final
 
 HEADER_BYTES: Final = 4
 _ALIVE: Final = bytes(HEADER_BYTES)
-# Above this size, copying a payload to prepend its header costs more than a second write.
+# The payload size above which a separate write for the header is cheaper than concatenating.
 _LARGE_BYTES: Final = 256 << 10
 
 
@@ -44,7 +44,7 @@ class FrameReader:
             if len(self._rest) < self._wanted_bytes:
                 return []
             if HEADER_BYTES < self._wanted_bytes == len(self._rest):
-                # Fast path for the end of a large frame, which copies the payload only once.
+                # Fast path: `data` exactly completes the frame, so copy the payload only once.
                 frame = bytes(memoryview(self._rest)[HEADER_BYTES:])
                 self._rest = bytearray()
                 return [frame]
@@ -140,8 +140,8 @@ class PeerStream(asyncio.Protocol):
     def close(self, reason: str) -> None:
         """Close the stream once the peer has received everything that was written.
 
-        This half-closes the connection and lets the peer finish closing it. A full close would
-        reset the connection if a keepalive arrived, which could lose data that was already written.
+        This half-closes the connection and lets the peer finish closing it. After a full close, an
+        incoming keepalive would cause a reset, and data that was already written could be lost.
         """
         self._reason = self._reason or reason
         if self._transport is None or self._is_closing:

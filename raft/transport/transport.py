@@ -240,9 +240,9 @@ class Transport:
     ) -> str:
         """Send `question` to a server over a one-off connection, and return its response.
 
-        The other server receives the question in `Hello.text`. Raises PeerRejected if it rejects
-        the connection, or OSError if it does not respond. `step_seconds` lowers the timeout for
-        each step of connecting.
+        The other server receives the question in `Hello.text`. Raises PeerRejected if that server
+        rejects the connection, or OSError if it does not respond. `step_seconds` lowers the timeout
+        for each step of connecting.
         """
         local = self._local
         hello = local.hello(member_id)._replace(text=question)
@@ -281,7 +281,7 @@ class Transport:
     def _find_twin(self, hello: Hello) -> str:
         """Return a reason to reject the dialer if another process is using its ID, or "".
 
-        This relies on a process advertising the same URLs on all of its streams.
+        A process advertises the same URLs on every stream, so different URLs mean a second process.
         """
         peer = self._peers.get(hello.sender)
         if peer is None or peer.channel.incoming is None or peer.own_urls == hello.peer_urls:
@@ -297,8 +297,8 @@ class Transport:
         peer = self._peers.get(hello.sender)
         if peer is None:
             self._drop_unknown_peer(host)
-            # The sender may be a new member whose configuration entry has not arrived here yet. It
-            # needs responses in order to replicate that entry, so dial the URLs that it advertised.
+            # The sender may be a new member whose configuration entry has not arrived here yet.
+            # Dial the sender back, because it needs our responses to replicate that entry to us.
             log.info("%s is not a known peer yet", show_id(hello.sender))
             urls = list(hello.peer_urls)
             peer = Peer(hello.sender, urls, local=self._local, is_member=False, host=host)
@@ -322,9 +322,10 @@ class Transport:
         return server_id in self._peers and self._peers[server_id].is_member
 
     def _drop_unknown_peer(self, host: str) -> None:
-        """If there are too many unknown peers, drop the oldest from the host that has the most.
+        """Drop an unknown peer if there are too many.
 
-        This prevents an attacker on a single host from locking out a new member.
+        This picks the oldest peer from the host with the most unknown peers, so that an attacker on
+        a single host cannot lock out a new member.
         """
         unknown = [peer for peer in self._peers.values() if not peer.is_member]
         if len(unknown) < MAX_UNKNOWN_PEERS:

@@ -85,7 +85,7 @@ class Session:
                 if name == "cluster":
                     options = [word for word in words if word.startswith((_WITHOUT, _CORE))]
                     words = [word for word in words if word not in options]
-                    # Try a scratch cluster first, so that a typo does not destroy the current one.
+                    # Validate on a scratch cluster, so that a typo cannot destroy the current one.
                     LabCluster().execute(" ".join([name, *words]))
                     self._begin(options)
                 yield from self._command(" ".join([name, *words]))
@@ -242,8 +242,8 @@ class Session:
         self._replacements.undo()
         if rule:
             rule.inject(self._replacements)
-        # Check invariants only for the real core with all its rules, so that faulty servers keep
-        # running until the damage is visible.
+        # Check invariants only for the real core with all its rules. Any other core goes unchecked,
+        # so that its servers keep running until the damage is visible.
         has_checks = rule is None and make_core is Core
         self._make_cluster = partial(LabCluster, make_core, Invariants if has_checks else Checks)
         self.cluster = self._make_cluster()

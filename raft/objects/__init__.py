@@ -6,7 +6,7 @@
 
 With a `raft.BlockingServer`, the methods need no `await`. An object is created on first use, and
 its values must be JSON-serializable. `Objects` is the state machine, and the other classes
-propose its commands. `Handle`, their base class, describes the `timeout` that every method accepts.
+send it commands. `Handle`, their base class, describes the `timeout` that every method accepts.
 
 For type checking, containers take their value type as a parameter, as in `Dict[int]`. With a
 blocking server, use `Dict[int, raft.BlockingServer[Any]]`.

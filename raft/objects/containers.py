@@ -13,7 +13,8 @@ from raft.objects.state import decode
 
 # How often a blocking `take` polls this server's copy of the queue.
 _POLL_SECONDS: Final = 0.02
-# Strong references to the tasks that put items back, because the event loop holds only weak ones.
+# The tasks that put items back after a cancelled `take`. They are referenced here because the event
+# loop holds only weak references to tasks.
 _returning: Final[set[asyncio.Task[None]]] = set()
 
 log = logging.getLogger(__name__)
@@ -51,7 +52,7 @@ class Dict(Handle[S_co], Generic[V, S_co]):
     ) -> Call[bool]:
         """Set `key` to `value` if its current value is `expected`, and return whether it was set.
 
-        As in `get`, None stands for a missing key.
+        If `expected` is None, it matches a missing key, for which `get` also returns None.
         """
         arguments = check_string(key, "key"), json.dumps(expected), json.dumps(value)
         return self._change("compare_and_set", *arguments, timeout=timeout)

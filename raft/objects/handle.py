@@ -31,7 +31,7 @@ DEFAULT_SECONDS: Final = 10
 # How long a command with an unknown outcome may be retried. The state machine remembers results for
 # longer than this, so a retried command is never applied twice.
 _REPEAT_SECONDS: Final = 40
-# The minimum timeout. Even with a timeout of 0, a call needs time for one round trip to a quorum.
+# The minimum timeout, enforced because every call needs time for one round trip to a quorum.
 _SHORTEST_SECONDS: Final = 0.5
 _RETRY_PAUSE_SECONDS: Final = 0.1
 
@@ -40,8 +40,8 @@ T = TypeVar("T")
 Call: TypeAlias = Coroutine[Any, Any, T]
 
 if TYPE_CHECKING:
-    # `typing.TypeVar` supports defaults only from Python 3.13. `typing_extensions` need not be
-    # installed, because type checkers always provide it.
+    # Use `typing_extensions` because `typing.TypeVar` supports defaults only from Python 3.13. The
+    # package need not be installed, since type checkers always provide it.
     import typing_extensions
 
     # V is the value type. S_co is the server type, which determines whether calls need `await`.
@@ -59,8 +59,8 @@ class Handle(Generic[S_co]):
 
     Every method accepts a `timeout` in seconds. A write is retried until the timeout (ten seconds
     by default), but is applied at most once. A write that times out raises ProposalDropped if it
-    was not applied, and OutcomeUnknown if it may have been. A read raises TimedOut. Even with
-    `timeout=0`, a call gets half a second for one attempt.
+    was not applied, and OutcomeUnknown if it may have been. A read that times out raises TimedOut.
+    Even with `timeout=0`, a call gets half a second for one attempt.
     """
 
     _kind = ""
@@ -95,7 +95,7 @@ class Handle(Generic[S_co]):
     async def _change(
         self, action: str, *arguments: Any, timeout: float | None, name: str | None = None
     ) -> Any:
-        """Apply an action at most once and return its result. `name` overrides the target."""
+        """Apply an action at most once, to this object or to `name`, and return the result."""
         target = self._name if name is None else name
         command = json.dumps([secrets.token_hex(8), action, target, *arguments]).encode()
         clock = asyncio.get_running_loop().time
@@ -127,7 +127,7 @@ class Handle(Generic[S_co]):
                 return
             except (OutcomeUnknown, ProposalDropped) as error:
                 if clock() + _RETRY_PAUSE_SECONDS >= deadline:
-                    # The action itself was never proposed, so it is safe to retry.
+                    # The action itself was never proposed, so its outcome is not in doubt.
                     raise ProposalDropped(str(error)) from error
             await asyncio.sleep(_RETRY_PAUSE_SECONDS)
 

@@ -1,8 +1,9 @@
 """A lock with a lease and fencing tokens.
 
-A token is the log index of the command that acquired the lock. A restore or a forced new cluster
-reuses indexes from the lost history, so the first owner after such a recovery records the
-wall-clock time in microseconds, and all later owners add that offset to their indexes.
+A token is the log index of the command that acquired the lock, plus an offset that is initially 0.
+A restore or a forced new cluster reuses indexes from the lost history, so tokens could repeat. To
+prevent this, the first owner after such a recovery sets the offset to the wall-clock time in
+microseconds.
 """
 
 import asyncio
@@ -21,7 +22,8 @@ _RECOVERIES: Final = "\0recoveries"
 # The minimum increase from one token offset to the next, in case the clock was set back.
 _LEAST_STEP: Final = 10**9
 _POLL_SECONDS: Final = 0.1
-# How often a waiter retries. Only a retry can reveal that a crashed owner's lease has expired.
+# How often a waiter retries even though the lock still appears to be held. This is necessary
+# because a crashed owner's lock stays in the state after its lease has expired.
 _RETRY_SECONDS: Final = 1
 
 
@@ -45,7 +47,7 @@ class Lock(Handle[S_co]):
     owner that was paused for too long can do no harm. Leaving the block raises TimedOut if the lock
     may have expired in the meantime.
 
-    A token needs 64 bits. Tokens keep increasing after a restore or `force_new_cluster`, because
+    Tokens need 64 bits. They keep increasing after a restore or `force_new_cluster`, because
     they then continue from the wall-clock time in microseconds. This works only if the clock is
     roughly correct and no server running release 1.1 acquires locks.
     """
@@ -114,7 +116,7 @@ class Lock(Handle[S_co]):
         try:
             token = await self._wait_for_token(None if timeout is None else self._clock() + timeout)
         except BaseException as error:
-            # Unlock, because the command may take effect even if the call failed or was cancelled.
+            # Unlock, because the `lock` command may take effect despite an error or cancellation.
             self._task = asyncio.create_task(self._unlock(self._give_up(), None))
             if timeout is not None and isinstance(error, ProposalDropped | OutcomeUnknown):
                 kind = _NoQuorum if isinstance(error, ProposalDropped) else _NoAnswer
@@ -127,7 +129,7 @@ class Lock(Handle[S_co]):
         while True:
             if index := await self._hold("lock", deadline):
                 offset = await self._find_offset(deadline)
-                # Renew the lease if a long wait for quorum has used up half of it.
+                # Renew the lease if half of it has elapsed during a long wait for quorum.
                 is_fresh = self._until - self._clock() > self._seconds / 2
                 if is_fresh or await self._hold("renew", deadline):
                     return offset + index

@@ -17,7 +17,8 @@ class Objects:
     """The state machine behind the built-in objects.
 
     A command is a JSON array containing a deduplication token, an action, an object name and any
-    arguments. Values are stored encoded, because a caller could otherwise mutate one server's copy.
+    arguments. Values are stored as JSON strings; otherwise, a caller that modified a returned value
+    would change the state on one server only.
     """
 
     def __init__(self) -> None:
@@ -82,7 +83,10 @@ class Objects:
                 raise ValueError(f"there is no action {action!r} with {arguments}")
 
     def state_digest(self) -> object:
-        """Return dictionary sizes, so the divergence check covers `set`, which has no result."""
+        """Return each dictionary's size for the divergence check.
+
+        That check compares command results, so it would otherwise miss `set`, which returns None.
+        """
         return [[name, len(entries)] for name, entries in self.state["dict"].items()]
 
     def capture(self) -> Iterator[bytes]:

@@ -1,7 +1,7 @@
 """The interface that a `Server`'s application implements, and the code that calls it.
 
-Applications are written by the library's users, so this module accepts anything unambiguous, and
-rejects everything else before it can corrupt the state.
+Applications are written by the library's users, so this module accepts any command or return value
+whose meaning is unambiguous, and rejects the rest before they can corrupt the state.
 """
 
 import inspect
@@ -34,15 +34,15 @@ class _Place(NamedTuple):
 
 
 class Context(_Place):
-    """What `apply` receives along with a command. It is identical on all servers.
+    """The information that `apply` receives along with a command, identical on all servers.
 
     `index` is the command's position in the log. `seconds` is the cluster time, which pauses while
     there is no leader and never decreases. `version` is the highest application version that all
     servers supported when the command entered the log.
     """
 
-    # `version` never decreases. It is not a tuple field, because that would break programs that
-    # unpack a context as `(index, seconds)`.
+    # `version` never decreases. It is a plain attribute, because a third tuple field would break
+    # programs that unpack a context as `(index, seconds)`.
     version = 1
 
 
@@ -52,12 +52,12 @@ class Application(Protocol[R_co]):
     It may define `check_command(command)`, which raises ValueError to reject a command.
     `Server.propose` runs this check first, and raises InvalidRequest with the same message.
 
-    The servers periodically compare what `capture` returns, and log an error if it differs. A
-    server stops if the results of `apply`, or of an optional `state_digest()` method, differ too.
-    The comparison decodes chunks of up to 16 MiB that contain JSON, pickle or msgpack, even inside
-    gzip, zlib, bz2 or xz. It ignores whitespace and the order of items, but not which key or record
-    a value belongs to. Other chunks are compared as lines of fields. If they merely contain the
-    same bytes in a different order, no server is stopped.
+    The servers periodically compare what `capture` returns, and log an error if it differs. If the
+    results of `apply`, or of an optional `state_digest()` method, differ too, a server that
+    disagrees with the majority stops. The comparison decodes chunks of up to 16 MiB that contain
+    JSON, pickle or msgpack, even inside gzip, zlib, bz2 or xz. It ignores whitespace and the order
+    of items, but not which key or record a value belongs to. Other chunks are compared as lines of
+    fields. If such chunks differ only in the order of their bytes, no server is stopped.
     """
 
     def apply(self, command: bytes) -> R_co:
@@ -71,8 +71,8 @@ class Application(Protocol[R_co]):
     def capture(self) -> Iterable[bytes]:
         """Serialize the current state as chunks of bytes, of any number and size.
 
-        The server reads all chunks before it applies the next command, but does other work between
-        them. If serialization is slow, see `Frozen`.
+        The server does other work between chunks, but applies no commands until it has read them
+        all. If serialization is slow, use `Frozen` to avoid this pause.
         """
 
     def restore(self, chunks: Iterable[bytes]) -> None:
@@ -202,7 +202,7 @@ class Runner(Generic[R_co]):
         try:
             chunks = self.application.capture()
             if isinstance(chunks, list | tuple | bytes | bytearray | memoryview):
-                # Copy the chunks now, because the application may modify the list.
+                # Copy the chunks now, because the application may modify the object it returned.
                 return _divide(iter(list(_read(chunks)))), False
             return _divide(_read(chunks)), not isinstance(chunks, Frozen)
         except Exception as error:

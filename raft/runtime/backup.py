@@ -49,7 +49,8 @@ def _create(path: Path) -> BinaryIO:
 def find_checksum(backup: Path) -> str:
     """Read a whole backup, and return a checksum that identifies it.
 
-    Raises InvalidRequest if no `Server` wrote it, and CorruptRecord or OSError if it is unreadable.
+    Raises InvalidRequest if the file was not written by a `Server`, and CorruptRecord or OSError if
+    the file is unreadable.
     """
     _, chunks = read_snapshot(backup)
     try:

@@ -14,8 +14,8 @@ class Batcher:
 
     Invariants:
       1. A batch waits for at most MAX_ITERATIONS iterations.
-      2. A single proposal after a batch of one does not wait, because a lone client sends nothing
-         more until it has a response.
+      2. A batch of one proposal does not wait if the previous batch also had only one. That pattern
+         suggests a lone client, which sends nothing more until it has a response.
     """
 
     __slots__ = ("_count", "_iterations", "_last_count", "_seen")

@@ -141,8 +141,8 @@ class BlockingServer(Generic[R]):
     def read(self, function: Callable[[], T], *, timeout: float | None = None) -> T:
         """Perform a linearizable read: call `function` between two commands, and return its result.
 
-        The function must return an immutable value or a copy, because later commands modify the
-        state. Raises the same errors as `Server.read_barrier`.
+        The function must return an immutable value or a copy; otherwise, later commands could
+        modify the result. Raises the same errors as `Server.read_barrier`.
         """
 
         async def read() -> T:

@@ -16,8 +16,8 @@ _STEP_CHUNKS: Final[StepSize] = 1_000
 class Capture:
     """An iterator that reads ahead and buffers the chunks of one snapshot.
 
-    No command can be applied until the last chunk has been read, so reading must not be limited by
-    the speed of the disk.
+    No command can be applied until the last chunk has been read. Reading ahead keeps this pause
+    short, because the next chunk is read without waiting for the previous one to reach the disk.
     """
 
     def __init__(self, chunks: Iterator[bytes], on_end: Callable[[], None]) -> None:
@@ -44,7 +44,7 @@ class Capture:
         raise self._failure or StopIteration
 
     def finish(self) -> None:
-        """Read all remaining chunks now, because the application is about to change."""
+        """Read all remaining chunks now, because the application's state is about to change."""
         while not self._has_ended:
             self._read_next()
 

@@ -3,8 +3,9 @@
 If `apply` is nondeterministic, or the program was changed on only some servers, the same commands
 usually produce different results. Each server therefore keeps a digest of all results.
 
-1. A server proposes a question entry when it starts. The leader also proposes one every thousand
-   commands, and whenever a command is applied ten seconds or more after the last question.
+1. On startup, a server proposes a question entry, which asks all servers for their digests. The
+   leader also proposes a question every thousand commands, and whenever a command is applied ten
+   seconds or more after the last question.
 2. Every server proposes an answer entry, which contains its digest as of the question.
 3. If two answers differ, the servers immediately compare their whole states. Only that comparison
    is decisive, because a program may legitimately return server-specific results.
@@ -36,7 +37,7 @@ _QUESTIONS_KEPT: Final = 16
 _MOST_ITEMS: Final = 100
 _CONTAINERS: Final = (dict, list, tuple)
 # The interval between questions, in nanoseconds of cluster time. It is also the minimum interval
-# between the more expensive state comparisons.
+# between state comparisons, which are more expensive than questions.
 _PAUSE: Final = 10_000_000_000
 ADVICE: Final = (
     "If you have changed the program, pass a higher `version` to raft.Server, and see 'Change your "
@@ -69,7 +70,7 @@ class _Answer(NamedTuple):
     # Whether the digests cover the whole state rather than the results
     is_state: bool
     server_id: int
-    # The application version. Results and snapshots may differ between versions.
+    # The application version, included because results and snapshots may differ between versions.
     version: int
     digests: Digests
 
@@ -107,7 +108,8 @@ class ConsistencyCheck:
         self._on_block = on_block
         self._is_current = is_current
         self._ask_for_states = compare_states
-        # Once result digests differ, they never converge, so request only one state comparison.
+        # Whether a state comparison has been requested. Result digests never converge once they
+        # differ, so without this flag every later question would trigger another comparison.
         self._has_asked_for_states = False
         self._pack = msgpack.Packer(default=lambda _: None, unicode_errors="surrogatepass").pack
         self._count = 0
@@ -132,7 +134,7 @@ class ConsistencyCheck:
     def add(self, result: object, time: int) -> None:
         """Add the result of a command that was applied at cluster time `time`.
 
-        Instances of the application's own classes are ignored.
+        Objects that msgpack cannot encode, such as the application's own types, count as None.
         """
         data = self._encode(_shorten(result))
         first, second = self.digests
@@ -227,7 +229,8 @@ class ConsistencyCheck:
             if self._server_id not in self._answers.get(question, {}):
                 self._propose(CHECK_KEY + pack(answer))
 
-        # Defer the proposal, because during replay the log may already contain this answer.
+        # Defer the proposal. During replay, this answer may appear later in the log, in which case
+        # `send` does not propose it again.
         asyncio.get_running_loop().call_soon(send)
 
     def _encode(self, value: object) -> bytes:
@@ -258,7 +261,7 @@ def digests_differ(digests: Iterable[Digests]) -> bool:
 
 
 def _shorten(result: object) -> object:
-    """Replace large containers with their lengths, since a result can be the whole state."""
+    """Replace large containers with their lengths, to avoid hashing very large results."""
     if not isinstance(result, _CONTAINERS):
         return result
     if len(result) > _MOST_ITEMS:

@@ -1,7 +1,7 @@
 """Detects that a peer has lost its data directory, and with it its votes and log.
 
 Each directory has a random ID, which is stored in the log's metadata and sent in every handshake.
-The other servers record it in the name of an empty file.
+The other servers remember this ID by creating an empty file whose name contains it.
 """
 
 import logging

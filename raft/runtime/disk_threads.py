@@ -34,7 +34,8 @@ ROOM_SECONDS = 1.0
 COMPLAINT_SECONDS = 30.0
 # How often an idle server checks that its files are still in place.
 IDLE_CHECK_SECONDS = 1.0
-# The minimum interval between file checks after log writes. Each costs four system calls.
+# How often, at most, a log write also checks that the files are still in place. The rate is limited
+# because each check costs four system calls.
 WRITE_CHECK_SECONDS = 0.05
 
 log = logging.getLogger(__name__)
@@ -100,7 +101,7 @@ class DiskThread:
 class ThreadedStorage:
     """Adapts a blocking `DiskStorage` to the callbacks of `raft.interfaces.Storage`."""
 
-    # Assigned after construction (but before `start`), because the driver depends on this storage.
+    # Assigned after construction (but before `start`), because `Driver()` requires this storage.
     driver: Driver
 
     def __init__(
@@ -145,7 +146,7 @@ class ThreadedStorage:
     def write(self, write: Write, done: Callable[[], None]) -> None:
         self._wal_thread.submit(partial(self._write, write), partial(self._end, write, done))
         if write.snapshot is not None:
-            # Remove old files: the leader's snapshot is already durable, and supersedes them.
+            # A snapshot from the leader is already durable, so remove the files that it supersedes.
             self._release(write.snapshot)
 
     def record_log_lost(self) -> None:

@@ -6,7 +6,7 @@ The driver does no I/O itself, but calls the callback-based interfaces in `raft.
 For every `Ready` from the core:
 
 1. Messages that do not depend on the pending write are sent first, so followers write in parallel
-   (thesis 10.2.1).
+   with the leader (thesis 10.2.1).
 2. The `Write` goes to the disk. Only one is in flight at a time; later changes go into the next.
 3. Votes and acknowledgements are sent only once the write that they vouch for is durable.
 4. Committed entries are applied in order, once they are also durable on this server. If the disk is
@@ -29,12 +29,12 @@ from raft.types import CONFIG, Entry, SnapshotMeta, StepSize
 # receives entries instead of the whole state.
 CATCH_UP_ENTRIES = 5_000
 CATCH_UP_BYTES = 16 * 1024 * 1024
-# For a follower that is catching up from a snapshot, the leader retains older entries, up to the
-# size of the snapshot plus this many bytes. That suffices if the follower receives data faster than
-# clients write it. Beyond this limit, another snapshot is cheaper than the entries.
+# The leader retains the entries that a follower needs to catch up from a snapshot, up to the
+# snapshot's size plus this many bytes. The limit is high enough if the follower receives data
+# faster than clients write it. Beyond the limit, another snapshot is cheaper than the entries.
 EXTRA_RETAINED_BYTES = 64 * 1024 * 1024
-# Entries are evicted in batches of this size, because freeing tens of thousands at once would block
-# the event loop.
+# The maximum number of entries evicted in one batch. Eviction is batched because freeing tens of
+# thousands of entries at once would block the event loop.
 COMPACTED_ENTRIES: StepSize = 2_000
 
 ReadDone = Callable[[], None]
@@ -48,7 +48,7 @@ class Driver:
       1. At most one `Write` is in flight, and at most one local snapshot is being saved.
       2. The state machine has applied exactly the entries up to `core.applied_index`.
       3. A read is served only once the log has been applied up to the read index that the leader
-         confirmed. Each request to the leader has a new context.
+         confirmed. Each request to the leader has a new context (request ID).
     """
 
     def __init__(
@@ -65,8 +65,8 @@ class Driver:
     ) -> None:
         """Create the driver.
 
-        `first_context` is the ID of the first read request. It must be random, so that responses to
-        requests from before a restart are ignored.
+        `first_context` is the ID of the first read request. It must be random, so that a late
+        response to a request from before a restart does not match a new request.
         """
         assert first_context >= 1, f"contexts begin at 1, not {first_context}"
         self.core = core
@@ -82,8 +82,8 @@ class Driver:
         self.run_soon: Callable[[Step], object] | None = None
         # Whether a call to `pump` is already scheduled
         self._will_pump = False
-        # The unapplied remainder of the core's last batch of committed entries. It is discarded
-        # when a snapshot from the leader is restored, because the snapshot includes it.
+        # The unapplied remainder of the core's last batch of committed entries. These entries are
+        # discarded when a snapshot from the leader is restored, because the snapshot covers them.
         self._unapplied: list[Entry] = []
         # Reads that have not been sent to a leader yet.
         self._new_reads: list[ReadDone] = []
@@ -252,7 +252,8 @@ class Driver:
         core = self.core
         core.applied(entries[start - 1].index)
         if core.disk_full:
-            # Limit memory use, but keep the entries that a snapshot in progress does not cover.
+            # Discard applied entries to limit memory use. If a snapshot is being saved, keep the
+            # entries that it does not cover.
             last_index = self._saving.index if self._saving else core.applied_index
             core.forget(self._find_catch_up(last_index))
 

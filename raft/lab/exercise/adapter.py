@@ -131,7 +131,8 @@ class Adapter:
         # The most recently written snapshot, which the state machine must restore.
         self._written_snapshot: SnapshotMeta | None = None
         # For each follower, the `prev` index that it last rejected, and a count of rejections and
-        # resends. A rejection makes the count odd, and resending the same Append makes it even.
+        # resends. A rejection makes the count odd, and resending the same Append makes it even, so
+        # at most one resend is counted per rejection.
         self._rejected: dict[int, tuple[int, int]] = {}
         # The highest index that each follower has acknowledged.
         self._acknowledged: dict[int, int] = {}

@@ -81,7 +81,8 @@ class Judge(Checks):
         else:
             self._check_steps(before, after)
         if vote:
-            # Check the vote now, because with a slow disk the log may grow before the vote is sent.
+            # Check the vote against the voter's log now rather than when the vote is sent, because
+            # with a slow disk the log may grow in between.
             self._vote(server.id, term, vote)
         self._check_role(server.id, after)
         if core.leader not in (0, self._leaders.get(term)):
@@ -119,7 +120,7 @@ class Judge(Checks):
                     )
             case VoteResponse(granted=True):
                 self._vote(sender, term, envelope.recipient)
-                # Once a later term is on disk, the server can never vote in `term` again.
+                # A later term on disk is also safe, because it rules out another vote in `term`.
                 is_safe = hard_state.term > term or hard_state[:2] == (term, envelope.recipient)
                 if self._checks_disks and not is_safe:
                     raise Mistake.of_bug(

@@ -17,7 +17,10 @@ _MAX_IN_FLIGHT: Final = 30
 def draw_commands(
     step: Step, cluster: LabCluster, rng: random.Random, number: int
 ) -> Iterator[str]:
-    """Yield the commands of one run. Each must be executed before the next is requested."""
+    """Yield the commands of one run.
+
+    Execute each command before requesting the next, because the choice depends on `cluster`.
+    """
     yield f"cluster voters={rng.choice(_VOTERS)}"
     words = cycle(ascii_lowercase)
     # Individual faults rarely produce logs that diverge across several terms, so half of the runs
@@ -42,7 +45,7 @@ def _partitioned_term(
     servers = rng.sample(cluster.voters, len(cluster.voters))
     leader = servers[0]
     yield _partition(servers, len(servers) // 2 + 1)
-    for _ in range(2):  # A partitioned server may have to learn the current term first.
+    for _ in range(2):  # The first campaign may fail if the server's term is out of date.
         if cluster.servers[leader].core.role != "leader":
             yield from (f"campaign {leader}", "deliver", "deliver")
     yield _partition(servers, rng.randint(1, len(servers) // 2 + 1))

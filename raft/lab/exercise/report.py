@@ -56,7 +56,7 @@ def load_core(name: str) -> Callable[..., Core]:
 
 
 def check(name: str, paper: Paper) -> Iterator[str]:
-    """Check all steps, and explain the first mistake. Raises LabError if there is one."""
+    """Check all steps. If a step fails, explain the first mistake and raise LabError."""
     make_core = load_core(name)
     yield f"Running {name} with fixed and random faults. This takes a few seconds."
     watchdog = Watchdog(str(Path(name).resolve()))

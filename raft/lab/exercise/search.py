@@ -21,7 +21,7 @@ _MAX_SERVERS: Final = 5
 # How many ticks a fault-free cluster gets to elect a leader, and to apply a proposal.
 _ELECTION_TICKS: Final = 400
 _COMMIT_TICKS: Final = 60
-# The number of runs per recovery check. Most runs skip the check, as it takes longer than a run.
+# Only every Nth run ends with a recovery check, because the check takes longer than the run itself.
 _RUNS_TO_RECOVERY: Final = 4
 
 MakeCluster = Callable[[], LabCluster]
@@ -78,7 +78,8 @@ def shorten(step: Step, make_cluster: MakeCluster, commands: list[str], mistake:
     commands, mistake = _remove(step, make_cluster, commands, mistake)
     if not mistake.recovery:
         return commands, mistake
-    # The mistake occurred during a `wait`, which hides messages. Try an explicit election instead.
+    # The mistake occurred during the recovery check, whose `wait` commands hide messages from the
+    # trace. Try to reproduce the mistake with an explicit election instead.
     repairs = [
         command for command in mistake.recovery if command.startswith(("flush", "restart", "heal"))
     ]
@@ -96,7 +97,7 @@ def _remove(step: Step, make_cluster: MakeCluster, commands: list[str], mistake:
     """Remove commands for as long as the remaining ones trigger the same mistake."""
     size = len(commands) // 2
     while size > 0:
-        start = 1  # the first command creates the cluster
+        start = 1  # keep the first command, which creates the cluster
         while start < len(commands):
             fewer = commands[:start] + commands[start + size :]
             found = attempt(step, make_cluster(), fewer, settles=bool(mistake.recovery))
@@ -111,8 +112,8 @@ def _remove(step: Step, make_cluster: MakeCluster, commands: list[str], mistake:
 def settle(step: Step, cluster: LabCluster) -> None:
     """Clear all faults, and check that the cluster elects a leader and applies a proposal.
 
-    Raises Mistake if the check fails. If a majority is running, it must also pass the check before
-    the crashed servers are restarted.
+    Raises Mistake if the check fails. If only a minority of the servers has crashed, the check runs
+    both before and after those servers are restarted.
     """
     commands: list[str] = []
 

@@ -9,8 +9,8 @@ from typing import Final
 
 from raft.lab.exercise.mistakes import Mistake
 
-# Each timer's signal and timeout in seconds. A run normally takes only milliseconds. The first
-# timer measures CPU time, and the second measures real time to catch code that sleeps.
+# Each timer's signal and timeout in seconds. The timeouts are ample, as a run normally takes only
+# milliseconds. The first timer measures CPU time, and the second real time, to catch sleeping code.
 _TIMERS: Final = {
     signal.ITIMER_VIRTUAL: (signal.SIGVTALRM, 3.0),
     signal.ITIMER_REAL: (signal.SIGALRM, 20.0),

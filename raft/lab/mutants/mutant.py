@@ -68,8 +68,8 @@ RAFT, CONTESTED, FULL = SIMULATIONS
 def mutant(simulation: str) -> Callable[[Inject], Mutant]:
     """Turn a function into a mutant.
 
-    The function's name describes the bug. Its docstring states the rule that the bug breaks, and is
-    shown to the user.
+    The function's name describes the bug. The function's docstring, which is shown to the user,
+    states the rule that the bug breaks.
     """
 
     return lambda inject: _named_after(inject, simulation, inject)

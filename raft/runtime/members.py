@@ -1,8 +1,8 @@
 """Adds servers to a cluster and removes them, one at a time.
 
 A new server starts as a learner, which receives the log but does not count towards the quorum. It
-is promoted to a voter once it has nearly caught up, so a server that is unresponsive or still
-copying the state cannot delay commits.
+becomes a voter only once it has nearly caught up. A new server therefore cannot delay commits by
+being unreachable or slow to copy the state.
 """
 
 import asyncio
@@ -45,10 +45,10 @@ from raft.runtime.replicated_state import (
 from raft.transport import Transport
 from raft.transport.handshake import Hello
 
-# A handshake starts with free text, which is either an invitation to join a cluster or an
-# introduction. An introduction contains the server's directory ID and, if its log goes back that
-# far, the cluster's initial servers. It begins with `_RELEASE`, because release 1.0 displays the
-# first 32 characters as the peer's version when it rejects a connection.
+# Each handshake carries free text, which is either an invitation to join a cluster or an
+# introduction. An introduction contains the sender's directory ID and, if known, the cluster's
+# initial servers. It begins with `_RELEASE`, which is worded as a version because release 1.0
+# displays the first 32 characters as the peer's version when it rejects a connection.
 _RELEASE: Final = "later than 1.0, with raft.Server"
 _CURRENT: Final = f"release {Release.CURRENT.value}"
 _DIRECTORY: Final = "directory "
@@ -64,8 +64,8 @@ log = logging.getLogger(__name__)
 
 def introduce(recovered: Recovered) -> str:
     """Return the introduction that this server sends in each handshake."""
-    # Pad the fields: directories from earlier releases have no ID, and only a cluster that was
-    # restored from a backup has a checksum.
+    # Pad the list, because the last two fields may be missing: earlier releases wrote no directory
+    # ID, and only a cluster that was restored from a backup has a checksum.
     _, _, directory_id, backup, *_ = [*recovered.metadata.decode().split(), "", ""]
     parts = [_RELEASE, _CURRENT, *([_DIRECTORY + directory_id] if directory_id else [])]
     if backup:
@@ -169,7 +169,7 @@ class Members:
                     f"server {server_id} is already a voter: remove it, and add a server with a"
                     " new ID"
                 )
-            # For a voter, only the URL can change. If the voter is running, try the new URL first.
+            # A voter can only change its URL. If it is connected, check that the new URL works.
             if self._transport.is_connected(server_id) and self._state.urls[server_id] != url:
                 await self._ask(server_id, url, timeout)
             await self._change(Change(ADD_VOTER, server_id), {server_id: url}, timeout)

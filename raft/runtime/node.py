@@ -25,8 +25,8 @@ from raft.runtime.disk_threads import DiskThread, Job, OnFailure, StartWorker, T
 from raft.runtime.driver import CATCH_UP_ENTRIES, Driver, ReadDone
 from raft.storage.disk import DiskStorage
 
-# The initial and maximum backoff after a follower fails to store a snapshot. Snapshots can be
-# large, and a full disk may stay full for days.
+# The initial and maximum backoff after a follower fails to store a snapshot. Backing off avoids
+# repeatedly sending a large snapshot to a disk that may stay full for days.
 _FIRST_WAIT_SECONDS: Final = 0.1
 _LONGEST_WAIT_SECONDS: Final = 30.0
 
@@ -173,8 +173,8 @@ class Node:
     def save_snapshot(self, given_up: Job = lambda: None) -> bool:
         """Start saving a snapshot of the current state.
 
-        Returns False if nothing has changed or another snapshot is being written. Calls `given_up`
-        if the disk is full.
+        Returns False if nothing has changed since the last snapshot, or if another is being
+        written. Calls `given_up` if the disk is full or reading the captured state fails.
         """
         with self._guard:
             return not self._stopped and self._driver.save_snapshot(given_up)
@@ -182,7 +182,8 @@ class Node:
     def limit_log(self, max_bytes: int) -> None:
         """Evict old entries from memory if the log exceeds `max_bytes`. They remain on disk.
 
-        The caller must then save a snapshot whenever `core.needs_snapshot` is true.
+        A follower that lacks evicted entries can only catch up from a snapshot, so the caller must
+        save one whenever `core.needs_snapshot` is true.
         """
         with self._guard:
             self._driver.limit_log(max_bytes)
@@ -284,7 +285,7 @@ class Node:
         return self._storage.durations
 
     def wait_for_log(self, done: Callable[[], None]) -> None:
-        """Call `done` once all pending log writes finish. If the disk hangs, it is never called."""
+        """Call `done` once all pending log writes finish, which is never if the disk hangs."""
         self._storage.wait_for_log(done)
 
     # ------------------------------------------------------------------------------- the loop

@@ -18,12 +18,12 @@ from typing import Final, cast
 from raft.codec import pack, unpack
 from raft.types import Entry
 
-# The 16-byte key that marks an entry as a report. Commands have random keys, so they never match.
+# The 16-byte key that marks a report. Commands have random keys, so none is mistaken for a report.
 REPORT_KEY: Final = b"raft.Server:fail"
 # How often an uncommitted report is resent, in case a leader change has dropped it.
 _RETRY_SECONDS: Final = 0.5
-# How many failed commands a server remembers. This exceeds the usual length of a leader's log, and
-# a server that is further behind receives a snapshot instead of replaying the commands.
+# How many failed commands a server remembers. This is enough because a leader's log is usually
+# shorter, and a server that lags behind the start of that log receives a snapshot instead.
 _MAX_RAISED: Final = 50_000
 
 
@@ -31,7 +31,7 @@ class Outcomes:
     """Tracks the reports on commands for which `apply` raised an exception on any server.
 
     Invariants:
-      1. A report is kept at least until this server has applied the command that it refers to.
+      1. A report is kept at least until this server has applied the reported command.
     """
 
     def __init__(
@@ -97,7 +97,7 @@ class Outcomes:
         if self._server_id not in outcome:
             outcome.add(self._server_id)
             self._unreported[command_index] = has_raised
-            # Defer sending, because during replay the log may already contain this report.
+            # Defer sending, which becomes unnecessary if replay finds this report later in the log.
             self._call_later(0, lambda: self._send(command_index))
 
     def send_all(self) -> None:

@@ -14,9 +14,9 @@ from raft.types import Entry
 
 # The size of the random key in each entry, which is used to match a result to its proposal.
 KEY_BYTES: Final = 16
-# Marks an entry that holds a part. Commands start with a random key, so they cannot collide.
+# Marks an entry that holds a part. Commands have random keys, so none is mistaken for a part.
 PART_KEY: Final = b"raft.Server:part"
-# The prefix of an entry that requires `Release.CURRENT`. Earlier releases stop when they reach it.
+# Marks an entry that requires `Release.CURRENT`. A server on an earlier release stops at the entry.
 RELEASE_KEY: Final = b"raft.Server:rel3"
 PART_BYTES: Final = 2 * 1024 * 1024
 # How long the parts of an incomplete command are kept, in nanoseconds of cluster time. A server
@@ -25,7 +25,7 @@ _PATIENCE: Final = 60_000_000_000
 
 
 def divide(command: bytes, command_id: bytes) -> Iterator[tuple[bytes, bool]]:
-    """Yield each encoded part of a command, together with whether it is the last."""
+    """Split a command into encoded parts, and yield (part, is_last) pairs."""
     count = -(-len(command) // PART_BYTES)
     for number in range(count):
         start = number * PART_BYTES

@@ -12,7 +12,8 @@ log = logging.getLogger(__name__)
 class PeerEvents:
     """Forwards a transport's events to a `Node`. Implements `raft.transport.Events`."""
 
-    # Must be set before the transport starts. Creating the node requires the transport.
+    # Assigned after construction, because creating the node requires the transport, which in turn
+    # requires this object. Must be set before the transport starts.
     node: Node
 
     def on_envelopes(self, envelopes: list[Envelope]) -> None:

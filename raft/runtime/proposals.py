@@ -70,7 +70,7 @@ class Proposals:
             except OutcomeUnknown as error:
                 if is_last:
                     raise
-                # Without its last part, the command is never applied.
+                # The last part has not been proposed, so the command will never be applied.
                 raise ProposalDropped(f"the command was not sent in time: {error}") from error
         return result
 
@@ -131,7 +131,7 @@ class Proposals:
     async def _submit_once(
         self, propose: Callable[[bytes], None], deadline: float, seconds: float
     ) -> object:
-        # Use a new key for each attempt, because a rejection of the previous one can still arrive.
+        # Use a new key each time, so that a late rejection of one attempt cannot fail the next.
         key = self._rng.randbytes(KEY_BYTES)
         core = self._node.core
         term, leader = core.term, core.leader

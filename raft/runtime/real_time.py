@@ -5,7 +5,7 @@ from importlib.machinery import BuiltinImporter, ModuleSpec
 from importlib.util import module_from_spec
 from typing import Final
 
-# A private instance of the module. Tests only patch the one in `sys.modules`.
+# A private copy of `time`, which is unaffected when tests patch the module in `sys.modules`.
 _time: Final = module_from_spec(ModuleSpec("time", BuiltinImporter()))
 BuiltinImporter.exec_module(_time)
 

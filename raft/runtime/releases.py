@@ -1,7 +1,7 @@
 """Tracks which release of this library each peer runs.
 
-A server must not write entries that a peer would misinterpret, even while that peer is down. The
-release from the last handshake is therefore kept on disk, in the name of an empty file.
+A server must not write entries that a peer would misinterpret, even while that peer is down. It
+therefore stores each peer's last known release on disk, in the name of an empty file.
 """
 
 import logging
@@ -56,7 +56,7 @@ class KnownReleases:
         if server_id in self._known:
             return self._known[server_id]
         if self._directories.knows(server_id):
-            # The peer has connected before, but not since this server began recording releases.
+            # No release is on record, but the peer sent a directory ID, so it is newer than FIRST.
             return Release.REPORTS
         # Assume that the initial servers run the current release, because a new cluster must be
         # fully usable even before all of them have started.

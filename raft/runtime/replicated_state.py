@@ -5,8 +5,8 @@ if the leader fails before replicating it, which a server detects as follows:
 
 - A proposal can only be appended in the term in which it was made.
 - Each leader starts its term with an entry of its own.
-- Therefore, when this server applies the first entry of a later term, all earlier proposals have
-  either been applied or been lost.
+- Therefore, when this server applies the first entry of a term, every proposal from an earlier term
+  has either been applied or been lost.
 """
 
 import asyncio
@@ -36,15 +36,15 @@ from raft.runtime.state_check import STATE_KEY, StateCheck
 from raft.types import CONFIG, NORMAL, Configuration, Entry, SnapshotMeta
 
 # The command version is stored as an extra row among the URLs, with this marker as its "URL". The
-# marker is invalid UTF-8, so earlier releases exit with an error that shows its text, instead of
-# misinterpreting later entries.
+# marker is invalid UTF-8, so releases before 1.1 exit with an error that quotes the marker, instead
+# of misinterpreting later entries.
 _LATER_RELEASE: Final = b"install the release of pyetcd that the other servers run \xff"
 # A marker like `_LATER_RELEASE` that makes release 1.1 exit. It is added to snapshots once an entry
 # with `RELEASE_KEY` has been applied.
 _CURRENT_RELEASE: Final = b"install the release of pyetcd that the other servers run \xfe"
 # The key that marks the configuration changes written by `force_new_cluster`.
 FORCED_KEY: Final = b"raft.Server:lost"
-# The key prefix for the library's own entries. Commands have random keys, so they cannot collide.
+# The key prefix for the library's own entries. Commands have random keys, so none starts with it.
 _OWN_KEYS: Final = b"raft.Server:"
 
 log = logging.getLogger(__name__)
@@ -108,14 +108,14 @@ class ReplicatedState:
         # The proposals in flight, by key.
         self.waiting: dict[bytes, Proposal] = {}
         self.repaired = repaired
-        # The version of new commands, or 0 while a server may be running an earlier release.
+        # The version of new commands, or 0 while a server may be running a release before 1.1.
         self.version = 0
-        # The index at which `version` took effect, or 0 if it predates the initial snapshot.
+        # The index at which `version` took effect, or 0 if it came from a snapshot at startup.
         self.version_index = 0
         # Whether the log may contain commands that only `Release.CURRENT` understands.
         self.needs_current_release = False
-        # The index at which the cluster was last restored from a backup or by `force_new_cluster`,
-        # or 0 if it never was. The abandoned history may have used later indexes for other entries.
+        # The index at which the cluster was last recovered from a backup or by `force_new_cluster`,
+        # or 0 if it never was. Higher indexes may have held other entries before that recovery.
         self.recovery_index = 0
         # The version of the commands that are currently being applied.
         self._applied_version = 0
@@ -194,7 +194,7 @@ class ReplicatedState:
             )
 
     def configured(self, configuration: Configuration) -> None:
-        # `urls` needs no update here, because it already lists the same servers.
+        # `urls` needs no update here, because `apply_config` and `restore` keep it current.
         self._outcomes.voters = self._states.voters = configuration.voters
         self._states.has_changed = True
         self._advance()
@@ -222,7 +222,7 @@ class ReplicatedState:
         return itertools.chain((pack(members),), parts, self._watch(chunks))
 
     def _capture_application(self) -> Iterator[bytes]:
-        """Capture the application's state, and pause applying entries if they could alter it."""
+        """Capture the application's state, pausing `apply` if commands could alter the chunks."""
         chunks, can_change = self._application.capture()
         if can_change:
             chunks = self._capture = Capture(chunks, self._end_capture)

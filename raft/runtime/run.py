@@ -471,9 +471,9 @@ class _Events(PeerEvents):
     def on_rejected(self, peer_id: int, error: PeerRejected) -> None:
         super().on_rejected(peer_id, error)
         self.refusal = str(error)
-        # Stop if a peer reports that this server has lost its directory, to avoid bootstrapping a
-        # second cluster. Keep running if this server has committed entries, however, because its
-        # own cluster may be the legitimate one.
+        # If a peer reports that this server has lost its directory, stop to avoid bootstrapping a
+        # second cluster. However, if anything beyond the bootstrap entry has been committed, keep
+        # running, because this server's cluster may be the legitimate one.
         if isinstance(error, MemberRemoved) or (
             LOST in self.refusal and self.node.core.log.commit_index <= 1
         ):
@@ -503,7 +503,8 @@ def _open_disk(settings: Settings) -> tuple[DiskStorage, Recovered]:
         if not settings.founders or recovered != Recovered(recovered.metadata):
             return disk, recovered
         if settings.backup is None:
-            # Omit version 1, so that earlier releases can take part in the bootstrap.
+            # Record the version only if it is above 1. The first entry must be the same on all
+            # initial servers, and any that run a release before 1.1 record no version.
             version = settings.version if settings.version > 1 else 0
             context = bytes(KEY_BYTES) + encode_urls(settings.founders, version)
             founded = bootstrap(disk, settings.founders, context)

@@ -1,7 +1,7 @@
 """A complete Raft server with its own storage and transport, which returns each proposal's result.
 
-`Server` is the main entry point to `raft` as a library; see docs/raft-library.md. It creates a
-future for each proposal, so programs with thousands of concurrent requests use `Node`,
+`Server` is the main entry point to `raft` as a library; see docs/raft-library.md. Programs with
+thousands of concurrent requests can avoid the cost of a future per proposal by using `Node`,
 `DiskStorage` and `Transport` directly, as pyetcd does.
 """
 
@@ -73,11 +73,11 @@ class Server(Generic[R]):
         """Create a server that its peers reach at `url`, such as http://10.0.0.1:7001.
 
         `founders` maps the IDs of a new cluster's initial servers to their URLs, and must be the
-        same on all of them. Omit it for a server that joins later. Once the directory holds state,
-        it is only used to locate servers that have moved.
+        same on each of those servers. Omit it for a server that joins later. Once the directory
+        holds state, `founders` is only used to locate servers that have moved.
 
         `backup` is a file from `save_snapshot` with which to initialize a new cluster. All initial
-        servers need the same file. It is ignored once the directory holds state.
+        servers need the same file. `backup` is ignored once the directory holds state.
 
         With `tls`, all URLs must use https. `listen` is the bind address, such as "0.0.0.0:7001",
         if it differs from `url`. `on_leader` is called with the ID of each new leader, or with 0
@@ -87,8 +87,8 @@ class Server(Generic[R]):
         changes; see also the `version` property.
 
         The servers periodically compare their states, and log an error if they differ. With
-        `stop_on_divergence`, a server that differs from the majority also stops. Otherwise, it
-        stops only if the results of `apply` differ too.
+        `stop_on_divergence`, a server that differs from the majority also stops. Without that
+        option, it stops only if the results of `apply` differ too.
 
         The server saves a snapshot after `snapshot_entries` entries or `snapshot_bytes` of
         commands, whichever comes first. It sends heartbeats every `heartbeat_seconds` while it
@@ -176,7 +176,7 @@ class Server(Generic[R]):
             )
 
     async def _try_to_start(self, repaired: set[int]) -> bool:
-        """Start a run. Return False if it must be retried because it added to `repaired`."""
+        """Start a run. Return False if it found more commands to skip and must be retried."""
         self._application.begin()
         self._is_stopped = False
         try:
@@ -234,9 +234,9 @@ class Server(Generic[R]):
 
     @property
     def version(self) -> int:
-        """The highest application version that all servers support.
+        """The highest application version that all servers support, or 1 before the first start.
 
-        A command proposed now has at least this `Context.version`. It is 1 before the first start.
+        A command proposed now is applied with a `Context.version` of at least this value.
         """
         return max(self._run.state.version, 1) if self._run is not None else 1
 
@@ -294,12 +294,12 @@ class Server(Generic[R]):
     ) -> None:
         """Add a running server to the cluster, and return once it has caught up and become a voter.
 
-        With `votes=False`, it remains a learner: it accepts all calls, but never votes, leads or
-        counts towards the quorum. Call again without this argument to promote it.
+        With `votes=False`, the server remains a learner: it accepts all calls, but never votes,
+        leads or counts towards the quorum. Call again without this argument to promote it.
 
         The server must be reachable at `url`. It does not count towards the quorum while it
-        receives the state, which may take a while. `on_progress` is called with the new server's
-        last index and the last index in the log.
+        receives the state, which may take a while. `on_progress` is called with two arguments: the
+        last log index on the new server, and the last log index on this one.
 
         Raises the same errors as `propose`, and TimedOut if the new server does not respond, in
         which case you can retry later.
@@ -346,8 +346,8 @@ class Server(Generic[R]):
     async def save_snapshot(self, copy_to: str | os.PathLike[str] | None = None) -> int:
         """Save a snapshot of the current state, and return the index of its last entry.
 
-        With `copy_to`, also copy it to that file, as a backup for `Server(backup=...)`. Call
-        `read_barrier` first, because this server may be lagging.
+        With `copy_to`, also copy the snapshot to that file, as a backup for `Server(backup=...)`.
+        Call `read_barrier` first, because this server may be lagging.
 
         Raises Stopped if the server is not running, RaftError if `capture` fails or the disk is
         full, and OSError if the copy cannot be written.

@@ -37,7 +37,7 @@ class ServerSnapshots(SnapshotPolicy):
         )
 
     def can_save(self) -> bool:
-        # A capture can still be running after its snapshot was abandoned on a full disk.
+        # Check `is_capturing` because a capture can outlive a snapshot that failed on a full disk.
         return not (self._state.is_behind or self._state.is_capturing)
 
     def on_given_up(self) -> None:
@@ -61,7 +61,7 @@ class ServerSnapshots(SnapshotPolicy):
             if problems:
                 raise RaftError(f"no snapshot was saved: {problems[0]}")
         if self._state.version > 1 and not self._is_stopped:
-            # Compact away commands from earlier versions, which the program may stop supporting, so
-            # that lagging servers receive the snapshot instead. Later entries are kept.
+            # The program may drop support for commands from earlier versions. Compact them out of
+            # the log, so that lagging servers receive the snapshot instead of those commands.
             core.compact(min(self._state.version_index, core.snapshot_index))
         return core.snapshot_index

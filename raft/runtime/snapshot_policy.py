@@ -8,7 +8,7 @@ from typing import Final, Protocol
 from raft.consensus.core import Core
 from raft.errors import CaptureFailed
 
-# The interval of the periodic check, and the delay before retrying a failed snapshot.
+# How often to check whether a snapshot is due, and how long to wait before retrying a failed one.
 RETRY_SECONDS: Final = 5.0
 
 
@@ -29,7 +29,7 @@ class SnapshotPolicy(ABC):
     def __init__(self, node: SnapshotNode) -> None:
         self._loop = asyncio.get_running_loop()
         self._node = node
-        # The earliest time for a retry. Capturing the state over and over would delay commands.
+        # The earliest time to retry a failed snapshot. Retrying nonstop would delay commands.
         self._next_try = 0.0
         self._timer: asyncio.TimerHandle | None = None
         self._is_stopped = False

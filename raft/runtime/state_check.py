@@ -3,11 +3,11 @@
 1. The leader proposes a question entry. So does a server that has just started, and any server
    whose leader runs an earlier release that never proposes one.
 2. Each server captures its state at that entry, and computes its digests in a thread.
-3. The answers are also log entries, so all servers see them, and log an error if they differ.
+3. Each server proposes its digests as an answer entry, and logs an error if the answers differ.
 
-`capture` is opaque, and may include data that legitimately differs, such as a timestamp. A server
-that differs from the majority therefore stops only if the results of `apply` differ too, or if
-`stop_on_divergence` is set.
+The output of `capture` is opaque, and may include data that legitimately differs between servers,
+such as a timestamp. A server that differs from the majority therefore stops only if the results of
+`apply` differ too, or if `stop_on_divergence` is set.
 
 Comparisons begin once all initial servers have connected. They run at startup, every ten seconds
 while commands arrive, and every minute otherwise. A restarted server also compares its replayed
@@ -36,14 +36,15 @@ from raft.runtime.state_digest import StateDigester, StateDigests
 from raft.types import Entry
 
 # The prefix for this module's entries. Release 1.1 parses them as server 0's answer to question -1
-# and ignores them, so it can run alongside the current release and read the same log.
+# and ignores them, so servers on that release can share a log with servers on the current one.
 STATE_KEY: Final = CHECK_KEY + pack((-1, False, 0, 0, None))[:-1]
 _QUESTION: Final = STATE_KEY + pack(None)
 _PAUSE_SECONDS: Final = 10
 # An idle cluster waits this many times longer between checks, because only faulty memory or a bug
 # outside `apply` can change its state.
 _IDLE_PAUSES: Final = 6
-# The minimum ratio of the check interval to the last check's duration. This caps the cost at 2%.
+# The minimum ratio of the check interval to the last check's duration, so that checks take up at
+# most 2% of the time.
 _PAUSE_PER_SECOND: Final = 50
 _POLL_SECONDS: Final = 1
 # The limits on each batch of chunks that is read on the event loop.
@@ -57,7 +58,8 @@ class _Answer(NamedTuple):
     # The index of the entry at which the state was captured.
     question: int
     server_id: int
-    # The application version. Different versions may capture the same state differently.
+    # The application version. Answers are only compared within a version, because different
+    # versions may capture the same state differently.
     version: int
     results: Digests
     state: StateDigests
@@ -178,7 +180,7 @@ class StateCheck:
         self._pause_seconds = max(_PAUSE_SECONDS, _PAUSE_PER_SECOND * seconds)
         self._own = _Answer(question, self._server_id, self._version, results, state)
         if question > self._last_recovered:
-            # Release 1.2 expects three digests, and ignores the fields that follow them.
+            # Send the newer digests as extra fields, because release 1.2 expects a tuple of three.
             self._propose(STATE_KEY + pack((*self._own[:4], state[:3], *state[3:])))
         self._compare_with_earlier_run()
 
@@ -211,12 +213,12 @@ class StateCheck:
 
     def _compare_with_majority(self, answers: dict[int, _Answer]) -> None:
         own = self._own
-        # Don't stop until this server's answer is in the log. Otherwise, the other servers would
+        # Don't stop this server until its answer is in the log. Otherwise, the other servers would
         # not notice the divergence.
         if own is None or answers.get(self._server_id) != own:
             return
         # Group the voters that differ from this server, to see whether a majority agrees on another
-        # state. Use `content` only where `flat_sum` shows no difference from this server.
+        # state. Group them by `flat_sum`, and also by `content` if `flat_sum` equals this server's.
         groups: dict[tuple[int, int | None], list[_Answer]] = {}
         for it in answers.values():
             if it.server_id in self.voters and it.state.differs(own.state):

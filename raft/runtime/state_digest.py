@@ -4,7 +4,7 @@ Equal states can serialize to different bytes: sets iterate in a different order
 pickle depends on which objects are shared, and gzip stores a timestamp. Chunks in a common format
 are therefore decompressed and decoded before hashing. Other chunks are treated as raw bytes.
 
-Servers of release 1.2 compare `ordered`, `flat_sum` and `byte_sum`, so these must not change.
+Release 1.2 also compares `ordered`, `flat_sum` and `byte_sum`, so their algorithms must not change.
 """
 
 import zlib
@@ -38,8 +38,8 @@ class StateDigests(NamedTuple):
     flat_sum: int
     # A digest of the raw bytes that ignores their order.
     byte_sum: int
-    # A digest that also ignores the order of lists and chunks, because a set is often written as a
-    # list. Unlike `flat_sum`, it reflects which record each value belongs to.
+    # Like `ordered`, but also ignores the order of lists and chunks, because a set is often written
+    # as a list. Unlike `flat_sum`, this digest reflects which record each value belongs to.
     content: int | None = None
     # A digest of the parts of `content` that the order of a set could affect; see `state_records`.
     ambiguous: int | None = None
@@ -122,7 +122,7 @@ class StateDigester:
             self._include(zlib.crc32(data), plain.value)
             self._records.add_undecoded(data)
         else:
-            with suppress(RecursionError):  # The values still count in `flat_sum`.
+            with suppress(RecursionError):  # On failure, the values still count in `flat_sum`.
                 self._records.add(value)
         return True
 

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 import msgpack
 
-# The size limit for decoding a chunk. Decoding holds the GIL, and needs several times the chunk's
-# size in memory.
+# The largest chunk that is decoded. The size is limited because decoding holds the GIL and needs
+# several times the chunk's size in memory.
 MAX_DECODED_BYTES: Final = 16 * 1024 * 1024
 _SHORT_LENGTH: Final = 64
 _MSGPACK_CONTAINERS: Final = frozenset((*range(0x80, 0xA0), *range(0xDC, 0xE0)))

@@ -1,7 +1,7 @@
 """Computes digests that ignore order, but reflect which key or record each value belongs to.
 
 Each item of a collection is hashed before the items are summed, which keeps its values together.
-A whole chunk is harder to judge, because it can be either of two things:
+A whole chunk cannot always be hashed this way, because it can be either of two things:
 
 - A batch is a slice of a large set, which each server may divide differently. Chunks are summed
   without hashing, so that the total does not depend on the division.
@@ -10,8 +10,8 @@ A whole chunk is harder to judge, because it can be either of two things:
 
 Some differences may be harmless: "12" and "21" could be the same set joined in two orders, and
 `[1, ["a"]]` could be a worker with its jobs or the first batch of a set. Such differences change
-the `content` digest, so they are reported. They also change the `ambiguous` digest, so they do not
-stop the server.
+the `content` digest, so they are reported. They also change the `ambiguous` digest, which marks
+them as possibly harmless and keeps the server from stopping.
 """
 
 import re
@@ -64,7 +64,7 @@ class RecordDigester:
 
             types = [type(it).__name__ for it in items]
             keys = self._content_of([key for key, _ in pairs])
-            # A set has no keys, and its items usually have the same type.
+            # Keys or mixed types suggest a record, since a set has no keys and usually one type.
             is_record = bool(pairs) or len(set(types)) > 1
             # Two items, such as ["ann", "bob"], may be a key and its value rather than a batch.
             if scalars and (is_record or len(items) == 2):
@@ -72,8 +72,9 @@ class RecordDigester:
                 count, total = self._shapes.get(shape, (0, 0))
                 self._shapes[shape] = count + 1, (total + label * content) % _PRIME
             if is_record and len(scalars) == len(items) + len(pairs):
-                # Omit the values, so that swapping them between flat records counts as a clear
-                # difference. Hash the types in order, which is fixed in a record but not in a set.
+                # Leave the values out of `division`, so that swapping them between flat records
+                # changes `content` but not `ambiguous`, and thus counts as a clear difference. Hash
+                # the types in order, because their order is fixed in a record but not in a set.
                 division = hash_value(types) + keys
         self._content += content
         self._ambiguous += strings

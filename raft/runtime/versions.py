@@ -4,9 +4,9 @@
 each other. The leader records the lowest of these versions in the log, so each command has the same
 `Context.version` on all servers, even when it is replayed after a restart.
 
-Until a version has been recorded, it is 0, which means that a server may be running an earlier
-release. During that time, this release proposes nothing that earlier releases would misinterpret.
-Afterwards, it rejects their connections.
+The cluster's version is 0 until one has been recorded. While it is 0, a peer may be running a
+release before 1.1, so servers propose nothing that such a peer would misinterpret. Once a version
+has been recorded, they reject connections from those releases.
 """
 
 import asyncio
@@ -57,7 +57,7 @@ class Versions:
             self._timer.cancel()
 
     def _find(self, server_id: int) -> int:
-        """Return the version that a server understands, or 0 if it may run an earlier release."""
+        """Return the version that a server understands, or 0 if its release may predate 1.1."""
         if server_id == self._node.core.server_id:
             return self._own_version
         return self._transport.command_version(server_id)

@@ -22,7 +22,8 @@ class Window:
     """Admits proposals in first-in, first-out order.
 
     Invariants:
-      1. Proposals in flight stay within `MAX_PROPOSALS` and `MAX_BYTES`, unless there is only one.
+      1. Proposals in flight stay within `MAX_PROPOSALS` and `MAX_BYTES`, except that a single
+         proposal may exceed `MAX_BYTES`.
       2. Once the window is open, no proposal waits while there is capacity.
       3. `now` advances while any proposal is in flight or queued.
     """
@@ -36,7 +37,7 @@ class Window:
         returns a hint to append to their error message.
         """
         # The clock for deadlines, in seconds. It pauses during a capture and while the event loop
-        # is blocked. Otherwise, a burst of calls could block the loop until they all time out.
+        # is blocked. Without the pause, a burst of calls could block the loop until they time out.
         self.now = 0.0
         self._loop = asyncio.get_running_loop()
         self._state = state

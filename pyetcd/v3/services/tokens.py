@@ -15,9 +15,11 @@ from pyetcd.v3.machine.commands import AddToken, RenewToken
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS
 
-# The fraction of the TTL that must elapse before a token is renewed. This limits Raft log writes.
+# The fraction of the TTL that must elapse before a token is renewed. Tokens are not renewed on
+# every request, because each renewal is a write to the Raft log.
 _RENEWED_AFTER: Final = 0.1
-# How many verified tokens are cached. Verifying a signature takes longer than serving a request.
+# How many verified tokens are cached. The cache exists because verifying a signature takes longer
+# than serving a request.
 _MAX_VERIFIED: Final = 10_000
 
 
@@ -40,7 +42,7 @@ class Tokens(Protocol):
         """Return the identity behind a token. Raises V3Error if it is invalid or expired."""
 
     def owner(self, token: str) -> str:
-        """Return the user of a token, even an expired one, or "" if unknown. Never renews it."""
+        """Return a token's user, or "" if unknown. Ignores expiry and does not renew the token."""
 
     def issue(self, user: str, done: Callable[[Result], None]) -> None:
         """Call `done` with a new token for an authenticated user, or with an error."""
@@ -56,9 +58,9 @@ def check_keys(config: Config) -> None:
 
 
 class SimpleTokens:
-    """Random tokens that are valid on all members and expire after a period of inactivity.
+    """Random tokens that expire after a period of inactivity.
 
-    Their digests are part of the replicated state.
+    A token is valid on all members, because its digest is part of the replicated state.
     """
 
     expire_unused: Final = True
@@ -78,7 +80,7 @@ class SimpleTokens:
             raise V3Error(*INVALID_TOKEN)
         if left < (1 - _RENEWED_AFTER) * found.ttl * NANOSECONDS and digest not in self._renewing:
             self._renewing.add(digest)
-            # If this fails, the next request tries again.
+            # If the renewal fails, the next request with this token tries again.
             self._server.propose(RenewToken(digest), lambda _: self._renewing.discard(digest))
         return Identity(found.user, self._auth.revision)
 
@@ -98,7 +100,7 @@ class SimpleTokens:
 class JsonWebTokens:
     """Signed tokens (RFC 7519), which are stateless but require all members to share keys.
 
-    They have a fixed lifetime. Key-value and admin requests also reject a token that predates the
+    A token has a fixed lifetime. Key-value and admin requests also reject a token that predates the
     user's last password change; see `V3Auth.accepts_token_of`.
     """
 
@@ -114,8 +116,8 @@ class JsonWebTokens:
         self._config = config
         self._signatures = Signatures(config)
         self._signatures.warn_if_short()
-        # The claims of verified tokens, oldest first. Keyed by digest, because base64 decoding
-        # ignores stray characters, so a valid token can be padded to any length.
+        # The claims of verified tokens, oldest first. Keyed by digest to limit memory use: base64
+        # decoding ignores stray characters, so a valid token can be padded to any length.
         self._verified: dict[bytes, object] = {}
 
     def identify(self, token: str) -> Identity:

@@ -1,7 +1,7 @@
 """Lets coroutine methods wait for a read index, a command, or long work that runs in steps.
 
-Permissions can change during any wait. `wait` rechecks them afterwards, and `retrying` proposes a
-command again if a permission change invalidated it, so methods need not handle either case.
+Permissions can change during any wait, but the methods need not handle this: `wait` rechecks
+permissions afterwards, and `retrying` proposes a command again if the change invalidated it.
 """
 
 from collections.abc import Awaitable, Callable, Iterable
@@ -48,7 +48,8 @@ class WaitingService(Service):
     async def in_steps(self, request: Message, call: Call, steps: Iterable[object]) -> None:
         """Exhaust an iterator, serving other clients between its items.
 
-        If the results can exceed STEPS_BYTES, the caller must charge the client for them first.
+        Charges the client STEPS_BYTES. If the iterator's results can need more memory than that,
+        the caller must charge for them beforehand.
         """
         charge_work(call, STEPS_BYTES)
         readable = self.guard.readable(call)
@@ -84,7 +85,8 @@ class WaitingService(Service):
     async def apply(self, request: Message, call: Call, command: Command) -> Result:
         """Propose a command, and return its result once this member has applied it.
 
-        Raises V3Error if it fails, for example due to its declared check, the quota or an alarm.
+        Raises V3Error if the command fails, for example because its check in `DECLARED` rejects it,
+        the quota is exceeded or an alarm is active.
         """
         if (check := DECLARED[type(command)].check) is not None:
             check(command)
@@ -103,7 +105,8 @@ class WaitingService(Service):
     ) -> Result:
         """Call `propose(done, last_sweep)` and await the result, retrying if permissions change.
 
-        See `MemberServer.propose` for the arguments. Each retry waits until `queue` resumes it.
+        See `MemberServer.propose` for `done` and `last_sweep`. Before each retry, `queue` is passed
+        a callback, which it must call when the retry may start.
         """
         last_sweep = 0
 

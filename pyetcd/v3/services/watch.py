@@ -80,12 +80,12 @@ class WatchStream:
         self._delivery = Delivery(service, service.responses, call)
         self._progress_timer: Timer | None = None
         # The last revision up to which all watches have received all events, cached so that
-        # repeated progress requests do not each scan all watches. Creating a watch resets it.
+        # repeated progress requests do not each scan all watches. A new watch resets the cache.
         self._progress = 0
         # The last watch found to be behind, which is checked first next time
         self._behind: OneWatch | None = None
-        # Whether a permission check is in progress. Later requests wait for the check, because a
-        # rejection has no watch ID, so clients match responses to requests by their order.
+        # Whether a permission check is in progress. Later requests wait for it, so that responses
+        # stay in order: a rejection has no watch ID, so only the order identifies its request.
         self._is_admitting = False
         self._waiting: deque[WatchRequest] | None = None
         call.patience_seconds = FOREVER

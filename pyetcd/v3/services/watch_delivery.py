@@ -1,10 +1,10 @@
 """Delivers watch events at the pace at which the client reads them.
 
 The store notifies a watch of each change as it is applied, so events are complete and in order. A
-watch that cannot accept events falls behind. Once its client has read enough, the watch reads the
-missed changes from the history, a few per time slice. A stalled client therefore costs little, and
-stays connected until its revision is compacted. A watch that starts at a past revision catches up
-in the same way.
+watch that cannot send events falls behind instead of buffering them, so a stalled client costs
+little and stays connected until a revision that it needs is compacted. Once the client has read
+enough, the watch reads the missed changes from the history, a few per time slice. A watch that
+starts at a past revision catches up in the same way.
 """
 
 from collections import OrderedDict
@@ -67,7 +67,7 @@ class Delivery:
         self._history: RevisionPin | None = None
         self._kept_steps = 0
         self._sent_bytes = 0
-        # Whether a large response is being sent. All events of the stream wait for it.
+        # Whether a large response is being sent, which blocks all other events on the stream
         self._is_sending = False
         # The first revision in the large response that is being sent
         self._sending_revision = 0
@@ -117,7 +117,7 @@ class Delivery:
         elif self.is_open:
             self._is_sending, self._sending_revision = True, changes[0].kv.mod_revision
             response.is_reserved = reservation is not None
-            # Pin only one revision, because a large batch never spans more; see `History.read`.
+            # A large batch never spans revisions (see `History.read`), so pinning one is enough.
             revision, store = self._sending_revision, self.service.store
             key, range_end = watcher.key, watcher.range_end
             if len(changes) <= HISTORY_LIMIT:
@@ -163,8 +163,8 @@ class Delivery:
             count = self.service.store.count_changes(watch.next_revision)
             if count <= HISTORY_LIMIT:
                 return True
-            # The watch may match none of these changes, so set `is_short` to keep the reservation
-            # from queueing behind large range responses.
+            # The watch will finish quickly if it matches none of these changes, so set `is_short`
+            # to keep the reservation from queueing behind large range responses.
             size = _CHANGE_BYTES * count
             self._reservation = Reservation(self.call.account, size, self.call, is_short=True)
         return self._reservation.has_room
@@ -181,8 +181,8 @@ class Delivery:
             if not watch.is_within_revision or not has_more:
                 self._reservation = None
             if has_more:
-                # A watch that is partway through a revision holds its changes in memory, so requeue
-                # it at the front. That way, only one watch at a time is in this state.
+                # A watch that is partway through a revision holds the changes so far in memory.
+                # Requeue it at the front, so that only one watch at a time is in this state.
                 self._late[watch] = None
                 self._late.move_to_end(watch, last=not watch.is_within_revision)
                 if watch.is_within_revision:

@@ -22,7 +22,7 @@ _FRAGMENT_OVERHEAD_BYTES: Final = 512 * 1024
 
 
 class SharedResponses:
-    """Caches encoded responses, so that watches with the same ID can share them."""
+    """Caches encoded responses, so that same-ID watches on different streams can share them."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
@@ -34,7 +34,7 @@ class SharedResponses:
     def header_at(self, revision: int) -> ResponseHeader:
         """Return the header for a watch that has received all events up to `revision`.
 
-        Clients resume after the header's revision, so it must not be ahead of the events.
+        Clients resume after the header's revision, so a higher one could make them miss events.
         """
         header = self._service.header()
         header.revision = revision
@@ -72,7 +72,7 @@ class Events:
             self._fragment_bytes = max_request_bytes + _FRAGMENT_OVERHEAD_BYTES
 
     def select(self, changes: list[KeyChange]) -> list[KeyChange]:
-        """Return the changes that pass the filters. If all do, return the shared list itself."""
+        """Return the changes that pass the filters, or `changes` itself (not a copy) if all do."""
         kept = [it for it in changes if self._passes(it)]
         return kept if len(kept) < len(changes) else changes
 
@@ -101,7 +101,7 @@ class Events:
         return listing("events", first, changes, self._size_of, self._part_with)
 
     def _part_with(self, changes: list[KeyChange]) -> Message:
-        # Avoid `KeyChange.encode`, which would cache a copy of each value until it is sent.
+        # Avoid `KeyChange.encode`, which would cache a copy of each value for the whole transfer.
         return WatchResponse(events=[it.event(with_prev_kv=self.with_prev_kv) for it in changes])
 
     def _size_of(self, change: KeyChange) -> int:

@@ -17,7 +17,7 @@ class Branch:
             if not holds(compare, keys):
                 self.succeeded = False
                 break
-        # Each operation is paired with its selected branch if it is a nested transaction.
+        # (operation, branch) pairs. The branch is None unless the operation is a transaction.
         self.operations: list[tuple[RequestOp, Branch | None]] = []
         for operation in request.success if self.succeeded else request.failure:
             nested = operation.request_txn

@@ -26,8 +26,8 @@ class FrozenStore:
         self.compact_revision = compact_revision
         # The cluster time at which each lease expires, by lease ID
         self.expirations = leases.expirations()
-        # The Lease objects are shared with the store, which may change their expirations but never
-        # their TTLs.
+        # The Lease objects are shared with the store. This is safe because the view reads only
+        # their TTLs, which never change.
         self._leases = leases.by_id()
         self._keys = keys
         self._history = history
@@ -55,7 +55,7 @@ class FrozenStore:
         return self._history.between(self.compact_revision, self.revision)
 
     def on_interrupt(self, callback: Interrupt) -> None:
-        """Register a memory-pressure callback. If it calls `release`, stop reading the view."""
+        """Register a memory-pressure callback, which may call `release` to invalidate the view."""
         self._reader.on_interrupt(callback)
 
     def release(self) -> None:

@@ -11,8 +11,8 @@ from pyetcd.v3.store.version import Version
 from pyetcd.v3.store.watch import RangeWatcher
 
 _mod_revision: Final = attrgetter("mod_revision")
-# The size limit for one batch of past changes sent to a watcher, including the previous values. It
-# is small enough that the response never has to be split.
+# The size limit for one batch of past changes sent to a watcher, including the previous values. The
+# limit is low enough that a batch within it never has to be split.
 _NOTIFIED_BYTES: Final[StepSize] = 64 << 10
 # The number of changes that an iterator copies from the list at a time
 _COPIED_CHANGES: Final[StepSize] = 100
@@ -34,7 +34,8 @@ class History:
         self.discarded_revision = discarded_revision
         # The number of placeholders at the start of the list
         self._discarded = 0
-        # The number of placeholders removed so far. Adding it to a list index gives a position.
+        # The number of placeholders removed from the list so far. A change's position is its list
+        # index plus this number, so positions are unaffected by removals.
         self._removed = 0
 
     @property
@@ -77,15 +78,15 @@ class History:
     def read(self, watcher: RangeWatcher, limit: int) -> tuple[list[Version], bool]:
         """Return the next changes for a watcher, and whether it has now caught up.
 
-        Examines at most `limit` changes and stops at a revision boundary. A revision with more
-        changes than that takes several calls, between which `watcher.examined` is nonzero.
+        Examines at most `limit` changes, stopping at a revision boundary if possible. A revision
+        larger than `limit` takes several calls, between which `watcher.examined` is nonzero.
         """
         versions = self._versions
         start = self._position(watcher.next_revision) + watcher.examined
         rest = self._position(watcher.next_revision + 1) if watcher.examined else len(versions)
         end = min(start + limit, rest)
         if end < len(versions):
-            # Leave out the revision that only partly fits, unless it is the first one.
+            # Leave out a revision that only partly fits, unless it is the only one in the batch.
             begin = self._position(versions[end].mod_revision)
             end = begin if begin > start else end
         matching = [it for it in versions[start:end] if watcher.matches(it.key)]
@@ -135,7 +136,7 @@ class History:
 
 
 def _count_sendable(versions: list[Version]) -> int:
-    """Return how many changes fit in one response, in whole revisions (always at least one)."""
+    """Return how many changes fit in one response, always taking one or more whole revisions."""
     size = count = 0
     for at, version in enumerate(versions):
         if at and version.mod_revision != versions[at - 1].mod_revision:

@@ -13,7 +13,7 @@ Replaced: TypeAlias = tuple[bytes, int, int, Version]
 
 
 class Kept:
-    """Discarded versions that pins still need. They are not part of the replicated state."""
+    """The discarded versions that pins still need, held outside the replicated state."""
 
     def __init__(self) -> None:
         self._sorted = SortedList()
@@ -33,7 +33,7 @@ class Kept:
         return (replaced[0] for replaced in self._sorted.irange((key,), end))
 
     def get_at(self, key: bytes, revision: int) -> Version | None:
-        """Return the version of a key that was current at a revision, if it is kept."""
+        """Return the kept version of a key that was current at `revision`, or None."""
         for name, _, _, version in self._sorted.irange((key, revision + 1)):
             return version if name == key and version.mod_revision <= revision else None
         return None

@@ -1,7 +1,7 @@
 """All keys with their versions since the compacted revision.
 
-Each version links to the one that it replaced. A read at a past revision starts at the newest
-version of a key and follows these links, and a write never copies anything.
+Each version links to the one that it replaced, so a write never has to copy anything. A read at a
+past revision starts at the newest version of a key and follows these links.
 """
 
 from bisect import bisect_right
@@ -24,7 +24,7 @@ PAGE_VERSIONS: Final[StepSize] = 20_000
 _TAKEN_KEYS: Final[StepSize] = 2000
 # The approximate size of the buckets that `_sort` uses
 _GROUP: Final[StepSize] = 500
-# `in_order` filters the index instead of sorting if it is given more than 1/8 of all keys.
+# When given more than 1/8 of all keys, `in_order` filters the index instead of sorting them.
 _REBUILT: Final = 8
 
 
@@ -115,7 +115,8 @@ class Keys:
         if kept is None or not kept.size:
             return sorted(names)[:limit]
         names += islice(kept.names(key, range_end), limit)
-        # Truncate before deduplicating, or the page could extend past the kept names fetched above.
+        # `kept.names` can repeat a key. Truncate before deduplicating, or the page could extend
+        # past the last kept name fetched above and miss the kept names that follow.
         return sorted(set(sorted(names)[:limit]))
 
     def _contents_at(
@@ -168,8 +169,8 @@ class Keys:
     def delete(self, keys: list[bytes], revision: int) -> list[Version]:
         """Delete existing keys and return their tombstones.
 
-        Most of the work is done in a single loop, because fetching 100,000 versions from memory
-        takes longer than processing them.
+        Visits each version only once, because in a large deletion, fetching the versions from
+        memory takes longer than processing them.
         """
         newest = self._newest
         deletions: list[Version] = []

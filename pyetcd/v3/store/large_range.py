@@ -63,7 +63,7 @@ class LargeRange:
         self._is_last_pass = True
 
     def responses(self) -> Iterator[RangeResponse | None]:
-        """Yield a response with every field except the header and keys, then pages of keys.
+        """Yield a response with only `count` and `more` set, and then the keys page by page.
 
         Yields None for a step that produces no output.
         """
@@ -95,7 +95,7 @@ class LargeRange:
             self._start = end
             yield None
         if self._start < self._end:
-            # A compaction has discarded the changes, so fall back to counting the keys.
+            # A compaction has discarded the changes to undo, so count the keys one page at a time.
             self._count = 0
             for page in self._pages():
                 self._count += len(page)
@@ -115,7 +115,7 @@ class LargeRange:
         for page in self._pages():
             yield page
             if page and self._is_used_up:
-                # Keep the last key pinned, because it may still be buffered in an unsent part.
+                # Keep the page's last key pinned, as it may still be buffered in an unsent part.
                 self.pin.begin_at(page[-1].key)
 
     def _pages(self) -> Iterator[list[Version]]:

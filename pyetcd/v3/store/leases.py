@@ -6,12 +6,13 @@ from typing import Final, Protocol
 from pyetcd.server.expiration_queue import ExpirationQueue
 
 NANOSECONDS: Final = 1_000_000_000
-# The maximum TTL in seconds, as in etcd. Later expirations would overflow 64 bits in a snapshot.
+# The maximum TTL in seconds, as in etcd. The limit keeps expirations within 64 bits in a snapshot.
 MAX_TTL: Final = 9_000_000_000
 # The memory used by a lease, excluding its keys
 LEASE_BYTES: Final = 600
 
-# The number of permission checks cached per lease. Few leases are shared by more users than this.
+# The number of permission checks cached per lease. This is enough because each user needs one
+# entry, and few leases are shared by more users than this.
 MAX_CHECKED: Final = 16
 
 

@@ -28,14 +28,14 @@ class _Claim:
         self.key = key
         self.range_end = range_end
         self.revision = revision
-        # The revision from which a snapshot download needs all keys and changes. A range read needs
-        # no changes, so its `since` is greater than `revision`.
+        # The claim also retains the history from this revision up to `revision`. Only snapshot
+        # downloads need history, so all other claims set `since` higher than `revision`.
         self.since = since
         self.interrupt: Interrupt | None = None
         # The kept versions charged to this claim, as a heap ordered by key, and their total size
         self.versions: list[Replaced] = []
         self.size = 0
-        # The whole-history reader that takes over from this claim after `Pins.retire`
+        # The `RevisionPin` that takes over from this claim after `Pins.retire`
         self.reader: RevisionPin | None = None
 
     @property
@@ -70,9 +70,9 @@ class Pins:
     def collect(self, discarded: list[tuple[Version, int]], limit: int) -> None:
         """Keep the discarded versions that are pinned, and clean up after released pins.
 
-        Transfers or frees at most `limit` versions. `discarded` pairs each version with the
-        revision that replaced it. Tombstones count as replaced in their own revision, because no
-        read returns them.
+        The cleanup transfers or frees at most `limit` versions. `discarded` pairs each version with
+        the revision that replaced it. A tombstone is paired with its own revision instead, because
+        no read returns a tombstone.
         """
         numbered = [(it.key, end, next(self._serials), it) for it, end in discarded]
         for replaced in self._charge(numbered):
@@ -113,7 +113,8 @@ class Pins:
             for replaced in filter(claim.needs, written[start:end]):
                 claim.add(replaced)
                 charged.append(replaced)
-            # Versions in this range that the claim did not need are too old for later claims too.
+            # Claims are visited oldest first, so a version in this range that is too old for this
+            # claim is also too old for the remaining ones.
             del written[start:end]
             if claim not in self.active:
                 self.end(claim)  # Its pin was garbage-collected during this loop.
@@ -127,10 +128,10 @@ class Pins:
             self.ended[claim] = None
 
     def interrupt_largest(self, allowed: int, seconds: float) -> None:
-        """Interrupt the largest pins until the rest fit in `allowed` bytes.
+        """Interrupt the pins if together they retain more than `allowed` bytes.
 
-        `seconds` is how long writes have been delayed; see `Interrupt`. The remaining pins that
-        retain versions are interrupted too, but are passed a delay of zero.
+        The largest pins, enough to cover the excess, are told that writes have been delayed for
+        `seconds`; see `Interrupt`. Smaller pins that retain versions are passed a delay of zero.
         """
         claims = list(self.active)
         owners = sorted([it for it in claims if it.size], key=attrgetter("size"), reverse=True)
@@ -150,9 +151,9 @@ class Pins:
                 claim.interrupt(KEEPS_HISTORY, delay)
 
     def retire(self, readers: Readers) -> None:
-        """Convert the pins into whole-history readers. Called when the store replaces its keys.
+        """Register the pins with `readers`. Called when the store replaces its keys.
 
-        The old keys no longer count towards any budget, so without this conversion nothing would
+        The old keys no longer count towards any budget, so without this registration nothing would
         ever force a slow client to release them.
         """
         for claim in list(self.active):
@@ -171,7 +172,7 @@ def _written_at(replaced: Replaced) -> int:
 
 
 class Pin:
-    """Retains a range at a revision until it is released or garbage-collected."""
+    """Retains a range at a revision until the pin is released or garbage-collected."""
 
     def __init__(self, pins: Pins, key: bytes, range_end: bytes, revision: int, since: int) -> None:
         self.kept = pins.kept

@@ -21,7 +21,7 @@ _SORT_KEYS: Final = {
     int(SortTarget.VALUE): attrgetter("value"),
 }
 
-# Plain integers, because looking up an enum member takes longer than the comparison itself.
+# Plain integers, because looking up an enum member takes longer than comparing with it.
 _DESCEND: Final = int(SortOrder.DESCEND)
 _BY_KEY: Final = int(SortTarget.KEY)
 
@@ -120,7 +120,8 @@ def _sort(request: RangeRequest, versions: list[Version]) -> list[Version]:
 def count_created(request: RangeRequest, changes: Iterable[Version]) -> int:
     """Return the net number of keys that these changes added to the requested range.
 
-    Subtracting this from the current count is much faster than counting at a recent revision.
+    To count the keys at a recent revision, subtract the result from the current count. That is much
+    faster than scanning the range.
     """
     count = 0
     for version in changes:

@@ -41,10 +41,10 @@ class Readers:
 
 
 class RevisionPin:
-    """Retains old versions until it is released or garbage-collected.
+    """Retains old versions until the pin is released or garbage-collected.
 
-    A pin retains only revisions that were not yet compacted when it was created. Otherwise,
-    overlapping readers could prevent compaction from ever freeing memory.
+    Revisions that were compacted before the pin was created are not retained. If they were, a
+    series of overlapping readers could prevent compaction from ever freeing memory.
     """
 
     def __init__(self, readers: Readers, oldest_revision: int) -> None:

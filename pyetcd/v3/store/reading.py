@@ -84,7 +84,7 @@ class ReadableStore:
         return Pin(self._pins, key, range_end, revision, since=revision + 1)
 
     def pin_all(self) -> Pin:
-        """Pin all readable versions, so that any held by a download count towards the budget."""
+        """Pin all readable versions. Used to charge a snapshot download for those it retains."""
         return Pin(self._pins, b"", b"\0", self.revision, since=self.compact_revision)
 
     def pin_result(self, kvs: list[KeyValue], since: int) -> list[Pin]:
@@ -160,14 +160,14 @@ class ReadableStore:
     def check_ranges(self, requests: list[RangeRequest], *, at_once: bool) -> Iterator[None]:
         """Raise V3Error if a transaction with these ranges would stall other requests.
 
-        A transaction may read every key once, plus `_READ_AGAIN_BYTES`. If `at_once` is true, keys
-        that the transaction examines but does not return count as well. In the rare case that the
-        check takes a long time, it yields between steps.
+        A transaction may read up to the size of the store plus `_READ_AGAIN_BYTES`. If `at_once` is
+        true, keys that are examined but not returned also count towards this limit. In the rare
+        case that the check takes a long time, this method yields between steps.
         """
         if len(requests) <= 1:
             return
         self.check_not_dropped()
-        # Skip compacted revisions, which will be rejected anyway if their branch runs.
+        # Skip reads at compacted revisions, which will be rejected anyway if their branch runs.
         requests = [it for it in requests if not 0 < it.revision < self.compact_revision]
         allowed = self.size + _READ_AGAIN_BYTES
         if at_once:

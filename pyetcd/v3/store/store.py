@@ -45,7 +45,7 @@ from raft import Durations
 
 # The number of leases or keys that `create_in_steps` processes per step
 _ADDED_AT_ONCE: Final[StepSize] = 1000
-# How many overdue watchers are unregistered and told to catch up in each step
+# How many overdue watchers (those that missed a revision) are told to catch up in each step
 _DISMISSED_AT_ONCE: Final[StepSize] = 200
 # Histogram buckets for lease TTLs, from a second to three months, as in etcd's metric
 _TTL_BOUNDS: Final = tuple(float(2**step) for step in range(24))
@@ -75,7 +75,7 @@ class Store(ReadableStore):
         # Whether overdue watchers are being told to catch up, and a pin on the changes they missed
         self._is_dismissing = False
         self._missed: RevisionPin | None = None
-        # The most recent notification, cached for reuse unless it was large
+        # The most recent notification that was small enough to cache for reuse
         self._notified: list[KeyChange] = []
         # The following counters start at zero whenever the member starts.
         self.change_count = 0
@@ -245,7 +245,7 @@ class Store(ReadableStore):
             if self._watchers.overdue and not self._is_dismissing:
                 dismissing = self._dismiss_overdue()
                 for _ in dismissing:
-                    # There are too many to dismiss in one step, so finish in the background.
+                    # There are too many overdue watchers for one step, so finish in the background.
                     self.run_later(dismissing)
                     return
 
@@ -260,8 +260,8 @@ class Store(ReadableStore):
     def keep_missed_changes(self) -> RevisionPin | None:
         """Return a pin on the changes that a watcher needs after falling behind.
 
-        Watchers may share the pin. Returns None while the store is discarding the changes of an
-        earlier compaction, because new pins could otherwise delay the discarding forever.
+        Returns the shared pin `_missed` if it is set. Otherwise, returns None while the store is
+        discarding an earlier compaction's changes, because new pins could delay that work forever.
         """
         if self._missed is not None or self.is_discarding:
             return self._missed
@@ -381,7 +381,7 @@ class Store(ReadableStore):
     def expire(self, now: int, limit: int) -> None:
         """Revoke expired leases, earliest first, until `limit` leases and keys are deleted.
 
-        The last lease may exceed the limit, because all of its keys are deleted in one revision.
+        The total can exceed `limit`, because all keys of a lease are deleted in one revision.
         """
         while limit > 0:
             lease = self.leases.first()
@@ -415,13 +415,13 @@ class Store(ReadableStore):
     def watch(self, watcher: RangeWatcher, limit: int) -> bool:
         """Send past changes to a watcher, and register it once it has caught up.
 
-        Each call examines about `limit` changes, or fewer if they are large. Returns False if the
-        watcher is not registered yet, in which case the caller must call again. After `drop_keys`,
-        a watcher that needs past changes waits for `install`.
+        Each call examines about `limit` changes, or fewer if they are large. Returns False if more
+        remain, in which case the caller must call again. After `drop_keys`, a watcher that needs
+        past changes is set aside until `install`, and the result is True.
 
-        Raises V3Error if a new watcher starts at a compacted revision. A running watcher fails only
-        once a change that it needs has been discarded, because receiving one large change can be
-        enough to make it fall behind.
+        Raises V3Error if a new watcher starts at a compacted revision. A running watcher is treated
+        more leniently, because one large change can be enough to make it fall behind: it fails only
+        once a change that it needs has been discarded.
         """
         needed = watcher.next_revision
         if self.is_dropped and needed <= self.revision:
@@ -434,7 +434,7 @@ class Store(ReadableStore):
         watcher.has_begun = True
         matching, is_complete = self._history.read(watcher, limit)
         if is_complete:
-            # Register first, because the notification may cancel the watch.
+            # Register before notifying, or this would re-add a watcher that the callback removed.
             self._behind.discard(watcher)
             self._watchers.add(watcher)
         changes = self._changes_of(matching) if matching else []
@@ -492,7 +492,7 @@ class Store(ReadableStore):
 
     @staticmethod
     def restore_in_steps(chunks: Iterator[bytes]) -> "Steps[Store]":
-        """Decode the chunks of a capture in steps. Raises CorruptSnapshot."""
+        """Decode the chunks of a capture in steps. Raises CorruptSnapshot if they are invalid."""
         it = Decoder()
         yield from it.take(chunks)
         store = yield from Store.create_in_steps(

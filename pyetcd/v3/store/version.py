@@ -38,7 +38,7 @@ class Version(KeyValue):
         key_size, value_size = len(key), len(value)
         if not value or key_size + value_size >= SHORT_LIMIT:
             return KeyValue.write(self, parts)
-        # The value is not empty, so every other field is set too, except possibly the lease.
+        # Having a value rules out a tombstone, so every field is set, except possibly the lease.
         fields = [
             b"\x0a", SHORT[key_size], key,
             b"\x10", varint(self.create_revision),

@@ -51,8 +51,8 @@ class KeyChange:
     def encode(self, *, with_prev_kv: bool) -> bytes:
         """Return an encoded `WatchResponse` that contains only this event.
 
-        To encode a response with several events, concatenate their encodings with that of a
-        response without events.
+        Protobuf merges concatenated messages, so a response with several events can be built by
+        appending their encodings to an encoded response that has no events.
         """
         if with_prev_kv and self.prev_kv is not None:
             if not self._encoded_with_prev_kv:
@@ -96,15 +96,15 @@ class RangeWatcher:
         self.next_revision = start_revision
         # Whether `Store.watch` has started to read changes for this watcher
         self.has_begun = False
-        # How many changes in `next_revision` the store has examined so far, and the matching
-        # changes, which are delivered together once the whole revision has been examined.
+        # How many changes in `next_revision` the store has examined so far, and those that matched.
+        # The matches are delivered together once the whole revision has been examined.
         self.examined = 0
         self.received: list[KeyChange] = []
         # Called with a revision and all undelivered matching changes up to that revision. The list
         # of changes is shared with other watchers.
         self.on_changes = on_changes
         # Called when a snapshot has replaced the store, or when the watcher cannot be notified of a
-        # change immediately. The watcher is then unregistered and needs another `Store.watch`.
+        # change immediately. The watcher is already unregistered and needs another `Store.watch`.
         self.on_outdated = on_outdated
         # Returns whether the watcher can accept a new change now
         self.is_ready = is_ready

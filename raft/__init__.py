@@ -3,7 +3,7 @@
 The algorithm is that of Ongaro, "Consensus: Bridging Theory and Practice", Stanford 2014. Comments
 refer to its sections as "thesis 3.4".
 
-The API has three levels. Use the highest one that is fast enough for your program.
+The API has three levels. Use the first one below that is fast enough for your program.
 
 **1. `Server`** includes storage and networking, and returns each command's result. This example
 runs a counter on a single server:
@@ -34,7 +34,7 @@ create a future per proposal. Instead, your `raft.interfaces.StateMachine` recei
 entry and matches it to the waiting client, as `raft.runtime.replicated_state` does. To set it up:
 
 1. Open the disk with `DiskStorage.open`. For a new server, use `DiskStorage.create`, and
-   `bootstrap` if its cluster is new too.
+   also call `bootstrap` if the whole cluster is new.
 2. Restore the state machine from `Recovered.snapshot`, if there is one.
 3. Create a `raft.transport.Transport`, tell it the URLs of the other servers, and create the
    `Node`.

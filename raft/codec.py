@@ -51,8 +51,8 @@ from raft.types import (
 
 # The peer protocol versions that this release supports. Two servers use the newest version they
 # have in common, and send it as the first byte of each frame. Every new message or field needs a
-# new version, because releases that only support version 2 close the connection on a frame with
-# anything unknown in it. Later releases skip the unknown part.
+# new version, because releases that only support version 2 close the connection if a frame contains
+# anything unknown. (Later releases skip what they do not recognize.)
 OLDEST_VERSION: Final = 2
 NEWEST_VERSION: Final = 4
 # The size limit for frames. Valid frames stay well below it, because the core limits each message
@@ -189,7 +189,7 @@ def pack(value: object) -> bytes:
 
 
 def _entry_row(entry: object) -> tuple[int, int, int, bytes, int]:
-    # msgpack also calls this hook for integers that do not fit in 64 bits.
+    # The assertion catches integers wider than 64 bits, which msgpack also passes to this hook.
     assert isinstance(entry, Entry), f"{entry!r:.40} cannot be encoded"
     return (entry.index, entry.term, entry.kind, entry.data, entry.time)
 

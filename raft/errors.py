@@ -93,8 +93,8 @@ def describe_format(magic: bytes, expected: bytes) -> str:
 class LogLost(RaftError):
     """The log is missing entries that the server acknowledged, so the server must not run again.
 
-    The log was truncated or replaced with an old copy. Votes may be missing too, so the server
-    could help elect a leader that lacks committed entries.
+    The log was truncated or replaced with an old copy, and may have lost votes too. If the server
+    ran again, it could help elect a leader that lacks committed entries.
     """
 
     def __init__(self, server_id: int, commit: int, last_index: int) -> None:

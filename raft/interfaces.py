@@ -20,7 +20,7 @@ class Write:
     """One atomic disk write, and the messages to send once it is durable.
 
     Storage writes `snapshot`, `entries` and `hard_state`, in that order. A write that changes
-    nothing is a probe, which must reach the disk but must not take up space.
+    nothing is a probe to detect a hung disk. It must reach the disk, but must not take up space.
     """
 
     hard_state: HardState
@@ -122,7 +122,7 @@ class StateMachine(Protocol):
 
     A state machine with a large state may also define `restore_in_steps`, which takes the same
     arguments as `restore` and returns an iterator that restores in short steps. The server does
-    other work between steps, but does not call `apply` or `capture` until the last one is done.
+    other work between steps, but does not call `apply` or `capture` until the restore is complete.
     """
 
     def apply(self, entries: list[Entry]) -> int | None:
@@ -152,4 +152,4 @@ class StateMachine(Protocol):
         """Replace the entire state with a snapshot. Raises CorruptRecord if it is malformed."""
 
     def reject(self, rejected: Rejected) -> None:
-        """Handle the rejection of one of this server's proposals, which never entered any log."""
+        """Handle a proposal from this server that was rejected and never entered any log."""

@@ -116,7 +116,7 @@ def _leave_joint(configuration: Configuration) -> Configuration:
 
 def _change_servers(configuration: Configuration, change: ConfigChange) -> Configuration:
     voters = set(configuration.voters)
-    # A cluster has no voters before its first change, so that change is never joint.
+    # A cluster's first change is never joint, because `configuration.voters` is still empty.
     outgoing = configuration.voters if len(change.changes) > 1 else ()
     learners = set(configuration.learners)
     learners_next: set[int] = set()

@@ -65,14 +65,14 @@ class Vote:
 class VoteResponse:
     """The response to `Vote`.
 
-    A granted vote is sent only once it is on disk (thesis 3.8), because the server could otherwise
-    vote again after a crash.
+    A granted vote is sent only once it is on disk (thesis 3.8), because after a crash the server
+    could otherwise vote for another candidate in the same term.
 
     The response also identifies the last entry that the sender knows to be committed, and a
     candidate that has this entry commits up to it. Without this, an election could become
     impossible: if a leader commits the removal of some voters and then stops, the remaining servers
-    have that entry but do not know that it is committed. They would still need votes from the
-    removed servers, and a removed server with a longer log would refuse.
+    may not know that the removal is committed. They would still need votes from the removed
+    servers, and a removed server whose log is longer than theirs would refuse.
     """
 
     granted: bool
@@ -90,10 +90,11 @@ class TimeoutNow:
 
 @dataclass(slots=True)
 class Append:
-    """Carries the entries after `prev` and the leader's commit index (thesis 3.5, AppendEntries).
+    """Carries new entries and the leader's commit index (thesis 3.5, AppendEntries).
 
-    An Append without entries asks whether the follower's log contains `prev`. The follower responds
-    with `AppendResponse` or `AppendReject`.
+    The entries follow `prev`, the entry identified by `prev_index` and `prev_term`. An Append
+    without entries asks whether the follower's log contains `prev`. In both cases, the follower
+    responds with `AppendResponse` or `AppendReject`.
     """
 
     prev_index: int  # >= 0; the index just before `entries`, or 0 at the start of the log
@@ -102,9 +103,9 @@ class Append:
     entries: list[Entry]  # consecutive; the first has the index prev_index + 1
 
 
-# The special `match_index` that a follower reports while its disk is full and it keeps new entries
-# in memory. It acknowledges nothing: the leader keeps sending entries, but does not count them as
-# replicated.
+# The special `match_index` that a follower reports while it keeps new entries in memory because its
+# disk is full. This value acknowledges nothing: the leader keeps sending entries, but does not
+# count them as replicated.
 DISK_FULL: Final = 0
 
 
@@ -131,8 +132,8 @@ class AppendReject:
     """Reports that the follower's log does not contain the `prev` entry of an `Append`.
 
     The hint is the follower's last entry whose index and term are both at most those of `prev`. No
-    later entry can match, so the leader can skip a whole term per attempt (thesis 3.5, last
-    paragraph).
+    later entry can match the leader's log, so the leader can back up by a whole term per attempt
+    instead of by one entry (thesis 3.5, last paragraph).
     """
 
     rejected_index: int  # the prev_index of the rejected `Append`
@@ -140,9 +141,9 @@ class AppendReject:
     hint_term: int  # >= 0; 0 only if hint_index is 0
 
 
-# A follower sends this while a large message is holding up heartbeats. Rejecting entry 0, which
-# every log contains, is harmless: the leader, whatever its version, only notes that the follower is
-# alive. A `HeartbeatResponse` would make the leader resend the large message.
+# A follower sends this to show that it is alive while a large message is holding up heartbeats.
+# Rejecting entry 0, which every log contains, has no other effect on a leader of any version. A
+# `HeartbeatResponse` cannot be used, because it would make the leader resend the large message.
 STILL_RECEIVING: Final = AppendReject(0, 0, 0)
 
 
@@ -194,7 +195,7 @@ class Propose:
     """Forwards proposals from a follower to the leader (thesis 6.2).
 
     If the network delivers the message twice, the proposals are appended twice, and the state
-    machine must detect the duplicates. `raft.transport` never duplicates a message.
+    machine must detect the duplicates. With `raft.transport`, this never happens.
     """
 
     proposals: list[tuple[int, bytes]]  # (kind, data); kind is NORMAL or CONFIG

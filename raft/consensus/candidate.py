@@ -71,7 +71,7 @@ class Candidate:
         last_term = log.term(last_index)
         for voter in sorted({*configuration.voters, *configuration.voters_outgoing} - {own}):
             if self.pre_vote:
-                # A pre-vote carries the proposed term, which no server has entered (thesis 9.6).
+                # A pre-vote carries the proposed term, one above this server's own (thesis 9.6).
                 message = PreVote(last_index, last_term)
                 state.messages.append(Envelope(own, voter, state.term + 1, message))
             else:
@@ -100,7 +100,7 @@ class Candidate:
                     return self._count(envelope.sender, granted=granted)
             case PreVoteResponse(granted=granted):
                 # Ignore responses to earlier attempts. A granted pre-vote carries the term of the
-                # proposed election.
+                # proposed election, whereas a rejection carries the voter's own term.
                 asked_term = state.term + 1 if granted else state.term
                 if self.pre_vote and envelope.term == asked_term:
                     return self._count(envelope.sender, granted=granted)
@@ -152,9 +152,9 @@ class Candidate:
                 return StepDown("it lost the election")
             case VoteResult.PENDING:
                 if not granted:
-                    # Retry soon rather than wait for the remaining voters, which may be down. This
-                    # voter may have refused only because it voted for another candidate, or has not
-                    # yet noticed that the leader failed.
+                    # Retry soon rather than wait for the remaining voters, which may be down. A
+                    # retry can succeed if this voter refused only because it had voted for another
+                    # candidate, or had not yet noticed that the leader failed.
                     retry_ticks = self.elapsed_ticks + state.draw_retry()
                     self.timeout_ticks = min(self.timeout_ticks, retry_ticks)
                 return None

@@ -1,8 +1,8 @@
 """Cluster time: the total time, in nanoseconds, for which the cluster has had a leader.
 
-The leader stamps each entry with the cluster time. It starts from the last timestamp in its log and
-adds the time elapsed on its own monotonic clock. As a result, cluster time never runs faster than
-real time, does not depend on wall clocks, and stands still while there is no leader.
+The leader stamps each entry with the cluster time. A new leader takes the last timestamp in its log
+and adds the time elapsed on its own monotonic clock. As a result, cluster time never runs faster
+than real time, does not depend on wall clocks, and stands still while there is no leader.
 """
 
 from collections.abc import Callable
@@ -14,7 +14,7 @@ class ClusterTime:
     """A leader's clock for cluster time.
 
     Invariants:
-      1. It never decreases, even if `clock` does, and never runs faster than `clock`.
+      1. The time never decreases, even if `clock` does, and never runs faster than `clock`.
     """
 
     __slots__ = ("_clock", "_longest_step", "_now", "_read_at")

@@ -33,13 +33,13 @@ class CoreConfig:
     max_append_bytes: int = 1 << 20
 
     # Limits on the unacknowledged data in flight to one follower. Higher values keep a distant
-    # follower busy, but use more memory and bandwidth when it is unresponsive. They also block the
-    # event loop for longer when a follower reconnects and is sent a full window at once.
+    # follower busy, but spend more memory and bandwidth on an unresponsive one. Higher values also
+    # block the event loop for longer when a follower reconnects and is sent this much data at once.
     max_inflight_messages: int = 256
     max_inflight_bytes: int = 4 << 20
 
-    # The leader rejects proposals that would take the uncommitted entries above this size, which
-    # bounds its memory use while it cannot reach a quorum.
+    # The limit on the total size of uncommitted entries. The leader rejects proposals that would
+    # exceed it, so that memory use stays bounded while no quorum is reachable.
     max_uncommitted_bytes: int = 64 << 20
 
     # The maximum size of the entries applied in one batch. The event loop is blocked for the whole

@@ -1,13 +1,13 @@
 """The core: one Raft server as a state machine, without I/O.
 
-The driver passes ticks, messages and proposals to the core. It then calls `ready()`, carries out
-the returned work, and reports completion with `written()` and `applied()`.
+The driver passes ticks, messages and proposals to the core. The driver then calls `ready()`,
+carries out the returned work, and reports completion with `written()` and `applied()`.
 
 `Elections` holds the server's current role, which handles the messages. This module decides what
 must be written before each message is sent, and when to apply an entry.
 
 `raft.codec` validates each message in isolation. A message that contradicts the core's state is
-logged and ignored, because it is another server's fault. Misuse by the driver fails an assertion.
+only logged and ignored, since its sender is at fault, but misuse by the driver fails an assertion.
 """
 
 import logging
@@ -149,7 +149,7 @@ class Core:
 
     @property
     def can_commit(self) -> bool:
-        """Whether there is a leader, and a quorum is making its entries durable.
+        """Whether there is a leader whose entries are being made durable by a quorum.
 
         This is meant for health checks, and may take a few seconds to reflect a failure.
         """
@@ -188,15 +188,16 @@ class Core:
         )
 
     def catch_up_indexes(self) -> dict[int, int]:
-        """Return the log index of each follower that is catching up from this leader's snapshot.
+        """Return the position of each follower that is catching up from this leader's snapshot.
 
-        A follower will need another snapshot if the log is compacted beyond that index.
+        The position is the last index that the follower has, or will have after the snapshot. If
+        the log is compacted beyond that index, the follower will need another snapshot.
         """
         role = self._elections.role
         return role.catch_up_indexes() if isinstance(role, Leader) else {}
 
     def cluster_time(self) -> int:
-        """Return the current cluster time or, on a follower, the time of the last entry."""
+        """Return the current cluster time if this server leads, or else its last entry's time."""
         role = self._elections.role
         return role.cluster_time() if isinstance(role, Leader) else self.log.last_time
 
@@ -257,9 +258,9 @@ class Core:
         self._elections.role.read_index(context)
 
     def transfer_leadership(self, transferee: int) -> None:
-        """Ask `transferee` to become leader. Raises ProposalDropped if it is not a voter.
+        """Ask `transferee` to become leader.
 
-        Raises NotLeader if this server is not the leader.
+        Raises NotLeader on a non-leader, and ProposalDropped if `transferee` is not a voter.
         """
         if not isinstance(self._elections.role, Leader):
             raise NotLeader(self.leader)
@@ -370,8 +371,8 @@ class Core:
     def write_refused(self, write: Write) -> None:
         """Report that none of `write` was written because the disk is full.
 
-        A later `Ready` contains another write. While the disk is full, that write omits proposals,
-        leaving space for the term and the vote.
+        A later `Ready` retries the write. While the disk is full, retries omit proposals to leave
+        space for the term and the vote.
         """
         assert write is self._writing, f"{write} is not the write in flight, {self._writing}"
         state, log = self._state, self.log
@@ -415,7 +416,7 @@ class Core:
             try:
                 state.configuration = apply_change(state.configuration, change)
             except ImpossibleChange as error:
-                # Only a faulty leader appends such a change. Every server ignores it.
+                # Only a faulty leader appends an impossible change, which every server ignores.
                 state.logger.error("ignored the configuration change %d: %s", entry.index, error)
         state.logger.info("%x switched to configuration %s", self.server_id, state.configuration)
         if isinstance(self._elections.role, Leader):

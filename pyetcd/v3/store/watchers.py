@@ -1,6 +1,6 @@
 """The registry that notifies watchers of changes.
 
-The store calls watchers synchronously during a write, so no change can slip in between reading the
+Watchers are called synchronously during a write, so they cannot miss a change between reading the
 history and registering. A callback may add and remove watchers, but must not write to the store.
 """
 
@@ -15,8 +15,8 @@ from pyetcd.v3.store.prefixes import Prefixes
 from pyetcd.v3.store.version import Version
 from pyetcd.v3.store.watch import KeyChange, RangeWatcher
 
-# How much event data a write delivers immediately (a few milliseconds of work). Watchers beyond
-# this budget have to catch up later.
+# How much event data a write delivers immediately (a few milliseconds of work). Once this budget is
+# spent, the remaining watchers have to catch up later.
 AT_ONCE_BYTES: Final[StepSize] = 2 << 20
 # The cost charged against `AT_ONCE_BYTES` for each watcher, and for each change delivered to it
 WATCHER_BYTES: Final = 1536
@@ -39,14 +39,14 @@ def in_order(versions: list[Version]) -> tuple[list[int], list[bytes]]:
 class Watchers:
     """The watchers that have received all changes so far.
 
-    Watchers are grouped by prefix, to avoid testing each change against thousands of them. Every
+    Watchers are grouped by prefix, to avoid testing each change against all the watchers. Every
     key in a range starts with the common prefix of the range's bounds, so the prefixes of a changed
     key identify all groups that can match.
 
     Invariants:
     1. No group is empty.
     2. `_prefixes` contains the keys of `_of_prefix` and `_of_range`.
-    3. Overdue watchers receive no changes.
+    3. Watchers in `overdue` receive no changes.
     """
 
     def __init__(self) -> None:
@@ -78,7 +78,10 @@ class Watchers:
         groups[key][watcher] = None
 
     def remove(self, watcher: RangeWatcher, revision: int) -> None:
-        """Remove a watcher if registered. Unless it is overdue, it resumes after `revision`."""
+        """Remove a watcher if it is registered.
+
+        Unless the watcher is overdue, record that it has received all changes up to `revision`.
+        """
         groups, key = self._group_of(watcher)
         group = groups.get(key)
         if group is None or watcher not in group:
@@ -135,7 +138,7 @@ class Watchers:
     def _notify(
         self, watcher: RangeWatcher, revision: int, changes: list[KeyChange] | None
     ) -> None:
-        """Notify a watcher, or mark it overdue if it is not ready or the budget is spent."""
+        """Notify a watcher, or mark it overdue if not ready or over budget (`changes` is None)."""
         if watcher.next_revision > revision or (self.overdue and watcher in self.overdue):
             return
         if changes is None:

@@ -3,8 +3,8 @@
     def put(request: PutRequest, call: Call) -> None      # one request, one response
     def watch(call: Call) -> Receiver                     # a stream of requests
 
-A method is a plain function that responds either before it returns or later, so no task is needed
-per request. It may also raise `V3Error`.
+A method is a plain function rather than a coroutine, which avoids creating a task per request. The
+method may respond before it returns, respond later, or raise `V3Error`.
 """
 
 from collections.abc import Callable
@@ -19,10 +19,10 @@ from pyetcd.v3.messages import Message
 class Call(Client, Recipient, Protocol):
     """One RPC from a client.
 
-    Once the call has finished, responses and errors are ignored, and its memory is released.
+    Once the call has finished, its memory is released and further responses and errors are ignored.
     """
 
-    # How long the client may stall while reading a large response. Set it before the first message.
+    # How long the client may stall while reading a large response. Set this before sending data.
     patience_seconds: int
 
     @property
@@ -53,8 +53,8 @@ class Call(Client, Recipient, Protocol):
     def remind(self, name: str, seconds: int, callback: Callable[[str], None]) -> None:
         """Call `callback(name)` at the given interval while the client is connected.
 
-        A connection holds a limited number of reminders and evicts the oldest. HTTP/1.1 connections
-        have none, because they are closed when idle.
+        Each connection keeps a limited number of these callbacks, and evicts the oldest. This
+        method does nothing on the JSON gateway, because idle HTTP/1.1 connections are closed.
         """
 
     def send(self, message: Message) -> None:
@@ -63,8 +63,8 @@ class Call(Client, Recipient, Protocol):
     def send_large(self, response: Message, done: Callable[[], None]) -> None:
         """Send a large stream message at the client's pace, and then call `done`.
 
-        Messages sent in the meantime are queued behind it. `done` is also called if the call is
-        closed first.
+        Later messages are queued until this one has been sent. `done` is called even if the stream
+        is closed before then.
         """
 
     def answer(self, message: Message) -> None:
@@ -79,7 +79,7 @@ class Call(Client, Recipient, Protocol):
     def on_cancel(self, callback: Callable[[], None]) -> None:
         """Register a callback for when the client cancels the call or disconnects.
 
-        Write methods must not register one, because a write is executed even if its client leaves.
+        Methods that modify data must not use this, because a write runs even if its client leaves.
         """
 
 
@@ -106,7 +106,7 @@ REFERENCE_BYTES: Final = 16
 
 
 def charge(call: Call, size: int) -> None:
-    """Charge a client for memory that its call holds. Raises V3Error if that exceeds its budget."""
+    """Charge the client for memory that `call` holds. Raises V3Error if the budget is exceeded."""
     if not call.hold(size):
         raise V3Error(*TOO_MANY_REQUESTS)
 

@@ -7,7 +7,7 @@ from pyetcd.v3.errors import OK
 from pyetcd.v3.transport.sampler import Sampler
 from raft import Durations
 
-# One in this many calls is timed, starting with the first.
+# The sampling interval: every Nth call is timed, starting with the first.
 _TIMED: Final = 8
 # How many distinct client versions are tracked. This is capped because clients can send any string.
 _MAX_VERSIONS: Final = 100
@@ -34,7 +34,7 @@ class CallCounts:
         self.sampler = _NO_SAMPLER
 
     def begin(self, version: bytes = b"") -> float:
-        """Count a new call, and return the start time to pass to `end`."""
+        """Count a new call. Return the start time to pass to `end`, or 0 for an untimed call."""
         self.started += 1
         versions = self.versions
         if version not in versions and (

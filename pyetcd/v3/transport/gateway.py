@@ -36,7 +36,8 @@ from pyetcd.v3.transport.http_call import HttpCall, respond_with_error
 
 log = logging.getLogger(__name__)
 
-# Requests above this size are decoded through the scheduler, because many may arrive at once.
+# Requests above this size are decoded through the scheduler, so that a burst of them does not block
+# the event loop.
 _SMALL_BYTES: Final[StepSize] = 4 << 10
 _BLANKS: Final = re.compile(r"[ \t\r\n]*")
 # Numbers are left unparsed, because converting one with many digits is slow.
@@ -63,8 +64,8 @@ class Gateway:
         # Base64 turns 3 bytes into 4 characters.
         self.max_body_bytes = max_message_bytes * 4 // 3
         # The limit on commas and opening brackets in a body, which are a cheap proxy for its field
-        # count. A transaction operation counts as two fields and has up to eight of these
-        # characters. Keys and values contain none, because they are base64-encoded.
+        # count. Four are allowed per field, because a transaction operation counts as two fields
+        # and has up to eight of these characters. Base64-encoded keys and values contain none.
         self._max_signs = 4 * max_fields
         self._refusals = ThrottledLog(log, scheduler.clock)
         self._counts = counts
@@ -79,9 +80,9 @@ class Gateway:
     def _handler(self, row: Row, function: UnaryMethod | StreamMethod) -> Handler:
         method = row.method
         counts = self._counts.setdefault(method.name, CallCounts())
-        # Streaming responses and pyetcd's own JSON methods, such as searches, run to completion
-        # even if the client half-closes the connection. Logins do not, because anyone can request
-        # one and checking a password is expensive.
+        # Finite server-streaming methods and pyetcd's own JSON methods, such as searches, run to
+        # completion even if the client half-closes the connection. Logins are left out, because
+        # anyone can attempt one and checking a password is expensive.
         is_completed = method.server_streams or isinstance(row.messages, Json)
         is_finite = is_completed and row.lifetime is Lifetime.FINITE
 
@@ -116,7 +117,7 @@ class Gateway:
             self._refusals.warning("refused a request from %s: %s", request.remote_address, text)
             raise V3Error(RESOURCE_EXHAUSTED, text)
         # Limit the number of JSON values, because parsing 2 MB of empty objects would take seconds.
-        # `translate` counts all three characters in a single pass.
+        # `translate` counts the commas and opening brackets in a single pass.
         if len(body) > self._max_signs:
             signs = len(body) - len(body.translate(None, b",{["))
             if signs > self._max_signs:

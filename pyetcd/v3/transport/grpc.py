@@ -38,16 +38,17 @@ from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
 from pyetcd.v3.transport.pacing import send_paced, write_paced
 
-# The limit on callbacks that `Call.remind` keeps per connection. There is one for each auth token,
-# and most connections use a single token.
+# The limit on callbacks that `Call.remind` keeps per connection. This is enough because each auth
+# token needs only one callback, and most connections use a single token.
 _MAX_REMINDERS: Final = 16
-# Messages up to this size are covered by the fixed charge for each request.
+# Messages up to this size are not charged separately: the fixed charge per request covers them.
 _SMALL_BYTES: Final = 512
 # The memory charged for each fragment of a request, in addition to its data
 _PIECE_BYTES: Final = 50
 # The fixed cost of handling a message, expressed in bytes for `Streams.read_bytes`
 _MESSAGE_BYTES: Final = 250
-# The cost of each field in a large message, in bytes. It is charged as both memory and work.
+# The cost in bytes of each field in a large message, charged to both the client's memory account
+# and `Streams.read_bytes`
 _FIELD_BYTES: Final = 100
 
 # The largest size that a message's length prefix can express
@@ -65,7 +66,8 @@ _ONLY_POST: Final[tuple[Field, ...]] = (
 # Tells the client which compression formats this server accepts
 _ENCODINGS: Final = (b"grpc-accept-encoding", b"gzip")
 _OK: Final[tuple[Field, ...]] = ((b"grpc-status", b"0"),)
-# Longer errors are truncated, because clients reject headers larger than a few kilobytes.
+# The length at which error messages are truncated, because clients reject headers larger than a few
+# kilobytes.
 _MAX_ERROR_CHARACTERS: Final = 1000
 # Printable ASCII other than "%" needs no percent-encoding in `grpc-message`.
 _UNQUOTED: Final = "".join(map(chr, range(0x20, 0x7F))).replace("%", "")
@@ -185,8 +187,8 @@ class GrpcCall(Http2Stream):
         size, counts = len(data), self._counts
         counts.sent += 1
         counts.add_sent_bytes(self, self._request, size - PREFIX_BYTES)
-        # Count the response against the work limit for this event-loop iteration too, because one
-        # connection can request hundreds of ranges at once.
+        # Responses also count against the work limit for this event-loop iteration. Otherwise, one
+        # connection could block the loop by requesting hundreds of ranges at once.
         self.streams.read_bytes += size
         self.write_data(data)
 
@@ -277,7 +279,7 @@ class GrpcCall(Http2Stream):
                 fields = _count_fields(self, route, body)
                 self.streams.read_bytes += _FIELD_BYTES * fields
                 if not route.method.client_streams:
-                    # The decoded request stays in memory until the response is sent.
+                    # Charge for the decoded request, which is kept until the response is sent.
                     charge(self, len(body) + _FIELD_BYTES * fields)
             return request.decode(body)
         except DecodeError as error:
@@ -291,8 +293,8 @@ class GrpcCall(Http2Stream):
             text = f'grpc: Decompressor is not installed for grpc-encoding "{encoding}"'
             raise V3Error(UNIMPLEMENTED, text)
         if self.streams.read_bytes > limit:
-            # Only a streaming call can get here. Other requests are deferred to the next event-loop
-            # iteration before `read_bytes` grows this large.
+            # Only a client-streaming call can get here, because other calls are deferred to the
+            # next event-loop iteration before `read_bytes` grows this large.
             raise V3Error(RESOURCE_EXHAUSTED, "grpc: too many compressed messages at once")
         unpacker = zlib.decompressobj(wbits=zlib.MAX_WBITS | 16)  # gzip
         try:

@@ -135,8 +135,8 @@ class HttpCall:
     def read(self, messages: Iterator[Message]) -> Message:
         """Return the request message. Raises V3Error if the body is invalid or too large.
 
-        As in etcd, only the first message takes effect. Reading one more detects trailing syntax
-        errors, such as an extra bracket.
+        As in etcd, only the first message takes effect. A second message is read only to detect
+        trailing syntax errors, such as an extra bracket.
         """
         message, *_ = [*islice(messages, 2)] or [self._method.request()]
         self._message = message
@@ -247,7 +247,7 @@ class HttpCall:
         self._notify_disconnect()
 
     def end_if_left(self) -> None:
-        """If the call is waiting for an event but its client has already left, cancel it."""
+        """Cancel the call if it is waiting for an event but its client has already left."""
         if self._cancel is not None and self._request.has_left and not self._request.is_finite:
             self._on_disconnect()
 
@@ -283,16 +283,16 @@ class HttpCall:
         return self._lines
 
     def _notify_disconnect(self) -> None:
-        # Ask the request to report a disconnect, unless a streamed response already does. This is
-        # not done for every call, because a graceful shutdown does not wait for requests that have
-        # an `on_disconnect` callback.
+        # Ask the request to report a disconnect, unless a streamed response already does so. Only
+        # cancellable calls set `on_disconnect`, because a graceful shutdown does not wait for
+        # requests that have this callback.
         if not self._request.answered:
             self._request.on_disconnect = self._on_disconnect
 
     def _on_disconnect(self) -> None:
         """Cancel the call, because the client disconnected or the server is shutting down."""
         if self._request.has_left:
-            # Report CANCELED, because counting this as a server error could trigger an alert.
+            # Use CANCELED, because counting a disconnect as a server error could trigger an alert.
             self._stop(V3Error(CANCELED, "context canceled"))
         else:
             self._stop(V3Error(UNAVAILABLE, "etcdserver: server stopped"))

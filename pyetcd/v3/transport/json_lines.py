@@ -25,8 +25,9 @@ _MESSAGE_BYTES: Final = 200
 class JsonLines:
     """Encodes messages in order and writes them to the stream.
 
-    One request can have thousands of watches, and JSON encoding is slow. Only the first message of
-    an event-loop iteration is therefore encoded immediately, and the rest in steps.
+    One request can have thousands of watches, and JSON encoding is slow. To keep the event loop
+    responsive, only the first message of an iteration is encoded immediately. The rest are queued
+    and encoded in scheduler steps.
     """
 
     def __init__(
@@ -89,8 +90,8 @@ class JsonLines:
         """Finish the response after the pending messages and `last_line`, which may be empty."""
         self._last_line = last_line
         if self._stream.break_off():
-            # A large message was abandoned. Drop the pending ones too, or the client would see a
-            # gap.
+            # A large message was abandoned, so drop the messages queued after it. Otherwise, the
+            # client would see a gap in the stream.
             self._take(len(self._pending))
         if not self._pending:
             self._send_some()

@@ -4,9 +4,9 @@ A quiet member samples every message. A busy one takes about `_SAMPLES_PER_SECON
 weights them to make up for the skipped messages. Skipping a message costs only a subtraction.
 Larger messages are more likely to be picked, so rare large responses are not missed.
 
-Counting every request by user, address and prefix instead would make reads much more expensive, and
-would let clients grow the table of counts without limit. Sampling also allows the prefix depth to
-be chosen afterwards.
+The alternative, a table that counts every request by user, address and key prefix, would make reads
+much more expensive, and clients could grow it without limit. Sampling also allows keys to be
+grouped afterwards by prefixes of any depth.
 """
 
 import math

@@ -125,9 +125,9 @@ def is_unix(url: str) -> bool:
 
 
 def two_schemes(listening: Urls, advertised: Urls) -> tuple[str, str] | None:
-    """Find a listen URL and an advertised URL for the same address, only one of which uses TLS.
+    """Find a listen URL and an advertised URL that share an address but disagree on TLS.
 
-    Clients would fail to connect to such an advertised URL. Returns None if there is no such pair.
+    Clients of that advertised URL would fail to connect. Returns None if there is no such pair.
     """
     for ours in listening:
         for told in advertised:

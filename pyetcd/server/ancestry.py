@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 import msgpack
 
-# The request ID that marks the log entries of --force-new-cluster. Earlier releases ignore it.
+# The request ID that marks log entries written by --force-new-cluster. Release 1.2 ignores it.
 FORCED: Final = int.from_bytes(b"force")
 # The prefix of the snapshot chunk that holds the ancestry. Release 1.2 rejects unknown chunks, so
 # this chunk is disguised as an empty table of revision times. It must directly precede the v3

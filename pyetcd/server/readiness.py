@@ -4,8 +4,8 @@ Until then, the member may be missing keys, or the users and roles that protect 
 must confirm that nothing is missing, because the state on disk may lack the last entries that this
 member applied, such as the revocation of a permission.
 
-Requests wait during the first few seconds, since startup is usually quick. If the member is still
-not ready, they fail immediately with an explanation, so that clients can fail over.
+Startup is usually quick, so requests are held for the first few seconds. If the member is still not
+ready by then, held and new requests fail with an explanation, so that clients can fail over.
 """
 
 import asyncio

@@ -337,7 +337,7 @@ def _check_log_step(before: Moment, after: Moment, core: Core) -> None:
 
 
 def _check_acknowledged(before: Mapping[int, int], after: Mapping[int, int]) -> None:
-    """Assert the part of invariant 11 about acknowledgements."""
+    """Assert that no server's match index has decreased (invariant 11)."""
     for server_id, match_index in before.items():
         later = after.get(server_id, match_index)
         assert match_index <= later, f"{server_id:x}: match {match_index} -> {later}"

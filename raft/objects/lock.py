@@ -1,9 +1,9 @@
 """A lock with a lease and fencing tokens.
 
 A token is the log index of the command that acquired the lock, plus an offset that is initially 0.
-A restore or a forced new cluster reuses indexes from the lost history, so tokens could repeat. To
-prevent this, the first owner after such a recovery sets the offset to the wall-clock time in
-microseconds.
+Restoring a backup or forcing a new cluster can discard log entries. Their indexes are then reused,
+so tokens could repeat. To prevent this, the first owner after such a recovery sets the offset to
+the wall-clock time in microseconds.
 """
 
 import asyncio

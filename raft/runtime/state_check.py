@@ -217,8 +217,8 @@ class StateCheck:
         # not notice the divergence.
         if own is None or answers.get(self._server_id) != own:
             return
-        # Group the voters that differ from this server, to see whether a majority agrees on another
-        # state. Group them by `flat_sum`, and also by `content` if `flat_sum` equals this server's.
+        # Check whether a majority of voters agree on a state other than ours. States are grouped by
+        # `flat_sum`. If that matches ours, it cannot tell them apart, so `content` is used too.
         groups: dict[tuple[int, int | None], list[_Answer]] = {}
         for it in answers.values():
             if it.server_id in self.voters and it.state.differs(own.state):

@@ -268,7 +268,7 @@ Operation: TypeAlias = Get | Put | Delete | Txn
 class TxnResult:
     """The result of a transaction.
 
-    Check `succeeded` explicitly. Used as a boolean, a failed result is false and issues a
+    Check `succeeded` explicitly. If a comparison failed, `bool(result)` returns False and issues a
     RuntimeWarning.
 
     Attributes:
@@ -304,8 +304,8 @@ class TxnResult:
 class Listing:
     """The result of a range read: a consistent view of several keys.
 
-    Use `kvs` to iterate over the keys or to check for an empty result. Used as a boolean, an empty
-    listing is false and issues a RuntimeWarning.
+    Use `kvs` to iterate over the keys or to check for an empty result. If there are no keys,
+    `bool(listing)` returns False and issues a RuntimeWarning.
 
     Attributes:
         revision: The revision that was read. A watch that starts at `revision + 1` misses nothing.

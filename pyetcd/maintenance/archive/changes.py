@@ -49,7 +49,7 @@ class Position(NamedTuple):
 class ChangeFile(NamedTuple):
     first_index: int
     last: Position
-    # The path, relative to the location
+    # The file's path within the backup location
     name: str
     size: int
 

@@ -157,7 +157,7 @@ def _gaps(
         (max(after, _index(backup)), min(last, _index(following)))
         for backup, following in pairwise(history)
         for after, last in history[-1].summary.kept_changes
-        # Skip spans that start after `backup`: an operator has deleted the backup they belonged to.
+        # Later spans belong to another full backup, which an operator may have deleted.
         if after <= _index(backup)
     ]
     reached, remaining = 0, iter(files)

@@ -81,7 +81,7 @@ class Runs:
             self._numbers = self._numbers[dropped:]
 
     def renumber(self) -> list[int]:
-        """Map the numbers to 0, 1, 2, ..., and return the old numbers in that order."""
+        """Replace each number with its rank, and return the old numbers indexed by rank."""
         old = sorted(set(self._numbers))
         places = {number: place for place, number in enumerate(old)}
         self._numbers = array("I", [places[number] for number in self._numbers])

@@ -1,7 +1,7 @@
 """Tracks active readers, so that the store does not discard old versions that they still need.
 
-Do not compile this module. A reader may be released by dropping its iterator, and a compiled
-generator does not run its `finally` block in that case.
+Do not compile this module. It relies on `__del__` to release a reader whose iterator is dropped,
+because a compiled generator does not run its `finally` block in that case.
 """
 
 import math

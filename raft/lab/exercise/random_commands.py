@@ -78,7 +78,7 @@ def _single_command(
         choices += ["crash"] if len(running) > 1 else []
         choices += ["restart"] * 3 if crashed else []
         choices += ["hold"] + ["flush"] * 2 * len(held)
-    # A real driver only snapshots entries that are on disk, so skip servers with stalled disks.
+    # Snapshots normally cover only entries that are on disk, so skip servers with stalled disks.
     if step.has_snapshots and len(held) < len(running):
         choices += ["snapshot"] * 3
     # Always allow `campaign` while there is no leader; otherwise the run could stall.

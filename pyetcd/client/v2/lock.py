@@ -20,7 +20,7 @@ from pyetcd.client.v2.wire import Node
 from pyetcd.errors import EtcdError, EventIndexCleared, KeyExists, KeyNotFound
 
 DEFAULT_TTL_SECONDS: Final = 30
-# How many times the key is refreshed per TTL. Three leaves time to retry if a refresh fails fast.
+# How many times the key is refreshed per TTL. With three, one refresh may fail or time out.
 REFRESHES_PER_TTL: Final = 3
 # The `Event.action` values that mean a key was removed.
 REMOVALS: Final = frozenset({"delete", "expire", "compareAndDelete"})
@@ -148,8 +148,9 @@ class Lock:
         loop = asyncio.get_running_loop()
         interval = self._ttl_seconds / REFRESHES_PER_TTL
         ends_at = asked + self._ttl_seconds
-        while (left := ends_at - loop.time()) > 0:
-            await asyncio.sleep(min(interval, left))
+        while loop.time() < ends_at:
+            # Count from the start of the last attempt, which may have taken a whole interval.
+            await asyncio.sleep(min(asked + interval, ends_at) - loop.time())
             asked = loop.time()
             try:
                 async with asyncio.timeout(min(interval, ends_at - asked)):

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import replace
+from itertools import cycle
 from typing import Any, cast
 
 import pytest
@@ -183,6 +184,16 @@ async def test_lock_survives_one_failed_refresh() -> None:
 
     async with Lock(client, "l", ttl_seconds=9) as lock:
         store.before = fail_once
+        await asyncio.sleep(60)
+        assert lock.held
+
+
+@virtual
+async def test_lock_survives_refreshes_that_time_out_once_each() -> None:
+    store, client = fake()
+    refresh, hangs = store.refresh, cycle([True, False])
+    store.refresh = lambda *args: asyncio.Event().wait() if next(hangs) else refresh(*args)
+    async with Lock(client, "l", ttl_seconds=9) as lock:
         await asyncio.sleep(60)
         assert lock.held
 

@@ -15,7 +15,7 @@ _SOURCES: Final = {
     "bash": r"""%(complete_func)s() {
     local IFS=$'\n' line=${COMP_LINE:0:COMP_POINT} word=${COMP_WORDS[COMP_CWORD]}
     local breaks=":=" type value quote="" start at character
-    # The quoting of a proposal depends on which quote is still open at the cursor.
+    # The quoting of a completion depends on which quote is still open at the cursor.
     for ((at = 0; at < ${#line}; at++)); do
         character=${line:at:1}
         if [[ $character == \\ && $quote != \' ]]; then
@@ -31,7 +31,7 @@ _SOURCES: Final = {
         [[ ${line:start-1:1} == [[:space:]=] ]] || return
         breaks=""
     fi
-    # The cursor is behind a blank, where a word begins.
+    # After a space, the word to complete is empty.
     [[ $word ]] || line+="''"
     while IFS=, read -r type value; do
         case $type in
@@ -49,7 +49,7 @@ _SOURCES: Final = {
                         value=${value//\!/\"\\\!\"} ;;
                     *) printf -v value %%q "$value" ;;
                 esac
-                # Bash takes a quote at either end of a proposal for the opening or closing one.
+                # Bash treats a quote at either end of a completion as the enclosing quote.
                 [[ $quote && $value == *"$quote" ]] && value+=$quote
                 [[ $quote && $value == "$quote"* ]] && value=$quote$value
                 COMPREPLY+=("$value") ;;

@@ -23,7 +23,7 @@ INTERRUPTED: Final = 130
 _OWN: Final = frozenset(
     (
         *("backup", "cp", "diff", "doctor", "edit", "export", "history", "import", "mirror"),
-        *("list", "monitoring", "mv", "revert", "undelete"),
+        *("list", "monitoring", "mv", "revert", "top", "undelete"),
     )
 )
 

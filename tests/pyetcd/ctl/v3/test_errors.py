@@ -82,6 +82,39 @@ async def test_unknown_command_names_similar_ones_of_the_v3_api(ctl: Ctl) -> Non
     assert "Did you mean this?\n\tput\n\tget\n\n" in outcome.err
 
 
+async def test_own_commands_leave_the_abbreviations_of_etcdctl_alone(ctl: Ctl) -> None:
+    names = [
+        "alarm",
+        "auth",
+        "check",
+        "compaction",
+        "completion",
+        "defrag",
+        "del",
+        "downgrade",
+        "elect",
+        "endpoint",
+        "get",
+        "lease",
+        "lock",
+        "make-mirror",
+        "member",
+        "move-leader",
+        "options",
+        "put",
+        "role",
+        "snapshot",
+        "txn",
+        "user",
+        "version",
+        "watch",
+    ]
+    for name in names:
+        starts = (name[:length] for length in range(1, len(name) + 1))
+        shortest = next(it for it in starts if sum(n.startswith(it) for n in names) == 1)
+        assert (await ctl(shortest, "--help")).out == (await ctl(name, "--help")).out, shortest
+
+
 async def test_request_without_a_user_names_the_flag(server: FakeMember, ctl: Ctl) -> None:
     server.tell({"code": 3, "message": "etcdserver: user name is empty"}, status=400)
     outcome = await ctl("get", "a")

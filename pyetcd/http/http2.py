@@ -245,7 +245,7 @@ class Http2Connection:
             self.abort()
 
     def _is_stalled(self) -> bool:
-        """Return whether the client has stopped reading and no stream's timeout applies."""
+        """Return whether the client has stopped reading while no streams are open."""
         streams = self._streams
         return streams.is_paused and not streams.open and not self._account.has_progress
 

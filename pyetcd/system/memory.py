@@ -66,8 +66,8 @@ def anonymous_memory() -> int:
 def keep_large_buffers(limit: int | None = None) -> None:
     """Let glibc reuse the buffers of large messages, instead of faulting in new pages for each.
 
-    Reuse leaves tens of megabytes of free holes in the heap. If the memory `limit` is too low for
-    that overhead, make glibc return each large buffer to the kernel as soon as it is freed.
+    Reuse fragments the heap, which can waste tens of megabytes. If the memory `limit` is too low
+    for that, glibc is instead told to return each large buffer to the kernel when it is freed.
     """
     has_room = limit is None or limit >= _ROOMY_LIMIT_BYTES
     # The 2 MiB mmap threshold is just above the size of the largest request. With a higher one,

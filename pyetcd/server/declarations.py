@@ -40,6 +40,7 @@ class CommandRow(NamedTuple):
     apply: Callable[[Any, Any, int, str], Any]
     # Raises an error for field values that `apply` cannot handle; None if type checks suffice.
     check: Callable[[Any], object] | None
-    # Estimates how many bytes the command can add to the state; None if it never adds any.
+    # Returns the most bytes that the command can add; None if it never adds any. If that depends on
+    # the stored data, it returns 1, and the method calls `WaitingService.require_space`.
     space: Callable[[Any], int] | None
     blocked_by: BlockedBy

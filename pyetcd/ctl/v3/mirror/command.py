@@ -66,8 +66,9 @@ def mirror(
     other = settings._replace(
         endpoints=endpoints, discovery_srv="", insecure_skip_tls_verify=False, **flags
     )
-    if other.user or other.cert:
-        # Don't reveal the source's token to a destination that has credentials of its own.
+    if other.user:
+        # Don't reveal the source's token to a destination that has its own login. A certificate is
+        # not proof of one, because a cluster may require both a certificate and the token.
         other = other._replace(auth_jwt_token="")
     target = "" if no_dest_prefix else dest_prefix or prefix
 

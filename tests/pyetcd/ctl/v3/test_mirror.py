@@ -12,6 +12,7 @@ from pyetcd.client import Put
 from pyetcd.ctl.main import run
 from pyetcd.ctl.v3.connection import ClusterClient
 from pyetcd.testing import Server
+from pyetcd.testing.certificates import Authority
 from pyetcd.testing.gateway import call
 
 pytestmark = pytest.mark.slow
@@ -259,6 +260,17 @@ def test_token_stays_with_the_source_if_the_destination_has_a_login(
         words = ["--auth-jwt-token", token, "mirror", "--once", "--max-txn-ops=8", *login]
         code = run(["--endpoints", source.url, *words, destination.url])
     assert (code == 0, sent) == ((True, [token, ""]) if login else (False, [token, token]))
+
+
+def test_token_also_reaches_a_destination_that_gets_a_certificate(source, tmp_path) -> None:
+    fill(source, "a/x")
+    source.enable_auth("2")
+    token = call(source.url, "auth/authenticate", name="root", password="2")["token"]
+    cert, key = Authority(tmp_path).issue("client")
+    words = ["--auth-jwt-token", token, "mirror", "--once", "--prefix=a/", "--dest-prefix=b/"]
+    words += [f"--dest-cert={cert}", f"--dest-key={key}", source.url]
+    assert run(["--endpoints", source.url, *words]) == 0
+    assert contents(source, "b/") == {"b/x": b"a/x"}
 
 
 def test_refused_login_names_the_destination(destination, mirror) -> None:

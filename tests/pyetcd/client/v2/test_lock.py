@@ -199,6 +199,21 @@ async def test_lock_survives_refreshes_that_time_out_once_each() -> None:
 
 
 @virtual
+async def test_lock_that_was_slow_to_create_is_lost_when_its_ttl_ends() -> None:
+    async def set_slowly(*args, **options) -> Event:
+        await asyncio.sleep(8)
+        return await create(*args, **options)
+
+    store, client = fake()
+    create, store.set = store.set, set_slowly
+    store.before = lambda call: down() if call == "refresh" else None
+    begin = asyncio.get_running_loop().time()
+    async with Lock(client, "l", ttl_seconds=9) as lock:
+        await lock.lost.wait()
+        assert asyncio.get_running_loop().time() - begin == pytest.approx(9)
+
+
+@virtual
 async def test_lock_with_deleted_key_is_lost() -> None:
     store, client = fake()
     async with Lock(client, "l", ttl_seconds=9) as lock:

@@ -2,6 +2,7 @@
 
 import errno
 import json
+import os
 import re
 import resource
 import shlex
@@ -218,6 +219,17 @@ def test_export_that_cannot_be_flushed_keeps_the_earlier_file(etcd, ctl, tmp_pat
     monkeypatch.setattr("os.fsync", fail)
     code, output = ctl("export", "a", str(path))
     assert (code != 0, "Input/output error" in output, path.read_text()) == (True, True, "earlier")
+
+
+def test_snapshot_is_flushed_before_it_gets_its_name(etcd, ctl, tmp_path, monkeypatch):
+    def record(descriptor: int) -> None:
+        flushes.append((os.fstat(descriptor).st_ino, path.exists()))
+
+    path, flushes = tmp_path / "saved", []
+    etcd.client.put("a", "v")
+    monkeypatch.setattr("os.fsync", record)
+    assert ctl("snapshot", "save", str(path))[0] == 0
+    assert flushes == [(path.stat().st_ino, False), (tmp_path.stat().st_ino, True)]
 
 
 def test_new_export_is_private_and_has_the_requested_format(etcd, ctl, tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ from pyetcd.config import JwtConfig
 from pyetcd.v3.errors import (
     CLOCKS_DISAGREE,
     COMPACTED,
+    NO_SPACE,
     OLD_AUTH_REVISION,
     PERMISSION_REFUSED,
     V3Error,
@@ -35,8 +36,9 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.services import history
+from pyetcd.v3.services.quota import CHECK_SECONDS
 from tests.pyetcd.server.cluster import SimulatedCluster
-from tests.pyetcd.v3.services.clients import Client
+from tests.pyetcd.v3.services.clients import Client, set_quota
 from tests.pyetcd.v3.services.test_auth import secured
 from tests.pyetcd.v3.services.test_browse import JsonCall
 
@@ -510,3 +512,16 @@ def test_undo_does_not_confirm_a_guess_of_a_foreign_value():
     store.put(PutRequest(b"a", b"1234"))
     request = RevertRequest(b"a", only=[store.revision - 1, store.revision], dry_run=True)
     assert ask(world.client, request, world.alice).left_out == 0
+
+
+def test_revert_needs_space_for_the_values_that_it_restores():
+    client = start(a="x" * 1000)
+    request = RevertRequest(*FOLDER, revision=client.store.revision)
+    for _ in range(2):
+        client.ask("KV.DeleteRange", DeleteRangeRequest(b"f/a"))
+        set_quota(client.member, 500)
+        assert (ask(client, request), contents(client)) == (NO_SPACE, {})
+        set_quota(client.member, 5000)
+        client.cluster.run(3 * CHECK_SECONDS)
+        assert ask(client, request).header
+        assert contents(client) == {"a": "x" * 1000}

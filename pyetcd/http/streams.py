@@ -74,7 +74,8 @@ class Http2Stream(Outbox):
         self.streams = streams
         self.id = stream_id
         self.headers = headers
-        # The value of the `grpc-timeout` header, which is kept separately from `headers`
+        # The `grpc-timeout` header, which is not in `headers`. The decoder still has this request's
+        # value, because a stream is created right after its header block has been decoded.
         self.timeout = streams.decoder.timeout
         # Whether the client has sent the whole request
         self.is_complete = False

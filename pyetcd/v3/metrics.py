@@ -272,13 +272,20 @@ def _grpc_metrics(by_name: Mapping[str, CallCounts]) -> Iterator[Metric | Histog
         [((kind, "true"), by_name[name].durations) for kind, name in _REQUESTS.items()],
     )
     for name, text, method in (
-        ("mvcc_hash", "Sampled Hash latency.", "Hash"),
-        ("mvcc_hash_rev", "Sampled HashKV latency.", "HashKV"),
-        ("disk_backend_snapshot", "Sampled duration of snapshot downloads.", "Snapshot"),
-        ("disk_backend_defrag", "Sampled latency of Defragment, which is a no-op.", "Defragment"),
+        ("etcd_mvcc_hash_duration_seconds", "Sampled Hash latency.", "Hash"),
+        ("etcd_mvcc_hash_rev_duration_seconds", "Sampled HashKV latency.", "HashKV"),
+        (
+            "etcd_disk_backend_snapshot_duration_seconds",
+            "Sampled duration of snapshot downloads.",
+            "Snapshot",
+        ),
+        (
+            "etcd_disk_backend_defrag_duration_seconds",
+            "Sampled latency of Defragment, which is a no-op.",
+            "Defragment",
+        ),
     ):
-        durations = by_name[f"Maintenance.{method}"].durations
-        yield histogram(f"etcd_{name}_duration_seconds", text, durations)
+        yield histogram(name, text, by_name[f"Maintenance.{method}"].durations)
     yield gauge("etcd_disk_defrag_inflight", "Always 0, because Defragment is a no-op.", 0)
     codes = _CODES.split()
     promotions = by_name["Cluster.MemberPromote"].ended

@@ -33,16 +33,18 @@ from pyetcd.errors import KeyNotFound
 TTL_TEXT: Final = "seconds until the key expires"
 
 
-def _write_command(name: str, usage: str) -> Callable[[Callable[..., Awaitable[Event]]], Any]:
+def _write_command(
+    name: str, *, has_value: bool
+) -> Callable[[Callable[..., Awaitable[Event]]], Any]:
     """Turn a write coroutine into a command. The result is printed unless it is a directory."""
 
     def decorate(write: Callable[..., Awaitable[Event]]) -> Any:
-        @raw_arguments(usage)
+        @raw_arguments("<key> <value>" if has_value else "<key>")
         @pass_settings
         @wraps(write)
         def command(settings: Settings, /, args: tuple[str, ...], **flags: Any) -> None:
             key = first(args)
-            if "<value>" in usage:
+            if has_value:
                 flags["value"] = _value(args)
 
             async def action(client: Client) -> None:
@@ -108,7 +110,7 @@ def ls(
 @whole_seconds("--ttl", text=TTL_TEXT)
 @string("--swap-with-value", text="set the key only if it has this value")
 @number("--swap-with-index", text="set the key only if it has this modified index")
-@_write_command("set", "<key> <value>")
+@_write_command("set", has_value=True)
 async def set_(
     client: Client, key: str, value: str, ttl: int, swap_with_value: str, swap_with_index: int
 ) -> Event:
@@ -129,7 +131,7 @@ async def set_(
 @click.command("mk", cls=GoCommand)
 @switch("--in-order", text="create a sequentially numbered key in the directory <key>")
 @whole_seconds("--ttl", text=TTL_TEXT)
-@_write_command("mk", "<key> <value>")
+@_write_command("mk", has_value=True)
 async def mk(client: Client, key: str, value: str, in_order: bool, ttl: int) -> Event:
     """Create a key, failing if it already exists."""
     if in_order:
@@ -139,7 +141,7 @@ async def mk(client: Client, key: str, value: str, in_order: bool, ttl: int) -> 
 
 @click.command("update", cls=GoCommand)
 @whole_seconds("--ttl", text=TTL_TEXT)
-@_write_command("update", "<key> <value>")
+@_write_command("update", has_value=True)
 async def update(client: Client, key: str, value: str, ttl: int) -> Event:
     """Change the value of an existing key."""
     return await client.set(key, value, ttl_seconds=positive(ttl), prev_exist=True)
@@ -174,7 +176,7 @@ updatedir: Final = _directory_command("updatedir", "Change the TTL of an existin
 @switch("--recursive", text="delete a directory with all its keys")
 @string("--with-value", text="delete the key only if it has this value")
 @number("--with-index", text="delete the key only if it has this modified index")
-@_write_command("rm", "<key>")
+@_write_command("rm", has_value=False)
 async def rm(
     client: Client, key: str, is_dir: bool, recursive: bool, with_value: str, with_index: int
 ) -> Event:
@@ -189,7 +191,7 @@ async def rm(
 
 
 @click.command("rmdir", cls=GoCommand)
-@_write_command("rmdir", "<key>")
+@_write_command("rmdir", has_value=False)
 async def rmdir(client: Client, key: str) -> Event:
     """Delete an empty directory or a key."""
     return await client.delete(key, is_dir=True)

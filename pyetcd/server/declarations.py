@@ -41,6 +41,6 @@ class CommandRow(NamedTuple):
     # Raises an error for field values that `apply` cannot handle; None if type checks suffice.
     check: Callable[[Any], object] | None
     # Returns the most bytes that the command can add; None if it never adds any. If that depends on
-    # the stored data, it returns 1, and the method calls `WaitingService.require_space`.
+    # the stored data, the command should carry a limit that its handler enforces.
     space: Callable[[Any], int] | None
     blocked_by: BlockedBy

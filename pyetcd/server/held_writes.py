@@ -45,6 +45,7 @@ class HeldWrites:
         # Charge only for v2 commands, which are tuples. A v3 command is the decoded request itself,
         # which the transport has already charged to the client.
         charge = size if isinstance(proposal.command, tuple) else 0
+        size = max(size, proposal.reserved)
         if self._budget.can_start(size):
             self._begin(proposal)
         elif not charge or client.hold(charge):

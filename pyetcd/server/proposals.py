@@ -178,12 +178,12 @@ class Pending:
         last_sweep: int = 0,
         client: Client | None = None,
         user: str = "",
-        may_wait: bool = False,
+        space: int = 0,
     ) -> None:
         """Propose a command; see `MemberServer.propose`.
 
-        `last_sweep` is the original deadline if this is a retry. If `may_wait` is true, a client's
-        command is held back until the budget has room for it.
+        `last_sweep` is the original deadline if this is a retry. `space` is the most bytes that the
+        command can add. If it is positive, a client's command waits until the budget has room.
         """
         if self._ended is not None:
             self._loop.call_soon(done, self._ended)
@@ -197,7 +197,8 @@ class Pending:
         proposal = Proposal(
             done, self._on_bug, last_sweep, command, auth_revision, NORMAL, client, user
         )
-        if may_wait and client is not None:
+        proposal.reserved = space
+        if space and client is not None and self._budget.in_flight > self._budget.in_flight_limit:
             self._held.add(proposal, client)
         else:
             self._reserve_and_start(proposal)
@@ -278,7 +279,8 @@ class Pending:
 
     def _reserve_and_start(self, proposal: Proposal) -> None:
         self._start(proposal)
-        proposal.budget, proposal.reserved = self._budget, len(proposal.data) + _PROPOSAL_BYTES
+        proposal.budget = self._budget
+        proposal.reserved = max(proposal.reserved, len(proposal.data) + _PROPOSAL_BYTES)
         self._budget.in_flight += proposal.reserved
 
     def _refuse_held(self, proposal: Proposal, refusal: OverBudget) -> None:

@@ -340,8 +340,7 @@ class MemberServer:
         auth_revision = self.applier.auth_revision(command)
         if user and self.cluster.command_version < USERS_VERSION:
             user = ""
-        may_wait = size > 0 and budget.in_flight > budget.in_flight_limit
-        self.pending.propose(command, done, auth_revision, last_sweep, client, user, may_wait)
+        self.pending.propose(command, done, auth_revision, last_sweep, client, user, size)
 
     def read_index(
         self, done: ReadDone, client: Client | None = None, request: object = None

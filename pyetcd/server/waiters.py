@@ -108,7 +108,8 @@ class Proposal(Waiter):
         self.place = Place.QUEUED
         # The term in which the command was last proposed
         self.term = 0
-        # The budget that `reserved` bytes are charged to until the proposal completes
+        # The budget that `reserved` bytes are charged to while the proposal is in flight. Before
+        # that, `budget` is None and `reserved` is the space that the command declares.
         self.budget: StateBudget | None = None
         self.reserved = 0
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 from pyetcd.scheduler import Work
 from pyetcd.server.commands import DECLARED, Command
 from pyetcd.server.waiters import Done, PermissionsChanged, Result
-from pyetcd.v3.errors import PERMISSION_REFUSED, RESOURCE_EXHAUSTED, V3Error, unavailable
+from pyetcd.v3.errors import PERMISSION_REFUSED, V3Error, unavailable
 from pyetcd.v3.machine.permissions import any_user
 from pyetcd.v3.messages import Message
 from pyetcd.v3.methods import BY_REQUEST
@@ -95,16 +95,6 @@ class WaitingService(Service):
             self.server.propose(command, done, last_sweep, call, self.guard.user_of(call))
 
         return await self.retrying(request, call, propose)
-
-    async def require_space(self, size: int, call: Call) -> None:
-        """Raise V3Error and the NOSPACE alarm unless `size` more bytes fit in the quota.
-
-        Await this before `apply` if a command's size depends on the stored data.
-        """
-        budget = self.server.budget
-        if size > budget.room:
-            refused = await until(lambda done: budget.refuse(size, call, done))
-            raise V3Error(RESOURCE_EXHAUSTED, refused.cause)
 
     async def retrying(
         self,

@@ -13,6 +13,7 @@ from pyetcd.errors import EtcdError
 from pyetcd.scheduler import finish
 from pyetcd.server import apply, budget, tables
 from pyetcd.server.chunks import join, split
+from pyetcd.server.commands import DECLARED
 from pyetcd.sim import Load
 from pyetcd.system.throttled_log import INTERVAL_SECONDS
 from pyetcd.v2 import commands as v2
@@ -25,6 +26,7 @@ from pyetcd.v3.errors import (
     UNAVAILABLE,
 )
 from pyetcd.v3.machine import commands as v3
+from pyetcd.v3.machine import state as v3_state
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.auth_service import (
     AuthRoleAddRequest,
@@ -42,6 +44,7 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
 )
 from pyetcd.v3.services import maintenance
+from pyetcd.v3.services.quota import CHECK_SECONDS
 from tests.pyetcd.server.applied import captured
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v2.api import direct
@@ -251,6 +254,26 @@ def test_concurrent_writes_do_not_overshoot_the_quota(members):
     assert {call.ended for call in calls} == {"OK", NO_SPACE}
     assert 80_000 < cluster.leader.server.budget.size < 90_000 + members * 11_000
     assert cluster.leader.v3_state.alarm_names() == ["NOSPACE"]
+
+
+def test_concurrent_commands_reserve_the_space_that_they_declare(monkeypatch):
+    """A small command can add much data, as one that copies a value does."""
+
+    def fill(state, command, *_):
+        return state.store.put(PutRequest(command.key, bytes(10_000)))
+
+    row = DECLARED[PutRequest]._replace(apply=fill, space=lambda _: 10_000)
+    for table in (DECLARED, v3_state._COMMANDS):
+        monkeypatch.setitem(table, PutRequest, row)
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=90_000)
+    for _ in range(2):
+        calls = [client.begin("KV.Put", PutRequest(b"k%d" % it)) for it in range(50)]
+        cluster.run(1)
+        assert {call.ended for call in calls} == {"OK", NO_SPACE}
+        assert 80_000 < cluster.leader.server.budget.size < 101_000
+        client.ask("KV.DeleteRange", DeleteRangeRequest(b"k", b"l"))
+        cluster.run(3 * CHECK_SECONDS)
 
 
 def test_concurrent_writes_do_not_overshoot_the_history_budget():

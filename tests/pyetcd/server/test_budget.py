@@ -262,7 +262,7 @@ def test_concurrent_commands_reserve_the_space_that_they_declare(monkeypatch):
     def fill(state, command, *_):
         return state.store.put(PutRequest(command.key, bytes(10_000)))
 
-    row = DECLARED[PutRequest]._replace(apply=fill, space=lambda _: 10_000)
+    row = DECLARED[PutRequest]._replace(apply=fill, space=lambda _: 10_300)
     for table in (DECLARED, v3_state._COMMANDS):
         monkeypatch.setitem(table, PutRequest, row)
     cluster = SimulatedCluster(1)

@@ -77,13 +77,15 @@ class Contention:
     async def contend(self, name: bytes, value: bytes, lease: int, call: Call) -> Winner | None:
         """Create the candidate's key and wait until it is the oldest under `name`.
 
-        Returns None if the key was deleted in the meantime.
+        Returns None if the key was deleted in the meantime. Raises V3Error if the user lacks
+        permission, either at first or once the wait is over.
         """
         # Take a reference to the queue before waiting, because unreferenced queues are dropped.
         queue = self.queues.get(name)
         lease = await self.lease_for(lease, call)
         key = b"%b/%x" % (name, lease)
-        response = await self.ask(self.kv.txn, _entry(name, key, value, lease), call)
+        entry, guard = _entry(name, key, value, lease), self.kv.guard
+        response = await self.ask(self.kv.txn, entry, call)
         if response.succeeded:
             created = response.header.revision
         else:
@@ -93,13 +95,21 @@ class Contention:
             if found.value != value:
                 await self.ask(self.kv.txn, replacement(key, created, value, lease), call)
         try:
+            # Recheck the login instead of the token, which may expire during a long wait.
+            login = guard.login_of(call)
             await self._wait_for_older_keys(queue, created, call)
             if call.is_closed:
                 raise ClientLeft
+            guard.check_login(entry, login)
         except ClientLeft:
             if response.succeeded:
                 self._withdraw(key, created, call)
             raise
+        except V3Error as error:
+            if response.succeeded:
+                # The user can no longer delete the key, and it would block every later candidate.
+                self.kv.server.propose(removal(key, created), lambda _: None)
+            raise V3Error(UNKNOWN, error.message) from None
         # Check that the key still exists. If it was deleted and recreated, it has lost its place.
         own = RangeRequest(key, min_create_revision=created, max_create_revision=created)
         if not self.kv.store.range(own).kvs:

@@ -1,6 +1,7 @@
 """Users and permissions of the v3 API on a whole cluster."""
 
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -613,6 +614,51 @@ def test_lock_needs_permission_for_its_keys():
     assert lock.key.startswith(b"l/")
     assert world.client.ask("Lock.Unlock", UnlockRequest(lock.key)) == (UNKNOWN, USER_NAME_EMPTY[1])
     assert world.client.ask("Lock.Unlock", UnlockRequest(lock.key), token=world.alice).header
+
+
+@pytest.mark.parametrize(
+    ("method", "message"),
+    [("Lock.Lock", LockRequest(b"l")), ("Election.Campaign", CampaignRequest(b"l"))],
+)
+@pytest.mark.parametrize(
+    ("name", "change", "error"),
+    [
+        ("RoleRevokePermission", AuthRoleRevokePermissionRequest("r", b"l/", b"l0"), "denied"),
+        ("UserDelete", AuthUserDeleteRequest("alice"), "denied"),
+        ("UserChangePassword", AuthUserChangePasswordRequest("alice", "new"), "invalid auth token"),
+        ("UserChangePassword", AuthUserChangePasswordRequest("bob", "new"), None),
+    ],
+)
+def test_waiting_user_needs_permission_when_its_turn_comes(method, message, name, change, error):
+    world = secured()
+    ask = partial(world.client.ask, token=world.root)
+    locks = Permission(Type.READWRITE, b"l/", b"l0")
+    assert ask("Auth.RoleGrantPermission", AuthRoleGrantPermissionRequest("r", locks)).header
+    assert ask("Auth.UserAdd", AuthUserAddRequest("bob", "pw")).header
+    held = ask("Lock.Lock", LockRequest(b"l"))
+    waiting = world.client.begin(method, message, token=world.alice)
+    world.cluster.run(0.1)
+    behind = world.client.begin("Lock.Lock", LockRequest(b"l"), token=world.root)
+    world.cluster.run(0.1)
+    assert ask(f"Auth.{name}", change).header
+    assert ask("Lock.Unlock", UnlockRequest(held.key)).header
+    world.cluster.run(0.1)
+    if error is None:
+        assert (waiting.ended, behind.ended) == ("OK", None)
+    else:
+        assert (waiting.ended[0], waiting.ended[1].endswith(error)) == (UNKNOWN, True)
+        assert behind.ended == "OK"
+
+
+def test_lock_is_granted_after_the_token_has_expired_during_the_wait():
+    world = secured(token_seconds=5)
+    held = world.client.ask("Lock.Lock", LockRequest(b"l"), token=world.root)
+    waiting = world.client.begin("Lock.Lock", LockRequest(b"l"), token=world.root)
+    world.cluster.run(20)
+    token = authenticate(world.client, "root")
+    assert world.client.ask("Lock.Unlock", UnlockRequest(held.key), token=token).header
+    world.cluster.run(0.1)
+    assert waiting.ended == "OK"
 
 
 def test_observer_with_certificate_continues_when_auth_is_enabled():

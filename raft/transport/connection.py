@@ -7,7 +7,7 @@ the same framing: a 4-byte length followed by the payload.
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
-from ssl import SSLContext
+from ssl import SSLContext, SSLError
 from typing import Final, cast
 
 from raft.errors import PeerRejected, name_server, noun_for
@@ -203,8 +203,8 @@ async def greet(
 ) -> None:
     """Perform the handshake. On failure, close the connection and raise PeerRejected or OSError.
 
-    If `suspect_certificate` is true and the URL uses TLS, an `Unanswered` error includes a hint
-    that the peer may have rejected our certificate.
+    If the URL uses TLS, an `Unanswered` error includes a hint that the peer may have rejected our
+    certificate. Pass `suspect_certificate=False` to get the hint only after a TLS error.
     """
     begin_step("peer handshake")
     noun, (_, _, secure) = noun_for(hello.sender), parse_url(url)
@@ -221,7 +221,7 @@ async def greet(
             # checks it only after our side of the TLS handshake is complete, and asyncio then
             # closes the connection without an error.
             hint = f", which happens if it does not accept this {noun}'s certificate"
-            has_hint = secure and suspect_certificate
+            has_hint = secure and (suspect_certificate or isinstance(error, SSLError))
             raise Unanswered(f"{url}: {error}{hint if has_hint else ''}") from None
         if magic != MAGIC:
             hint = "is it the URL of a raft.Server?"

@@ -5,9 +5,11 @@ import gc
 import ssl
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from raft.transport.connection import greet
 from raft.transport.handshake import ACCEPTED, UNAVAILABLE
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.members import (
@@ -123,6 +125,13 @@ def test_member_whose_certificate_is_rejected_logs_a_hint(
             await until(lambda: HINT in caplog.text, 30)
 
     run(scenario())
+
+
+def test_tls_alert_gets_the_hint_at_once(run: Run) -> None:
+    alert = ssl.SSLError("tlsv1 alert unknown ca")
+    connection = Mock(read=AsyncMock(side_effect=alert))
+    with pytest.raises(OSError, match=HINT):
+        run(greet(connection, "https://peer:1", Mock(sender=1), suspect_certificate=False))
 
 
 @pytest.mark.parametrize(

@@ -32,7 +32,7 @@ from pyetcd.v3.services.watch_events import SharedResponses
 from pyetcd.v3.transport.call import Call, charge
 
 # The bytes charged to the client's budget per stream and per watch, excluding the watch's keys
-STREAM_BYTES: Final = 1200
+STREAM_BYTES: Final = 1500
 WATCH_BYTES: Final = 1400
 # The default and minimum intervals between progress notifications, as in etcd
 DEFAULT_PROGRESS_SECONDS: Final = 600.0

@@ -15,7 +15,7 @@ from tests.http2 import field
 from tests.pyetcd.server.cluster import SimulatedCluster
 
 # Per connection, in docs/limits.md
-DOCUMENTED_STREAMS = 75_000
+DOCUMENTED_STREAMS = 100_000
 # What etcd's Go client sends with each stream, besides the deadline
 GO_HEADERS = {
     b":method": b"POST",

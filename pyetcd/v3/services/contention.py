@@ -108,7 +108,8 @@ class Contention:
         except V3Error as error:
             if response.succeeded:
                 # The user can no longer delete the key, and it would block every later candidate.
-                self.kv.server.propose(removal(key, created), lambda _: None)
+                # Wait for the deletion, so that a retry cannot win the lock with this same key.
+                await until(partial(self.kv.server.propose, removal(key, created)))
             raise V3Error(UNKNOWN, error.message) from None
         # Check that the key still exists. If it was deleted and recreated, it has lost its place.
         own = RangeRequest(key, min_create_revision=created, max_create_revision=created)

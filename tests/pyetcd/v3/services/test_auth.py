@@ -650,6 +650,28 @@ def test_waiting_user_needs_permission_when_its_turn_comes(method, message, name
         assert behind.ended == "OK"
 
 
+def test_refused_waiter_is_told_only_after_its_key_is_gone():
+    """Otherwise, a retry could win the lock with that key, and then lose it to the deletion."""
+    world = secured(3)
+    ask = partial(world.client.ask, token=world.root)
+    locks = Permission(Type.READWRITE, b"l/", b"l0")
+    assert ask("Auth.RoleGrantPermission", AuthRoleGrantPermissionRequest("r", locks)).header
+    held = ask("Lock.Lock", LockRequest(b"l"))
+    waiting = world.client.begin("Lock.Lock", LockRequest(b"l"), token=world.alice)
+    world.cluster.run(0.1)
+    assert ask("Auth.UserChangePassword", AuthUserChangePasswordRequest("alice", "new")).header
+    keys_at_failure, fail = [], waiting.fail
+
+    def record(error):
+        keys_at_failure.append(world.client.store.key_count)
+        fail(error)
+
+    waiting.fail = record
+    assert ask("Lock.Unlock", UnlockRequest(held.key)).header
+    world.cluster.run(0.1)
+    assert keys_at_failure == [0]
+
+
 def test_lock_is_granted_after_the_token_has_expired_during_the_wait():
     world = secured(token_seconds=5)
     held = world.client.ask("Lock.Lock", LockRequest(b"l"), token=world.root)

@@ -31,6 +31,8 @@ class Clients:
         self.events: dict[str, list[list[str]]] = {"v2": [], "v3": []}
         # How often the counter was increased, and how often that is unknown.
         self.counted = self.uncertain = 0
+        # The APIs whose kept key has been acknowledged.
+        self._kept: set[str] = set()
         self._down: Member | None = None
         self._is_ended = False
         self._urls = [member.client_url for member in members]
@@ -46,18 +48,17 @@ class Clients:
                 self._watchers.append(start(watch(member, events)))
 
     def wait_for_events(self) -> None:
-        """Wait until each watcher has received more events, also those of the kept keys.
+        """Wait until each watcher has received more events, and the kept keys are written.
 
-        The clients of these keys write them once, and do not expect an error.
+        Those keys are written once, so their member must not stop before it has responded. An event
+        does not prove that, because another member can deliver it earlier.
         """
         watchers = [*self.events["v2"], *self.events["v3"]]
         before = list(map(len, watchers))
 
         def has_more() -> bool:
-            return (
-                all(len(events) > at for events, at in zip(watchers, before, strict=True))
-                and "load/ttl" in self.events["v2"][0]
-                and "load/lease" in self.events["v3"][0]
+            return self._kept == {"v2", "v3"} and all(
+                len(events) > at for events, at in zip(watchers, before, strict=True)
             )
 
         wait_for(has_more, START_SECONDS, "events for each watcher")
@@ -143,6 +144,7 @@ class Clients:
     async def _keep_v2(self) -> None:
         async with v2.Client(self._urls) as client:
             await client.set("load/ttl", "", ttl_seconds=TTL_SECONDS)
+            self._kept.add("v2")
             while True:
                 try:
                     await client.refresh("load/ttl", TTL_SECONDS)
@@ -153,4 +155,5 @@ class Clients:
     async def _keep_v3(self) -> None:
         async with AsyncClient(self._urls) as client, client.lease(TTL_SECONDS) as lease:
             await client.put("load/lease", "", lease=lease)
+            self._kept.add("v3")
             await asyncio.Event().wait()

@@ -117,13 +117,20 @@ class AutoCompaction:
             self._store.interrupt_readers(seconds)
             self._store.interrupt_pins(self._room_for_pins(), seconds)
 
-    def _room_for_pins(self) -> int:
-        """Return how many bytes responses may pin once all other key history is compacted.
+    def _room(self) -> int:
+        """Return how many bytes the key history and the pinned versions may use together.
 
         The budget must be up to date.
         """
         budget = self._budget
         return budget.history_allowance - (budget.history_size - self._state.history_size)
+
+    def _recent_size(self) -> int:
+        """Return how much history pins cannot displace. Paginated lists and watches rely on it."""
+        return self._budget.slack // 4
+
+    def _room_for_pins(self) -> int:
+        return self._room() - self._recent_size()
 
     def _pins_exceed_budget(self) -> bool:
         size = self._store.pinned_size
@@ -166,13 +173,13 @@ class AutoCompaction:
 
     def _compact(self) -> Work:
         """Drop the oldest revisions until usage falls to 75% of each exceeded limit."""
-        store, budget, limit = self._store, self._budget, self._limit()
+        store, limit = self._store, self._limit()
         if store.is_dropped:
             self._is_compacting = False
             return
         # Compaction cannot free pinned versions, so exclude them from both the size and the limit.
         pinned = store.pinned_size
-        over_budget = _excess(budget.history_size - pinned, budget.history_allowance - pinned)
+        over_budget = _excess(store.history_size, max(self._room() - pinned, self._recent_size()))
         if over_budget > 0:
             # Don't let stalled clients pin more memory than the uncompacted history uses.
             store.interrupt_pins(store.history_size, 0.0)

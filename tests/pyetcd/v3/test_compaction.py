@@ -300,6 +300,32 @@ def test_download_survives_any_number_of_writes_through_another_member():
         assert len(expected) >= 2
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("is_download", [False, True])
+def test_response_that_pins_the_whole_budget_leaves_the_recent_history(is_download):
+    client = start(SimulatedCluster(1), QUOTA)
+    store, limits = client.store, client.member.server.budget
+    for _ in range(2):
+        fill_listing(client, 300)
+        store.compact(store.revision)
+        assert client.ask("KV.Put", PutRequest(b"a")).header
+        if is_download:
+            call = Download(client, is_stalled=False)
+        else:
+            call = StalledCall(client, "KV.Range", LISTING)
+            call.is_stalled = False
+        number = most_pinned = 0
+        while call.ended is None:
+            number += 1
+            assert client.ask("KV.Put", PutRequest(b"f/%03d" % (-number % 300), bytes(300))).header
+            page = RangeRequest(b"f/", b"f0", limit=1, revision=store.revision - min(number, 9))
+            assert client.ask("KV.Range", page).more
+            assert limits.history_size <= limits.history_allowance + limits.slack
+            most_pinned = max(most_pinned, store.pinned_size)
+        assert call.ended == CUT_OFF
+        assert most_pinned > limits.history_allowance
+
+
 def test_stalled_downloads_are_cut_off_before_writes_fail():
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)

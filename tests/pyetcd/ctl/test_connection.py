@@ -207,11 +207,11 @@ async def test_control_characters_are_escaped_on_terminals_only(
     os.close(screen)
 
 
-async def test_unwritable_output_is_reported_in_one_line() -> None:
-    command = f"{sys.executable} -m pyetcd.ctl help >/dev/full"
-    process = await asyncio.create_subprocess_shell(command, stderr=subprocess.PIPE)
+async def test_unwritable_output_is_reported_in_one_line(tmp_path) -> None:
+    command = f"ulimit -f 0; {sys.executable} -B -m pyetcd.ctl help >output"
+    process = await asyncio.create_subprocess_shell(command, stderr=subprocess.PIPE, cwd=tmp_path)
     _, err = await process.communicate()
-    assert err == b"Error:  cannot write to standard output: No space left on device\n"
+    assert err == b"Error:  cannot write to standard output: File too large\n"
     assert process.returncode == 1
 
 

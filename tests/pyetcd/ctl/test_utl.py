@@ -70,7 +70,7 @@ def test_version_and_completion_name_the_program(capsys: pytest.CaptureFixture[s
         ("hashkv", 128, "exactly one argument"),
         ("hashkv {} --rev 18", 1, "--rev must be a revision from 19 to 24"),
         ("hashkv {} --rev 25", 1, "--rev must be a revision from 19 to 24"),
-        ("hashkv /dev/null", 1, "/dev/null is not a snapshot of etcd 3"),
+        ("hashkv {empty}", 1, "empty is not a snapshot of etcd 3"),
         ("defrag", 128, 'required flag(s) "data-dir" not set'),
         ("migrate --target-version 3", 128, 'expected "X.Y", got "3"'),
         ("migrate --target-version 3.4", 128, 'Minimal "3.5"'),
@@ -79,7 +79,9 @@ def test_version_and_completion_name_the_program(capsys: pytest.CaptureFixture[s
     ],
 )
 def test_wrong_commands_are_explained(
-    args: str, code: int, problem: str, saved: Path, capsys: pytest.CaptureFixture[str]
+    args: str, code: int, problem: str, saved: Path, tmp_path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert run(*args.format(saved).split()) == code
+    empty = tmp_path / "empty"
+    empty.touch()
+    assert run(*args.format(saved, empty=empty).split()) == code
     assert problem in capsys.readouterr().err

@@ -58,7 +58,7 @@ def test_undo_returns_to_the_state_before(session: Session) -> None:
     assert run(session, "undo").split("\n") == ["undone: crash 2", *before]
 
 
-@pytest.mark.parametrize("mistake", ["cluster voter=1", "given 1 ,", "lead 9", "run /dev/null/x"])
+@pytest.mark.parametrize("mistake", ["cluster voter=1", "given 1 ,", "lead 9", "run no/such"])
 def test_mistake_changes_nothing(session: Session, mistake: str) -> None:
     run(session, "cluster; lead 1; propose 1 a")
     before = list(session.history)

@@ -63,10 +63,12 @@ def test_program_of_a_command_leaves_the_input_of_the_script(etcd: Server, comma
 
 
 def test_program_that_cannot_start_ends_a_watch(
-    etcd: Server, capsys: pytest.CaptureFixture[str]
+    etcd: Server, tmp_path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     etcd.client.put("k", "v")
-    for program, reason in (("nosuch", "not found in $PATH"), ("/dev/null", "Permission denied")):
+    text = tmp_path / "text"
+    text.touch()
+    for program, reason in (("nosuch", "not found in $PATH"), (str(text), "Permission denied")):
         assert run(["--endpoints", etcd.url, "watch", "k", "--rev=1", "--", program]) == 1
         assert f'error (exec: "{program}": ' in (error := capsys.readouterr().err)
         assert reason in error

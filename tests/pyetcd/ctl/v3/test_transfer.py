@@ -206,7 +206,25 @@ def test_export_to_a_full_disk_keeps_the_earlier_file(
     assert ctl("export", "a", str(path))[0] == 0
     assert "v" * 300_000 in path.read_text()
     assert path.stat().st_mode & 0o777 == 0o640
-    assert '"a"' in ctl("export", "a", "/dev/stdout")[1]
+
+
+def test_export_writes_into_a_pipe_instead_of_replacing_it(etcd, ctl, tmp_path):
+    etcd.client.put("a", "v")
+    path = tmp_path / "pipe"
+    os.mkfifo(path)
+    with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb") as pipe:
+        assert ctl("export", "a", str(path))[0] == 0
+        assert b'"a"' in pipe.read()
+    assert path.is_fifo()
+
+
+def test_export_follows_a_link_instead_of_replacing_it(etcd, ctl, tmp_path):
+    etcd.client.put("a", "v")
+    link, target = tmp_path / "link", tmp_path / "target"
+    link.symlink_to(target)
+    assert ctl("export", "a", str(link))[0] == 0
+    assert '"a"' in target.read_text()
+    assert link.is_symlink()
 
 
 def test_export_that_cannot_be_flushed_keeps_the_earlier_file(etcd, ctl, tmp_path, monkeypatch):

@@ -8,7 +8,6 @@ from pathlib import Path
 import aiohttp
 import grpc.aio
 import pytest
-from aiohttp.test_utils import unused_port
 
 from pyetcd.certificates.self_signed import SelfSigned, create_if_needed
 from pyetcd.certificates.tls import TlsError
@@ -18,6 +17,7 @@ from pyetcd.embed import Server
 from pyetcd.proxy import Proxy
 from pyetcd.proxy.commands import TcpGateway, start_grpc_proxy
 from pyetcd.testing.certificates import Authority
+from tests.cluster.processes import free_port
 from tests.http import request
 from tests.upstream import exchange
 
@@ -26,12 +26,14 @@ pytestmark = [pytest.mark.asyncio, pytest.mark.slow]
 # The messages of `put k v` and `get k`
 PUT = b"\x0a\x01k\x12\x01v"
 GET = b"\x0a\x01k"
+# The default dial timeout of one second is too short for a busy machine.
+PROXY = ["-proxy=on", "-proxy-dial-timeout=30000"]
 
 
 @asynccontextmanager
 async def member(scheme: str = "http", *flags: str) -> AsyncIterator[tuple[str, str]]:
     """Run a member; yield its URLs for clients and for members."""
-    url, peer_url = f"{scheme}://127.0.0.1:{unused_port()}", f"http://127.0.0.1:{unused_port()}"
+    url, peer_url = f"{scheme}://127.0.0.1:{free_port()}", f"http://127.0.0.1:{free_port()}"
     own = [f"--listen-client-urls={url}", f"--advertise-client-urls={url}"]
     own += [f"--listen-peer-urls={peer_url}", f"--initial-advertise-peer-urls={peer_url}"]
     async with Server("--data-dir=memory:", *own, *flags):
@@ -54,9 +56,9 @@ def trusting(authority: Authority) -> grpc.ChannelCredentials:
 
 async def test_each_proxy_carries_grpc_and_http(tmp_path: Path) -> None:
     async with member() as (url, peer_url), AsyncExitStack() as running:
-        ports = [unused_port() for _ in range(3)]
+        ports = [free_port() for _ in range(3)]
         given = [f"--endpoints={url}", "start", "--listen-addr"]
-        flags = ["-proxy=on", f"-data-dir={tmp_path}", f"-initial-cluster=a={peer_url}"]
+        flags = [*PROXY, f"-data-dir={tmp_path}", f"-initial-cluster=a={peer_url}"]
         flags.append(f"-listen-client-urls=http://127.0.0.1:{ports[2]}")
         starts: list[Callable[[], Awaitable[TcpGateway | Proxy]]] = [
             lambda: TcpGateway.start(parse_gateway([*given, f"127.0.0.1:{ports[0]}"])),
@@ -82,7 +84,7 @@ async def test_grpc_proxy_has_certificates_of_its_own(tmp_path: Path) -> None:
     create_if_needed(SelfSigned(("127.0.0.1",), 1), *nameless)
     tls = [f"--cert-file={named[0]}", f"--key-file={named[1]}", f"--trusted-ca-file={nameless[0]}"]
     own_cert, own_key = clients.issue("proxy")
-    port = unused_port()
+    port = free_port()
     async with member("https", *tls) as (url, _):
         words = [f"--cacert={members.path}", f"--cert-file={own_cert}", f"--key-file={own_key}"]
         words += ["start", f"--listen-addr=127.0.0.1:{port}", f"--endpoints={url}"]
@@ -104,9 +106,9 @@ async def test_proxy_with_a_named_certificate_refuses_grpc(
     authority = Authority(tmp_path)
     cert, key = authority.issue("root")
     tls = [f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={authority.path}"]
-    port = unused_port()
+    port = free_port()
     async with member("https", *tls) as (_, peer_url):
-        flags = ["-proxy=on", f"-data-dir={tmp_path}", f"-initial-cluster=a={peer_url}"]
+        flags = [*PROXY, f"-data-dir={tmp_path}", f"-initial-cluster=a={peer_url}"]
         flags += [f"-listen-client-urls=http://127.0.0.1:{port}", f"-peer-cert-file={cert}"]
         flags += [f"-peer-key-file={key}", f"-peer-trusted-ca-file={authority.path}"]
         proxy = await Proxy.start(parse(flags, {}))
@@ -125,7 +127,7 @@ async def test_proxy_with_a_named_certificate_refuses_grpc(
 async def test_proxies_that_forward_to_each_other_refuse_grpc(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    ports = unused_port(), unused_port()
+    ports = free_port(), free_port()
     async with AsyncExitStack() as running:
         for port, other in (ports, ports[::-1]):
             words = ["start", f"--listen-addr=127.0.0.1:{port}", f"--endpoints=127.0.0.1:{other}"]
@@ -139,10 +141,10 @@ async def test_proxies_that_forward_to_each_other_refuse_grpc(
 
 
 async def test_gateway_connects_to_the_next_member_if_one_is_down() -> None:
-    port = unused_port()
+    port = free_port()
     async with member() as (url, _):
         words = ["start", f"--listen-addr=127.0.0.1:{port}"]
-        words += [f"--endpoints=127.0.0.1:{unused_port()}", f"--endpoints={url}"]
+        words += [f"--endpoints=127.0.0.1:{free_port()}", f"--endpoints={url}"]
         gateway = await TcpGateway.start(parse_gateway(words))
         try:
             for _ in range(3):

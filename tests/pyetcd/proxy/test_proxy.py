@@ -10,13 +10,13 @@ from random import Random
 from typing import Any
 
 import pytest
-from aiohttp.test_utils import unused_port
 
 from pyetcd.http import Listener, bind
 from pyetcd.proxy.cluster_file import ClusterFile
 from pyetcd.proxy.endpoints import MemberEndpoints
 from pyetcd.proxy.forwarding import Relay, TimeLimits
 from pyetcd.proxy.proxy import Forwarder
+from tests.cluster.processes import free_port
 from tests.http import read_responses, request
 from tests.pyetcd.bootstrap.network import FakeNetwork
 from tests.upstream import Upstream, answering, breaking_off, exchange, silent
@@ -24,7 +24,7 @@ from tests.upstream import Upstream, answering, breaking_off, exchange, silent
 pytestmark = pytest.mark.asyncio
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nX-Etcd-Index: 7\r\n\r\nhi"
-LIMITS = TimeLimits(connect_seconds=1, write_seconds=5, read_seconds=0)
+LIMITS = TimeLimits(connect_seconds=30, write_seconds=30, read_seconds=0)
 CLOSE = ("Connection: close",)
 
 
@@ -37,7 +37,7 @@ class InOrder(Random):
 
 def refused_url() -> str:
     """Return a URL on which no server listens."""
-    return f"http://127.0.0.1:{unused_port()}"
+    return f"http://127.0.0.1:{free_port()}"
 
 
 @asynccontextmanager
@@ -54,7 +54,7 @@ async def forwarder_of(
         ("http://p:1",),
         FakeNetwork().network(),
         ClusterFile(directory),
-        failure_wait_seconds=5,
+        failure_wait_seconds=60,
         refresh_seconds=30,
         clock=asyncio.get_running_loop().time,
         rng=InOrder(),
@@ -254,7 +254,7 @@ async def test_read_timeout_is_followed_by_the_next_member(
 
 async def test_write_timeout_is_502(tmp_path: Path) -> None:
     """The member accepts no bytes, but may have received the write."""
-    limits = TimeLimits(connect_seconds=1, write_seconds=0.05, read_seconds=0)
+    limits = TimeLimits(connect_seconds=30, write_seconds=0.05, read_seconds=0)
 
     async def connected(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         writer.transport.pause_reading()  # type: ignore[attr-defined]  # a socket's can

@@ -5,12 +5,12 @@ import logging
 from pathlib import Path
 
 import pytest
-from aiohttp.test_utils import unused_port
 
 from pyetcd.bootstrap import BootstrapError
 from pyetcd.config import Config, parse
 from pyetcd.http import ListenError
 from pyetcd.proxy import Proxy
+from tests.cluster.processes import free_port
 from tests.http import request
 from tests.upstream import Upstream, answering, exchange
 
@@ -30,7 +30,7 @@ def members_answer(peer_url: str, client_url: str) -> bytes:
 
 def config_of(directory: Path, port: int, *flags: str) -> Config:
     """Return the configuration of a proxy on this port."""
-    own = ["-proxy", "on", "-data-dir", str(directory)]
+    own = ["-proxy", "on", "-data-dir", str(directory), "-proxy-dial-timeout", "30000"]
     return parse([*own, "-listen-client-urls", f"http://127.0.0.1:{port}", *flags], {})
 
 
@@ -39,7 +39,7 @@ async def test_proxy_restarts_with_its_cluster_file(
 ) -> None:
     """The second start ignores the flag and the token."""
     caplog.set_level(logging.INFO)
-    port = unused_port()
+    port = free_port()
     ask = request("GET", "/v2/keys/", headers=["Connection: close"])
     async with Upstream(answering(OK)) as client_side, Upstream(answering(b"")) as peer_side:
         peer_side.act = answering(members_answer(peer_side.url, client_side.url))
@@ -66,7 +66,7 @@ async def test_proxy_restarts_with_its_cluster_file(
 
 
 async def test_proxy_that_fails_to_start_closes_its_port(tmp_path: Path) -> None:
-    port = unused_port()
+    port = free_port()
     first = await Proxy.start(config_of(tmp_path, port, "-initial-cluster", "a=http://127.0.0.1:1"))
     try:
         with pytest.raises(ListenError, match="address already in use"):

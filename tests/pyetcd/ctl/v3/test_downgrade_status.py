@@ -18,7 +18,7 @@ from tests.real_etcd import ETCD, needs_etcd
 def status(capsys):
     def ask(url, *flags):
         capsys.readouterr()
-        code = run(["--endpoints", url, "--dial-timeout=100ms", "downgrade", "status", *flags])
+        code = run(["--endpoints", url, "downgrade", "status", *flags])
         return code, "".join(capsys.readouterr())
 
     return ask

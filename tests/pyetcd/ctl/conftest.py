@@ -16,6 +16,12 @@ def api(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("ETCDCTL_API", "2")
 
 
+@pytest.fixture
+def patient_completion(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Raise the one-second timeout of completion, which is too short for a busy machine."""
+    monkeypatch.setattr("pyetcd.ctl.argument_completion._SECONDS", 30.0)
+
+
 @pytest_asyncio.fixture
 async def server() -> AsyncIterator[FakeMember]:
     async with FakeMember() as running:

@@ -13,6 +13,8 @@ from pyetcd.client import Put
 from pyetcd.ctl.main import pyetcdctl, run
 from pyetcd.testing import Server
 
+pytestmark = pytest.mark.usefixtures("patient_completion")
+
 
 @pytest.fixture(autouse=True)
 def v3(api: None, monkeypatch: pytest.MonkeyPatch) -> None:

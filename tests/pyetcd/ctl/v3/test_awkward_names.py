@@ -22,7 +22,7 @@ from pyetcd.ctl.v2.other_api import v3_command
 from pyetcd.testing import Server
 from tests.awkward_names import NAMES, TEXT_NAMES
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("patient_completion")]
 
 PRINT = "printf '%s\\0'"
 

@@ -224,7 +224,8 @@ def test_time_warns_if_the_clocks_of_cluster_and_client_differ(ctl: Ctl, monkeyp
     ahead = SimpleNamespace(time=lambda: time.time() + 3600)
     monkeypatch.setattr("pyetcd.ctl.v3.moment.time", ahead)
     _, lines = ctl("get", "a", "--at", f"@{time.time() + 60}")
-    assert re.match(r"Warning: the cluster's clock is 360\d seconds behind", lines[0])
+    # The time that the request takes reduces the measured difference.
+    assert re.match(r"Warning: the cluster's clock is (359|360)\d seconds behind", lines[0])
 
 
 def test_line_that_undoes_a_revert_works_for_a_key_with_a_dash(etcd: Server, ctl: Ctl) -> None:

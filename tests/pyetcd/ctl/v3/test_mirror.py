@@ -187,7 +187,9 @@ def test_killed_copy_continues_at_its_revision(source, destination) -> None:
     for at in range(0, len(names), 100):
         source.client.txn([], [Put(name, name) for name in names[at : at + 100]])
     revision = revision_of(source)
-    with running(source, destination):
+    # Without a response to this write, the mirror cannot finish the copy before it is killed.
+    destination.disturb_next_write("late", key="k0200", delay_seconds=3600)
+    with running(source, destination, "--command-timeout=0"):
         wait_for_key(destination, "k0200")
     source.client.delete("k0100")
     fill(source, "new")

@@ -202,7 +202,12 @@ async def test_control_characters_are_escaped_on_terminals_only(
     assert await printed(subprocess.PIPE) == value.encode(errors="surrogateescape") + b"\n"
     screen, terminal = os.openpty()
     await printed(terminal)
-    assert os.read(screen, 1000) == b"\\x1b[31mred\\x07\ttab\r\nline\\xff\r\n"
+    os.write(terminal, b"end")
+    shown = b""
+    # The kernel passes on what was written in pieces.
+    while not shown.endswith(b"end"):
+        shown += os.read(screen, 1000)
+    assert shown.removesuffix(b"end") == b"\\x1b[31mred\\x07\ttab\r\nline\\xff\r\n"
     os.close(terminal)
     os.close(screen)
 

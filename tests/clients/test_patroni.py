@@ -37,7 +37,7 @@ def nodes(server: Server, request: pytest.FixtureRequest) -> tuple[Any, Any]:
                 "namespace": "/service/",
                 "name": name,
                 "ttl": TTL_SECONDS,
-                "retry_timeout": 3,
+                "retry_timeout": 30,
                 "loop_wait": 1,
             }
         )

@@ -84,6 +84,8 @@ def same(words: str, variables: Mapping[str, str] | None = None, stdin: str = ""
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_member_is_added_updated_and_removed(tmp_path: Path, server: str, program: str) -> None:
     with Cluster(tmp_path, size=3) as cluster:
+        # Each command asks a random member, which responds with its local member list.
+        cluster.wait_agreed()
         at = f"--endpoints {cluster.members[0].client_url}"
         code, out, _ = run(program, f"{at} member add new http://127.0.0.1:1")
         match = re.fullmatch(
@@ -96,15 +98,18 @@ def test_member_is_added_updated_and_removed(tmp_path: Path, server: str, progra
         added, initial = match.groups()
         assert "new=http://127.0.0.1:1" in initial.split(",")
         assert len(initial.split(",")) == 4
+        cluster.wait_agreed()
         assert f"{added}[unstarted]: peerURLs=http://127.0.0.1:1\n" in same(f"{at} member list").out
         assert run(program, f"{at} member update {added} http://127.0.0.1:2") == (
             0,
             f"Updated member with ID {added} in cluster\n",
             "",
         )
+        cluster.wait_agreed()
         assert f"{added}[unstarted]: peerURLs=http://127.0.0.1:2\n" in same(f"{at} member list").out
         removed = f"Removed member {added} from cluster\n"
         assert run(program, f"{at} member remove {added}") == (0, removed, "")
+        cluster.wait_agreed()
         assert same(f"{at} member list").out.count("name=infra") == 3
         again = run(program, f"{at} member remove {added}")
         assert again.code == 1, again
@@ -112,6 +117,7 @@ def test_member_is_added_updated_and_removed(tmp_path: Path, server: str, progra
 
 def test_cluster_health_reports_stopped_members(tmp_path: Path, server: str) -> None:
     with Cluster(tmp_path, size=3) as cluster:
+        cluster.wait_agreed()
         at = "--timeout 2s --endpoints " + ",".join(it.client_url for it in cluster.members)
         assert same(f"{at} cluster-health").code == 0
         first, second = cluster.followers()

@@ -68,13 +68,16 @@ def etcdctl(resolver: str, *words: str) -> tuple[int, str, str]:
 
 def test_etcdctl_finds_a_cluster_through_dns(tmp_path: Path, resolver: str) -> None:
     with Cluster(tmp_path) as cluster:
-        down, *_ = cluster.members
-        ports = [member.client_url.rpartition(":")[2] for member in cluster.members]
+        # A follower, because an election can take longer than etcdctl's timeouts.
+        down, _ = cluster.followers()
+        members = sorted(cluster.members, key=lambda member: member is not down)
+        ports = [member.client_url.rpartition(":")[2] for member in members]
         records = [f"{rank} 0 {port} infra.cluster.test." for rank, port in enumerate(ports)]
         service = {"_etcd-client._tcp.cluster.test": records}
         with DnsServer(service, address=ADDRESS, port=53):
             srv = ["--insecure-discovery", "--discovery-srv", "cluster.test"]
             assert etcdctl(resolver, *srv, "set", "/a", "1") == (0, "1\n", "")
+            cluster.wait_agreed()
             code, listed, _ = etcdctl(resolver, *srv, "member", "list")
             assert (code, listed.count("name=infra")) == (0, 3)
             code, health, _ = etcdctl(resolver, *srv, "cluster-health")
@@ -84,6 +87,7 @@ def test_etcdctl_finds_a_cluster_through_dns(tmp_path: Path, resolver: str) -> N
             # Of a random member.
             assert "curl -X GET http://infra.cluster.test.:" in error
             down.kill()
+            cluster.leader()
             assert etcdctl(resolver, *srv, "--no-sync", "set", "/a", "2") == (0, "2\n", "")
             code, value, _ = etcdctl(resolver, "-D", "nowhere.test", "get", "/a")
             assert (code, value) == (1, "")

@@ -19,11 +19,11 @@ from typing import NamedTuple
 import pytest
 
 from pyetcd.testing.certificates import Authority
-from tests.cluster import processes
-from tests.cluster.processes import Cluster, wait_for
+from tests.cluster.processes import COMMAND, Cluster, wait_for
 
 ETCD, ETCDCTL = shutil.which("etcd") or "", shutil.which("etcdctl") or ""
 PROGRAMS = {"etcdctl": [ETCDCTL], "pyetcdctl": [sys.executable, "-m", "pyetcd.ctl"]}
+SERVERS = {"pyetcd": COMMAND, "etcd": [ETCD, "--enable-v2", "--strict-reconfig-check=false"]}
 SECONDS = 30
 
 pytestmark = [
@@ -41,15 +41,10 @@ class Ended(NamedTuple):
     error: str
 
 
-@pytest.fixture(params=["pyetcd", "etcd"])
-def server(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> str:
+@pytest.fixture(params=SERVERS)
+def server(request: pytest.FixtureRequest) -> list[str]:
     """The program that runs the members."""
-    server: str = request.param
-    if server == "etcd":
-        monkeypatch.setattr(
-            processes, "COMMAND", [ETCD, "--enable-v2", "--strict-reconfig-check=false"]
-        )
-    return server
+    return SERVERS[request.param]
 
 
 def start(
@@ -82,8 +77,10 @@ def same(words: str, variables: Mapping[str, str] | None = None, stdin: str = ""
 
 
 @pytest.mark.parametrize("program", PROGRAMS)
-def test_member_is_added_updated_and_removed(tmp_path: Path, server: str, program: str) -> None:
-    with Cluster(tmp_path, size=3) as cluster:
+def test_member_is_added_updated_and_removed(
+    tmp_path: Path, server: list[str], program: str
+) -> None:
+    with Cluster(tmp_path, command=server, size=3) as cluster:
         # Each command asks a random member, which responds with its local member list.
         cluster.wait_agreed()
         at = f"--endpoints {cluster.members[0].client_url}"
@@ -115,8 +112,8 @@ def test_member_is_added_updated_and_removed(tmp_path: Path, server: str, progra
         assert again.code == 1, again
 
 
-def test_cluster_health_reports_stopped_members(tmp_path: Path, server: str) -> None:
-    with Cluster(tmp_path, size=3) as cluster:
+def test_cluster_health_reports_stopped_members(tmp_path: Path, server: list[str]) -> None:
+    with Cluster(tmp_path, command=server, size=3) as cluster:
         cluster.wait_agreed()
         at = "--timeout 2s --endpoints " + ",".join(it.client_url for it in cluster.members)
         assert same(f"{at} cluster-health").code == 0
@@ -141,12 +138,12 @@ def member_states(words: str) -> list[str]:
 
 @pytest.mark.parametrize("program", PROGRAMS)
 def test_exec_watch_runs_a_program_for_each_event(
-    tmp_path: Path, server: str, program: str
+    tmp_path: Path, server: list[str], program: str
 ) -> None:
     script = (
         'echo "$ETCD_WATCH_ACTION $ETCD_WATCH_KEY $ETCD_WATCH_VALUE $ETCD_WATCH_MODIFIED_INDEX"'
     )
-    with Cluster(tmp_path, size=1) as cluster:
+    with Cluster(tmp_path, command=server, size=1) as cluster:
         (member,) = cluster.members
         words = ["--endpoints", member.client_url, "exec-watch", "--recursive", "/w"]
         with start(program, [*words, "--", "sh", "-c", script]) as watching:
@@ -161,11 +158,11 @@ def test_exec_watch_runs_a_program_for_each_event(
             watching.communicate(timeout=SECONDS)
 
 
-def test_certificates_come_from_flags_or_variables(tmp_path: Path, server: str) -> None:
+def test_certificates_come_from_flags_or_variables(tmp_path: Path, server: list[str]) -> None:
     authority = Authority(tmp_path)
     (cert, key), (client_cert, client_key) = authority.issue("member"), authority.issue("client")
     flags = ["-cert-file", cert, "-key-file", key, "-trusted-ca-file", authority.path]
-    cluster = Cluster(tmp_path, size=1, flags=[*flags, "-client-cert-auth"])
+    cluster = Cluster(tmp_path, command=server, size=1, flags=[*flags, "-client-cert-auth"])
     (member,) = cluster.members
     member.client_url = member.client_url.replace("http:", "https:")
     member.tls = ssl.create_default_context(cafile=authority.path)
@@ -191,8 +188,10 @@ def test_certificates_come_from_flags_or_variables(tmp_path: Path, server: str) 
         assert same(f"{at} --ca-file {tmp_path / 'none.pem'} get /a").code == 1
 
 
-def test_endpoints_and_users_come_from_flags_or_variables(tmp_path: Path, server: str) -> None:
-    with Cluster(tmp_path, size=1) as cluster:
+def test_endpoints_and_users_come_from_flags_or_variables(
+    tmp_path: Path, server: list[str]
+) -> None:
+    with Cluster(tmp_path, command=server, size=1) as cluster:
         url = cluster.members[0].client_url
         for flag in ("--endpoints", "--endpoint", "--peers", "-C"):
             assert same(f"{flag} {url} set /k {flag[-1]}").code == 0
@@ -210,8 +209,8 @@ def test_endpoints_and_users_come_from_flags_or_variables(tmp_path: Path, server
         assert same("-u root:pw user list", wrong) == (0, "root\n", "")
 
 
-def test_debug_prints_the_requests_as_curl_commands(tmp_path: Path, server: str) -> None:
-    with Cluster(tmp_path, size=1) as cluster:
+def test_debug_prints_the_requests_as_curl_commands(tmp_path: Path, server: list[str]) -> None:
+    with Cluster(tmp_path, command=server, size=1) as cluster:
         url = cluster.members[0].client_url
         for words in ("set /a 1", "get /a", "rm /a", "member list"):
             for sync in ("--no-sync ", ""):

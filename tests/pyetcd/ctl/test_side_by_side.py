@@ -18,12 +18,12 @@ from typing import NamedTuple, TypeAlias
 import pytest
 
 from pyetcd.ctl.main import run
-from tests.cluster import processes
-from tests.cluster.processes import Member
+from tests.cluster.processes import COMMAND, Member
 
 ETCD = Path("/usr/bin/etcd")
 ETCDCTL = Path("/usr/bin/etcdctl")
 PYETCDCTL = [sys.executable, "-m", "pyetcd.ctl"]
+SERVERS = {"pyetcd": COMMAND, "etcd": [str(ETCD), "--enable-v2"]}
 COMMAND_SECONDS = 30
 
 
@@ -165,23 +165,20 @@ WRONG = """
 """
 
 
-@pytest.fixture(params=["pyetcd", "etcd"])
-def server(
-    request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Iterator[Callable[[], Member]]:
+@pytest.fixture(params=SERVERS)
+def server(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Callable[[], Member]]:
     """Starts new servers: pyetcd in one run, and etcd in the other."""
-    if request.param == "etcd":
-        monkeypatch.setattr(processes, "COMMAND", [str(ETCD), "--enable-v2"])
+    command = SERVERS[request.param]
     with ExitStack() as running:
         numbers = itertools.count()
-        yield lambda: running.enter_context(started(tmp_path / str(next(numbers))))
+        yield lambda: running.enter_context(started(tmp_path / str(next(numbers)), command))
 
 
 @contextmanager
-def started(directory: Path) -> Iterator[Member]:
+def started(directory: Path, command: list[str]) -> Iterator[Member]:
     """Start a member that is a cluster of its own."""
     directory.mkdir()
-    member = Member("infra0", directory)
+    member = Member("infra0", directory, command)
     member.flags += ["-initial-cluster", f"infra0={member.peer_url}"]
     try:
         member.start()
@@ -234,14 +231,12 @@ def test_pyetcdctl_prints_the_same_as_etcdctl(
 
 
 @pytest.mark.parametrize("script", [KEYS, MEMBERS, USERS], ids=["keys", "members", "users"])
-def test_etcdctl_prints_the_same_for_pyetcd_and_etcd(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, script: str
-) -> None:
-    with started(tmp_path / "pyetcd") as member:
+def test_etcdctl_prints_the_same_for_pyetcd_and_etcd(tmp_path: Path, script: str) -> None:
+    with started(tmp_path / "pyetcd", SERVERS["pyetcd"]) as member:
         ours = play(etcdctl, member, script)
-    monkeypatch.setattr(processes, "COMMAND", [str(ETCD), "--enable-v2"])
-    with started(tmp_path / "etcd") as member:
+    with started(tmp_path / "etcd", SERVERS["etcd"]) as member:
         theirs = play(etcdctl, member, script)
+        assert "Go Version" in member.log, "only the real etcd logs this"
     differing = [pair for pair in zip(ours, theirs, strict=True) if pair[0] != pair[1]]
     assert differing == []
 

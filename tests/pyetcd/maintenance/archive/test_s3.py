@@ -125,7 +125,8 @@ def test_large_file_is_invisible_until_its_last_part_has_arrived(
 def test_member_serves_during_outages_and_slow_uploads_and_loses_nothing(
     bucket: Location, link: BadLink, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    with Server(f"--backup-dir={bucket}", "--backup-changes-interval=100ms") as server:
+    flags = f"--backup-dir={bucket}", "--backup-interval=87600h", "--backup-changes-interval=100ms"
+    with Server(*flags) as server:
         wait_until_shipped(server)
         link.is_down = True
         server.client.put("during the outage", "v")

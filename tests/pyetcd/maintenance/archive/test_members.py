@@ -21,6 +21,7 @@ from pyetcd.maintenance.newest import restore_newest
 from pyetcd.maintenance.reading import read, read_member
 from pyetcd.system.logs import NOTICE
 from pyetcd.testing import Server
+from pyetcd.v3.messages.rpc import PutRequest
 from raft import StorageConfig
 from tests.real_etcd import ETCDUTL, needs_etcd
 
@@ -117,7 +118,10 @@ def test_gap_is_restored_only_by_an_operator_and_with_status_1(
     restore_newest(copy, Target("a", tmp_path / "3"), IDENTITY)
     assert read(tmp_path / "3")[2].store.key_count == 3
 
-    sorted(copy.rglob("*.changes"))[-2].unlink()
+    # Not by position, because a member that has stalled also ships a correction of its clock.
+    put = PutRequest(b"b", b"v").encode()
+    (second_key,) = [it for it in copy.rglob("*.changes") if put in it.read_bytes()]
+    second_key.unlink()
     with pytest.raises(BackupError, match="stopped before this gap"):
         restore_newest(copy, Target("a", tmp_path / "new"), IDENTITY)
     assert run(["snapshot", "status", str(copy)]) == 1
@@ -129,7 +133,10 @@ def test_gap_is_restored_only_by_an_operator_and_with_status_1(
 
 
 @pytest.mark.slow
-def test_member_that_stops_ships_its_last_changes(tmp_path: Path) -> None:
+def test_member_that_stops_ships_its_last_changes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyetcd.maintenance.archive.shipper._FINISH_SECONDS", PATIENCE_SECONDS)
     with Server(f"--backup-dir={tmp_path}", "--backup-changes-interval=1h") as server:
         until(lambda: metric(server, "changes_last_success_timestamp_seconds"))
         server.client.put("last", "v")
@@ -162,12 +169,12 @@ def test_member_without_backup_directory_serves_and_counts_failures(
 def test_member_with_hanging_backup_disk_serves_and_stops(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    hanging = threading.Event()
+    hanging, earlier = threading.Event(), set(threading.enumerate())
     monkeypatch.setattr("pyetcd.maintenance.archive.worker.TIMEOUT_SECONDS", 0.1)
     monkeypatch.setattr(Directory, "files", lambda *_: hanging.wait() and {})
     with Server(f"--backup-dir={tmp_path}", "--backup-changes-interval=100ms") as server:
         until(lambda: metric(server, "failures_total") >= 4)
         server.client.put("k", "v")
-        assert sum(it.name == "backup" for it in threading.enumerate()) <= 2
+        assert sum(it.name == "backup" for it in set(threading.enumerate()) - earlier) <= 2
     hanging.set()
     assert "the storage does not respond" in caplog.text

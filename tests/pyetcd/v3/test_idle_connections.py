@@ -1,16 +1,15 @@
 """Tokens of clients that send no requests for longer than `-auth-token-ttl`."""
 
-import time
-
 import grpc
 import pytest
 
 from pyetcd.testing import Server
 from pyetcd.v3.messages.auth_service import AuthenticateRequest
 from pyetcd.v3.messages.rpc import RangeRequest
+from tests.cluster.processes import wait_for
 from tests.pyetcd.v3.transport.test_grpc import callable_of
 
-TTL_SECONDS = 2
+TTL_SECONDS = 60
 
 
 @pytest.mark.slow
@@ -18,6 +17,15 @@ def test_tokens_are_valid_as_long_as_their_connection() -> None:
     with Server(f"--auth-token-ttl={TTL_SECONDS}") as server:
         server.enable_auth("secret")
         address = f"{server.host}:{server.port}"
+        listener = server._backend._member._listeners._clients
+
+        async def tick() -> None:
+            listener.tick()
+
+        def pass_seconds(count: int) -> None:
+            for _ in range(count):
+                server.advance(1)
+                server._backend._running.call(tick())
 
         def read(channel: grpc.Channel, token: str) -> None:
             callable_of(channel, "KV.Range")(RangeRequest(b"k"), metadata=[("token", token)])
@@ -27,10 +35,11 @@ def test_tokens_are_valid_as_long_as_their_connection() -> None:
             tokens = [callable_of(channel, "Auth.Authenticate")(login).token for _ in range(2)]
             for token in tokens:
                 read(channel, token)
-            time.sleep(2 * TTL_SECONDS + 1)
+            pass_seconds(2 * TTL_SECONDS + 1)
             for token in tokens:
                 read(channel, token)
-        time.sleep(TTL_SECONDS + 1)
+        wait_for(lambda: listener.connections == 0, 30, "the connection to be closed")
+        pass_seconds(TTL_SECONDS + 2)
         with (
             grpc.insecure_channel(address) as channel,
             pytest.raises(grpc.RpcError, match="invalid auth token"),

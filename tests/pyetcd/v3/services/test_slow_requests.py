@@ -22,7 +22,8 @@ def ask(server: Server, path: str, body: object = None, token: str = "") -> dict
 
 
 def test_slow_requests_are_shown_to_root_only() -> None:
-    with Server() as server:
+    # The test's own requests must not be counted on a busy machine.
+    with Server("--warning-unary-request-duration=1h", "--warning-apply-duration=1h") as server:
         assert "requests" not in ask(server, PATH)
         slow = server._backend._member.server.pending.slow
         slow.count = 7

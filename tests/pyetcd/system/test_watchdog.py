@@ -50,6 +50,11 @@ async def test_member_with_hanging_disk_sends_no_sign_of_life(
     assert await asyncio.to_thread(manager.recv, 99) == b"WATCHDOG=1"
     hanging = threading.Event()
     member._node._storage._wal_thread.submit(lambda: bool(hanging.wait()), int)
+    # Discard the signs of life that were sent before the disk hung.
+    manager.setblocking(False)
+    with suppress(BlockingIOError):
+        while manager.recv(99):
+            pass
     manager.settimeout(0.5)
     with suppress(TimeoutError):
         for _ in range(3):  # One can be on its way.

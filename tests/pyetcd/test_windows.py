@@ -60,6 +60,8 @@ def test_data_on_a_disk_of_windows_is_refused(tmp_path: Path) -> None:
         sys.executable,
         SCRIPT,
         f"-data-dir={tmp_path}/a",
+        "-listen-client-urls=http://127.0.0.1:0",
+        "-advertise-client-urls=http://127.0.0.1:1",
         "-listen-peer-urls=http://127.0.0.1:0",
     ]
     result = subprocess.run(command, capture_output=True, text=True, timeout=50)

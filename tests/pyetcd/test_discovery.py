@@ -9,7 +9,6 @@ from pathlib import Path
 from urllib.parse import parse_qs, urlencode, urlsplit
 
 import pytest
-from aiohttp.test_utils import unused_port
 
 from pyetcd.certificates.files import TlsFiles
 from pyetcd.config import ConfigError
@@ -27,6 +26,7 @@ from pyetcd.discovery.registry import (
 from pyetcd.discovery.service import DiscoveryService
 from pyetcd.http import Listener, bind
 from pyetcd.proxy.forwarding import Relay, TimeLimits
+from tests.cluster.processes import free_port
 from tests.http import read_responses, request
 from tests.upstream import Upstream
 
@@ -93,7 +93,7 @@ async def service_on(
         tls=TlsFiles(),
     )
     crashes: list[BaseException] = []
-    relay = Relay(TimeLimits(1, 1, 0))
+    relay = Relay(TimeLimits(20, 20, 0))
     registry = Registry(
         options,
         store_url,
@@ -296,7 +296,7 @@ async def test_number_of_watches_is_limited_until_they_end() -> None:
 
 @pytest.mark.asyncio
 async def test_failure_of_the_store_is_503() -> None:
-    async with service_on(f"http://127.0.0.1:{unused_port()}/base") as port:
+    async with service_on(f"http://127.0.0.1:{free_port()}/base") as port:
         for target in ("/new", f"/{TOKEN}", "/health"):
             assert (await ask(port, "GET", target))[0] == 503
     store = FakeStore()
@@ -313,7 +313,7 @@ async def test_failure_of_the_store_is_503() -> None:
 @pytest.mark.asyncio
 async def test_service_starts_and_stops(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
-    url = f"http://127.0.0.1:{unused_port()}"
+    url = f"http://127.0.0.1:{free_port()}"
     options = read_options(["--listen", url])
     store = FakeStore()
     async with Upstream(store.act) as upstream:

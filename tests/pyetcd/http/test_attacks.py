@@ -226,6 +226,8 @@ def test_number_of_open_streams_is_limited(server: Server) -> None:
 
 @pytest.mark.slow
 def test_requests_wait_for_a_client_that_takes_no_large_answers(server: Server) -> None:
+    # Otherwise, the listener would reset the stalled streams after a few seconds.
+    server.run(lambda: server.listener._timer.cancel())
     with RawClient(server.port, b"\0\x04" + f.number(0)) as client:
         large = REQUEST + field(b"repeat", b"1000")
         for id in range(1, 101, 2):

@@ -196,9 +196,10 @@ def test_close_drops_unanswered_requests_after_grace(
 
 
 def test_busy_client_gets_an_answer_before_its_connection_closes(
-    run: Callable[[Awaitable[None]], None],
+    run: Callable[[Awaitable[None]], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise, it would not know whether its request was executed."""
+    monkeypatch.setattr("pyetcd.http.listener.LAST_REQUEST_SECONDS", 4)
 
     async def main() -> None:
         bound = bind("127.0.0.1", 0)

@@ -64,7 +64,10 @@ def add_learner(etcd):
     etcd.client.member_add("http://127.0.0.1:9", is_learner=True)
 
 def remove_learner(etcd):
-    etcd.client.member_remove(etcd.client.member_add("http://127.0.0.1:9", is_learner=True).id)
+    learner = etcd.client.member_add("http://127.0.0.1:9", is_learner=True)
+    # etcd responds to a membership change before it is ready for the next one, which it then drops.
+    put(etcd)
+    etcd.client.member_remove(learner.id)
 
 def move_member(etcd):
     etcd.client.member_update(etcd.member_id, "http://127.0.0.1:9")

@@ -6,7 +6,6 @@ from contextlib import suppress
 from typing import Final, TypeAlias
 from unittest import SkipTest
 
-from pyetcd.system import real_time as time
 from pyetcd.testing.server import Server
 from pyetcd.testing.thread import sleep
 
@@ -73,8 +72,11 @@ class LeakCheck:
 
 def _warnings(find: Callable[[], dict[Resource, str]]) -> list[str]:
     """Return one warning for each test whose resources outlast the grace period."""
-    deadline = time.monotonic() + _GRACE_SECONDS
-    while (leaks := find()) and time.monotonic() < deadline:
+    # Count polls instead of elapsed time, so that a stall of this process does not use up the grace
+    # period before the server has had a chance to notice a closed connection.
+    polls_left = round(_GRACE_SECONDS / _POLL_SECONDS)
+    while (leaks := find()) and polls_left:
+        polls_left -= 1
         sleep(_POLL_SECONDS)
     by_test: dict[str, list[str]] = {}
     for it, test in leaks.items():

@@ -4,11 +4,12 @@ import runpy
 import subprocess
 import sys
 import threading
+import time
 
 import pytest
 
 import pyetcd.pytest_plugin
-from pyetcd.testing import Server
+from pyetcd.testing import Server, leaks
 from tests.pyetcd.client.v3.servers import SERVERS, command_of
 
 SUITE = """
@@ -193,6 +194,21 @@ def test_end():
         " use clients in a with block, or call close()"
     )
     assert not any(thread.name == "my poller" for thread in threading.enumerate())
+
+
+def test_stall_does_not_turn_a_closing_watch_into_a_leak(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(leaks, "_GRACE_SECONDS", 0.01)
+    closing = ["k"]
+
+    def watched() -> list[str]:
+        time.sleep(0.02)
+        return [closing.pop()] if closing else []
+
+    with Server() as etcd:
+        check = leaks.LeakCheck(etcd)
+        check.begin_test()
+        monkeypatch.setattr(etcd, "watched", watched)
+        assert check.end_test("test", has_program=False) == []
 
 
 PROGRAM = """

@@ -84,7 +84,8 @@ class Servers:
 
     async def _start(self, handler: Handler, scheme: str) -> str:
         async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            with suppress(OSError):
+            # A client that times out while it connects never sends its request.
+            with suppress(OSError, asyncio.IncompleteReadError):
                 with closing(writer):
                     await handler(reader, writer)
                 await writer.wait_closed()

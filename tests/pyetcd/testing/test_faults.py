@@ -4,10 +4,12 @@ import asyncio
 import socket
 import time
 import warnings
+from contextlib import closing
+from http.client import HTTPConnection
 
 import pytest
 
-from pyetcd.client import Client, Delete, Put, Refused, Unavailable
+from pyetcd.client import Delete, Put, Refused, Unavailable
 from pyetcd.testing import Server
 from pyetcd.testing.faults import Faults
 from tests.cluster.processes import wait_for
@@ -38,9 +40,13 @@ def test_next_write_is_lost_refused_or_late(etcd: Server) -> None:
     with pytest.raises(Refused, match="too many requests"):
         client.delete("a")
     assert client.delete("a")
-    etcd.disturb_next_write("late", delay_seconds=0.2)
-    with Client(etcd.url, timeout_seconds=0.05) as hasty, pytest.raises(Unavailable):
-        hasty.put("a", "2")
+    etcd.disturb_next_write("late", delay_seconds=60)
+    with closing(HTTPConnection(etcd.host, etcd.port)) as hasty:
+        hasty.request("POST", "/v3/kv/put", b'{"key": "YQ=="}')
+        wait_for(lambda: client.get("a"), 20, "the write")
+        hasty.sock.settimeout(0.05)
+        with pytest.raises(TimeoutError):
+            hasty.getresponse()
     started = time.monotonic()
     etcd.disturb_next_write("late", delay_seconds=0.05)
     client.put("a", "3")

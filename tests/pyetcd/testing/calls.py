@@ -1,15 +1,26 @@
 """Calls that the client of a server does not have."""
 
 import json
+import time
 import urllib.request
 from base64 import b64encode
+from types import SimpleNamespace
 from urllib.error import HTTPError
 from urllib.parse import urlencode
 
-from pyetcd.testing import Server
+import pytest
+
+from pyetcd.testing import Server, network
 from pyetcd.testing.gateway import call
 
 SECONDS = 20
+
+
+def stop_clock(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let time pass for in-process servers only through `advance`, so no stall expires a TTL."""
+    now = time.monotonic_ns()
+    clocks = SimpleNamespace(monotonic_ns=lambda: now, time_ns=time.time_ns)
+    monkeypatch.setattr(network, "time", clocks)
 
 
 def put_for(etcd: Server, key: str, *, ttl: int) -> None:

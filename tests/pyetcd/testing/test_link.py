@@ -17,7 +17,7 @@ from pyetcd.client import AsyncClient, Client, LeaseLost, Unavailable
 from pyetcd.testing import ClientLink, Cluster, Server
 from pyetcd.testing.gateway import call
 from tests.pyetcd.client.v3.servers import command_of
-from tests.pyetcd.testing.calls import SECONDS, put_for
+from tests.pyetcd.testing.calls import SECONDS, put_for, stop_clock
 
 Worker = Callable[[ClientLink, str], AbstractContextManager[object]]
 
@@ -123,7 +123,8 @@ def test_lease_belongs_to_the_client_that_renewed_it_last(etcd: Server) -> None:
 
 
 @pytest.mark.slow
-def test_shortest_lease_is_kept_alive_with_tls_and_users() -> None:
+def test_shortest_lease_is_kept_alive_with_tls_and_users(monkeypatch: pytest.MonkeyPatch) -> None:
+    stop_clock(monkeypatch)
     with Server("--bcrypt-cost=4", tls=True) as etcd:
         etcd.enable_auth("secret")
         tls = ssl.create_default_context(cafile=etcd.ca_file)

@@ -7,6 +7,7 @@ import pytest
 
 from pyetcd.client import Client
 from pyetcd.testing import Server
+from tests.pyetcd.testing.calls import stop_clock
 
 
 def renewals(etcd: Server) -> float:
@@ -29,7 +30,10 @@ def test_long_lease_is_not_renewed_every_second(etcd: Server) -> None:
 
 
 @pytest.mark.parametrize("ttl_seconds", [2, 3, 4, 7])
-def test_shortest_lease_survives(etcd: Server, ttl_seconds: int) -> None:
+def test_shortest_lease_survives(
+    etcd: Server, ttl_seconds: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stop_clock(monkeypatch)
     with Client(etcd.link().url) as client:
         leases = {client.lease_grant(1000), client.lease_grant(ttl_seconds)}
         etcd.advance(60.5, keep_alive=True)

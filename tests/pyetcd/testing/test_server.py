@@ -23,7 +23,7 @@ from pyetcd.testing import Server, network
 from pyetcd.testing.certificates import Authority
 from pyetcd.testing.gateway import call
 from pyetcd.testing.network import Port
-from tests.pyetcd.testing.calls import get_v2, put_for, put_v2
+from tests.pyetcd.testing.calls import get_v2, put_for, put_v2, stop_clock
 
 
 def test_server_stores_keys_of_both_apis() -> None:
@@ -191,7 +191,8 @@ def test_only_the_first_reset_after_a_crash_restarts_the_server() -> None:
         server.close()
 
 
-def test_time_passes_for_leases_and_ttls(etcd: Server) -> None:
+def test_time_passes_for_leases_and_ttls(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+    stop_clock(monkeypatch)
     put_for(etcd, "short", ttl=30)
     put_for(etcd, "long", ttl=3600)
     put_v2(etcd, "short", "v", ttl=30)

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from pyetcd.client.v2 import Client, Lock, Unavailable, Watcher
-from pyetcd.errors import EventIndexCleared, KeyNotFound
+from pyetcd.errors import EventIndexCleared
 from pyetcd.testing import Cluster, Server
 from tests.pyetcd.client.v2.fake_member import InOrder
 from tests.pyetcd.client.v3.servers import command_of
@@ -62,14 +62,20 @@ async def test_watch_returns_every_event_when_its_member_is_killed(etcd_cluster:
         assert seen == [f"/w/{number}" for number in range(100)]
 
 
-async def test_lock_outlives_its_ttl_until_released(etcd_cluster: Cluster) -> None:
+async def test_lock_outlives_its_ttl_until_released(
+    etcd_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # A TTL that no stall can use up, but still a refresh every third of a second
+    monkeypatch.setattr("pyetcd.client.v2.lock.REFRESHES_PER_TTL", 90)
     async with Client(etcd_cluster.endpoints) as client:
-        first, second = (Lock(client, "l", ttl_seconds=1) for _ in range(2))
+        first, second = (Lock(client, "l", ttl_seconds=30) for _ in range(2))
         await first.acquire()
         waiting = asyncio.create_task(second.acquire())
-        # Wait for three TTLs, by a key that expires.
-        await client.set("/clock", "", ttl_seconds=3)
-        await wait_gone(client, "/clock")
+        # Let three TTLs pass, half of one at a time.
+        for _ in range(6):
+            await wait_refreshed(client, first.directory)
+            etcd_cluster.advance(15)
+        await wait_refreshed(client, first.directory)
         assert first.held
         assert not second.held
         await first.release()
@@ -94,11 +100,11 @@ async def test_watch_notices_that_the_cluster_has_lost_its_history() -> None:
                 await anext(watcher)
 
 
-async def wait_gone(client: Client, key: str) -> None:
-    """Wait until a key has expired."""
-    try:
-        event = await client.get(key, quorum=True)
-    except KeyNotFound:
-        return
+async def wait_refreshed(client: Client, directory: str) -> None:
+    """Wait until a directory has two keys, both with most of a TTL of 30 seconds left."""
     async with asyncio.timeout(WAIT_SECONDS):
-        await anext(Watcher(client, key, after_index=event.etcd_index))
+        while True:
+            nodes = (await client.get(directory, quorum=True)).node.nodes
+            if sum((node.ttl or 0) > 25 for node in nodes) == 2:
+                return
+            await asyncio.sleep(0.02)

@@ -296,7 +296,7 @@ def test_client_without_asyncio_has_the_same_methods(url: str) -> None:
         found = client.get("a")
         assert found is not None
         assert found.value == b"1"
-        with client.watch("a") as events, client.lock("l", ttl_seconds=2) as lock:
+        with client.watch("a") as events, client.lock("l", ttl_seconds=30) as lock:
             client.put("a", "2", lease=lock.lease)
             assert next(events).kv.value == b"2"
             with pytest.raises(TimeoutError), client.lock("l", wait_seconds=0.1):

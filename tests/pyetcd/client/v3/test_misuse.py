@@ -11,6 +11,7 @@ import pytest
 from pyetcd.client import AsyncClient, Client, Compare, Get, Put, v2
 from pyetcd.client.endpoints import Credentials
 from pyetcd.testing import Server
+from tests.pyetcd.testing.calls import stop_clock
 
 URL = "http://127.0.0.1:1"
 Use = Callable[[Any], Any]
@@ -167,7 +168,10 @@ def test_lease_of_another_program_is_used_by_its_id(etcd: Server) -> None:
     assert etcd.client.get_prefix("").kvs == ()
 
 
-def test_key_with_a_ttl_ends_although_its_client_runs(etcd: Server) -> None:
+def test_key_with_a_ttl_ends_although_its_client_runs(
+    etcd: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stop_clock(monkeypatch)
     etcd.client.put("session", "ann", ttl_seconds=30)
     etcd.advance(29)
     assert etcd.client.get_value("session") == b"ann"

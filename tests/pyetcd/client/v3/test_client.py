@@ -2,7 +2,6 @@
 
 import asyncio
 import gc
-import signal
 import subprocess
 import sys
 import threading
@@ -27,6 +26,7 @@ from pyetcd.client import (
 from pyetcd.client.errors import Closed
 from pyetcd.client.v3.wire import encoded
 from pyetcd.testing import Server
+from tests.pyetcd.client.v3.interruption import interrupted
 from tests.pyetcd.client.v3.servers import SERVERS, command_of
 
 pytestmark = pytest.mark.slow
@@ -350,23 +350,14 @@ def test_asyncio_client_that_is_not_closed_says_how_to_close_it(
 
 
 def test_call_without_asyncio_can_be_interrupted(url: str) -> None:
-    waiting = threading.get_ident()
     with (
         Client(url) as client,
         client.lock("l"),
         # Shorter than the TTL, which deletes the key of a lock that was not released.
         client.watch_prefix("l/", wait_seconds=7) as events,
     ):
-
-        def interrupt() -> None:
-            next(events)
-            signal.pthread_kill(waiting, signal.SIGINT)
-
-        thread = threading.Thread(target=interrupt)
-        thread.start()
-        with pytest.raises(KeyboardInterrupt), Client(url) as other, other.lock("l"):
+        with interrupted(after=lambda: next(events)), Client(url) as other, other.lock("l"):
             raise AssertionError("two owners")
-        thread.join()
         assert next(events).is_deletion
 
 

@@ -1,6 +1,5 @@
 """Calls of the blocking client, which need no event loop."""
 
-import signal
 import socket
 import threading
 import time
@@ -10,7 +9,10 @@ from typing import NoReturn
 import pytest
 
 from pyetcd.client import Client, ClientError, Unavailable
+from pyetcd.client.exchange import _SocketStream
 from pyetcd.testing import Server
+from tests.cluster.processes import wait_for
+from tests.pyetcd.client.v3.interruption import interrupted
 
 
 def test_threads_get_their_own_answers(etcd: Server) -> None:
@@ -47,17 +49,24 @@ def test_call_that_waits_ends_with_its_client(etcd: Server) -> None:
     assert errors == ["the client is closed"]
 
 
-def test_answer_to_an_interrupted_call_is_not_that_of_the_next_one(etcd: Server) -> None:
+def test_answer_to_an_interrupted_call_is_not_that_of_the_next_one(
+    etcd: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    has_sent = False
+    receive = _SocketStream.receive
+
+    async def report_and_receive(stream: _SocketStream) -> bytes:
+        nonlocal has_sent
+        has_sent = True
+        return await receive(stream)
+
     with Client(etcd.url) as client:
         client.put("a", "1")
         client.put("b", "2")
         etcd.pause()
-        waiting = threading.get_ident()
-        timer = threading.Timer(0.1, signal.pthread_kill, [waiting, signal.SIGINT])
-        timer.start()
-        with pytest.raises(KeyboardInterrupt):
+        monkeypatch.setattr(_SocketStream, "receive", report_and_receive)
+        with interrupted(after=lambda: wait_for(lambda: has_sent, 20, "the request")):
             client.get_value("a")
-        timer.join()
         etcd.resume()
         assert client.get_value("b") == b"2"
 

@@ -12,6 +12,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from functools import partial
 from itertools import count, islice
 from typing import Final
@@ -29,7 +30,7 @@ from pyetcd.maintenance.archive.full_backup import (
     capture_backup,
     summarize,
 )
-from pyetcd.maintenance.archive.location import Location, open_location
+from pyetcd.maintenance.archive.location import Location, Upload, open_location
 from pyetcd.maintenance.archive.retention import Span, describe_retention, kept_changes, prune
 from pyetcd.maintenance.archive.shipper import Shipper
 from pyetcd.maintenance.archive.worker import Failures, ThreadWorker, Worker, catch_up
@@ -310,16 +311,23 @@ class ScheduledBackups:
             frozen.release()
 
     async def _upload(self, name: Name, size: int, file: DatabaseFile) -> None:
-        # Reserve space for the member's own data, which may be on the same disk.
-        begin = partial(self._location.upload, name.file, size, reserve=size)
-        upload = await self._worker.run(begin)
-        chunks = with_digest(file.chunks())
+        unfinished = ExitStack()
+
+        def begin() -> Upload:
+            # Reserve space for the member's own data, which may be on the same disk.
+            upload = self._location.upload(name.file, size, reserve=size)
+            # Register this in the worker, because the task may be cancelled before it resumes.
+            unfinished.callback(upload.abort)
+            return upload
+
         try:
+            upload = await self._worker.run(begin)
+            chunks = with_digest(file.chunks())
             while block := await self._next_block(chunks):
                 await self._worker.run(partial(upload.write, block))
             await self._worker.run(upload.commit)
         except BaseException:
-            self._worker.clean_up(upload.abort)
+            self._worker.clean_up(unfinished.close)
             raise
 
     async def _next_block(self, chunks: Iterator[bytes]) -> bytes:

@@ -178,3 +178,21 @@ def test_member_with_hanging_backup_disk_serves_and_stops(
         assert sum(it.name == "backup" for it in set(threading.enumerate()) - earlier) <= 2
     hanging.set()
     assert "the storage does not respond" in caplog.text
+
+
+@pytest.mark.slow
+def test_backup_that_begins_after_its_member_has_stopped_leaves_no_file(tmp_path, monkeypatch):
+    begun, stopped, upload = threading.Event(), threading.Event(), Directory.upload
+
+    def slow_upload(*arguments, **options):
+        unfinished = upload(*arguments, **options)
+        begun.set()
+        stopped.wait(PATIENCE_SECONDS)
+        return unfinished
+
+    monkeypatch.setattr(Directory, "upload", slow_upload)
+    with Server(f"--backup-dir={tmp_path}"):
+        assert begun.wait(PATIENCE_SECONDS)
+        assert list(tmp_path.iterdir())
+    stopped.set()
+    until(lambda: not list(tmp_path.iterdir()))

@@ -424,6 +424,18 @@ def free_port() -> int:
     return _ports[-1].number
 
 
+def reserve_port(port: int) -> bool:
+    """Keep `free_port` in any process from returning this port. Return False if it is taken."""
+    reservation = socket.socket(type=socket.SOCK_DGRAM)
+    try:
+        reservation.bind(("127.0.0.1", port))
+    except OSError:
+        reservation.close()
+        return False
+    _ports.append(reservation)
+    return port_is_free(port)
+
+
 def port_is_free(port: int) -> bool:
     """Return whether a server could listen on this port."""
     with socket.socket() as probe:

@@ -11,7 +11,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import IMPORT_PATH, free_port, port_is_free, request, wait_for
+from tests.cluster.processes import (
+    IMPORT_PATH,
+    free_port,
+    port_is_free,
+    request,
+    reserve_port,
+    wait_for,
+)
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
 
@@ -164,5 +171,5 @@ def three_free_ports() -> list[int]:
         # Below the ports that the system chooses, also for the third member.
         base_port = free_port() % 10_000 + 20_000
         ports = [base_port + 1000 * number for number in range(3)]
-        if all(port_is_free(port + offset) for port in ports for offset in (-1, 0, 1, 2)):
+        if all(reserve_port(port + offset) for port in ports for offset in (-1, 0, 1, 2)):
             return ports

@@ -105,6 +105,7 @@ def test_additional_member_becomes_a_proxy(make: Make, store: Member) -> None:
     proxy = joiner(make, "late", url)
     wait_log(proxy, "discovery cluster full, falling back to proxy")
     wait_log(proxy, "proxy: endpoints found [")
+    wait_log(proxy, "listening for client requests")
     assert proxy.put("through", "1").status == 201
     assert [member.value("through", quorum="true") for member in members] == ["1"] * 3
     assert not (proxy.data_dir / "member").exists()

@@ -205,6 +205,10 @@ def test_one_member_continues_alone_after_a_replacement(tmp_path: Path) -> None:
             start_without_data(replaced)
             writer.wait_for_write()
         assert writer.acknowledged <= keys(survivor)
+        # The survivor may have applied entries that are not on its own disk yet. With one member
+        # down, a write succeeds only after it has stored them all.
+        replaced.kill()
+        assert survivor.put("durable", "1").status == 201
         for member in cluster.members:
             member.kill()
         survivor.flags.append("-force-new-cluster")

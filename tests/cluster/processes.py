@@ -92,6 +92,15 @@ class Cluster:
         leader = self.leader()
         return [member for member in self.answering() if member is not leader]
 
+    def move_leader(self, successor: "Member") -> bool:
+        """Ask the leader to transfer its leadership, and return whether that succeeded.
+
+        A transfer fails if it takes longer than the election timeout, for example on a busy disk.
+        """
+        target = {"targetID": str(int(successor.stats()["id"], 16))}
+        answer = self.leader().request("POST", "/v3/maintenance/transfer-leadership", body=target)
+        return answer.status == http.client.OK
+
     def answering(self) -> list["Member"]:
         """Return the members that run and are not paused."""
         return [member for member in self.members if member.running and not member.paused]

@@ -115,12 +115,7 @@ def test_full_disk_of_one_member_stops_no_clients(tmp_path: Path) -> None:
         Cluster(tmp_path) as cluster,
     ):
         full, *others = cluster.members
-        leader = cluster.leader()
-        if leader is not full:
-            target = {"targetID": str(int(full.stats()["id"], 16))}
-            path = "/v3/maintenance/transfer-leadership"
-            assert leader.request("POST", path, body=target).status == 200
-            wait_for(lambda: cluster.leader() is full, 30, "the transfer of the leadership")
+        wait_for(lambda: cluster.move_leader(full), 30, "the transfer of the leadership")
         disk.fill()
         acknowledged: dict[str, str] = {}
 

@@ -1,8 +1,6 @@
 """Real members follow `--leader-priority` through shutdowns and manual moves."""
 
-import json
 import time
-import urllib.request
 from pathlib import Path
 
 import pytest
@@ -27,9 +25,8 @@ def test_leadership_follows_the_priorities(tmp_path: Path) -> None:
 
     with cluster:
         wait_for_leader(high)
-        body = json.dumps({"targetID": int(low.stats()["id"], 16)}).encode()
-        url = f"{high.client_url}/v3/maintenance/transfer-leadership"
-        urllib.request.urlopen(url, body, timeout=30).close()
+        # After a transfer has timed out, any member may lead, so each attempt starts from `high`.
+        wait_for(lambda: cluster.move_leader(high) and cluster.move_leader(low), 30, "the move")
         logged = len(low.log)
         time.sleep(4)  # longer than the wait of `middle`
         since_move = low.log[logged:]

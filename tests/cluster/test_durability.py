@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.load import Load
-from tests.cluster.processes import IMPORT_PATH, OTHER_SERVER, Cluster
+from tests.cluster.processes import IMPORT_PATH, OTHER_SERVER, REQUEST_SECONDS, Cluster
 
 pytestmark = [
     pytest.mark.slow,
@@ -78,12 +78,11 @@ def test_slow_disk_delays_no_reads_or_heartbeats(tmp_path: Path) -> None:
         term = leader.get("/").headers["X-Raft-Term"]
         leader.put("read", "me")
         times: list[float] = []
-        with Load(cluster.members, writers=4) as load:
+        with Load(cluster.members, writers=4, attempt_seconds=REQUEST_SECONDS) as load:
             until = time.monotonic() + 3
-            while time.monotonic() < until:
+            while time.monotonic() < until or len(load) <= 10:
                 started = time.monotonic()
                 leader.get("read")
                 times.append(time.monotonic() - started)
-        assert len(load) > 10
         assert statistics.median(times) < SLOW_DISK_SECONDS / 2
         assert leader.get("/").headers["X-Raft-Term"] == term

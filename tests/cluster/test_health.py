@@ -67,9 +67,9 @@ def test_verdict_follows_failures_without_a_login(tmp_path, health):
         assert health(url, "the health of the cluster is unknown")[0] == 3
 
 
-def with_faulty_disks(tmp_path, *sources):
+def with_faulty_disks(tmp_path, *sources, flags=()):
     """Return a cluster whose members run these sources, and obey the plan in `plan_of`."""
-    cluster = Cluster(tmp_path)
+    cluster = Cluster(tmp_path, flags=flags)
     for member, source in zip(cluster.members, sources, strict=True):
         member.command = [sys.executable, "-P", "-m", "scripts.soak.start", str(plan_of(member))]
         member.environment["PYTHONPATH"] = os.pathsep.join(filter(None, [source, IMPORT_PATH]))
@@ -85,7 +85,8 @@ def probes(member):
 
 
 def test_idle_cluster_notices_hung_disks_and_their_recovery_without_writing(tmp_path, health):
-    with with_faulty_disks(tmp_path, "", "", "") as cluster:
+    # An election would append an entry, and could not finish while two disks hang.
+    with with_faulty_disks(tmp_path, "", "", "", flags=["--election-timeout=5000"]) as cluster:
         leader, followers = cluster.leader(), cluster.followers()
         url = leader.client_url
         cluster.wait_agreed()

@@ -33,7 +33,7 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
-from tests.cluster.processes import IMPORT_PATH, OTHER_SERVER, Cluster, Member, wait_for
+from tests.cluster.processes import IMPORT_PATH, OTHER_SERVER, Cluster, Member, key_path, wait_for
 
 pytestmark = [
     pytest.mark.slow,
@@ -97,7 +97,9 @@ class GreedyClient:
 
     def v2_key(self) -> None:
         key = self._random.choice([b"hot", self._name()]).decode()
-        response = self._member.put(key, "v" * LARGE)
+        response = self._member.request(
+            "PUT", key_path(key), form={"value": "v" * LARGE}, seconds=60
+        )
         assert response.status < 300 or any(it.encode() in response.body for it in REFUSALS)
 
     def delete_and_disarm(self) -> None:

@@ -55,6 +55,15 @@ def test_shortcut_works_right_after_a_dialog_has_closed(etcd, page):
     assert page.evaluate("location.hash") == "#/keys"
 
 
+def test_editor_for_a_new_key_opens_while_the_view_is_loading(etcd, page):
+    etcd.client.put("color", "red")
+    page.goto(etcd.url)
+    page.get_by_role("heading", name="Cluster").wait_for()
+    page.keyboard.press("n")
+    page.get_by_role("treeitem", name="color").wait_for()
+    assert page.get_by_role("heading", name="New key").is_visible()
+
+
 @pytest.mark.parametrize("is_secure", [True, False])
 def test_key_link_and_value_are_copied(etcd, context, page, is_secure):
     etcd.client.put("/app/ü", '{"port":80}')

@@ -35,13 +35,16 @@ export async function show(root, { path: whole, signal }) {
   let [, path, query = ""] = ADDRESS.exec(whole);
   const address = () => `#/keys/${path}${finder.query}`;
   const detail = h("section", { className: "card detail" });
+  // The controls appear before the first responses arrive, so their actions wait for the rest of the view.
+  let setReady;
+  const ready = new Promise((resolve) => (setReady = resolve));
   const finder = new Finder({
     query,
     onQuery: () => history.replaceState(null, "", address()),
-    onOpen: (key) => open({ source: v3, key }),
+    onOpen: (key) => ready.then(() => open({ source: v3, key })),
     signal,
   });
-  const newKey = changeButton("New key", addKey, { "aria-keyshortcuts": "n", title: "New key (n)" });
+  const newKey = changeButton("New key", () => ready.then(addKey), { "aria-keyshortcuts": "n", title: "New key (n)" });
   const cards = h("div", { className: "split" }, finder.element, detail);
   root.append(h("header", {}, h("h1", {}, "Keys"), newKey), cards);
 
@@ -158,8 +161,10 @@ export async function show(root, { path: whole, signal }) {
   const source = isV2 ? v2 : v3;
   const isFolder = path === ALL_PATH || (key.endsWith("/") && !(await isV3Key(key)));
   if (key || isFolder) draw({ source, key, isFolder });
+  setReady();
   await tree.reveal(source, key).catch(ignoreApiError);
-  if (!key && !isFolder) showHelp();
+  // The user may have opened a key or the editor in the meantime.
+  if (!detail.hasChildNodes()) showHelp();
 
   // A v3 key's name may also end with a slash.
   async function isV3Key(key) {

@@ -2,6 +2,8 @@
 
 import pytest
 
+from tests.ui.test_users import stop_timers
+
 pytestmark = pytest.mark.slow
 
 
@@ -72,10 +74,13 @@ def test_key_link_and_value_are_copied(etcd, context, page, is_secure):
     if not is_secure:
         # As on pages of other machines without TLS
         page.add_init_script("navigator.clipboard.writeText = undefined")
+    # Otherwise, "Copied" could disappear before the test sees it.
+    stop_timers(page)
     page.goto(f"{etcd.url}/ui/#/keys?search=ü")
     page.get_by_role("option", name="/app/ü").click()
     for label, expected in (("value", '{"port":80}'), ("name", "/app/ü"), ("link", None)):
         page.get_by_role("button", name=f"Copy {label}").click()
         page.get_by_role("button", name="Copied").wait_for()
         assert page.evaluate(read) == (expected or page.url)
+        page.clock.run_for(1500)
         page.get_by_role("button", name=f"Copy {label}").wait_for()

@@ -15,6 +15,12 @@ def log_in(page, name, password):
     dialog.wait_for(state="detached")
 
 
+def stop_timers(page):
+    """Keep the timers of the page from firing. Call this before opening the page."""
+    page.clock.install(time=0)
+    page.clock.pause_at(3600)
+
+
 def test_new_user_can_log_in_and_sees_why_changes_are_refused(etcd, page):
     page.goto(f"{etcd.url}/ui/#/users")
     page.get_by_role("button", name="Add role").click()
@@ -52,6 +58,8 @@ def test_new_user_can_log_in_and_sees_why_changes_are_refused(etcd, page):
 
 def add_bob_after_login_has_expired(etcd, page):
     """Return the dialog in which the user was typed."""
+    # The next poll for alarms would also open the login dialog, which would intercept clicks.
+    stop_timers(page)
     enable_auth(etcd.url, "root")
     page.goto(f"{etcd.url}/ui/#/users")
     log_in(page, "root", "root")
@@ -132,7 +140,7 @@ def test_keys_that_a_user_may_only_read_offer_no_changes(etcd, page):
     page.get_by_role("treeitem", name="fixed").click()
     page.locator(".detail.readonly pre.value").wait_for()
     assert page.get_by_role("button", name="New key").is_visible()
-    page.get_by_role("button", name="Copy", exact=True).click(timeout=3000)
+    page.get_by_role("button", name="Copy", exact=True).click()
     assert not page.get_by_role("button", name="Preview rename").is_visible()
     page.get_by_label("New name").fill("app/own/2")
     for name in ("Preview copy", "Copy 1 key"):

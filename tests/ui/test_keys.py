@@ -72,7 +72,8 @@ def test_user_chooses_between_two_changes_of_a_key(etcd, page):
         assert page.get_by_text(f"- {theirs}").is_visible()
         assert page.get_by_text("+ mine").is_visible()
         page.get_by_role("button", name=choice).click()
-        page.get_by_role("button", name="Edit").wait_for()
+        # Not "Keep editing mine", which stays visible during the write
+        page.get_by_role("button", name="Edit", exact=True).wait_for()
         assert get(etcd, "color") == expected
     page.goto(f"{etcd.url}/ui/#/keys")
     page.get_by_role("button", name="New key").click()
@@ -108,7 +109,7 @@ def test_overlapping_change_keeps_the_other_changes_of_both(etcd, page):
     page.get_by_text("Someone else has changed this key").wait_for()
     assert get(etcd, "list") == "a\ntheirs\nother"
     page.get_by_role("button", name="Save my version").click()
-    page.get_by_role("button", name="Edit").wait_for()
+    page.get_by_role("button", name="Edit", exact=True).wait_for()
     assert get(etcd, "list") == "a\nmine\nother"
 
 
@@ -309,7 +310,8 @@ def test_v2_key_keeps_its_ttl_when_it_is_changed(etcd, page):
     page.get_by_label("Value", exact=True).fill("blue")
     page.get_by_role("button", name="Save").click()
     page.get_by_text("blue").wait_for()
-    page.get_by_text("expires in 8 min").wait_for()
+    # The value appears at once, but the deletion needs its revision, which arrives with the size.
+    page.get_by_text("4-byte value · expires in 8 min").wait_for()
     # v2 keys have none.
     assert not page.get_by_role("heading", name="History").is_visible()
     page.get_by_role("button", name="Delete", exact=True).click()

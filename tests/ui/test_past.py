@@ -33,6 +33,7 @@ def test_folder_goes_back_to_a_moment_and_forth(etcd, page):
     page.get_by_text("3 keys changed since revision").wait_for()
     assert page.locator(".versions summary", has_text=TIME).count() == 3
     page.get_by_text("/shop/price").click()
+    page.locator(".added").wait_for()
     assert page.locator(".removed, .added").all_inner_texts() == ["- 10", "+ 0"]
     page.get_by_role("button", name="Restore 2 keys, delete 1").click()
     page.get_by_text("2 keys restored, 1 key deleted.").wait_for()

@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 import threading
+from collections.abc import Awaitable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -39,9 +40,17 @@ def test_threads_share_one_server(tmp_path: Path) -> None:
 
 
 def test_call_ends_when_another_thread_stops_the_server(tmp_path: Path) -> None:
+    begun = threading.Semaphore(0)
+
+    async def announce(call: Awaitable[None]) -> None:
+        begun.release()
+        return await call
+
     with make(tmp_path) as server, ThreadPoolExecutor(2) as threads:
-        closed = threads.submit(server.run, server.server.wait_closed())
-        sleeping = threads.submit(server.run, asyncio.sleep(1000))
+        closed = threads.submit(server.run, announce(server.server.wait_closed()))
+        sleeping = threads.submit(server.run, announce(asyncio.sleep(1000)))
+        for _ in range(2):
+            assert begun.acquire(timeout=30)
         assert server.propose(b"1") == 1
         server.stop()
         assert closed.result() is None

@@ -46,6 +46,11 @@ def in_loop(test: Callable[P, Coroutine[None, None, None]]) -> Callable[P, None]
     return run
 
 
+def pair(directory: Path) -> list[World]:
+    """Return two nodes that start no election on their own, even if a disk write is slow."""
+    return [World(directory, server_id=it, voters=(1, 2), election_ticks=100_000) for it in (1, 2)]
+
+
 def connect(*worlds: World) -> None:
     """Deliver the messages between these nodes."""
     by_id = {world.id: world for world in worlds}
@@ -161,7 +166,7 @@ async def test_election_begins_soon_after_leader_disconnects(tmp_path: Path):
 
 @in_loop
 async def test_transfer_returns_when_other_server_leads(tmp_path: Path):
-    worlds = [World(tmp_path, server_id=it, voters=(1, 2), election_ticks=200) for it in (1, 2)]
+    worlds = pair(tmp_path)
     connect(*worlds)
     for world in worlds:
         await world.start()
@@ -180,7 +185,7 @@ async def test_transfer_returns_when_other_server_leads(tmp_path: Path):
 
 @in_loop
 async def test_leader_counts_heartbeats_that_leave_late(tmp_path: Path):
-    worlds = [World(tmp_path, server_id=it, voters=(1, 2), election_ticks=200) for it in (1, 2)]
+    worlds = pair(tmp_path)
     connect(*worlds)
     for world in worlds:
         await world.start()
@@ -199,7 +204,7 @@ async def test_leader_counts_heartbeats_that_leave_late(tmp_path: Path):
 
 @in_loop
 async def test_transfer_to_unsuitable_server_fails(tmp_path: Path):
-    worlds = [World(tmp_path, server_id=it, voters=(1, 2), election_ticks=200) for it in (1, 2)]
+    worlds = pair(tmp_path)
     connect(*worlds)
     for world in worlds:
         await world.start()

@@ -76,8 +76,10 @@ def insert(path: Path, place: str, snippet: str) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(240)
 def test_example_write_works_at_the_first_start(reader: Reader, tmp_path: Path) -> None:  # noqa: F811
+    # Other processes write bytecode to temporary files, which can disappear during the copy.
+    temporary = shutil.ignore_patterns("*.pyc.*")
     for name in ("pyetcd", "raft", "scripts", "tests"):
-        shutil.copytree(ROOT / name, tmp_path / name)
+        shutil.copytree(ROOT / name, tmp_path / name, ignore=temporary)
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
     guide = (ROOT / "ARCHITECTURE.md").read_text()
     # The guide stays valid when a real command takes its number.

@@ -38,6 +38,9 @@ pytestmark = [
 
 OLD = f"{PREVIOUS_RELEASE}.0"
 SNAPSHOTS = ["--snapshot-count=20", "--snapshot-catchup-entries=5"]
+# A leader that is replaced during a stall catches up from a snapshot, because members keep so few
+# entries. The outcome of its pending writes is then unknown, and their clients get errors.
+LONG_ELECTION = "--election-timeout=3000"
 SAVED = r"saved the snapshot at index (\d+)"
 
 Status = Callable[[Member], tuple[int, dict[str, Any]]]
@@ -69,7 +72,7 @@ def test_upgrade_and_rollback_under_load_lose_nothing(
     location, old = tmp_path / "backups", [*old_python, "-m", "pyetcd"]
     location.mkdir()
     flags = [f"--backup-dir={location}", "--backup-interval=2s", "--backup-changes-interval=0.2s"]
-    cluster = Cluster(tmp_path, flags=[*SNAPSHOTS, *flags], command=old)
+    cluster = Cluster(tmp_path, flags=[*SNAPSHOTS, LONG_ELECTION, *flags], command=old)
     first, second, third = members = cluster.members
 
     def expect(*versions: str) -> None:

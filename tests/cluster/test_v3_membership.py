@@ -34,7 +34,8 @@ def answer(member: Member, *arguments: str) -> Any:
 
 
 def test_learner_replaces_the_leader_without_lost_writes(tmp_path: Path) -> None:
-    with Cluster(tmp_path) as cluster:
+    # A stall must neither replace the leader nor make the transfer of its leadership time out.
+    with Cluster(tmp_path, flags=["--election-timeout=5000"]) as cluster:
         old_leader, other = cluster.leader(), cluster.followers()[0]
         ids = {it["name"]: it["ID"] for it in answer(other, "member", "list")["members"]}
         with Load(cluster.members) as load:
@@ -52,6 +53,12 @@ def test_learner_replaces_the_leader_without_lost_writes(tmp_path: Path) -> None
                 return etcdctl(other, "member", "promote", learner_id).returncode == 0
 
             wait_for(is_promoted, 30, "the learner to be promoted")
+
+            def is_promotion_applied() -> bool:
+                return all(etcdctl(it, "get", "a").returncode == 0 for it in (old_leader, joining))
+
+            # Both sides of the transfer must know that the successor is a voter.
+            wait_for(is_promotion_applied, 30, "linearizable reads after the promotion")
             moved = etcdctl(old_leader, "move-leader", learner_id)
             assert moved.returncode == 0, moved.stderr
             assert cluster.leader() is joining

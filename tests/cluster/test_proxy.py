@@ -72,7 +72,8 @@ def test_proxy_returns_the_answers_of_the_members(cluster: Cluster, proxy: Membe
     member = cluster.leader()
     assert endpoints(proxy) == sorted(member.client_url for member in cluster.members)
     assert re.search(r'proxy: endpoints found \["http://[^"]+" "http', proxy.log)
-    created = proxy.put("a b/ü", "1", ttl=100)
+    # The remaining TTL must keep its number of digits, because lengths are compared below.
+    created = proxy.put("a b/ü", "1", ttl=999)
     assert (created.status, created.json()["action"]) == (201, "set")
     assert proxy.request("POST", "/v2/keys/queue", form={"value": "x"}).status == 201
     assert proxy.request("PUT", "/v2/keys/a%20b/%C3%BC?prevValue=2&value=3").status == 412
@@ -163,7 +164,7 @@ def test_proxy_works_with_certificates_on_both_sides(tmp_path: Path) -> None:
         try:
             wait_for(lambda: status(proxy) == 200, 30, "the proxy to serve")
             assert proxy.put("through", "1").status == 201
-            assert cluster.leader().value("through") == "1"
+            assert cluster.leader().value("through", quorum="true") == "1"
             cluster.leader().kill()
             assert proxy.put("through", "2").status == 200
         finally:

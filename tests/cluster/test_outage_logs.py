@@ -37,12 +37,16 @@ def warnings(member: Member) -> list[str]:
 
 
 def check(cluster: Cluster, *expected: str) -> None:
-    """Fail if the page lacks a line, or if no member has logged one of the expected words."""
+    """Fail if the page lacks a line, or if no member logs one of the expected words."""
+    for words in expected:
+        wait_for(
+            lambda words=words: any(words in it for m in cluster.members for it in warnings(m)),
+            30,
+            f"a line with {words!r}",
+        )
     known = explained()
     lines = [line for member in cluster.members for line in warnings(member)]
     assert sorted({line for line in lines if not any(it.search(line) for it in known)}) == []
-    for words in expected:
-        assert any(words in line for line in lines), f"no line has {words!r}"
 
 
 def test_lines_about_lost_members_are_on_the_page(tmp_path: Path) -> None:

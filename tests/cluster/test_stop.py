@@ -17,6 +17,15 @@ pytestmark = [
 PASSWORD = "hunter2"
 
 
+def wait_for_proposal(member: Member) -> None:
+    pending = "\netcd_server_pending_proposal_total 1\n"
+    wait_for(
+        lambda: pending in member.request("GET", "/metrics").body.decode(),
+        30,
+        "the request to wait",
+    )
+
+
 def test_terminated_member_without_quorum_answers_its_requests(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         leader = cluster.leader()
@@ -25,6 +34,7 @@ def test_terminated_member_without_quorum_answers_its_requests(tmp_path: Path) -
         answers = []
         writer = threading.Thread(target=lambda: answers.append(leader.put("key", "1")))
         writer.start()
+        wait_for_proposal(leader)
         wait_for(lambda: leader.request("GET", "/health").status == 503, 30, "the leader to notice")
         leader.terminate()
         writer.join()
@@ -50,12 +60,7 @@ def test_second_signal_ends_a_member_that_waits(tmp_path: Path) -> None:
 
         asking = threading.Thread(target=ask)
         asking.start()
-        pending = "\netcd_server_pending_proposal_total 1\n"
-        wait_for(
-            lambda: pending in member.request("GET", "/metrics").body.decode(),
-            30,
-            "the request to wait",
-        )
+        wait_for_proposal(member)
         assert member.process is not None
         member.process.send_signal(signal.SIGTERM)
         wait_for(lambda: "shutting down" in member.log, 30, "the first signal to take effect")

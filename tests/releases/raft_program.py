@@ -64,6 +64,8 @@ async def main(server_id: int, directory: str, ports: str) -> None:
         urls[server_id],
         founders=urls,
         snapshot_entries=50,
+        # A request can wait for the other servers to start, and for several elections.
+        timeout_seconds=30,
     )
     await server.start()
     while line := await asyncio.to_thread(sys.stdin.readline):

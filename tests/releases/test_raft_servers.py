@@ -198,7 +198,7 @@ class Bank:
 async def main(number, directory, ports):
     urls = {at: f"http://127.0.0.1:{port}" for at, port in enumerate(ports.split(","), 1)}
     bank, number = Bank(), int(number)
-    options = {"founders": urls, "stop_on_divergence": True}
+    options = {"founders": urls, "stop_on_divergence": True, "timeout_seconds": 30}
     async with raft.Server(number, bank, directory, urls[number], **options) as server:
         states = server._find_run()._states
         while line := await asyncio.to_thread(sys.stdin.readline):

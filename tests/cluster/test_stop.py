@@ -26,6 +26,14 @@ def wait_for_proposal(member: Member) -> None:
     )
 
 
+def catches(member: Member, signum: int) -> bool:
+    """Return whether the process has a handler for a signal."""
+    assert member.process is not None
+    status = Path(f"/proc/{member.process.pid}/status").read_text()
+    mask = int(status.partition("SigCgt:")[2].split()[0], 16)
+    return bool(mask & (1 << (signum - 1)))
+
+
 def test_terminated_member_without_quorum_answers_its_requests(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         leader = cluster.leader()
@@ -64,6 +72,8 @@ def test_second_signal_ends_a_member_that_waits(tmp_path: Path) -> None:
         assert member.process is not None
         member.process.send_signal(signal.SIGTERM)
         wait_for(lambda: "shutting down" in member.log, 30, "the first signal to take effect")
+        # The member removes its handler only after it has logged that line.
+        wait_for(lambda: not catches(member, signal.SIGTERM), 30, "the default action of SIGTERM")
         member.process.send_signal(signal.SIGTERM)
         # The first signal alone would lead to the status 0.
         assert member.wait_exit() == -signal.SIGTERM

@@ -82,7 +82,7 @@ def test_member_is_added_updated_and_removed(
 ) -> None:
     with Cluster(tmp_path, command=server, size=3) as cluster:
         # Each command asks a random member, which responds with its local member list.
-        cluster.wait_agreed()
+        cluster.wait_connected()
         at = f"--endpoints {cluster.members[0].client_url}"
         code, out, _ = run(program, f"{at} member add new http://127.0.0.1:1")
         match = re.fullmatch(

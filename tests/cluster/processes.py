@@ -33,7 +33,7 @@ IMPORT_PATH = os.pathsep.join(sys.path)
 CLEAN_EXITS = (0, -signal.SIGTERM)
 # A member starts within a second, but the machine may be busy.
 START_SECONDS = 30.0
-REQUEST_SECONDS = 10.0
+REQUEST_SECONDS = 20.0
 POLL_SECONDS = 0.02
 LOG_LINES_SHOWN = 15
 
@@ -115,6 +115,21 @@ class Cluster:
     def wait_agreed(self, seconds: float = START_SECONDS) -> None:
         """Wait until all running members have the same keys and index."""
         wait_for(self._agreed, seconds, "the members to have the same keys")
+
+    def wait_connected(self) -> None:
+        """Wait until each member knows that all others have started, and is connected to them.
+
+        Until then, a member can refuse membership changes, even if all members are healthy.
+        """
+        running = self.answering()
+
+        def is_connected(member: Member) -> bool:
+            listed = member.request("GET", "/v2/members").json()["members"]
+            page = member.request("GET", "/metrics").body.decode()
+            peers = re.findall(r"^etcd_network_active_peers\S+ 1$", page, re.MULTILINE)
+            return all(it["name"] for it in listed) and len(peers) == len(running) - 1
+
+        wait_for(lambda: all(map(is_connected, running)), START_SECONDS, "the members to connect")
 
     def _agreed(self) -> bool:
         states = [member.contents() for member in self.answering()]

@@ -1,6 +1,5 @@
 """Members join, leave and return."""
 
-import re
 from pathlib import Path
 
 import pytest
@@ -16,7 +15,7 @@ FLAGS = ["-strict-reconfig-check=false"] if OTHER_SERVER else []
 def test_added_member_has_all_keys(tmp_path: Path):
     with Cluster(tmp_path, flags=FLAGS) as cluster:
         cluster.members[0].put("before", "1")
-        wait_for_peers(cluster.members[0])
+        cluster.wait_connected()
         joining = cluster.new_member("infra3")
         added = add(cluster.members[0], joining)
         assert (added.status, added.json()["peerURLs"]) == (201, [joining.peer_url])
@@ -56,7 +55,7 @@ def test_removed_member_exits(tmp_path: Path, role: str):
     with Cluster(tmp_path, flags=FLAGS) as cluster:
         removed = cluster.leader() if role == "leader" else cluster.followers()[0]
         other = next(member for member in cluster.members if member is not removed)
-        wait_for_peers(other)
+        cluster.wait_connected()
         answer = other.request("DELETE", f"/v2/members/{member_id(other, removed.name)}")
         assert answer.status == 204
         removed.wait_exit()
@@ -76,7 +75,7 @@ def test_removed_member_exits(tmp_path: Path, role: str):
 def test_removed_member_returns_as_a_new_member(tmp_path: Path):
     with Cluster(tmp_path, flags=FLAGS) as cluster:
         removed, other = cluster.followers()
-        wait_for_peers(other)
+        cluster.wait_connected()
         old_id = member_id(other, removed.name)
         assert other.request("DELETE", f"/v2/members/{old_id}").status == 204
         removed.wait_exit()
@@ -93,7 +92,7 @@ def test_removed_member_returns_as_a_new_member(tmp_path: Path):
 def test_changes_through_a_follower_are_not_lost(tmp_path: Path):
     with Cluster(tmp_path, flags=FLAGS) as cluster:
         follower = cluster.followers()[0]
-        wait_for_peers(follower)
+        cluster.wait_connected()
         for turn in range(5):
             absent = cluster.new_member(f"absent{turn}")
             added = add(follower, absent)
@@ -138,19 +137,6 @@ def test_member_with_two_peer_urls_is_reached_through_one(tmp_path: Path) -> Non
         several.start()
         several.wait_serving()
         assert several.value("infra1", quorum="true") == "1"
-
-
-def wait_for_peers(member: Member) -> None:
-    """Wait until a member knows that its two peers have started, and is connected to them.
-
-    Until then, it can refuse membership changes, even if all three members are healthy.
-    """
-
-    def is_connected() -> bool:
-        page = member.request("GET", "/metrics").body.decode()
-        return len(re.findall(r"^etcd_network_active_peers\S+ 1$", page, re.MULTILINE)) == 2
-
-    wait_for(lambda: all_names(member, 3) and is_connected(), 30, f"the peers of {member.name}")
 
 
 def add(through: Member, joining: Member):

@@ -136,12 +136,14 @@ def test_proxy_uses_added_members_and_drops_removed_ones(cluster: Cluster, proxy
     proxy.flags += ["-proxy-refresh-interval", "200"]
     proxy.start()
     wait_for(lambda: status(proxy) == 200, 30, "the proxy to serve")
+    cluster.wait_connected()
     added = cluster.new_member("infra3")
     cluster.leader().request("POST", "/v2/members", body={"peerURLs": [added.peer_url]})
     added.start()
     added.wait_serving()
     wait_for(lambda: added.client_url in endpoints(proxy), 10, "the proxy to use the new member")
     gone = cluster.members[0]
+    cluster.wait_connected()
     cluster.leader().request("DELETE", f"/v2/members/{gone.stats()['id']}")
     wait_for(lambda: gone.client_url not in endpoints(proxy), 10, "the proxy to drop the member")
     assert "proxy: updated peer urls in cluster file from [" in proxy.log
@@ -172,6 +174,7 @@ def test_proxy_works_with_certificates_on_both_sides(tmp_path: Path) -> None:
 
 
 def test_proxy_becomes_a_member(cluster: Cluster, proxy: Member) -> None:
+    cluster.wait_connected()
     member = cluster.new_member("proxy")
     member.data_dir = proxy.data_dir
     answer = proxy.request("POST", "/v2/members", body={"peerURLs": [member.peer_url]})

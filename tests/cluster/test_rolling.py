@@ -40,6 +40,7 @@ def test_growing_and_shrinking_cluster_loses_no_write(tmp_path: Path) -> None:
                 added.start()
                 added.wait_serving()
                 wait_for(lambda n=size: len(all_names(first, n)) == n, 30, "all names")
+            cluster.wait_connected()
             written = len(load)
             assert written > 0
             for member in cluster.members[1:]:

@@ -11,7 +11,7 @@ import pytest
 
 from pyetcd.testing.certificates import Authority
 from tests.cluster.processes import OTHER_SERVER, Cluster, Member, request, wait_for
-from tests.cluster.test_membership import add, wait_for_peers
+from tests.cluster.test_membership import add
 
 pytestmark = [
     pytest.mark.slow,
@@ -123,7 +123,7 @@ def test_member_joins_over_tls(cluster: Cluster, files: Files) -> None:
     joining = cluster.new_member("infra3")
     secure(joining, files)
     cluster._flag([joining], state="existing")
-    wait_for_peers(cluster.members[0])
+    cluster.wait_connected()
     assert add(cluster.members[0], joining).status == 201
     joining.start()
     joining.wait_serving()

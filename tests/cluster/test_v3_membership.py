@@ -9,7 +9,6 @@ import pytest
 
 from tests.cluster.load import Load
 from tests.cluster.processes import Cluster, Member, wait_for
-from tests.cluster.test_membership import wait_for_peers
 from tests.real_etcd import ETCDCTL, needs_etcd
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180), needs_etcd]
@@ -38,7 +37,7 @@ def test_learner_replaces_the_leader_without_lost_writes(tmp_path: Path) -> None
     # A stall must neither replace the leader nor make the transfer of its leadership time out.
     with Cluster(tmp_path, flags=["--election-timeout=5000"]) as cluster:
         old_leader, other = cluster.leader(), cluster.followers()[0]
-        wait_for_peers(other)
+        cluster.wait_connected()
         ids = {it["name"]: it["ID"] for it in answer(other, "member", "list")["members"]}
         with Load(cluster.members) as load:
             joining = cluster.new_member("infra3")

@@ -624,6 +624,11 @@ def test_lock_needs_permission_for_its_keys():
     ("name", "change", "error"),
     [
         ("RoleRevokePermission", AuthRoleRevokePermissionRequest("r", b"l/", b"l0"), "denied"),
+        (
+            "RoleGrantPermission",
+            AuthRoleGrantPermissionRequest("r", Permission(Type.READ, b"l/", b"l0")),
+            "denied",
+        ),
         ("UserDelete", AuthUserDeleteRequest("alice"), "denied"),
         ("UserChangePassword", AuthUserChangePasswordRequest("alice", "new"), "invalid auth token"),
         ("UserChangePassword", AuthUserChangePasswordRequest("bob", "new"), None),
@@ -670,6 +675,23 @@ def test_refused_waiter_is_told_only_after_its_key_is_gone():
     assert ask("Lock.Unlock", UnlockRequest(held.key)).header
     world.cluster.run(0.1)
     assert keys_at_failure == [0]
+
+
+def test_refused_waiter_leaves_a_key_that_another_call_has_created():
+    world = secured()
+    ask, begin = partial(world.client.ask, token=world.root), world.client.begin
+    locks = Permission(Type.READWRITE, b"l/", b"l0")
+    assert ask("Auth.RoleGrantPermission", AuthRoleGrantPermissionRequest("r", locks)).header
+    assert ask("Lease.LeaseGrant", LeaseGrantRequest(60, 7)).header
+    held = ask("Lock.Lock", LockRequest(b"l"))
+    calls = []
+    for token, lease in (world.root, 7), (world.alice, 7), (world.root, 0):
+        calls.append(begin("Lock.Lock", LockRequest(b"l", lease), token=token))
+        world.cluster.run(0.1)
+    assert ask("Auth.UserDelete", AuthUserDeleteRequest("alice")).header
+    assert ask("Lock.Unlock", UnlockRequest(held.key)).header
+    world.cluster.run(0.1)
+    assert [it.ended for it in calls] == ["OK", (UNKNOWN, PERMISSION_REFUSED[1]), None]
 
 
 def test_lock_is_granted_after_the_token_has_expired_during_the_wait():

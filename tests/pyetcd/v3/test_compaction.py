@@ -7,6 +7,7 @@ from pyetcd.bbolt import Database
 from pyetcd.config import parse
 from pyetcd.scheduler import in_pieces
 from pyetcd.server import budget
+from pyetcd.server.commands import DECLARED
 from pyetcd.server.readers import PACING_SECONDS
 from pyetcd.v3.compaction import CHECK_SECONDS, PROTECTED_SECONDS, AutoCompaction
 from pyetcd.v3.errors import RESOURCE_EXHAUSTED, UNAVAILABLE
@@ -23,6 +24,7 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
 )
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
+from tests.pyetcd.server.cluster import put as put_v2
 from tests.pyetcd.v3.services.clients import RESPONSES, Client, RecordedCall, set_quota
 
 # A quarter of it is the limit for the history.
@@ -98,6 +100,18 @@ def test_deletion_above_the_history_limit_is_kept_for_an_hour():
     now += 100 * 10**9
     cluster.run(CHECK_SECONDS)
     assert client.store.history_size < QUOTA // 4
+
+
+def test_key_history_makes_room_for_the_events_of_the_v2_api():
+    client = start(SimulatedCluster(1), QUOTA)
+    limits = client.member.server.budget
+    for _ in range(2):
+        propose(client.member, put_v2("/a", "v" * 7000))
+    for _ in range(50):
+        assert not rewrite(client, 1)
+        client.cluster.run(0.05)
+        assert limits.history_size <= limits.history_allowance
+    assert client.store.compact_revision > 0
 
 
 def test_idle_member_frees_compacted_versions():
@@ -259,6 +273,27 @@ def test_response_that_pins_too_much_slows_writes_down_for_a_limited_time():
         assert client.ask("KV.Put", PutRequest(b"b", bytes(1000))).header
     assert call.ended == CUT_OFF
     assert client.member.server.budget.clock() >= end
+
+
+@pytest.mark.slow
+def test_response_that_leaves_no_room_for_the_recent_history_gives_way():
+    """Otherwise, writes would stay slow for as long as it lasts, although it fits the budget."""
+    client = start(SimulatedCluster(1), QUOTA)
+    store, limits = client.store, client.member.server.budget
+    fill_listing(client)
+    limits.update()
+    store.put(PutRequest(b"f/007", bytes(limits.history_allowance - limits.slack // 16)))
+    call = StalledCall(client, "KV.Range", LISTING)
+    call.is_stalled = False
+    for key in b"f/007", b"a":
+        store.put(PutRequest(key))
+    store.compact(store.revision)
+    limits.update()
+    end = limits.clock() + PACING_SECONDS + 5
+    while call.ended is None and limits.clock() < end:
+        assert store.pinned_size < limits.history_allowance
+        assert client.ask("KV.Put", PutRequest(b"a", bytes(1000))).header
+    assert call.ended == CUT_OFF
 
 
 class Download(RecordedCall):
@@ -441,6 +476,20 @@ def test_small_writes_overtake_a_large_one_that_waits_for_a_reader():
     small = client.begin("KV.Put", PutRequest(b"b"))
     cluster.run(0.5)
     assert (small.ended, large.ended) == ("OK", None)
+
+
+def test_small_command_waits_for_a_reader_if_it_declares_much_space(monkeypatch):
+    cluster = SimulatedCluster(1)
+    client = start(cluster, QUOTA)
+    download = slow_download(client)
+    fill_history(client)
+    monkeypatch.setitem(DECLARED, PutRequest, DECLARED[PutRequest]._replace(space=lambda _: 10_000))
+    call = client.begin("KV.Put", PutRequest(b"b"))
+    cluster.run(0.5)
+    assert call.ended is None
+    download.buffered_bytes = 0
+    cluster.run(1)
+    assert call.ended == "OK"
 
 
 @pytest.mark.slow

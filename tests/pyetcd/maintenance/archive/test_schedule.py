@@ -1,5 +1,7 @@
 """Scheduled and continuous backups in virtual time, with failing members, clocks and storage."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from pyetcd.maintenance.archive import recent_entries
@@ -103,6 +105,23 @@ def test_short_outage_of_the_storage_loses_nothing(caplog: pytest.LogCaptureFixt
             cluster.storage.is_down = False
             assert_all_restorable(cluster)
         assert len(cluster.storage.backups) == 1
+
+
+@pytest.mark.parametrize("step", ["write", "commit"])
+def test_each_failed_upload_is_aborted(step: str) -> None:
+    uploads = []
+
+    def begin(*_: object, **__: object) -> Mock:
+        uploads.append(Mock(**{f"{step}.side_effect": OSError("the disk is full")}))
+        return uploads[-1]
+
+    storage = Storage()
+    storage.upload = begin
+    with BackedUpCluster(1, storage=storage, changes=0) as cluster:
+        cluster.run(4)
+        assert [it.abort.call_count for it in uploads] == [1, 1]
+        del storage.upload
+        assert_all_restorable(cluster)
 
 
 def test_long_outage_keeps_memory_bounded_and_ends_with_a_full_backup(

@@ -66,6 +66,22 @@ def test_editor_for_a_new_key_opens_while_the_view_is_loading(etcd, page):
     assert page.get_by_role("heading", name="New key").is_visible()
 
 
+def test_search_result_opens_while_the_view_is_loading(etcd, page):
+    etcd.client.put("color", "red")
+    held = []
+    page.route("**/v2/keys**", lambda route: held.append(route))
+    # Otherwise, the held request would time out, and the view would finish loading.
+    stop_timers(page)
+    page.goto(f"{etcd.url}/ui/#/keys")
+    page.get_by_role("searchbox").fill("col")
+    page.clock.run_for(1000)
+    page.get_by_role("option", name="color").click()
+    (route,) = held
+    route.continue_()
+    page.get_by_role("button", name="Edit").wait_for()
+    assert page.locator("pre.value").inner_text() == "red"
+
+
 @pytest.mark.parametrize("is_secure", [True, False])
 def test_key_link_and_value_are_copied(etcd, context, page, is_secure):
     etcd.client.put("/app/ü", '{"port":80}')

@@ -362,8 +362,8 @@ quota-backend-bytes LIMIT/bytes 0
     budget. 0 means 2 GiB, and -1 means no limit. A container's memory limit can lower it
 quota-connection-bytes NUMBER/bytes 536870912
     memory limit in bytes for client connections, requests, watches and unread responses. One
-    connection can use three quarters of it. Must be at least 16 times --max-request-bytes. A
-    container's memory limit can lower the default
+    connection can use three quarters of it. Values below 16 times --max-request-bytes are raised
+    to that. A container's memory limit can lower the default
 auto-compaction-mode periodic|revision periodic
     unit of --auto-compaction-retention: "periodic" for time, or "revision"
 auto-compaction-retention TEXT

@@ -26,8 +26,8 @@ _SLOW_DISK_SECONDS: Final = 0.1
 _SKEW_SECONDS: Final = 1.0
 
 _ALARM_REMEDIES: Final = {
-    "NOSPACE": "Delete keys, or raise --quota-backend-bytes and the memory limit. The alarm then"
-    " clears automatically.",
+    "NOSPACE": "Delete keys, or raise --quota-backend-bytes or the memory limit, whichever the"
+    " log names. The alarm then clears automatically.",
     "CORRUPT": "Replace the member that `pyetcdctl alarm list` names, which clears the alarm.",
 }
 _CHECK_NETWORK: Final = "Check the network, the firewall and the peer certificates."

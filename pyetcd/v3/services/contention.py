@@ -106,10 +106,8 @@ class Contention:
                 self._withdraw(key, created, call)
             raise
         except V3Error as error:
-            if response.succeeded:
-                # The user can no longer delete the key, and it would block every later candidate.
-                # Wait for the deletion, so that a retry cannot win the lock with this same key.
-                await until(partial(self.kv.server.propose, removal(key, created)))
+            # The key stays until its lease ends. Another call with the same lease, such as a retry
+            # after a new login, may have won with it, and deleting it would create a second holder.
             raise V3Error(UNKNOWN, error.message) from None
         # Check that the key still exists. If it was deleted and recreated, it has lost its place.
         own = RangeRequest(key, min_create_revision=created, max_create_revision=created)

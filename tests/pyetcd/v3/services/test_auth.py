@@ -643,7 +643,8 @@ def test_waiting_user_needs_permission_when_its_turn_comes(method, message, name
     held = ask("Lock.Lock", LockRequest(b"l"))
     waiting = world.client.begin(method, message, token=world.alice)
     world.cluster.run(0.1)
-    behind = world.client.begin("Lock.Lock", LockRequest(b"l"), token=world.root)
+    assert ask("Lease.LeaseGrant", LeaseGrantRequest(3600, 7)).header
+    behind = world.client.begin("Lock.Lock", LockRequest(b"l", 7), token=world.root)
     world.cluster.run(0.1)
     assert ask(f"Auth.{name}", change).header
     assert ask("Lock.Unlock", UnlockRequest(held.key)).header
@@ -652,46 +653,36 @@ def test_waiting_user_needs_permission_when_its_turn_comes(method, message, name
         assert (waiting.ended, behind.ended) == ("OK", None)
     else:
         assert (waiting.ended[0], waiting.ended[1].endswith(error)) == (UNKNOWN, True)
+        world.cluster.run(62)  # The TTL of the refused waiter's lease, and some more
         assert behind.ended == "OK"
 
 
-def test_refused_waiter_is_told_only_after_its_key_is_gone():
-    """Otherwise, a retry could win the lock with that key, and then lose it to the deletion."""
+@pytest.mark.parametrize("is_retry_early", [False, True])
+def test_retry_of_a_refused_waiter_is_the_only_holder(is_retry_early):
     world = secured(3)
-    ask = partial(world.client.ask, token=world.root)
-    locks = Permission(Type.READWRITE, b"l/", b"l0")
-    assert ask("Auth.RoleGrantPermission", AuthRoleGrantPermissionRequest("r", locks)).header
-    held = ask("Lock.Lock", LockRequest(b"l"))
-    waiting = world.client.begin("Lock.Lock", LockRequest(b"l"), token=world.alice)
-    world.cluster.run(0.1)
-    assert ask("Auth.UserChangePassword", AuthUserChangePasswordRequest("alice", "new")).header
-    keys_at_failure, fail = [], waiting.fail
-
-    def record(error):
-        keys_at_failure.append(world.client.store.key_count)
-        fail(error)
-
-    waiting.fail = record
-    assert ask("Lock.Unlock", UnlockRequest(held.key)).header
-    world.cluster.run(0.1)
-    assert keys_at_failure == [0]
-
-
-def test_refused_waiter_leaves_a_key_that_another_call_has_created():
-    world = secured()
     ask, begin = partial(world.client.ask, token=world.root), world.client.begin
     locks = Permission(Type.READWRITE, b"l/", b"l0")
     assert ask("Auth.RoleGrantPermission", AuthRoleGrantPermissionRequest("r", locks)).header
     assert ask("Lease.LeaseGrant", LeaseGrantRequest(60, 7)).header
     held = ask("Lock.Lock", LockRequest(b"l"))
-    calls = []
-    for token, lease in (world.root, 7), (world.alice, 7), (world.root, 0):
-        calls.append(begin("Lock.Lock", LockRequest(b"l", lease), token=token))
+
+    def lock(lease, token):
+        call = begin("Lock.Lock", LockRequest(b"l", lease), token=token)
         world.cluster.run(0.1)
-    assert ask("Auth.UserDelete", AuthUserDeleteRequest("alice")).header
+        return call
+
+    refused, behind = lock(7, world.alice), lock(0, world.root)
+    assert ask("Auth.UserChangePassword", AuthUserChangePasswordRequest("alice", "new")).header
+    token = authenticate(world.client, "alice", "new")
+    retry = lock(7, token) if is_retry_early else None
     assert ask("Lock.Unlock", UnlockRequest(held.key)).header
     world.cluster.run(0.1)
-    assert [it.ended for it in calls] == ["OK", (UNKNOWN, PERMISSION_REFUSED[1]), None]
+    retry = retry or lock(7, token)
+    assert refused.ended[1].endswith("invalid auth token")
+    assert (retry.ended, behind.ended) == ("OK", None)
+    assert ask("Lock.Unlock", UnlockRequest(b"l/7")).header
+    world.cluster.run(0.1)
+    assert behind.ended == "OK"
 
 
 def test_lock_is_granted_after_the_token_has_expired_during_the_wait():

@@ -66,7 +66,8 @@ def test_editor_for_a_new_key_opens_while_the_view_is_loading(etcd, page):
     assert page.get_by_role("heading", name="New key").is_visible()
 
 
-def test_search_result_opens_while_the_view_is_loading(etcd, page):
+def search_while_loading(etcd, page):
+    """Find the key `color`, and return the held request that the view is still waiting for."""
     etcd.client.put("color", "red")
     held = []
     page.route("**/v2/keys**", lambda route: held.append(route))
@@ -75,11 +76,35 @@ def test_search_result_opens_while_the_view_is_loading(etcd, page):
     page.goto(f"{etcd.url}/ui/#/keys")
     page.get_by_role("searchbox").fill("col")
     page.clock.run_for(1000)
-    page.get_by_role("option", name="color").click()
+    page.get_by_role("option", name="color").wait_for()
     (route,) = held
+    return route
+
+
+def test_search_result_opens_while_the_view_is_loading(etcd, page):
+    route = search_while_loading(etcd, page)
+    page.get_by_role("option", name="color").click()
     route.continue_()
     page.get_by_role("button", name="Edit").wait_for()
     assert page.locator("pre.value").inner_text() == "red"
+
+
+def test_search_is_cleared_while_the_view_is_loading(etcd, page):
+    route = search_while_loading(etcd, page)
+    page.get_by_role("searchbox").fill("")
+    page.clock.run_for(1000)
+    assert not page.get_by_role("option", name="color").is_visible()
+    route.continue_()
+    page.get_by_role("treeitem", name="color").wait_for()
+
+
+def test_view_that_is_left_while_loading_does_not_change_the_address(etcd, page):
+    search_while_loading(etcd, page)
+    page.get_by_role("option", name="color").click()
+    page.get_by_role("navigation").get_by_role("link", name="Cluster").click()
+    page.get_by_role("heading", name="Cluster").wait_for()
+    page.clock.run_for(1000)
+    assert page.evaluate("location.hash") == "#/cluster"
 
 
 @pytest.mark.parametrize("is_secure", [True, False])

@@ -81,7 +81,7 @@ export class Finder {
     this.element.classList.toggle("wide", deleted || Boolean(text && values));
     if (!text && !deleted) {
       this.#message.textContent = "";
-      replace(this.#list, this.tree.element);
+      replace(this.#list, this.tree?.element ?? "");
       return;
     }
     const rows = await v3.search(fromText(text), { deleted, values, signal });

@@ -160,6 +160,7 @@ export async function show(root, { path: whole, signal }) {
   const key = path === ALL_PATH ? "" : fromPath(isV2 ? path.slice(V2_PATH.length) : path);
   const source = isV2 ? v2 : v3;
   const isFolder = path === ALL_PATH || (key.endsWith("/") && !(await isV3Key(key)));
+  if (signal.aborted) return;
   if (key || isFolder) draw({ source, key, isFolder });
   setReady();
   await tree.reveal(source, key).catch(ignoreApiError);

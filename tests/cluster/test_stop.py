@@ -1,6 +1,7 @@
 """A member stops on SIGTERM, and passwords stay secret."""
 
 import signal
+import sys
 import threading
 from pathlib import Path
 
@@ -50,6 +51,7 @@ def test_terminated_member_without_quorum_answers_its_requests(tmp_path: Path) -
         assert answers[0].json()["cause"] == "etcdserver: server stopped"
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 def test_second_signal_ends_a_member_that_waits(tmp_path: Path) -> None:
     """After the first signal, the member waits for a request that needs a quorum."""
     with Cluster(tmp_path) as cluster:

@@ -50,6 +50,16 @@ _GUARANTEED_BYTES: Final = 4 << 20
 _UNLIMITED: Final = 1 << 60
 
 
+class SharedCharge:
+    """Memory that several requests of one connection share. It is charged while any is open."""
+
+    __slots__ = ("holders", "size")
+
+    def __init__(self, size: int) -> None:
+        self.size = size
+        self.holders = 0
+
+
 class Owner(Protocol):
     """The connection that an account belongs to."""
 

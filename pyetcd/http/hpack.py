@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 
 from mypy_extensions import i64
 
-from pyetcd.http.budget import HEADER_FIELD_BYTES
+from pyetcd.http.budget import HEADER_FIELD_BYTES, SharedCharge
 
 Field: TypeAlias = tuple[bytes, bytes]
 # The decoder's representation of a field, compared by identity. It is declared with a variable
@@ -158,8 +158,8 @@ class Decoder:
         self.pseudo_fields = 0
         # The value of the `grpc-timeout` header in the last block, or None
         self.timeout: bytes | None = None
-        # The memory allocated for the last block, not counting what it shares with the previous one
-        self.new_bytes = 0
+        # The memory of the last block's headers, shared by all requests that got the same dict
+        self.charge = SharedCharge(0)
         # The dynamic table, oldest field first
         self._table: list[_Entry] = []
         self._table_bytes: i64 = 0
@@ -182,7 +182,6 @@ class Decoder:
         The result omits TIMEOUT and must not be modified. A repeated name keeps its first value.
         """
         if block and block == self._last_block:
-            self.new_bytes = 0
             return self._last_headers
         self._has_table_changed = False
         fields = self._read_fields(block)
@@ -190,10 +189,9 @@ class Decoder:
         if headers is None:
             headers = self._collect(fields)
         total, count = self._last_bytes, len(headers) + (0 if self.timeout is None else 1)
-        if headers is self._last_headers:
-            self.new_bytes = 0 if self.timeout is None else len(self.timeout)
-        else:
-            self.new_bytes = 2 * total + (HEADER_FIELD_BYTES - 2 * _FIELD_OVERHEAD) * count
+        if headers is not self._last_headers:
+            overhead = (HEADER_FIELD_BYTES - 2 * _FIELD_OVERHEAD) * count
+            self.charge = SharedCharge(2 * total + overhead)
         # Cache only small blocks, because this memory is not charged to the connection's account.
         if total <= TABLE_BYTES and len(block) <= TABLE_BYTES and count == len(fields):
             self._last_fields, self._last_headers = fields, headers

@@ -541,7 +541,8 @@ class Http2Connection:
         if stream.state == DELIVERED:
             return None
         streams.open[stream_id] = stream
-        if stream.hold(REQUEST_BYTES + decoder.new_bytes):
+        own_bytes = REQUEST_BYTES + len(decoder.timeout or b"")
+        if stream.hold(own_bytes) and stream.hold_shared(decoder.charge):
             return stream
         stream.on_refused()
         if stream.state == ENDING:

@@ -14,7 +14,7 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from pyetcd.http.budget import STALLED_SECONDS, TOO_SLOW, WINDOW_BYTES, Account
+from pyetcd.http.budget import STALLED_SECONDS, TOO_SLOW, WINDOW_BYTES, Account, SharedCharge
 from pyetcd.http.uploads import Upload
 
 # The backlog at which a stream fails. Only producers that cannot pause, like v2 watches, reach it.
@@ -66,6 +66,7 @@ class Outbox:
         "_paced_bytes",
         "_position",
         "_queue",
+        "_shared_charge",
         "account",
         "patience_seconds",
         "queued_bytes",
@@ -87,6 +88,7 @@ class Outbox:
         # How many leading bytes of the queue were written while the producer respected backpressure
         self._paced_bytes = 0
         self._held_bytes = 0
+        self._shared_charge: SharedCharge | None = None
         # Whether the client has read any of this stream since the last tick
         self._has_progress = False
         self._is_awaited = False
@@ -254,6 +256,15 @@ class Outbox:
             self._held_bytes += size
         return True
 
+    def hold_shared(self, charge: SharedCharge) -> bool:
+        """Keep `charge` on the account until the stream's end. Return False if over budget."""
+        if self.state == OPEN or self.state == ENDING:
+            if charge.holders == 0 and not self.account.admit(charge.size):
+                return False
+            charge.holders += 1
+            self._shared_charge = charge
+        return True
+
     def release(self, size: int) -> None:
         if self.state == OPEN or self.state == ENDING:
             self._held_bytes -= size
@@ -322,6 +333,10 @@ class Outbox:
         if state != ENDING:
             account = self.account
             account.release(self._held_bytes)
+            if (charge := self._shared_charge) is not None:
+                charge.holders -= 1
+                if charge.holders == 0:
+                    account.release(charge.size)
             if self.upload is not None:
                 self.upload.end()
             if self._deferred is not None:

@@ -7,6 +7,7 @@ import pytest
 
 from pyetcd.http import Limits
 from pyetcd.http import frames as f
+from pyetcd.http.budget import REQUEST_BYTES
 from pyetcd.http.http2 import Http2Connection
 from pyetcd.http.outbox import UNREAD_SECONDS
 from tests.http2 import REQUEST, WAIT_SECONDS, RawClient, ServerThread, field, head
@@ -213,6 +214,30 @@ def test_incomplete_requests_are_refused_if_they_use_too_much_memory() -> None:
         assert 700_000 < server.listener.budget.used <= 750_000
         with RawClient(server.port) as other:
             assert ask(other, 1, b"body") == b"body"
+
+
+def test_shared_headers_are_charged_once_until_their_last_request_ends(server: Server) -> None:
+    def used_after(data: bytes) -> int:
+        client.send(data + PING)
+        client.receive_until(f.PING, 0)
+        return server.run(lambda: server.listener.budget.used)
+
+    def reset(id: int) -> bytes:
+        return f.frame(f.RST_STREAM, 0, f.number(id), f.number(f.NO_ERROR))
+
+    large = REQUEST + b"".join(field(b"x%d" % number, b"v" * 100) for number in range(25))
+    with RawClient(server.port) as client:
+        idle = used_after(b"")
+        for first in 1, 5:
+            one = used_after(head(first, large, end=False))
+            assert one > idle + 5000
+            assert used_after(head(first + 2, large, end=False)) == one + REQUEST_BYTES
+            assert used_after(reset(first)) == one
+            assert used_after(reset(first + 2)) == idle
+        # The deadline is not shared, so each request pays for its own.
+        short, long = (large + field(b"grpc-timeout", b"1" * size) for size in (1, 101))
+        one = used_after(head(9, short, end=False))
+        assert used_after(head(11, long, end=False)) == one + REQUEST_BYTES + 101
 
 
 @pytest.mark.slow

@@ -146,7 +146,7 @@ def test_result_does_not_depend_on_the_previous_request(seed: int) -> None:
         assert decoder.is_request(headers) == fresh.is_request(expected)
         assert decoder.is_too_large == fresh.is_too_large
         assert decoder.pseudo_fields == fresh.pseudo_fields
-        assert decoder.new_bytes in (fresh.new_bytes, len(fresh.timeout or b""), 0)
+        assert decoder.charge.size >= 2 * sum(map(len, [*headers, *headers.values()]))
         earlier.append((headers, expected))
         if rng.random() < 0.3:
             fields = changed
@@ -157,11 +157,10 @@ def test_result_does_not_depend_on_the_previous_request(seed: int) -> None:
 def test_requests_that_differ_only_in_their_deadlines_share_their_headers() -> None:
     encoder, decoder = hpack.Encoder(), Decoder()
     results = []
-    # The deadlines evict the other fields from the table several times. The last one is charged.
+    # The deadlines evict the other fields from the table several times.
     for timeout in (*(b"%du" % number for number in range(300)), b"1" * 9000):
         fields = {b":path": b"/etcdserverpb.KV/Put", b"grpc-timeout": timeout}
         results.append(decoder.decode(encoder.encode(fields)))
         assert decoder.timeout == timeout
-    assert decoder.new_bytes >= 9000
     assert results[0] == {b":path": b"/etcdserverpb.KV/Put"}
     assert all(it is results[0] for it in results)

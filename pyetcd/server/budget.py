@@ -7,6 +7,9 @@ loads.
     state     up to the quota; further writes are rejected
     history   up to `history_allowance`; the rest is compacted
 
+The versions that large responses have pinned enlarge the allowance, by up to one quota, as far as
+the memory limit permits. A slow reader of the whole store therefore costs other clients nothing.
+
 Compaction takes time, and cannot free anything that a reader, a backup or a snapshot still needs,
 so the history may exceed its allowance by `slack`. The slack becomes available at a steady rate
 over `PACING_SECONDS`, and each write waits until there is enough for it (see `held_writes.py`).
@@ -111,8 +114,8 @@ class StateBudget:
         self.configured_quota = quota_bytes if quota_bytes >= 0 else UNLIMITED
         # The effective quota, which the memory limit can push below the configured one
         self.quota = 0
-        # The combined limit on state and history
-        self._total = 0
+        # The limit that the memory sets on state and history together
+        self._ceiling = 0
         self._configured_history = 0
         # `history_allowance` is the maximum history size, given the current size of the state.
         # `history_limit` is how much history is kept if no retention period is set.
@@ -136,7 +139,7 @@ class StateBudget:
         self.quota = min(self.configured_quota, capacity)
         history = min(max(self.quota // 4, MIN_HISTORY_BYTES), MAX_HISTORY_BYTES)
         self._configured_history = history
-        self._total = min(self.quota + history, capacity + margin)
+        self._ceiling = capacity + margin
         self.slack = min(history, margin)
         self._measure()
 
@@ -157,13 +160,17 @@ class StateBudget:
             listener()
 
     def _measure(self) -> None:
-        size = history_size = 0
+        size = history_size = pinned = 0
         for state in self._states:
             size += state.size
             history_size += state.history_size
+            pinned += state.pinned_size
         self.size, self.history_size = size, history_size
         self.room = self.quota - size
-        self.history_allowance = self._total - min(size, self.quota)
+        total = self.quota + self._configured_history
+        if pinned:
+            total += min(pinned, self.quota, MAX_HISTORY_BYTES)
+        self.history_allowance = min(total, self._ceiling) - min(size, self.quota)
         self.history_limit = min(self._configured_history, self.history_allowance)
         self._share = min(max(self.room, 0) // self.voter_count, self.slack)
         unused_history = self.history_allowance - history_size

@@ -14,6 +14,10 @@ class SizedState(Protocol):
     def history_size(self) -> int:
         """The bytes that count towards the history budget."""
 
+    @property
+    def pinned_size(self) -> int:
+        """The part of `history_size` that is compacted, but kept for large responses."""
+
 
 def text_size(text: str) -> int:
     """Return an upper bound on the memory that a string's characters occupy.

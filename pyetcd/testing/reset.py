@@ -25,6 +25,7 @@ class Resetting:
 
     auth_revision: Final = 0
     copied_size: Final = 0
+    pinned_size: Final = 0
 
     def __init__(self, v2: V2State, v3: V3State) -> None:
         """Capture `v2` and `v3`, which must still be empty, as the state that `Reset` restores."""

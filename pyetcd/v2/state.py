@@ -45,6 +45,10 @@ class V2State:
     def history_size(self) -> int:
         return self.store.events.size
 
+    @property
+    def pinned_size(self) -> int:
+        return 0
+
     def execute(self, command: Any, now: int, user: str = "") -> Any:
         try:
             return _COMMANDS[type(command)].apply(self, command, now, user)

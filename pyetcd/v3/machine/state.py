@@ -82,6 +82,10 @@ class V3State:
         can_shrink = store.compact_revision < store.revision or store.is_discarding
         return store.pinned_size + (store.history_size if can_shrink else 0)
 
+    @property
+    def pinned_size(self) -> int:
+        return self.store.pinned_size
+
     def execute(self, command: Any, now: int, user: str = "") -> Any:
         row = _COMMANDS[type(command)]
         store = self.store

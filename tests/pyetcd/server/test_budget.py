@@ -287,7 +287,7 @@ def test_concurrent_writes_do_not_overshoot_the_history_budget():
 
 
 def test_readers_get_their_time_again_after_the_slack_was_used_up():
-    state = SimpleNamespace(size=0, history_size=0)
+    state = SimpleNamespace(size=0, history_size=0, pinned_size=0)
     limits = budget.StateBudget(1 << 30, [state], clock=lambda: 0.0)
     state.history_size = limits.history_allowance + 1
     limits.waiting = 1
@@ -299,7 +299,7 @@ def test_readers_get_their_time_again_after_the_slack_was_used_up():
 
 def test_pacing_ends_with_the_excess_and_starts_afresh_with_the_next():
     now = 0.0
-    state = SimpleNamespace(size=0, history_size=0)
+    state = SimpleNamespace(size=0, history_size=0, pinned_size=0)
     limits = budget.StateBudget(1 << 30, [state], clock=lambda: now)
     limits.waiting = 1
     for _ in range(2):
@@ -316,7 +316,9 @@ def test_pacing_ends_with_the_excess_and_starts_afresh_with_the_next():
 
 
 def test_write_that_fills_the_quota_exactly_is_accepted():
-    limits = budget.StateBudget(1000, [SimpleNamespace(size=400, history_size=0)], clock=float)
+    limits = budget.StateBudget(
+        1000, [SimpleNamespace(size=400, history_size=0, pinned_size=0)], clock=float
+    )
     call = RecordedCall(PutRequest, {})
     assert [limits.refusal(size, call) for size in (600, 601)] == ["", budget.NO_SPACE]
 
@@ -456,3 +458,25 @@ def test_many_users_or_roles_are_encoded_in_steps(monkeypatch, state_type, add):
     assert list(filter(None, in_steps)) == at_once
     finish(copy.restore_in_steps(iter(in_steps)))()
     assert captured(copy.auth) == expected
+
+
+@pytest.mark.parametrize(
+    ("quota", "capacity", "pinned", "extra"),
+    [
+        (64, 10_000, 10, 10),
+        (64, 10_000, 100, 64),
+        (2048, 10_000, 1000, 512),
+        (64, 100, 50, 36),
+        (64, 64, 50, 0),
+    ],
+)
+def test_pins_enlarge_the_allowance_up_to_a_limit(quota, capacity, pinned, extra):
+    """All sizes are in MiB."""
+    state = SimpleNamespace(size=0, history_size=0, pinned_size=0)
+    limits = budget.StateBudget(quota << 20, [state], clock=float)
+    limits.limit_to(capacity << 20, 16 << 20)
+    usual = limits.history_allowance
+    for size, expected in (pinned, extra), (0, 0):
+        state.history_size = state.pinned_size = size << 20
+        limits.update()
+        assert limits.history_allowance == usual + (expected << 20)

@@ -47,6 +47,13 @@ def start(
     return Client(cluster, cluster.leader)
 
 
+def start_in_container() -> Client:
+    """Start one member whose memory limit leaves pins no room beyond the history's."""
+    client = start(SimulatedCluster(1), QUOTA)
+    client.member.server.budget.limit_to(QUOTA, QUOTA // 4)
+    return client
+
+
 def rewrite(client: Client, count: int) -> set[object]:
     """Write 10 kB to one key, one request at a time; return the errors."""
     results = [client.ask("KV.Put", PutRequest(b"a", bytes(10_000))) for _ in range(count)]
@@ -231,17 +238,17 @@ def test_readers_of_many_revisions_give_way_but_a_bystander_does_not():
     bystander.is_stalled = False
     for _ in range(2):
         greedy = []
-        for _ in range(12):
+        for _ in range(20):
             assert client.ask("KV.Put", PutRequest(b"f/007", bytes(30_000))).header
             assert limits.history_size <= limits.history_allowance + limits.slack
             greedy.append(StalledCall(client, "KV.Range", LISTING))
         assert (greedy[0].ended, bystander.ended) == (CUT_OFF, None)
-    assert client.store.pinned_size <= limits.history_allowance + limits.slack
+    assert limits.size + limits.history_size <= 2.5 * QUOTA
 
 
 @pytest.mark.parametrize("is_stalled", [False, True])
 def test_response_that_pins_most_of_the_budget_does_not_erase_the_history(is_stalled):
-    client = start(SimulatedCluster(1), QUOTA)
+    client = start_in_container()
     store, limits = client.store, client.member.server.budget
     fill_listing(client)
     store.put(PutRequest(b"f/007", bytes(150_000)))
@@ -262,8 +269,7 @@ def test_response_that_pins_most_of_the_budget_does_not_erase_the_history(is_sta
 
 @pytest.mark.slow
 def test_response_that_pins_too_much_slows_writes_down_for_a_limited_time():
-    cluster = SimulatedCluster(1)
-    client = start(cluster, QUOTA)
+    client = start_in_container()
     fill_listing(client, 250)
     call = StalledCall(client, "KV.Range", LISTING)
     call.is_stalled = False
@@ -278,7 +284,7 @@ def test_response_that_pins_too_much_slows_writes_down_for_a_limited_time():
 @pytest.mark.slow
 def test_response_that_leaves_no_room_for_the_recent_history_gives_way():
     """Otherwise, writes would stay slow for as long as it lasts, although it fits the budget."""
-    client = start(SimulatedCluster(1), QUOTA)
+    client = start_in_container()
     store, limits = client.store, client.member.server.budget
     fill_listing(client)
     limits.update()
@@ -338,7 +344,7 @@ def test_download_survives_any_number_of_writes_through_another_member():
 @pytest.mark.slow
 @pytest.mark.parametrize("is_download", [False, True])
 def test_response_that_pins_the_whole_budget_leaves_the_recent_history(is_download):
-    client = start(SimulatedCluster(1), QUOTA)
+    client = start_in_container()
     store, limits = client.store, client.member.server.budget
     for _ in range(2):
         fill_listing(client, 300)
@@ -361,13 +367,43 @@ def test_response_that_pins_the_whole_budget_leaves_the_recent_history(is_downlo
         assert most_pinned > limits.history_allowance
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("is_download", [False, True])
+def test_reader_of_a_full_store_costs_nobody_anything_while_all_keys_are_rewritten(is_download):
+    cluster = SimulatedCluster(3)
+    writer, reader = start(cluster, QUOTA), Client(cluster, cluster.followers[0])
+    limits = reader.member.server.budget
+
+    def rewrite_all() -> None:
+        for number in reversed(range(300)):
+            assert writer.ask("KV.Put", PutRequest(b"f/%03d" % number, bytes(420))).header
+            assert limits.pressure_seconds() < 0
+
+    rewrite_all()
+    assert limits.size > 0.9 * QUOTA
+    for _ in range(2):
+        if is_download:
+            call = Download(reader, is_stalled=False)
+        else:
+            call = StalledCall(reader, "KV.Range", LISTING)
+            call.is_stalled = False
+        rewrite_all()
+        rewrite_all()
+        assert reader.store.pinned_size > 0.9 * QUOTA
+        assert reader.store.history_size > limits.history_limit // 2
+        call.buffered_bytes = 0
+        cluster.run(CHECK_SECONDS + 1)
+        assert call.ended == "OK"
+        assert limits.history_allowance == limits.history_limit + limits.room
+
+
 def test_stalled_downloads_are_cut_off_before_writes_fail():
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)
     limits = client.member.server.budget
     for _ in range(2):
         calls = []
-        for _ in range(10):
+        for _ in range(20):
             assert not rewrite(client, 3)
             assert limits.history_size <= limits.history_allowance + limits.slack
             calls.append(Download(client, is_stalled=True))

@@ -7,8 +7,8 @@ loads.
     state     up to the quota; further writes are rejected
     history   up to `history_allowance`; the rest is compacted
 
-The versions that large responses have pinned enlarge the allowance, by up to one quota, as far as
-the memory limit permits. A slow reader of the whole store therefore costs other clients nothing.
+The versions that large responses have pinned enlarge the allowance by `pin_allowance`, as far as
+the memory limit permits. Within that, a slow reader neither shortens the history nor delays writes.
 
 Compaction takes time, and cannot free anything that a reader, a backup or a snapshot still needs,
 so the history may exceed its allowance by `slack`. The slack becomes available at a steady rate
@@ -114,13 +114,16 @@ class StateBudget:
         self.configured_quota = quota_bytes if quota_bytes >= 0 else UNLIMITED
         # The effective quota, which the memory limit can push below the configured one
         self.quota = 0
-        # The limit that the memory sets on state and history together
-        self._ceiling = 0
+        # The combined limit on state and history, and the most that pins may add to it
+        self._total = 0
+        self._max_pin_allowance = 0
         self._configured_history = 0
         # `history_allowance` is the maximum history size, given the current size of the state.
         # `history_limit` is how much history is kept if no retention period is set.
         self.history_allowance = 0
         self.history_limit = 0
+        # The part of `history_allowance` that was added for pinned versions
+        self.pin_allowance = 0
         self.slack = 0
         # Pacing state, used while the history exceeds its allowance: the start time, the slack left
         # at that time, the bytes proposed since, and whether a write has found the slack exhausted
@@ -139,7 +142,9 @@ class StateBudget:
         self.quota = min(self.configured_quota, capacity)
         history = min(max(self.quota // 4, MIN_HISTORY_BYTES), MAX_HISTORY_BYTES)
         self._configured_history = history
-        self._ceiling = capacity + margin
+        self._total = min(self.quota + history, capacity + margin)
+        unused = capacity + margin - self._total
+        self._max_pin_allowance = min(self.quota, MAX_HISTORY_BYTES, unused)
         self.slack = min(history, margin)
         self._measure()
 
@@ -167,10 +172,8 @@ class StateBudget:
             pinned += state.pinned_size
         self.size, self.history_size = size, history_size
         self.room = self.quota - size
-        total = self.quota + self._configured_history
-        if pinned:
-            total += min(pinned, self.quota, MAX_HISTORY_BYTES)
-        self.history_allowance = min(total, self._ceiling) - min(size, self.quota)
+        self.pin_allowance = min(pinned, self._max_pin_allowance)
+        self.history_allowance = self._total + self.pin_allowance - min(size, self.quota)
         self.history_limit = min(self._configured_history, self.history_allowance)
         self._share = min(max(self.room, 0) // self.voter_count, self.slack)
         unused_history = self.history_allowance - history_size

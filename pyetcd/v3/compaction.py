@@ -181,8 +181,8 @@ class AutoCompaction:
         pinned = store.pinned_size
         over_budget = _excess(store.history_size, max(self._room() - pinned, self._recent_size()))
         if over_budget > 0:
-            # Don't let stalled clients pin more memory than the uncompacted history uses.
-            store.interrupt_pins(store.history_size, 0.0)
+            # Don't let stalled clients displace more of the history than is left of it.
+            store.interrupt_pins(self._budget.pin_allowance + store.history_size, 0.0)
         overwritten = _excess(store.history_size - store.deleted_size, limit)
         unprotected = _excess(store.history_size, limit)
         protected = self._revision_before(PROTECTED_SECONDS)

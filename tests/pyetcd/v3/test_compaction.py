@@ -397,6 +397,23 @@ def test_reader_of_a_full_store_costs_nobody_anything_while_all_keys_are_rewritt
         assert limits.history_allowance == limits.history_limit + limits.room
 
 
+def test_stalled_reader_within_the_budget_for_pins_survives_a_full_history():
+    client = start(SimulatedCluster(1), QUOTA)
+    store = client.store
+    fill_listing(client, 400)
+    call = StalledCall(client, "KV.Range", LISTING)
+    fill_listing(client, 400)
+    store.compact(store.revision)
+    client.member.server.budget.update()
+    client.cluster.run(0.1)
+    before = store.compact_revision
+    for _ in range(50):
+        assert client.ask("KV.Put", PutRequest(b"a", bytes(3000))).header
+    assert call.ended is None
+    assert store.compact_revision > before
+    assert store.pinned_size > store.history_size
+
+
 def test_stalled_downloads_are_cut_off_before_writes_fail():
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)

@@ -375,8 +375,10 @@ def test_reader_of_a_full_store_costs_nobody_anything_while_all_keys_are_rewritt
     limits = reader.member.server.budget
 
     def rewrite_all() -> None:
-        for number in reversed(range(300)):
-            assert writer.ask("KV.Put", PutRequest(b"f/%03d" % number, bytes(420))).header
+        for tens in reversed(range(30)):
+            keys = [b"f/%02d%d" % (tens, digit) for digit in range(10)]
+            puts = [RequestOp(None, PutRequest(key, bytes(420))) for key in keys]
+            assert writer.ask("KV.Txn", TxnRequest(success=puts)).succeeded
             assert limits.pressure_seconds() < 0
 
     rewrite_all()

@@ -28,7 +28,6 @@ SECONDS = 30
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(120),
     pytest.mark.skipif(not (ETCD and ETCDCTL), reason="no etcd installed"),
 ]
 

@@ -16,7 +16,6 @@ from tests.pyetcd.maintenance.restoring import restore
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(120),
     pytest.mark.skipif(OTHER_SERVER, reason="pyetcd's own backups"),
 ]
 

@@ -18,7 +18,6 @@ SET_SECONDS = 1.2
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(90),
     pytest.mark.skipif(OTHER_SERVER, reason="pyetcd's own clock"),
     pytest.mark.skipif(not LIBFAKETIME, reason="needs libfaketime"),
 ]

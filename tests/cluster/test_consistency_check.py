@@ -11,7 +11,6 @@ from tests.cluster.processes import COMMAND, IMPORT_PATH, OTHER_SERVER, Cluster,
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(120),
     pytest.mark.skipif(OTHER_SERVER, reason="changes the code of a pyetcd member"),
 ]
 

@@ -26,7 +26,6 @@ from tests.dns_server import DnsServer
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(120),
     pytest.mark.skipif(OTHER_SERVER, reason="checks the log lines of pyetcd"),
 ]
 

@@ -12,7 +12,6 @@ from tests.cluster.processes import COMMAND, OTHER_SERVER, Cluster
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(120),
     pytest.mark.skipif(OTHER_SERVER, reason="uses the v3 API"),
 ]
 

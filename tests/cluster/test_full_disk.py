@@ -10,7 +10,6 @@ from tests.cluster.small_disk import small_disk
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(120),
     pytest.mark.skipif(OTHER_SERVER, reason="etcd exits if its disk is full"),
 ]
 

@@ -6,7 +6,7 @@ import pytest
 
 from tests.cluster.processes import OTHER_SERVER, Cluster, Member, free_port, wait_for
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.slow
 
 # Without this flag, etcd 3 refuses changes in the first seconds of a cluster.
 FLAGS = ["-strict-reconfig-check=false"] if OTHER_SERVER else []

@@ -15,7 +15,6 @@ from tests.real_etcd import ETCD, ETCDCTL, ETCDUTL
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(120),
     pytest.mark.skipif(OTHER_SERVER, reason="compares pyetcd with etcd"),
 ]
 

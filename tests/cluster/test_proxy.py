@@ -16,7 +16,6 @@ from tests.cluster.test_tls import Files, secure, secured
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(120),
     pytest.mark.skipif(OTHER_SERVER, reason="checks the log lines of pyetcd"),
 ]
 

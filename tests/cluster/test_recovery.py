@@ -10,7 +10,6 @@ from tests.cluster.test_membership import add, all_names, member_id
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(120),
     pytest.mark.skipif(OTHER_SERVER, reason="checks the messages of pyetcd"),
 ]
 

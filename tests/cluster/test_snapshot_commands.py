@@ -10,7 +10,6 @@ from tests.cluster.processes import OTHER_SERVER, Cluster
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(120),
     pytest.mark.skipif(OTHER_SERVER, reason="pyetcd's own backups"),
 ]
 

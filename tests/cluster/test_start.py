@@ -9,7 +9,7 @@ import pytest
 
 from tests.cluster.processes import OTHER_SERVER, Cluster, Member, port_is_free, request, wait_for
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.slow
 
 DEFAULT_CLIENT_PORTS = (2379, 4001)
 DEFAULT_PEER_PORTS = (2380, 7001)

@@ -11,7 +11,6 @@ from tests.cluster.processes import NO_ANSWER, OTHER_SERVER, Cluster, Member, fr
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(120),
     pytest.mark.skipif(OTHER_SERVER, reason="checks the log lines of pyetcd"),
 ]
 

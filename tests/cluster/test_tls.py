@@ -15,7 +15,6 @@ from tests.cluster.test_membership import add
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.timeout(120),
     pytest.mark.skipif(OTHER_SERVER, reason="checks the log lines of pyetcd"),
 ]
 

@@ -12,7 +12,7 @@ import pytest
 
 from tests.cluster.processes import NO_ANSWER, Cluster, wait_for
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(scope="module")

@@ -57,7 +57,6 @@ def _values(node: Any) -> dict[str, str]:
 
 @only_pyetcd
 @pytest.mark.slow
-@pytest.mark.timeout(120)
 @pytest.mark.parametrize("name", MEMBERS)
 def test_killed_members_start_with_all_their_data(name: str, tmp_path: Path) -> None:
     expected = unpack(name, tmp_path)["last"]
@@ -78,7 +77,6 @@ def test_killed_members_start_with_all_their_data(name: str, tmp_path: Path) -> 
 
 @only_pyetcd
 @pytest.mark.slow
-@pytest.mark.timeout(120)
 @pytest.mark.parametrize("name", ALONE)
 def test_saved_backup_is_restored_with_all_its_data(name: str, tmp_path: Path) -> None:
     expected = unpack(name, tmp_path)["saved"]

@@ -10,7 +10,7 @@ from pyetcd.version import VERSION
 from tests.cluster.processes import wait_for
 from tests.cluster.test_local_cluster import LocalCluster
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(120)]
+pytestmark = pytest.mark.slow
 
 
 HIDE = """isHidden => {

@@ -221,11 +221,13 @@ setup: $(TOOLS)
 clean:
 	rm -rf .venv build .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache *.egg-info
 
-# Nothing to do after `pip install .`, so that `make run` also works offline.
+# Nothing to do after `pip install .`, so that `make run` also works offline. An existing environment
+# is kept, because creating it again with another Python would break it.
 $(RUNTIME): pyproject.toml
 	@test $(BIN)/pyetcd -nt pyproject.toml || { \
 		echo "installing pyetcd into .venv: half a minute" && \
-		$(PYTHON) -m venv .venv && $(BIN)/python $(PIP) --editable .; }
+		{ test -x $(BIN)/python -a -x $(BIN)/pip || $(PYTHON) -m venv .venv; } && \
+		$(BIN)/python $(PIP) --editable .; }
 	@touch $@
 
 # Always an editable installation, so that the tools run the sources.

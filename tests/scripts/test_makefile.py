@@ -1,0 +1,27 @@
+"""The Makefile's handling of `.venv`."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+MAKEFILE = Path(__file__).parents[2] / "Makefile"
+
+pytestmark = pytest.mark.skipif(not shutil.which("make"), reason="make is not installed")
+
+
+@pytest.mark.parametrize(("programs", "is_created"), [("python pip", False), ("python", True)])
+def test_environment_is_created_only_if_it_is_incomplete(tmp_path, programs, is_created):
+    """Creating it again with another Python would break it."""
+    (tmp_path / "pyproject.toml").touch()
+    (tmp_path / ".venv/bin").mkdir(parents=True)
+    for name in programs.split():
+        program = tmp_path / ".venv/bin" / name
+        program.write_text("#!/bin/sh\necho installed\n")
+        program.chmod(0o755)
+    command = ["make", "-s", "-f", MAKEFILE, "PYTHON=echo created", ".venv/runtime.stamp"]
+    output = subprocess.run(
+        command, cwd=tmp_path, capture_output=True, text=True, check=True
+    ).stdout
+    assert ("created -m venv" in output, "installed\n" in output) == (is_created, True)

@@ -78,11 +78,18 @@ def assess(own: Report, members: Sequence[Observed]) -> Quorum:
     # Release 1.2 does not report stalled disks, so `quorum.working` may include stalled members. As
     # a second check, see whether the reports agree that writes have stopped.
     writes = {it.writes for it in reports if it.leader == leader and it.writes}
-    if not leader or writes == {STOPPED} or _tolerance(quorum, quorum.working, reports) < 0:
+    # Writes need a quorum of working voters that reach the leader, whose own disk need not work.
+    working = quorum._replace(up=up | set(newest.responsive)).working
+    cut_off = {it.id for it in reports if leader not in it.responsive}
+    spare = failure_tolerance(len(quorum.voters), len(working - cut_off))
+    if not leader or writes == {STOPPED} or spare < 0:
         return quorum
+    if own.id in cut_off:
+        # This member sees too little of the cluster to promise more.
+        return quorum._replace(tolerance=0)
     # The leader may fail next, so count only the voters that are fast enough to elect a new one.
     electors = quorum.working - {it.id for it in reports if it.is_too_slow_to_vote}
-    return quorum._replace(tolerance=max(_tolerance(quorum, electors, reports), 0))
+    return quorum._replace(tolerance=min(spare, max(_tolerance(quorum, electors, reports), 0)))
 
 
 def _leader_of(report: Report) -> int:

@@ -33,6 +33,7 @@ FAULTS: Final = {
     "mute": ("member_down",),
     "cut from one": ("member_down", "disconnected"),
 }
+_UNREACHABLE: Final = ("member_down", "no_report", "disconnected")
 # How long the health verdict may take to reflect a change in the cluster
 _NOTICE_US: Final = 10 * SECOND
 # How long to keep trying test writes: longer than the request timeout, to allow for an election
@@ -136,7 +137,7 @@ class VerdictCheck:
         for victim, fault in faults.items():
             name = self._etcd.members[victim].server.name
             # A partition can hide the member's actual fault, so also accept these generic checks.
-            checks = FAULTS[fault] + (("member_down", "no_report") if is_partitioned else ())
+            checks = FAULTS[fault] + (_UNREACHABLE if is_partitioned else ())
             if not any(it.check in checks and name in it.text for it in verdict.issues):
                 # If two members cannot reach each other, the verdict may name either one.
                 if fault != "cut from one" or not any(it.check in checks for it in verdict.issues):

@@ -5,6 +5,7 @@ from functools import partial
 import pytest
 
 from pyetcd.monitoring import quorum
+from pyetcd.monitoring.report import WORKING, Report
 from pyetcd.sim import Load
 from pyetcd.sim.application import Etcd
 from pyetcd.sim.verdicts import FAULTS, VerdictCheck
@@ -19,7 +20,7 @@ pytestmark = pytest.mark.skipif(
 def check(*faults: str, loses: int = 0, slow_us: int = 220_000, **options: bool) -> None:
     """Check a fault for each member, with the leader first, and then the loss of one of them."""
     settings = {"probe_disk": True, "mixed_versions": False, **options}
-    usual = Options(1, snapshot_entries=0, clients=0, segment_bytes=4096, **settings)
+    usual = Options(1, len(faults), snapshot_entries=0, clients=0, segment_bytes=4096, **settings)
     simulation = Simulation(usual, None, partial(Etcd, Load(watchers=0)))
     world, cluster, etcd = simulation.world, simulation.cluster, simulation.application
     cluster.heal()
@@ -40,6 +41,28 @@ def test_verdict_is_true(fault: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    "faults",
+    [
+        ("cut from one", "slow disk", ""),
+        ("cut from one", "", "full disk", ""),
+        ("", "", "cut from one", "cut from one"),
+        ("", "cut from one", "", "", "hung disk"),
+        ("hung disk", "", "", "", "cut from one"),
+    ],
+)
+def test_verdict_is_true_if_some_members_cannot_reach_the_leader(faults) -> None:
+    check(*faults, loses=2)
+
+
+def test_leader_with_a_hung_disk_commits_for_followers_that_cannot_reach_each_other() -> None:
+    leader = Report(1, term=1, leader=1, writes=WORKING, responsive=[1, 2, 3], stalled=[1])
+    followers = [Report(it, term=1, leader=1, responsive=[1, it]) for it in (2, 3)]
+    members = [quorum.Observed(it.id, "m", report=it) for it in (leader, *followers)]
+    assert quorum.assess(leader, members).tolerance == 0
+
+
+@pytest.mark.slow
 def test_disks_that_commit_but_cannot_elect_give_no_tolerance() -> None:
     check("", "slow disk", "slow disk", slow_us=1_400_000)
 
@@ -52,6 +75,6 @@ def test_check_finds_a_verdict_that_overlooks_idle_disks() -> None:
 
 @pytest.mark.slow
 def test_check_finds_a_tolerance_that_is_too_high(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(quorum, "_tolerance", lambda *_: 1)
+    monkeypatch.setattr(quorum, "failure_tolerance", lambda *_: 1)
     with pytest.raises(Unsafe, match="writes stop without"):
         check("", "", "hung disk")

@@ -49,6 +49,16 @@ def test_view_shows_who_owns_a_lock_and_who_waits(etcd, page):
     page.get_by_text("There are no active locks").wait_for()
 
 
+def test_view_shows_every_holder_of_a_semaphore(etcd, page):
+    lease = call(etcd.url, "lease/grant", TTL=500)["ID"]
+    for number in range(3):
+        call(etcd.url, "kv/put", key=encode(f"pool/slots2-{int(lease):x}-{number}"), lease=lease)
+    page.goto(f"{etcd.url}/ui/#/locks")
+    page.get_by_text("1 waiting").wait_for()
+    places = [text.split()[0] for text in page.get_by_role("listitem").all_inner_texts()]
+    assert places == ["owner", "owner", "waits"]
+
+
 def test_key_of_an_ended_lock_returns_only_when_asked_and_is_shown_as_the_obstacle(etcd, page):
     key = end_lock(etcd, "backup")
     page.goto(f"{etcd.url}/ui/#/keys")
@@ -82,7 +92,7 @@ def test_age_of_a_lock_comes_from_a_member_that_knows_it(etcd_cluster, page):
     first, second, _ = etcd_cluster.members
 
     def answer(url):
-        candidate = {"name": encode("job"), "key": encode("job/a"), "value": "", "lease": "10"}
+        candidate = {"name": encode("job"), "key": encode("job/a"), "value": "", "state": "holds"}
         return {"candidates": [candidate | ({"seconds": "125"} if second.url in url else {})]}
 
     page.goto(f"{first.url}/ui/#/locks")

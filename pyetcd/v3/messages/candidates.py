@@ -9,20 +9,19 @@ class CandidatesRequest(RareMessage):
 
 
 class Candidate(RareMessage):
-    """A holder or waiter of a lock or election, or any other key that blocks the waiters.
-
-    The keys of holders and waiters have the form NAME/LEASE.
-    """
+    """A holder or waiter of a lock or election, or any other key that blocks the waiters."""
 
     name: bytes = field(1, bytes)  # the name of the lock or election
     key: bytes = field(2, bytes)
     value: bytes = field(3, bytes)  # truncated if it is long
-    create_revision: int = field(4, INT64)  # The oldest candidate holds the lock.
+    create_revision: int = field(4, INT64)
     lease: int = field(5, INT64)  # 0 if the key has no lease and so never expires
     # The `host:port` of the client that renews the lease through this member
     client: str = field(6, str)
     # The key's age, or None if this member does not know when the key was created
     seconds: int | None = field(7, INT64, is_optional=True)
+    # "holds", "waits", or "blocks" for a key that belongs to no candidate
+    state: str = field(8, str)
 
 
 class CandidatesResponse(RareMessage):

@@ -1,10 +1,12 @@
 """Lists the holders and waiters of locks and elections, and any other keys that block them.
 
-etcd has no such service. See `contention.py` for the key layout. A candidate waits for every older
-key under the lock's name, even one that belongs to no candidate, such as a restored key without a
-lease.
+etcd has no such service. A candidate's key is NAME/LEASE, as in `contention.py`, or one of the
+Python client's variants, NAME/[KIND-]LEASE[-UNIQUE]. Every older key under the lock's name counts
+against a candidate, even one that belongs to no candidate, such as a restored key without a lease.
 """
 
+import re
+from collections import Counter
 from collections.abc import Iterator
 from itertools import chain, islice
 from typing import Final
@@ -26,6 +28,10 @@ MAX_CANDIDATES: Final = 1000
 _VALUE_BYTES: Final = 200
 # The number of leased keys examined per step (about 1 ms of work)
 _STEP_KEYS: Final[StepSize] = 2000
+# The last segment of a candidate's key. A reader's KIND is `read`, and a semaphore's is `slotsN`.
+_SEGMENT: Final = re.compile(
+    rb"(?:(?P<reader>read)-|slots(?P<limit>[0-9]{1,19})-)?(?P<lease>-?[0-9a-f]+)(?:-[0-9a-f]+)?"
+)
 
 
 class CandidatesService(WaitingService):
@@ -37,8 +43,9 @@ class CandidatesService(WaitingService):
         """List the candidates whose keys the user may read."""
         found: dict[tuple[bytes, bytes], Candidate] = {}
         await self.in_steps(request, call, self._find(self.guard.readable(call), found))
-        response = CandidatesResponse(_oldest_first(found)[:MAX_CANDIDATES])
-        return divided_listing(response, "candidates")
+        candidates = _oldest_first(found)[:MAX_CANDIDATES]
+        _assign_states(candidates)
+        return divided_listing(CandidatesResponse(candidates), "candidates")
 
     def _find(
         self, readable: KeyRanges, found: dict[tuple[bytes, bytes], Candidate]
@@ -52,14 +59,14 @@ class CandidatesService(WaitingService):
             # The key may have been deleted since the last step.
             version = self.store.keys.get(key) if key and readable.contain(key) else None
             if version is not None and (name, key) not in found:
-                if version.lease and key == b"%b/%x" % (name, version.lease):
+                if _parse(name, key, version.lease):
                     newest[name] = max(newest.get(name, 0), version.create_revision)
                 if version.create_revision <= newest.get(name, 0):
                     found[name, key] = self._describe(name, version)
             if count % _STEP_KEYS == 0:
                 # Trim `found` as we go: with nested names, one key can block thousands of locks.
-                for it in _oldest_first(found)[MAX_CANDIDATES:]:
-                    del found[it.name, it.key]
+                for candidate in _oldest_first(found)[MAX_CANDIDATES:]:
+                    del found[candidate.name, candidate.key]
                 yield None
 
     def _keys_below(self, names: dict[bytes, int]) -> Iterator[tuple[bytes, bytes]]:
@@ -87,7 +94,30 @@ class CandidatesService(WaitingService):
 
 
 def _oldest_first(found: dict[tuple[bytes, bytes], Candidate]) -> list[Candidate]:
-    return sorted(found.values(), key=lambda it: it.create_revision)
+    return sorted(found.values(), key=lambda candidate: candidate.create_revision)
+
+
+def _parse(name: bytes, key: bytes, lease: int) -> re.Match[bytes] | None:
+    """Parse a key under `name`, or return None if it is not a candidate for that name."""
+    parts = _SEGMENT.fullmatch(key, len(name) + 1)
+    return parts if parts and lease and parts["lease"] == b"%x" % lease else None
+
+
+def _assign_states(candidates: list[Candidate]) -> None:
+    """Set the `state` of each candidate in a list that is sorted oldest first."""
+    older_keys = Counter[bytes]()
+    older_readers = Counter[bytes]()
+    for candidate in candidates:
+        name = candidate.name
+        parts = _parse(name, candidate.key, candidate.lease)
+        if parts is None:
+            candidate.state = "blocks"
+        elif parts["reader"]:
+            candidate.state = "holds" if older_keys[name] == older_readers[name] else "waits"
+            older_readers[name] += 1
+        else:
+            candidate.state = "holds" if older_keys[name] < int(parts["limit"] or 1) else "waits"
+        older_keys[name] += 1
 
 
 def _leased_keys(leases: Leases) -> Iterator[tuple[bytes, bytes]]:
@@ -96,6 +126,6 @@ def _leased_keys(leases: Leases) -> Iterator[tuple[bytes, bytes]]:
     Other keys and empty leases yield (b"", b""), so that the caller can count them as work.
     """
     for id, lease in leases.by_id().items():
-        end = b"/%x" % id
         for key in [*lease.keys] or [b""]:
-            yield (key.removesuffix(end), key) if key.endswith(end) else (b"", b"")
+            name, slash, _ = key.rpartition(b"/")
+            yield (name, key) if slash and _parse(name, key, id) else (b"", b"")

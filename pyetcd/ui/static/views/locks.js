@@ -13,9 +13,9 @@ import { duration } from "../time.js";
 const EMPTY =
   "There are no active locks or elections. This view shows locks and elections of all" +
   " clients that name their keys the way etcd's own clients do.";
-const ABOUT_NEXT = "The next program in the queue then gets the lock.";
+const ABOUT_NEXT = "The programs in the queue then move up.";
 const ABOUT_DELETION = `Without a lease, this key never expires. ${ABOUT_NEXT}`;
-const ABOUT_RELEASE = `${ABOUT_NEXT} Make sure that its owner has stopped, because it may not notice the loss.`;
+const ABOUT_RELEASE = `${ABOUT_NEXT} Make sure that this owner has stopped, because it may not notice the loss.`;
 const ABOUT_HIDDEN = "There are no locks or elections with keys that you may read.";
 
 export function show(root, { signal }) {
@@ -58,12 +58,10 @@ async function completeAges(candidates, signal) {
 }
 
 function drawLock([name, candidates], onChange) {
-  // Keys with any other name don't belong to a candidate in this queue.
-  const isCandidate = ({ key, lease }) => lease && atob(key) === `${atob(name)}/${BigInt(lease).toString(16)}`;
-  const number = candidates.filter((it, index) => index > 0 && isCandidate(it)).length;
+  const number = candidates.filter(({ state }) => state === "waits").length;
   const queue = number ? `${number.toLocaleString("en")} waiting` : "none waiting";
-  const items = candidates.map((it, index) =>
-    isCandidate(it) ? drawCandidate(it, index === 0, onChange) : drawBlocker(it, onChange),
+  const items = candidates.map((candidate) =>
+    candidate.state === "blocks" ? drawBlocker(candidate, onChange) : drawCandidate(candidate, onChange),
   );
   return h(
     "section",
@@ -73,7 +71,8 @@ function drawLock([name, candidates], onChange) {
   );
 }
 
-function drawCandidate({ name, key, value, client, seconds }, isOwner, onChange) {
+function drawCandidate({ name, key, value, client, seconds, state }, onChange) {
+  const isOwner = state === "holds";
   const machine = [decode(value).text, client].filter(Boolean).join(" · ") || "unknown program";
   const age = seconds === undefined ? "time unknown" : `for ${duration(Number(seconds))}`;
   const place = isOwner ? h("strong", {}, "owner") : h("span", { className: "muted" }, "waits");

@@ -71,6 +71,35 @@ def test_older_keys_that_block_a_lock_are_listed_with_its_candidates():
     ]
 
 
+@pytest.mark.parametrize(
+    "queue",
+    [
+        "a:holds a-1f:waits a-20:waits",
+        "read-a:holds read-a-1:holds a:waits read-a-2:waits",
+        "a:holds read-a:waits",
+        "slots2-a:holds slots2-a-1:holds slots2-a-2:waits",
+        "other:blocks slots2-a:holds slots2-a-1:waits",
+        "b:blocks b-a:blocks write-a:blocks a-x:blocks part/a:blocks read-a:waits",
+    ],
+)
+def test_listing_tells_holders_from_waiters_for_each_kind_of_lock(queue):
+    expected = [tuple(entry.split(":")) for entry in queue.split()]
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 0xA))
+    client.ask("KV.Put", PutRequest(b"unrelated/a", b"", 0xA))
+    for segment, _ in expected:
+        client.ask("KV.Put", PutRequest(f"job/{segment}".encode(), b"", 0xA))
+    call = JsonCall(CandidatesRequest, {})
+    client.methods["Candidates.List"](CandidatesRequest(), call)
+    cluster.run(0.5)
+    assert expected == [
+        (candidate.key.decode().removeprefix("job/"), candidate.state)
+        for candidate in call.messages[0].candidates
+        if candidate.name == b"job"
+    ]
+
+
 def test_restarted_member_knows_the_age_of_revisions_in_its_log():
     cluster = SimulatedCluster(1)
     Client(cluster, cluster.leader).ask("KV.Put", PutRequest(b"a"))

@@ -238,9 +238,19 @@ class Endpoints:
         except NoAnswer as none:
             raise Unavailable((none.attempt,)) from none
 
+    @property
+    def preferred(self) -> str:
+        """The endpoint that the next request tries first."""
+        return self._urls[self._pinned]
+
+    def prefer(self, url: str) -> None:
+        """Make the next request start at `url`, if it is one of the endpoints."""
+        if url in self._urls:
+            self._pinned = self._urls.index(url)
+
     def avoid(self, url: str) -> None:
         """Make the next request start at an endpoint other than `url`, if there is one."""
-        if self._urls[self._pinned] == url:
+        if self.preferred == url:
             self._pinned = (self._pinned + 1) % len(self._urls)
 
     async def _send_to(

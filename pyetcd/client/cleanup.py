@@ -1,0 +1,113 @@
+"""Releases locks and revokes leases in tasks that belong to the client.
+
+A caller only waits for a cleanup, so cancelling the caller cannot skip it. If no member responds,
+the caller continues, and the cleanup is retried until it succeeds or the client is closed.
+"""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from http import HTTPStatus
+from typing import Final, TypeVar
+
+from pyetcd.client.errors import ClientError, Refused, Unavailable
+from pyetcd.errors import EtcdError
+
+T = TypeVar("T")
+
+_RETRY_SECONDS: Final = 0.25
+# The least time for which a caller should wait. It is enough for a member that works.
+MIN_WAIT_SECONDS: Final = 1.0
+
+
+class Cleanup:
+    """One cleanup, which may consist of several requests. Start it with `Cleanups.start`."""
+
+    def __init__(
+        self,
+        work: Callable[["Cleanup"], Awaitable[object]],
+        wait_seconds: float,
+        on_failure: Callable[[Exception], None],
+    ) -> None:
+        self._on_failure = on_failure
+        # Set once it is no longer worth waiting for the cleanup
+        self._settled = asyncio.Event()
+        self._timer = asyncio.get_running_loop().call_later(
+            wait_seconds, self._settle, TimeoutError("no response")
+        )
+        self.task = asyncio.create_task(self._run(work))
+        self.task.add_done_callback(lambda _: self._settle(None))
+
+    async def wait(self) -> None:
+        """Wait until the cleanup has finished, has failed on every endpoint, or is overdue."""
+        await self._settled.wait()
+
+    async def send(self, request: Callable[[bool], Awaitable[T]]) -> T:
+        """Call `request(is_retry)` until a member executes or rejects it, and return its result.
+
+        If `is_retry` is true, an earlier attempt may already have taken effect.
+        """
+        is_retry = False
+        while True:
+            try:
+                return await request(is_retry)
+            except (Unavailable, Refused) as error:
+                if isinstance(error, Refused) and error.status != HTTPStatus.TOO_MANY_REQUESTS:
+                    raise
+                # A write with an unknown outcome has not been tried on the other endpoints yet.
+                if is_retry or not (isinstance(error, Unavailable) and error.maybe_done):
+                    self._settle(error)
+                    await asyncio.sleep(_RETRY_SECONDS)
+            is_retry = True
+
+    async def _run(self, work: Callable[["Cleanup"], Awaitable[object]]) -> None:
+        try:
+            await work(self)
+        except (ClientError, EtcdError) as error:
+            self._settle(error)
+
+    def _settle(self, failure: Exception | None) -> None:
+        if not self._settled.is_set():
+            self._settled.set()
+            self._timer.cancel()
+            if failure is not None:
+                self._on_failure(failure)
+
+
+class Cleanups:
+    """A client's running cleanups."""
+
+    def __init__(self) -> None:
+        self._running: dict[asyncio.Task[None], Cleanup] = {}
+        self._closing: asyncio.Task[None] | None = None
+
+    def start(
+        self,
+        work: Callable[[Cleanup], Awaitable[object]],
+        wait_seconds: float,
+        on_failure: Callable[[Exception], None] = lambda _: None,
+    ) -> Cleanup:
+        """Run `work` in the background. It must make its requests through `Cleanup.send`.
+
+        Callers and `close` wait for at most `wait_seconds`. If the cleanup has not succeeded when
+        they stop waiting, `on_failure` receives the reason.
+        """
+        cleanup = Cleanup(work, wait_seconds, on_failure)
+        self._running[cleanup.task] = cleanup
+        cleanup.task.add_done_callback(self._running.pop)
+        return cleanup
+
+    async def close(self, then: Callable[[], Awaitable[object]]) -> None:
+        """Wait for the cleanups as their callers would, cancel the rest, and then call `then`.
+
+        All of this continues if the caller is cancelled.
+        """
+        self._closing = asyncio.create_task(self._close(then))
+        await asyncio.shield(self._closing)
+
+    async def _close(self, then: Callable[[], Awaitable[object]]) -> None:
+        while self._running:
+            task, cleanup = next(iter(self._running.items()))
+            await cleanup.wait()
+            task.cancel()
+            await asyncio.wait([task])
+        await then()

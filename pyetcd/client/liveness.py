@@ -1,0 +1,46 @@
+"""Tells an idle watch from one whose member hangs, for the v3 and the v2 client."""
+
+import asyncio
+import logging
+from collections import defaultdict
+from typing import Final
+
+from pyetcd.client.endpoints import Endpoints
+from pyetcd.client.errors import Unavailable
+from pyetcd.client.request import EndpointRequest
+from pyetcd.system import real_time as time
+
+log = logging.getLogger(__name__)
+
+# How long a watch may be silent before its member is probed, and the timeout of the probe
+CHECK_SECONDS: Final = 5.0
+
+
+class Liveness:
+    """Probes a client's endpoints. All watches on one endpoint share a probe."""
+
+    def __init__(self, endpoints: Endpoints) -> None:
+        self._endpoints = endpoints
+        self._probing: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
+        # Maps each probed endpoint to the time of its last probe and whether it responded
+        self._results: dict[str, tuple[float, bool]] = {}
+
+    async def responds(self, url: str) -> bool:
+        """Return whether a member still responds. If not, later requests start at another one."""
+        async with self._probing[url]:
+            result = self._results.get(url)
+            if result is None or time.monotonic() - result[0] > CHECK_SECONDS / 2:
+                is_alive = await self._probe(url)
+                result = self._results[url] = time.monotonic(), is_alive
+            return result[1]
+
+    async def _probe(self, url: str) -> bool:
+        try:
+            await self._endpoints.ask(
+                url, EndpointRequest("GET", "/version", timeout_seconds=CHECK_SECONDS)
+            )
+        except Unavailable as error:
+            log.warning("%s stopped responding, so its watches reconnect: %s", url, error)
+            self._endpoints.avoid(url)
+            return False
+        return True

@@ -1,0 +1,165 @@
+"""Renews leases and keys before their TTL runs out, for the v3 and the v2 client.
+
+A renewal goes to the preferred endpoint. If that fails or hangs, the client tries the other
+endpoints in quick succession without giving up on earlier attempts, since a slow response is as
+good as a fast one. One second in which any member works is therefore enough to renew.
+"""
+
+import asyncio
+import math
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from typing import Final, TypeAlias
+
+from pyetcd.client.endpoints import Endpoints
+from pyetcd.client.errors import ClientError
+from pyetcd.errors import EtcdError
+from pyetcd.system import real_time as time
+
+# Sends one renewal to an endpoint, with a timeout in seconds. Returns the new TTL in seconds, or 0
+# if there is nothing left to renew. If it raises ClientError or EtcdError, the renewal is retried.
+Renew: TypeAlias = Callable[[str, float], Awaitable[float]]
+
+RENEWALS_PER_TTL: Final = 4
+# Every endpoint is retried within this time, which leaves the rest of a second for the response.
+_ROUND_SECONDS: Final = 0.6
+# The timeout of an attempt. By default, members give up on a request after this time too.
+_ATTEMPT_SECONDS: Final = 7.0
+_MIN_INTERVAL_SECONDS: Final = 0.2
+
+
+class Renewal:
+    """The time until a lease or key expires, as far as the client can be sure."""
+
+    def __init__(self) -> None:
+        # When the last successful request was sent. The server's TTL started no earlier than that.
+        self._renewed_at = 0.0
+        self._ttl_seconds = 0.0
+        # When a renewal last succeeded only on a retry
+        self._recovered_at = -math.inf
+
+    @property
+    def seconds_left(self) -> float:
+        """The time until the expiry, or 0 once it has passed. Any thread can read it."""
+        return max(self._renewed_at + self._ttl_seconds - time.monotonic(), 0)
+
+    def start(self, asked_at: float, ttl_seconds: float) -> None:
+        """Record a TTL that was granted to a request sent at `asked_at`, on the monotonic clock."""
+        self._renewed_at, self._ttl_seconds = asked_at, ttl_seconds
+
+    def stop(self) -> None:
+        """Count the TTL as expired from now on."""
+        self._ttl_seconds = 0.0
+
+    async def run(self, renewals: "Renewals", renew: Renew) -> None:
+        """Renew periodically. Return once the TTL has expired, or the server reports that it has."""
+        while self.seconds_left:
+            await asyncio.sleep(self._renewed_at + self._interval() - time.monotonic())
+            if not self.seconds_left:
+                return
+            with renewals.race(renew) as race:
+                await asyncio.wait([race.winner], timeout=self.seconds_left)
+            # Ignore a response that is too late, because the program may have seen the expiry.
+            if not race.winner.done() or not self.seconds_left:
+                return self.stop()
+            asked_at, ttl_seconds, is_retry = race.winner.result()
+            self.start(asked_at, ttl_seconds)
+            if is_retry:
+                self._recovered_at = time.monotonic()
+
+    def _interval(self) -> float:
+        """Return the time between two renewals.
+
+        After an outage, it starts short and doubles, so that the TTL is nearly whole if the
+        connection fails again soon.
+        """
+        stable_seconds = max(self._renewed_at - self._recovered_at, _MIN_INTERVAL_SECONDS)
+        return min(stable_seconds, self._ttl_seconds / RENEWALS_PER_TTL)
+
+
+class _Race:
+    """The concurrent attempts at one renewal."""
+
+    def __init__(self, renew: Renew) -> None:
+        self._renew = renew
+        self.attempts: set[asyncio.Task[None]] = set()
+        # When the first successful attempt was sent, its TTL, and whether it was a retry
+        self.winner: asyncio.Future[tuple[float, float, bool]]
+        self.winner = asyncio.get_running_loop().create_future()
+        self.tried_at = 0.0
+        self._has_tried = False
+
+    def attempt(self, url: str, on_success: Callable[[str], None] | None = None) -> None:
+        """Start another attempt. If it is the first to succeed, call `on_success(url)`."""
+        if not self.winner.done():
+            task = asyncio.create_task(self._send(url, on_success, is_retry=self._has_tried))
+            self.tried_at, self._has_tried = time.monotonic(), True
+            self.attempts.add(task)
+            task.add_done_callback(self.attempts.discard)
+
+    async def _send(
+        self, url: str, on_success: Callable[[str], None] | None, *, is_retry: bool
+    ) -> None:
+        asked_at = time.monotonic()
+        try:
+            ttl_seconds = await self._renew(url, _ATTEMPT_SECONDS)
+        except (ClientError, EtcdError):
+            return
+        if not self.winner.done():
+            self.winner.set_result((asked_at, ttl_seconds, is_retry))
+            if on_success is not None:
+                on_success(url)
+
+
+class Renewals:
+    """A client's pending renewals.
+
+    They take turns at retrying, so that an outage or a slow cluster causes the same few extra
+    requests however many leases the client has. Once a retry succeeds, the others follow it.
+    """
+
+    def __init__(self, endpoints: Endpoints) -> None:
+        self._endpoints = endpoints
+        # An ordered set, starting with the renewal that is next to retry
+        self._races: dict[_Race, None] = {}
+        self._timer: asyncio.TimerHandle | None = None
+
+    @contextmanager
+    def race(self, renew: Renew) -> Iterator[_Race]:
+        """Attempt one renewal again and again while the block runs."""
+        race, url = _Race(renew), self._endpoints.preferred
+        race.attempt(url)
+        self._races[race] = None
+        if self._timer is None:
+            self._plan_retry(self._endpoints.urls.index(url) + 1)
+        try:
+            yield race
+        finally:
+            del self._races[race]
+            for attempt in race.attempts:
+                attempt.cancel()
+            if not self._races and self._timer is not None:
+                self._timer.cancel()
+                self._timer = None
+
+    @property
+    def _step_seconds(self) -> float:
+        return _ROUND_SECONDS / len(self._endpoints.urls)
+
+    def _plan_retry(self, position: int) -> None:
+        loop = asyncio.get_running_loop()
+        self._timer = loop.call_later(self._step_seconds, self._retry, position)
+
+    def _retry(self, position: int) -> None:
+        """Retry the renewal that has waited longest, at the endpoint with this position."""
+        race, urls = next(iter(self._races)), self._endpoints.urls
+        # With many leases, some renewal is always in flight, but none of them is overdue.
+        if time.monotonic() - race.tried_at >= self._step_seconds / 2:
+            self._races[race] = self._races.pop(race)
+            race.attempt(urls[position % len(urls)], self._follow)
+        self._plan_retry(position + 1)
+
+    def _follow(self, url: str) -> None:
+        self._endpoints.prefer(url)
+        for race in self._races:
+            race.attempt(url)

@@ -52,7 +52,7 @@ class Renewal:
         self._ttl_seconds = 0.0
 
     async def run(self, renewals: "Renewals", renew: Renew) -> None:
-        """Renew periodically. Return once the TTL has expired, or the server reports that it has."""
+        """Renew periodically, and return once the TTL has expired here or on the server."""
         while self.seconds_left:
             await asyncio.sleep(self._renewed_at + self._interval() - time.monotonic())
             if not self.seconds_left:
@@ -61,7 +61,8 @@ class Renewal:
                 await asyncio.wait([race.winner], timeout=self.seconds_left)
             # Ignore a response that is too late, because the program may have seen the expiry.
             if not race.winner.done() or not self.seconds_left:
-                return self.stop()
+                self.stop()
+                return
             asked_at, ttl_seconds, is_retry = race.winner.result()
             self.start(asked_at, ttl_seconds)
             if is_retry:

@@ -3,6 +3,17 @@
 Each candidate has the key NAME/LEASE, with the lease ID in hexadecimal. The candidate with the
 oldest key holds the lock or is the leader. Every other candidate waits for the deletion of the key
 created just before its own, so each release wakes only one waiter.
+
+A call that fails withdraws its key. But calls with the same lease share the key, and can reach
+different members in any order, so three rules keep one from deleting a key that another
+has won with:
+
+1. The call that last put the key owns it. A call that finds the key takes it over with a put.
+2. A call succeeds only while it owns the key, and withdraws only what it still owns.
+3. A call never withdraws a key that was already the oldest when it took it over, because an earlier
+   call may have succeeded with it.
+
+A call that has the key to itself therefore writes exactly what it would in etcd.
 """
 
 from collections.abc import Callable
@@ -11,6 +22,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from pyetcd.scheduler import Scheduler, Work
+from pyetcd.server.waiters import Result
 from pyetcd.v3.errors import UNKNOWN, V3Error
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.lease import LeaseGrantRequest
@@ -24,6 +36,7 @@ from pyetcd.v3.messages.rpc import (
     ResponseHeader,
     SortTarget,
     TxnRequest,
+    TxnResponse,
 )
 from pyetcd.v3.services.candidate_queue import CandidateQueue, CandidateQueues
 from pyetcd.v3.services.coroutines import ClientLeft, Resume, as_callback, until, until_or_cancel
@@ -34,7 +47,7 @@ from pyetcd.v3.transport.call import Call, UnaryMethod
 
 # The TTL in seconds of the lease granted to requests that specify no lease. etcd uses the same TTL.
 _TTL: Final = 60
-# The delay before retrying a failed read index request
+# The delay before retrying a failed read index request or withdrawal
 _RETRY_SECONDS: Final = 1.0
 
 
@@ -46,6 +59,16 @@ class Winner(NamedTuple):
     lease: int
     # The header of the transaction that created or found the key
     header: ResponseHeader | None
+
+
+class _Claim(NamedTuple):
+    """A call's put of its key."""
+
+    create_revision: int
+    mod_revision: int
+    # The header of the transaction that created or found the key
+    header: ResponseHeader | None
+    may_withdraw: bool
 
 
 class Contention:
@@ -85,35 +108,57 @@ class Contention:
         lease = await self.lease_for(lease, call)
         key = b"%b/%x" % (name, lease)
         entry, guard = _entry(name, key, value, lease), self.kv.guard
-        response = await self.ask(self.kv.txn, entry, call)
-        if response.succeeded:
-            created = response.header.revision
-        else:
-            # An earlier call with the same lease already created the key.
-            (found,) = response.responses[0].response_range.kvs
-            created = found.create_revision
-            if found.value != value:
-                await self.ask(self.kv.txn, replacement(key, created, value, lease), call)
+        claim = await self._claim(queue, entry, PutRequest(key, value, lease), call)
+        user = guard.sender_of(call) if guard.auth.enabled else ""
         try:
             # Recheck the login instead of the token, which may expire during a long wait.
             login = guard.login_of(call)
-            await self._wait_for_older_keys(queue, created, call)
+            await self._wait_for_older_keys(queue, claim.create_revision, call)
+            guard.check_login(entry, login)
+            has_won = await self._keep(key, claim, call)
             if call.is_closed:
                 raise ClientLeft
-            guard.check_login(entry, login)
-        except ClientLeft:
-            if response.succeeded:
-                self._withdraw(key, created, call)
+        except (ClientLeft, V3Error) as error:
+            if claim.may_withdraw:
+                self._withdraw(key, claim.mod_revision, user)
+            if isinstance(error, V3Error):
+                raise V3Error(UNKNOWN, error.message) from None
             raise
-        except V3Error as error:
-            # The key stays until its lease ends. Another call with the same lease, such as a retry
-            # after a new login, may have won with it, and deleting it would create a second holder.
-            raise V3Error(UNKNOWN, error.message) from None
-        # Check that the key still exists. If it was deleted and recreated, it has lost its place.
-        own = RangeRequest(key, min_create_revision=created, max_create_revision=created)
-        if not self.kv.store.range(own).kvs:
-            return None
-        return Winner(key, created, lease, response.header)
+        return Winner(key, claim.create_revision, lease, claim.header) if has_won else None
+
+    async def _claim(
+        self, queue: CandidateQueue, entry: TxnRequest, put: PutRequest, call: Call
+    ) -> _Claim:
+        """Create the key, or take it over from an earlier call, which keeps its place.
+
+        Taking over is a second transaction, which is never sent if the client has left by then. A
+        request that a paused member executes late thus leaves the client's retry alone.
+        """
+        while True:
+            entered = await self.ask(self.kv.txn, entry, call)
+            if entered.succeeded:
+                revision = entered.header.revision
+                return _Claim(revision, revision, entered.header, may_withdraw=True)
+            (found,) = entered.responses[0].response_range.kvs
+            created = found.create_revision
+            taken = await self.ask(self.kv.txn, replacement(put, created), call)
+            if taken.succeeded:
+                # An older key that exists now also existed at the time of the put.
+                is_waiting = queue.newest_before(created) is not None
+                return _Claim(created, taken.header.revision, entered.header, is_waiting)
+            # The earlier call has withdrawn the key in the meantime.
+
+    async def _keep(self, key: bytes, claim: _Claim, call: Call) -> bool:
+        """Make sure that no other call can withdraw the oldest key. Return False if it is gone."""
+        kvs = self.kv.store.range(RangeRequest(key)).kvs
+        # A key that was deleted and recreated has lost its place.
+        if not kvs or kvs[0].create_revision != claim.create_revision:
+            return False
+        if kvs[0].mod_revision == claim.mod_revision:
+            return True
+        touch = PutRequest(key, ignore_value=True, ignore_lease=True)
+        taken = await self.ask(self.kv.txn, replacement(touch, claim.create_revision), call)
+        return bool(taken.succeeded)
 
     async def _wait_for_older_keys(
         self, queue: CandidateQueue, create_revision: int, call: Call
@@ -139,15 +184,21 @@ class Contention:
         store.watch(watcher, limit=1)
         return partial(store.unwatch, watcher)
 
-    def _withdraw(self, key: bytes, create_revision: int, call: Call) -> None:
-        """Delete a disconnected client's key, even if the client may no longer write to it.
+    def _withdraw(self, key: bytes, mod_revision: int, user: str) -> None:
+        """Delete a failed call's key unless another call has taken it over, retrying as needed.
 
-        If the client's token is no longer valid, the key stays until its lease expires. A deletion
-        that has failed is not attempted again, because the client may have reconnected to another
-        member and reused the key. A late deletion would then release the client's lock.
+        This does not check permissions, because a user who has lost them must not block the lock.
         """
-        inner = _InnerCall(call, lambda _: None, is_cleanup=True)
-        inner.invoke(self.kv.txn, removal(key, create_revision))
+        server, store = self.kv.server, self.kv.store
+        txn = removal(Compare(target=CompareTarget.MOD, key=key, mod_revision=mod_revision))
+
+        def on_result(result: Result) -> None:
+            if not isinstance(result, TxnResponse):
+                server.call_later(_RETRY_SECONDS, partial(self._withdraw, key, mod_revision, user))
+
+        version = store.keys.get(key)
+        if store.is_dropped or (version is not None and version.mod_revision == mod_revision):
+            server.propose(txn, on_result, user=user)
 
 
 def _entry(name: bytes, key: bytes, value: bytes, lease: int) -> TxnRequest:
@@ -173,30 +224,28 @@ def is_created_at(key: bytes, revision: int) -> Compare:
     return Compare(target=CompareTarget.CREATE, key=key, create_revision=revision)
 
 
-def replacement(key: bytes, create_revision: int, value: bytes, lease: int) -> TxnRequest:
+def replacement(put: PutRequest, create_revision: int) -> TxnRequest:
     """Return a transaction that updates a key unless it has been deleted or recreated."""
-    put = RequestOp(request_put=PutRequest(key, value, lease))
-    return TxnRequest([is_created_at(key, create_revision)], [put])
+    return TxnRequest([is_created_at(put.key, create_revision)], [RequestOp(request_put=put)])
 
 
-def removal(key: bytes, create_revision: int) -> TxnRequest:
-    """Return a transaction that deletes a key unless it has been recreated."""
-    deletion = RequestOp(request_delete_range=DeleteRangeRequest(key))
-    return TxnRequest([is_created_at(key, create_revision)], [deletion])
+def removal(condition: Compare) -> TxnRequest:
+    """Return a transaction that deletes the key of `condition` if the condition holds."""
+    deletion = RequestOp(request_delete_range=DeleteRangeRequest(condition.key))
+    return TxnRequest([condition], [deletion])
 
 
 @dataclass(eq=False, repr=False)
 class _InnerCall:
     """A unary call that one service makes to another on a client's behalf.
 
-    `done` receives the response or a V3Error. If `is_cleanup` is true, the call proceeds as though
-    the client were still connected. Attributes not defined here are delegated to the client's call.
+    `done` receives the response or a V3Error. Attributes not defined here are delegated to the
+    client's call.
     """
 
     call: Call
     done: Callable[[Any], None]
     scheduler: Scheduler | None = None
-    is_cleanup: bool = False
 
     is_closed = False
 
@@ -208,10 +257,6 @@ class _InnerCall:
             method(request, self)
         except V3Error as error:
             self.fail(error)
-
-    @property
-    def has_left(self) -> bool:
-        return not self.is_cleanup and self.call.has_left
 
     def answer(self, message: Message) -> None:
         if not isinstance(message, Parts):

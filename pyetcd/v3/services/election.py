@@ -5,9 +5,15 @@ from typing import Final
 
 from pyetcd.v3.errors import UNKNOWN, V3Error
 from pyetcd.v3.messages import election as api
-from pyetcd.v3.messages.rpc import RangeRequest
+from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
 from pyetcd.v3.services.candidate_queue import CandidateQueue
-from pyetcd.v3.services.contention import Contention, oldest_key, removal, replacement
+from pyetcd.v3.services.contention import (
+    Contention,
+    is_created_at,
+    oldest_key,
+    removal,
+    replacement,
+)
 from pyetcd.v3.services.kv import KVService
 from pyetcd.v3.store import KeyChange, RangeWatcher
 from pyetcd.v3.transport.call import Call
@@ -30,7 +36,7 @@ class ElectionService(Contention):
         """Change the value that the leader publishes, without a new election."""
         leader = _leader_of(request)
         lease = await self.lease_for(leader.lease, call)
-        txn = replacement(leader.key, leader.rev, request.value, lease)
+        txn = replacement(PutRequest(leader.key, request.value, lease), leader.rev)
         response = await self.ask(self.kv.txn, txn, call)
         if not response.succeeded:
             raise V3Error(*NOT_LEADER)
@@ -39,7 +45,7 @@ class ElectionService(Contention):
     async def resign(self, request: api.ResignRequest, call: Call) -> api.ResignResponse:
         """Give up leadership. Succeeds even if the key has already been deleted."""
         leader = _leader_of(request)
-        response = await self.ask(self.kv.txn, removal(leader.key, leader.rev), call)
+        response = await self.ask(self.kv.txn, removal(is_created_at(leader.key, leader.rev)), call)
         return api.ResignResponse(response.header)
 
     async def leader(self, request: api.LeaderRequest, call: Call) -> api.LeaderResponse:

@@ -653,7 +653,6 @@ def test_waiting_user_needs_permission_when_its_turn_comes(method, message, name
         assert (waiting.ended, behind.ended) == ("OK", None)
     else:
         assert (waiting.ended[0], waiting.ended[1].endswith(error)) == (UNKNOWN, True)
-        world.cluster.run(62)  # The TTL of the refused waiter's lease, and some more
         assert behind.ended == "OK"
 
 
@@ -679,10 +678,24 @@ def test_retry_of_a_refused_waiter_is_the_only_holder(is_retry_early):
     world.cluster.run(0.1)
     retry = retry or lock(7, token)
     assert refused.ended[1].endswith("invalid auth token")
-    assert (retry.ended, behind.ended) == ("OK", None)
-    assert ask("Lock.Unlock", UnlockRequest(b"l/7")).header
+    # A late retry has lost its place, because the refused call has withdrawn the key.
+    first, second = (retry, behind) if is_retry_early else (behind, retry)
+    assert (first.ended, second.ended) == ("OK", None)
+    assert ask("Lock.Unlock", UnlockRequest(first.messages[0].key)).header
     world.cluster.run(0.1)
-    assert behind.ended == "OK"
+    assert second.ended == "OK"
+
+
+def test_unlock_needs_only_write_permission():
+    world = secured()
+    ask = partial(world.client.ask, token=world.root)
+    locks = Permission(Type.WRITE, b"l/", b"l0")
+    assert ask("Auth.RoleGrantPermission", AuthRoleGrantPermissionRequest("r", locks)).header
+    allowed, other = (ask("Lock.Lock", LockRequest(name)).key for name in (b"l", b"m"))
+    refused = (UNKNOWN, PERMISSION_REFUSED[1])
+    assert world.client.ask("Lock.Unlock", UnlockRequest(other), token=world.alice) == refused
+    assert world.client.ask("Lock.Unlock", UnlockRequest(allowed), token=world.alice).header
+    assert [kv.key for kv in ask("KV.Range", RangeRequest(b"l", b"n")).kvs] == [other]
 
 
 def test_lock_is_granted_after_the_token_has_expired_during_the_wait():

@@ -1,0 +1,203 @@
+"""Lock and Campaign calls that share a lease, because a client has timed out and retried."""
+
+import pytest
+
+from pyetcd.v3.messages.election import CampaignRequest
+from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
+from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest, AlarmType
+from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
+from tests.pyetcd.v3.services.clients import Client
+from tests.pyetcd.v3.services.test_lock import keys, lock, start
+
+
+@pytest.fixture(params=["Lock.Lock", "Election.Campaign"])
+def begin(request):
+    """Return a function that starts a call for the lock with a lease, without running it."""
+    message = LockRequest if request.param == "Lock.Lock" else CampaignRequest
+    return lambda client, lease: client.begin(request.param, message(b"l", lease))
+
+
+def three_members():
+    cluster, client = start(3)
+    cluster.run(0.1)
+    return cluster, client, Client(cluster, cluster.followers[0])
+
+
+def test_call_without_a_retry_writes_its_key_once(begin):
+    cluster, client = start()
+    before = client.store.revision
+    holder, waiter = begin(client, 1), begin(client, 2)
+    cluster.run(0.1)
+    assert (holder.ended, client.store.revision) == ("OK", before + 2)
+    client.ask("Lock.Unlock", UnlockRequest(b"l/1"))
+    cluster.run(0.1)
+    assert (waiter.ended, client.store.revision) == ("OK", before + 3)
+
+
+@pytest.mark.parametrize("is_on_same_member", [True, False])
+def test_retry_for_a_free_lock_keeps_what_it_has_won(begin, is_on_same_member):
+    cluster, client, follower = three_members()
+    begin(client, 1).cancel()
+    retry = begin(client if is_on_same_member else follower, 1)
+    cluster.run(0.5)
+    rival = begin(client, 2)
+    cluster.run(0.5)
+    assert (retry.ended, rival.ended) == ("OK", None)
+    assert keys(client) == [b"l/1", b"l/2"]
+
+
+def test_calls_for_a_free_lock_that_all_time_out_leave_no_key(begin):
+    cluster, client, follower = three_members()
+    for member in (client, follower, client):
+        begin(member, 1).cancel()
+    cluster.run(0.5)
+    assert keys(client) == []
+
+
+@pytest.mark.parametrize("has_won", [True, False])
+def test_late_withdrawal_leaves_the_key_to_the_retry(begin, has_won):
+    cluster, client, follower = three_members()
+    lock(cluster, client, 1)
+    first = begin(follower, 2)
+    cluster.run(0.1)
+    rival = lock(cluster, client, 3)
+    # The follower does not see the retry, so it proposes the withdrawal.
+    cluster.block(cluster.leader, follower.member)
+    retry = begin(client, 2)
+    cluster.run(0.1)
+    if has_won:
+        client.ask("Lock.Unlock", UnlockRequest(b"l/1"))
+    first.cancel()
+    cluster.run(0.1)
+    cluster.heal()
+    client.ask("Lock.Unlock", UnlockRequest(b"l/1"))
+    cluster.run(1)
+    assert (retry.ended, rival.ended) == ("OK", None)
+
+
+def test_request_that_arrives_after_its_retry_does_not_disturb_it(begin):
+    cluster, client, follower = three_members()
+    lock(cluster, client, 1)
+    retry = begin(client, 2)
+    cluster.run(0.1)
+    begin(follower, 2).cancel()
+    cluster.run(0.1)
+    client.ask("Lock.Unlock", UnlockRequest(b"l/1"))
+    cluster.run(0.1)
+    assert retry.ended == "OK"
+
+
+def test_winner_takes_its_key_back_from_a_later_call(begin):
+    cluster, client, follower = three_members()
+    lock(cluster, client, 1)
+    winner = begin(client, 2)
+    cluster.run(0.1)
+    delayed = begin(follower, 2)
+    cluster.run(0.1)
+    rival = lock(cluster, client, 3)
+    cluster.block(cluster.leader, follower.member)
+    client.ask("Lock.Unlock", UnlockRequest(b"l/1"))
+    cluster.run(0.1)
+    delayed.cancel()
+    cluster.run(0.1)
+    assert (winner.ended, rival.ended) == ("OK", None)
+
+
+def test_winner_keeps_a_value_that_was_put_while_it_waited(begin):
+    cluster, client = start()
+    lock(cluster, client, 1)
+    waiter = begin(client, 2)
+    cluster.run(0.1)
+    client.ask("KV.Put", PutRequest(b"l/2", b"new", lease=2))
+    client.ask("Lock.Unlock", UnlockRequest(b"l/1"))
+    cluster.run(0.1)
+    (kv,) = client.ask("KV.Range", RangeRequest(b"l/2")).kvs
+    assert (waiter.ended, kv.value, kv.lease) == ("OK", b"new", 2)
+
+
+def test_holder_that_calls_again_keeps_the_lock_whenever_it_disconnects(begin):
+    cluster, client, follower = three_members()
+    lock(cluster, client, 1)
+    outcomes = set()
+    for step in range(100):
+        again = begin(follower, 1)
+        cluster.run(step / 2000)
+        outcomes.add(again.ended)
+        again.cancel()
+        cluster.run(0.1)
+        assert keys(client) == [b"l/1"]
+    assert outcomes == {None, "OK"}
+
+
+def test_waiter_that_gives_up_after_a_retry_leaves_the_queue(begin):
+    cluster, client, follower = three_members()
+    lock(cluster, client, 1)
+    begin(follower, 2)
+    cluster.run(0.1)
+    cluster.kill(follower.member)
+    retry = begin(client, 2)
+    cluster.run(0.1)
+    assert keys(client) == [b"l/1", b"l/2"]
+    retry.cancel()
+    cluster.run(0.1)
+    assert keys(client) == [b"l/1"]
+
+
+def test_withdrawal_is_retried_until_the_member_reaches_a_leader(begin):
+    cluster, client, follower = three_members()
+    lock(cluster, client, 1)
+    waiter = begin(follower, 2)
+    cluster.run(0.1)
+    cluster.isolate(follower.member)
+    waiter.cancel()
+    cluster.run(30)
+    assert keys(client) == [b"l/1", b"l/2"]
+    cluster.heal()
+    cluster.run(10)
+    assert keys(client) == [b"l/1"]
+
+
+def test_unlock_whose_client_has_left_spares_the_next_acquisition():
+    cluster, client, follower = three_members()
+    lock(cluster, client, 1)
+    client.ask("Lock.Unlock", UnlockRequest(b"l/1"))
+    lock(cluster, client, 1)
+    follower.begin("Lock.Unlock", UnlockRequest(b"l/1")).cancel()
+    cluster.run(0.5)
+    assert keys(client) == [b"l/1"]
+
+
+def test_unlock_whose_proposal_is_delayed_spares_the_next_acquisition(monkeypatch):
+    cluster, client, follower = three_members()
+    lock(cluster, client, 1)
+    pending, delayed = follower.member.server.pending, []
+    with monkeypatch.context() as patch:
+        patch.setattr(pending, "propose", lambda *args: delayed.append(args))
+        follower.begin("Lock.Unlock", UnlockRequest(b"l/1"))
+        cluster.run(0.1)
+    client.ask("Lock.Unlock", UnlockRequest(b"l/1"))
+    lock(cluster, client, 1)
+    (proposal,) = delayed
+    pending.propose(*proposal)
+    cluster.run(0.5)
+    assert keys(client) == [b"l/1"]
+
+
+def test_unlock_works_on_a_member_that_has_not_seen_the_key_yet():
+    cluster, client, follower = three_members()
+    cluster.block(cluster.leader, follower.member)
+    lock(cluster, client, 1)
+    unlock = follower.begin("Lock.Unlock", UnlockRequest(b"l/1"))
+    cluster.heal()
+    cluster.run(10)
+    assert (unlock.ended, keys(client)) == ("OK", [])
+
+
+def test_keys_are_withdrawn_and_unlocked_during_a_nospace_alarm():
+    cluster, client = start()
+    _, waiter = lock(cluster, client, 1), lock(cluster, client, 2)
+    alarm = AlarmRequest(AlarmAction.ACTIVATE, 1, AlarmType.NOSPACE)
+    assert client.ask("Maintenance.Alarm", alarm).alarms
+    waiter.cancel()
+    assert client.ask("Lock.Unlock", UnlockRequest(b"l/1")).header
+    assert keys(client) == []

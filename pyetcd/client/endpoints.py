@@ -187,12 +187,19 @@ class Endpoints:
         if self.transport is not None:
             await self.transport.close()
 
-    async def send(self, request: EndpointRequest, on_header: OnHeader | None = None) -> Answer:
+    async def send(
+        self,
+        request: EndpointRequest,
+        on_header: OnHeader | None = None,
+        *,
+        on_attempt: Callable[[str], None] | None = None,
+    ) -> Answer:
         """Return the response from the first endpoint that can execute the request.
 
         Members that are temporarily unable to execute it are skipped. If no member succeeds, the
         skipped members are tried again, and this time they may wait for a leader. Raises
         Unavailable if all endpoints fail, or as soon as the outcome of a write is unknown.
+        `on_attempt` is called with each endpoint before it is tried.
         """
         attempts: dict[str, Attempt] = {}
         urls, pinned = self._urls, self._pinned
@@ -203,6 +210,8 @@ class Endpoints:
         silent: list[str] = []
         for url in chain(first, refusing, silent):
             is_careful = len(set(urls)) > 1 and url not in attempts
+            if on_attempt is not None:
+                on_attempt(url)
             try:
                 answer = await self._send_to(url, request, on_header, is_careful=is_careful)
             except NoAnswer as none:

@@ -3,10 +3,12 @@
 import asyncio
 import logging
 from collections import defaultdict
+from collections.abc import Callable
 from typing import Final
 
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import Unavailable
+from pyetcd.client.lines import Lines
 from pyetcd.client.request import EndpointRequest
 from pyetcd.system import real_time as time
 
@@ -24,6 +26,23 @@ class Liveness:
         self._probing: defaultdict[str, asyncio.Lock] = defaultdict(asyncio.Lock)
         # Maps each probed endpoint to the time of its last probe and whether it responded
         self._results: dict[str, tuple[float, bool]] = {}
+
+    async def next_line(
+        self, lines: Lines, on_alive: Callable[[], object] = lambda: None
+    ) -> bytes | None:
+        """Return a stream's next line, or None if it has been closed or its member hangs.
+
+        Calls `on_alive` after each successful probe.
+        """
+        while not lines.has_next:
+            try:
+                async with asyncio.timeout(CHECK_SECONDS):
+                    return await lines.next()
+            except TimeoutError:
+                if not await self.responds(lines.endpoint):
+                    return None
+                on_alive()
+        return await lines.next()
 
     async def responds(self, url: str) -> bool:
         """Return whether a member still responds. If not, later requests start at another one."""

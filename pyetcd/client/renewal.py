@@ -18,6 +18,7 @@ from pyetcd.system import real_time as time
 
 # Sends one renewal to an endpoint, with a timeout in seconds. Returns the new TTL in seconds, or 0
 # if there is nothing left to renew. If it raises ClientError or EtcdError, the renewal is retried.
+# Any other exception ends `Renewal.run`.
 Renew: TypeAlias = Callable[[str, float], Awaitable[float]]
 
 RENEWALS_PER_TTL: Final = 4
@@ -105,6 +106,10 @@ class _Race:
         try:
             ttl_seconds = await self._renew(url, _ATTEMPT_SECONDS)
         except (ClientError, EtcdError):
+            return
+        except Exception as error:
+            if not self.winner.done():
+                self.winner.set_exception(error)
             return
         if not self.winner.done():
             self.winner.set_result((asked_at, ttl_seconds, is_retry))

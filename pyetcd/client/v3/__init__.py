@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from pyetcd.client.v3.lock import Lock
     from pyetcd.client.v3.mapping import LiveMapping
     from pyetcd.client.v3.past import Change, Reverted
-    from pyetcd.client.v3.stm import AsyncStm, Stm
+    from pyetcd.client.v3.stm import AsyncStm, ConditionFailed, Stm
     from pyetcd.client.v3.watch import AsyncWatch, Batch, Compacted, Watch
     from pyetcd.client.v3.wire import (
         Compare,
@@ -61,6 +61,7 @@ __all__ = [
     "Permission",
     "LeaseLost",
     "Compacted",
+    "ConditionFailed",
 ]
 
 # Maps each name to its module, which is imported on first use so that pyetcdctl starts faster.
@@ -73,7 +74,7 @@ _MODULES: Final = {
     "Lock": "lock",
     "LiveMapping": "mapping",
     **dict.fromkeys(("Change", "Reverted"), "past"),
-    **dict.fromkeys(("AsyncStm", "Stm"), "stm"),
+    **dict.fromkeys(("AsyncStm", "ConditionFailed", "Stm"), "stm"),
     **dict.fromkeys(("AsyncWatch", "Batch", "Compacted", "Watch"), "watch"),
     **dict.fromkeys(("Event", "KeyValue", "Listing", "RangeOptions"), "wire"),
     **dict.fromkeys(("Compare", "Delete", "Get", "Put", "Txn", "TxnResult"), "wire"),

@@ -5,13 +5,13 @@ generated, because editors and documentation tools only read source code. A test
 signatures match.
 """
 
-import asyncio
 import ssl
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Final, Self, TypeVar, Unpack
 
 from pyetcd.client.v3.blocking_admin import BlockingAdmin
+from pyetcd.client.v3.callbacks import in_thread
 from pyetcd.client.v3.client import DEFAULT_ENDPOINT, DEFAULT_TIMEOUT_SECONDS, AsyncClient
 from pyetcd.client.v3.kv import DEFAULT_PAGE_SIZE
 from pyetcd.client.v3.lease import DEFAULT_TTL_SECONDS, Lease
@@ -237,7 +237,13 @@ class Client(BlockingAdmin):
         """
         return self._call(AsyncClient.txn, compare, then, otherwise)
 
-    def stm(self, function: Callable[[Stm], T], *, wait_seconds: float | None = None) -> T:
+    def stm(
+        self,
+        function: Callable[[Stm], T],
+        *,
+        wait_seconds: float | None = None,
+        conditions: Iterable[Compare] = (),
+    ) -> T:
         """Run a function as an optimistic transaction, and return its result.
 
         The function reads and writes keys through its argument. All reads see one revision, and the
@@ -245,10 +251,13 @@ class Client(BlockingAdmin):
         the function is called again, so it must have no other side effects. If it raises an
         exception, nothing is written.
 
+        `conditions`, such as `Lock.condition`, must also hold when the writes are applied.
+        Otherwise, nothing is written and ConditionFailed is raised.
+
         Raises TimeoutError if conflicts continue for `wait_seconds`. Raises Unavailable with
         `maybe_done`, instead of trying again, if the outcome of the commit is unknown.
         """
-        return run_blocking(self.txn, function, wait_seconds)
+        return run_blocking(self.txn, function, wait_seconds, conditions)
 
     def watch(
         self,
@@ -313,7 +322,7 @@ class Client(BlockingAdmin):
         background thread with an `Event` for each later change. If the callback falls behind, it
         receives only the latest change to each key.
         """
-        callback = _in_thread(on_change) if callable(on_change) else on_change
+        callback = in_thread(on_change) if callable(on_change) else on_change
         mapping = self._run(self._client.mapping(prefix, on_change=callback))
         mapping.client = self
         return mapping
@@ -346,6 +355,7 @@ class Client(BlockingAdmin):
         value: str | bytes | None = None,
         ttl_seconds: int = DEFAULT_TTL_SECONDS,
         wait_seconds: float | None = None,
+        lease: Lease | int | None = None,
     ) -> AbstractContextManager[Lock]:
         """Acquire a distributed lock and hold it for the duration of a `with` block.
 
@@ -353,26 +363,94 @@ class Client(BlockingAdmin):
         default. If the program crashes, the lock is released after `ttl_seconds`. `value`
         identifies this program to others, and defaults to `HOST:PID`.
 
+        To use an existing lease instead of a new one, pass a `Lease` or a lease ID as `lease`. Its
+        TTL replaces `ttl_seconds`. The client renews it during the block, but never revokes it.
+
         If the lock is lost, the block is not interrupted: it keeps running, and LeaseLost is raised
         when it exits. To keep a former holder from writing, guard writes with `Lock.condition` or
         `Lock.token`. LeaseLost is also raised if this program's key is deleted while it is waiting.
         """
         return self._enter(
-            self._client.lock(name, value=value, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds)
+            self._client.lock(
+                name, value=value, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, lease=lease
+            )
+        )
+
+    def read_lock(
+        self,
+        name: str,
+        *,
+        value: str | bytes | None = None,
+        ttl_seconds: int = DEFAULT_TTL_SECONDS,
+        wait_seconds: float | None = None,
+        lease: Lease | int | None = None,
+    ) -> AbstractContextManager[Lock]:
+        """Acquire the shared side of a read-write lock, whose exclusive side is `lock(name)`.
+
+        Any number of readers can hold the lock together. Readers and writers are served in the
+        order in which they arrive, so neither can starve. Otherwise, this works like `lock`.
+        """
+        return self._enter(
+            self._client.read_lock(
+                name, value=value, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, lease=lease
+            )
+        )
+
+    def semaphore(
+        self,
+        name: str,
+        limit: int,
+        *,
+        value: str | bytes | None = None,
+        ttl_seconds: int = DEFAULT_TTL_SECONDS,
+        wait_seconds: float | None = None,
+        lease: Lease | int | None = None,
+    ) -> AbstractContextManager[Lock]:
+        """Acquire one of the `limit` slots of a semaphore, in the order of arrival.
+
+        If programs pass different limits, each waits until fewer than its own limit are ahead of
+        it. Otherwise, this works like `lock`.
+        """
+        return self._enter(
+            self._client.semaphore(
+                name,
+                limit,
+                value=value,
+                ttl_seconds=ttl_seconds,
+                wait_seconds=wait_seconds,
+                lease=lease,
+            )
         )
 
     def campaign(
-        self, name: str, value: str | bytes, *, ttl_seconds: int = DEFAULT_TTL_SECONDS
+        self,
+        name: str,
+        value: str | bytes,
+        *,
+        ttl_seconds: int = DEFAULT_TTL_SECONDS,
+        wait_seconds: float | None = None,
+        lease: Lease | int | None = None,
     ) -> AbstractContextManager[Lock]:
         """Wait to win an election, and remain the leader for the duration of a `with` block.
 
         Other programs read `value` with `leader` or `observe`. If the program crashes, the next
-        candidate takes over after `ttl_seconds`.
+        candidate takes over after `ttl_seconds`. `wait_seconds` and `lease` work as for `lock`.
 
         If the leadership is lost, the block is not interrupted: it keeps running, and LeaseLost is
         raised when it exits. A long-running block should check `Lock.is_held`.
         """
-        return self._enter(self._client.campaign(name, value, ttl_seconds=ttl_seconds))
+        return self._enter(
+            self._client.campaign(
+                name, value, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, lease=lease
+            )
+        )
+
+    def wait_lost(self, held: Lock | Lease, *, wait_seconds: float | None = None) -> bool:
+        """Wait until a lock, leadership or lease of this client is lost or released.
+
+        Returns True as soon as it is no longer held, and False if it still is after `wait_seconds`.
+        """
+        return self._run(self._client.wait_lost(held, wait_seconds=wait_seconds))
 
     def leader(self, name: str) -> KeyValue | None:
         """Return the key and value of an election's current leader, or None if there is none."""
@@ -401,8 +479,3 @@ class Client(BlockingAdmin):
             raise TypeError(f"`async with` needs AsyncClient or {_V2_CLIENT} not Client")
 
         async def __aexit__(self, *_): ...
-
-
-def _in_thread(callback: OnChange) -> OnChange:
-    """Wrap a callback to run in a thread, so that it can call the blocking client."""
-    return lambda event: asyncio.to_thread(callback, event)

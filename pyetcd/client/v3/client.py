@@ -10,18 +10,22 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 from typing import Final, Self, TypeVar, Unpack
 
-from pyetcd.client.endpoints import Endpoints, check_wait, warn
+from pyetcd.client.endpoints import Endpoints, warn
 from pyetcd.client.v3.admin import Admin
+from pyetcd.client.v3.admission import EXCLUSIVE, SHARED, up_to
 from pyetcd.client.v3.block import async_block
+from pyetcd.client.v3.callbacks import reject_generator
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.kv import DEFAULT_PAGE_SIZE, Scan, execute, read
-from pyetcd.client.v3.lease import DEFAULT_TTL_SECONDS, Lease, hold, stay_registered
+from pyetcd.client.v3.leaders import Leaders, oldest_candidate
+from pyetcd.client.v3.lease import DEFAULT_TTL_SECONDS, Lease, hold
 from pyetcd.client.v3.lease_calls import LeaseCalls
-from pyetcd.client.v3.lock import Leaders, Lock, acquire, check_name, oldest_candidate, owned
+from pyetcd.client.v3.lock import Lock, acquire, check_name, wait_lost
 from pyetcd.client.v3.mapping import LiveMapping, OnChange
 from pyetcd.client.v3.mirror import Mirror
 from pyetcd.client.v3.namespace import Namespace
 from pyetcd.client.v3.past import Past
+from pyetcd.client.v3.registration import stay_registered
 from pyetcd.client.v3.stm import AsyncStm, run
 from pyetcd.client.v3.watch import AsyncWatch, EventStream
 from pyetcd.client.v3.wire import (
@@ -105,13 +109,16 @@ class AsyncClient(LeaseCalls, Past, Admin):
         await self.close()
 
     async def close(self) -> None:
-        """Close all connections and mappings. Closing a namespace view has no effect."""
+        """Close all connections, watches and mappings. Closing a namespace view has no effect.
+
+        Waits for locks and leases that are being released, unless no member responds.
+        """
         if self._owner is not None:
             return
         for task in self._tasks:
             task.cancel()
+        await self._gateway.background.close()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self._endpoints.close()
 
     def namespace(self, prefix: str) -> Self:
         """Return a view of this client in which every key is relative to `prefix`.
@@ -279,7 +286,11 @@ class AsyncClient(LeaseCalls, Past, Admin):
         return await execute(self._gateway, Txn(compare, then, otherwise))
 
     async def stm(
-        self, function: Callable[[AsyncStm], Awaitable[T]], *, wait_seconds: float | None = None
+        self,
+        function: Callable[[AsyncStm], Awaitable[T]],
+        *,
+        wait_seconds: float | None = None,
+        conditions: Iterable[Compare] = (),
     ) -> T:
         """Run a coroutine function as an optimistic transaction, and return its result.
 
@@ -288,10 +299,13 @@ class AsyncClient(LeaseCalls, Past, Admin):
         the function is called again, so it must have no other side effects. If it raises an
         exception, nothing is written.
 
+        `conditions`, such as `Lock.condition`, must also hold when the writes are applied.
+        Otherwise, nothing is written and ConditionFailed is raised.
+
         Raises TimeoutError if conflicts continue for `wait_seconds`. Raises Unavailable with
         `maybe_done`, instead of trying again, if the outcome of the commit is unknown.
         """
-        return await run(self.txn, function, wait_seconds)
+        return await run(self.txn, function, wait_seconds, conditions)
 
     # ------------------------------------------------------------------------------------ events
 
@@ -360,6 +374,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
         """
         if on_change is not None and not callable(on_change):
             raise TypeError(f"on_change must be a function, not {on_change!r}")
+        reject_generator("on_change", on_change)
         mirror = Mirror(self._gateway, prefix)
         mapping = LiveMapping(await mirror.__aenter__(), on_change)
         self._tasks.add(mapping.task)
@@ -400,52 +415,114 @@ class AsyncClient(LeaseCalls, Past, Admin):
 
     # ----------------------------------------------------------------------- locks and elections
 
-    @async_block
-    async def lock(
+    def lock(
         self,
         name: str,
         *,
         value: str | bytes | None = None,
         ttl_seconds: int = DEFAULT_TTL_SECONDS,
         wait_seconds: float | None = None,
-    ) -> AsyncIterator[Lock]:
+        lease: Lease | int | None = None,
+    ) -> AbstractAsyncContextManager[Lock]:
         """Acquire a distributed lock and hold it for the duration of an `async with` block.
 
         Raises TimeoutError if the lock is not acquired within `wait_seconds`, which is unlimited by
         default. If the program crashes, the lock is released after `ttl_seconds`. `value`
         identifies this program to others, and defaults to `HOST:PID`.
 
+        To use an existing lease instead of a new one, pass a `Lease` or a lease ID as `lease`. Its
+        TTL replaces `ttl_seconds`. The client renews it during the block, but never revokes it.
+
         If the lock is lost, the block is cancelled at its next `await`, and LeaseLost is raised. To
         keep a former holder from writing, guard writes with `Lock.condition` or `Lock.token`.
         LeaseLost is also raised if this program's key is deleted while it is waiting.
         """
-        check_name(name)
-        wait_seconds = check_wait(wait_seconds)
-        async with self.lease(ttl_seconds) as lease:
-            try:
-                # `wait_seconds=0` means "try once", but a timeout of 0 would cancel that attempt.
-                async with asyncio.timeout(wait_seconds or None):
-                    can_wait = wait_seconds != 0
-                    lock = await acquire(self._gateway, name, value, lease, can_wait=can_wait)
-            except TimeoutError:
-                text = f"did not get the lock {name} within {wait_seconds} s"
-                owner = f"the value of the oldest key below {name}/ names the owner"
-                raise TimeoutError(f"{text}; {owner}") from None
-            async with owned(self._gateway, lock):
-                yield lock
+        return acquire(
+            self._gateway,
+            name,
+            EXCLUSIVE,
+            value=value,
+            ttl_seconds=ttl_seconds,
+            wait_seconds=wait_seconds,
+            lease=lease,
+        )
+
+    def read_lock(
+        self,
+        name: str,
+        *,
+        value: str | bytes | None = None,
+        ttl_seconds: int = DEFAULT_TTL_SECONDS,
+        wait_seconds: float | None = None,
+        lease: Lease | int | None = None,
+    ) -> AbstractAsyncContextManager[Lock]:
+        """Acquire the shared side of a read-write lock, whose exclusive side is `lock(name)`.
+
+        Any number of readers can hold the lock together. Readers and writers are served in the
+        order in which they arrive, so neither can starve. Otherwise, this works like `lock`.
+        """
+        return acquire(
+            self._gateway,
+            name,
+            SHARED,
+            value=value,
+            ttl_seconds=ttl_seconds,
+            wait_seconds=wait_seconds,
+            lease=lease,
+        )
+
+    def semaphore(
+        self,
+        name: str,
+        limit: int,
+        *,
+        value: str | bytes | None = None,
+        ttl_seconds: int = DEFAULT_TTL_SECONDS,
+        wait_seconds: float | None = None,
+        lease: Lease | int | None = None,
+    ) -> AbstractAsyncContextManager[Lock]:
+        """Acquire one of the `limit` slots of a semaphore, in the order of arrival.
+
+        If programs pass different limits, each waits until fewer than its own limit are ahead of
+        it. Otherwise, this works like `lock`.
+        """
+        return acquire(
+            self._gateway,
+            name,
+            up_to(limit),
+            value=value,
+            ttl_seconds=ttl_seconds,
+            wait_seconds=wait_seconds,
+            lease=lease,
+        )
 
     def campaign(
-        self, name: str, value: str | bytes, *, ttl_seconds: int = DEFAULT_TTL_SECONDS
+        self,
+        name: str,
+        value: str | bytes,
+        *,
+        ttl_seconds: int = DEFAULT_TTL_SECONDS,
+        wait_seconds: float | None = None,
+        lease: Lease | int | None = None,
     ) -> AbstractAsyncContextManager[Lock]:
         """Wait to win an election, and remain the leader for the duration of an `async with` block.
 
         Other programs read `value` with `leader` or `observe`. If the program crashes, the next
-        candidate takes over after `ttl_seconds`.
+        candidate takes over after `ttl_seconds`. `wait_seconds` and `lease` work as for `lock`.
 
         If the leadership is lost, the block is cancelled at its next `await`, and LeaseLost is
         raised.
         """
-        return self.lock(name, value=value, ttl_seconds=ttl_seconds)
+        return self.lock(
+            name, value=value, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, lease=lease
+        )
+
+    async def wait_lost(self, held: Lock | Lease, *, wait_seconds: float | None = None) -> bool:
+        """Wait until a lock, leadership or lease of this client is lost or released.
+
+        Returns True as soon as it is no longer held, and False if it still is after `wait_seconds`.
+        """
+        return await wait_lost(self._gateway, held, wait_seconds)
 
     async def leader(self, name: str) -> KeyValue | None:
         """Return the key and value of an election's current leader, or None if there is none."""
@@ -464,5 +541,5 @@ class AsyncClient(LeaseCalls, Past, Admin):
         remains usable afterwards.
         """
         check_name(name)
-        async with Mirror(self._gateway, f"{name}/") as candidates:
-            yield Leaders(candidates, wait_seconds)
+        async with Leaders(self._gateway, name, wait_seconds) as leaders:
+            yield leaders

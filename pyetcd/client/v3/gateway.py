@@ -12,24 +12,21 @@ from pyetcd.client.endpoints import NEEDS_LEADER, Endpoints
 from pyetcd.client.errors import Refused, Unavailable
 from pyetcd.client.lines import Lines
 from pyetcd.client.request import JSON, Answer, EndpointRequest, json_object, reason_in, text_of
-from pyetcd.system import real_time as time
 
 if TYPE_CHECKING:
     import asyncio
 
+    from pyetcd.client.v3.background import Background
     from pyetcd.client.v3.wire import Json
 
 T = TypeVar("T")
 
 # The delay before retrying a request that no member responded to
 RETRY_SECONDS: Final = 0.1
-# The interval and timeout of the liveness probes sent to a member while its stream is idle
-CHECK_SECONDS: Final = 5.0
 # The errors for a token that is missing, has expired, or predates a change to users or roles
-USER_NAME_EMPTY: Final = "etcdserver: user name is empty"
 _LOGIN_NEEDED: Final = (
     "etcdserver: invalid auth token",
-    USER_NAME_EMPTY,
+    "etcdserver: user name is empty",
     "etcdserver: revision of auth store is old",
 )
 # Logging in may also fix this error, because a request without a token runs as the client
@@ -45,18 +42,22 @@ class GatewayClient:
 
     def __init__(self, endpoints: Endpoints) -> None:
         self._endpoints = endpoints
-        # Maps each probed endpoint to the time of its last probe and whether it responded
-        self._checks: dict[str, tuple[float, bool]] = {}
         # Whether a token has been requested yet
         self._has_asked = False
 
-    @cached_property
-    def _login(self) -> "asyncio.Lock":
-        return _new_lock()
+    # These two import late, because pyetcdctl starts faster without asyncio.
 
     @cached_property
-    def _check(self) -> "asyncio.Lock":
-        return _new_lock()
+    def _login(self) -> "asyncio.Lock":
+        import asyncio
+
+        return asyncio.Lock()
+
+    @cached_property
+    def background(self) -> "Background":
+        from pyetcd.client.v3.background import Background
+
+        return Background(self._endpoints)
 
     async def call(
         self,
@@ -87,9 +88,13 @@ class GatewayClient:
             and not self._has_asked
             and path != "maintenance/status"
         ):
-            await self._log_in("")
+            await self.log_in("")
             self._has_asked = True
-        token = self._endpoints.authorization
+        return json_object((await self._send_as_user(request, endpoint)).body)
+
+    async def _send_as_user(self, request: EndpointRequest, endpoint: str = "") -> Answer:
+        """Send a request, and repeat it after a login if needed. Raises Refused if rejected."""
+        token = self.token
         answer = await self._send(request, endpoint)
         if (
             answer.status != 200
@@ -100,9 +105,11 @@ class GatewayClient:
                 or (reason == _PERMISSION_DENIED and self.has_user and not token)
             )
         ):
-            await self._log_in(token)
+            # Log in where the response came from, since the preferred endpoint may hang.
+            self._endpoints.prefer(endpoint)
+            await self.log_in(token)
             answer = await self._send(request, endpoint)
-        return json_object(_accepted(answer).body)
+        return _accepted(answer)
 
     async def _send(self, request: EndpointRequest, endpoint: str) -> Answer:
         if endpoint:
@@ -117,22 +124,35 @@ class GatewayClient:
             bool(credentials.password) or not self._endpoints.has_tls
         )
 
+    @property
+    def token(self) -> str:
+        """The token that requests are sent with, or "" if there is none."""
+        return self._endpoints.authorization
+
     async def read(self, path: str, fields: "Json") -> "Json":
         """Send a read request, retrying until a member responds. Raises Refused if rejected."""
         return await until_answered(lambda: self.call(path, fields, idempotent=True))
 
     async def open(
-        self, path: str, fields: "Json", *, needs_leader: bool = True, timeout_seconds: float = 0
+        self,
+        path: str,
+        fields: "Json",
+        *,
+        needs_leader: bool = True,
+        timeout_seconds: float = 0,
+        reuses_token: bool = False,
     ) -> Lines:
         """Send a streaming request, and return the lines of its response.
 
         If `needs_leader` is true, a leaderless member rejects the request and the next member is
         tried. `timeout_seconds` overrides the client's timeout for opening the stream. Raises
         Refused if the request is rejected, and Unavailable if no member can serve it.
+
+        etcd can report a stale token inside the stream, as "permission denied". This method
+        therefore logs in again first, unless the caller handles that and sets `reuses_token`.
         """
-        if self.has_user:
-            # Log in again first: on a stream, etcd reports a stale token as "permission denied".
-            await self._log_in(self._endpoints.authorization)
+        if self.has_user and not (reuses_token and self.token):
+            await self.log_in(self.token)
         headers = _NEEDS_LEADER if needs_leader else ()
         request = _request(
             path,
@@ -142,26 +162,11 @@ class GatewayClient:
             idempotent=True,
             timeout_seconds=timeout_seconds,
         )
-        lines = _accepted(await self._endpoints.send(request)).lines
+        lines = (await self._send_as_user(request)).lines
         assert lines is not None, "a stream without lines"
         return lines
 
-    async def answers(self, endpoint: str) -> bool:
-        """Return whether a server still responds. All streams to that endpoint share one probe."""
-        async with self._check:
-            checked_at, is_alive = self._checks.get(endpoint, (0.0, False))
-            if not checked_at or time.monotonic() - checked_at > CHECK_SECONDS / 2:
-                request = EndpointRequest("GET", "/version", timeout_seconds=CHECK_SECONDS)
-                try:
-                    await self._endpoints.ask(endpoint, request)
-                    is_alive = True
-                except Unavailable:
-                    is_alive = False
-                    self._endpoints.avoid(endpoint)
-                self._checks[endpoint] = time.monotonic(), is_alive
-            return is_alive
-
-    async def _log_in(self, old_token: str) -> None:
+    async def log_in(self, old_token: str) -> None:
         """Get a new token, unless another request has already replaced `old_token`."""
         async with self._login:
             credentials = self._endpoints.credentials
@@ -175,13 +180,6 @@ class GatewayClient:
                 self._endpoints.authorization = ""
                 return
             self._endpoints.authorization = text_of(json_object(_accepted(answer).body), "token")
-
-
-def _new_lock() -> "asyncio.Lock":
-    # Imported late, because pyetcdctl starts faster without asyncio.
-    import asyncio
-
-    return asyncio.Lock()
 
 
 async def until_answered(attempt: Callable[[], Awaitable[T]]) -> T:

@@ -3,38 +3,29 @@
 import asyncio
 import logging
 import secrets
-from collections.abc import AsyncIterator
-from contextlib import suppress
-from typing import Any, Final
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Final
 
-from pyetcd.client.errors import ClientError, NotEtcd, Refused, Unavailable
+from pyetcd.client.cleanup import MIN_WAIT_SECONDS, Cleanup
+from pyetcd.client.errors import NotEtcd, Refused
+from pyetcd.client.renewal import Renewal
 from pyetcd.client.v3.block import async_block
 from pyetcd.client.v3.gateway import GatewayClient
-from pyetcd.client.v3.kv import execute
-from pyetcd.client.v3.wire import Compare, Txn, counted, integer_of, put_request
+from pyetcd.client.v3.tenure import LeaseLost as LeaseLost
+from pyetcd.client.v3.tenure import Tenure, running
+from pyetcd.client.v3.wire import counted, integer_of
 from pyetcd.system import real_time as time
 
 log = logging.getLogger(__name__)
 
 DEFAULT_TTL_SECONDS: Final = 10
-# How long `stay_registered` waits before it recreates a lost key
-_RETRY_SECONDS: Final = 1.0
-# How many times a lease is renewed per TTL. The renewal interval is also the timeout per endpoint,
-# so a value of four leaves time to skip two unresponsive endpoints before the lease expires.
-RENEWALS_PER_TTL: Final = 4
 _EXISTS: Final = "etcdserver: lease already exists"
 NOT_FOUND: Final = "etcdserver: requested lease not found"
 
-
-class LeaseLost(ClientError):
-    """A lease expired or was revoked while in use, or a lock's key was deleted."""
-
-    def __init__(self, lease_id: int) -> None:
-        super().__init__(lease_id)
-        self.lease_id = lease_id
-
-    def __str__(self) -> str:
-        return f"lease {self.lease_id:x} or its key was deleted, or no member renewed it in time"
+# The leases that this process is keeping alive, and their event loops
+_kept: Final["dict[Lease, asyncio.AbstractEventLoop]"] = {}
 
 
 class Lease:
@@ -51,14 +42,15 @@ class Lease:
         self.id = secrets.randbits(62) + 1
         # The requested TTL. `grant` may increase it, because the server enforces a minimum.
         self.ttl_seconds = int(counted("ttl_seconds", ttl_seconds))
-        # An optional comparison that each renewal checks, for example that a lock's key still
-        # exists. If the comparison fails, the lease counts as lost.
-        self.condition: Compare | None = None
-        # True if `revoke` failed, in which case the keys may linger until the lease expires
+        # True if the last cleanup did not finish in time, in which case keys may linger
         self.is_left = False
         self._gateway = gateway
-        # The expiry time on the monotonic clock
-        self._ends_at = 0.0
+        self._renewal = Renewal()
+        self._tenure = Tenure()
+        # Whether the lease had certainly ended before the client revoked it
+        self._was_missing = False
+        # How long a cleanup is worth waiting for after the lease is lost
+        self._grace_seconds = MIN_WAIT_SECONDS
 
     def __repr__(self) -> str:
         return f"<Lease {self.id:x} of {self.ttl_seconds} s, {'' if self.is_held else 'not '}held>"
@@ -66,7 +58,7 @@ class Lease:
     @property
     def is_held(self) -> bool:
         """Whether the lease was renewed within its TTL. This does not contact the server."""
-        return time.monotonic() < self._ends_at
+        return self._renewal.seconds_left > 0
 
     async def grant(self) -> None:
         """Create the lease on the server."""
@@ -80,68 +72,103 @@ class Lease:
                 raise
         else:
             self.ttl_seconds = integer_of(answer, "TTL")
-        self._ends_at = asked_at + self.ttl_seconds
+        self._renewal.start(asked_at, self.ttl_seconds)
 
     async def renew(self) -> None:
         """Keep the lease alive, and return once it is lost."""
-        while (seconds_left := self._ends_at - time.monotonic()) > 0:
-            await asyncio.sleep(min(self.ttl_seconds / RENEWALS_PER_TTL, seconds_left))
-            asked_at = time.monotonic()
-            try:
-                async with asyncio.timeout(self._ends_at - asked_at):
-                    seconds = await self._renew_once()
-            except (ClientError, TimeoutError):
-                continue  # The next renewal may still succeed before the lease expires.
-            self._ends_at = asked_at + seconds
-
-    async def _renew_once(self) -> int:
-        """Renew the lease and return its TTL, or 0 if the lease is gone or `condition` fails."""
-        limit = self.ttl_seconds / RENEWALS_PER_TTL
-        if self.condition is not None:
-            with suppress(Refused):  # Skip the check if the user is not allowed to read the key.
-                txn = Txn([self.condition], [])
-                result = await execute(self._gateway, txn, timeout_seconds=limit)
-                # Ignore a failure if releasing the lock has cleared `condition` in the meantime.
-                if not result.succeeded and self.condition is not None:
-                    return 0
-        return await keep_alive(self._gateway, self.id, limit)
+        renewals = self._gateway.background.renewals
+        try:
+            await self._renewal.run(renewals, partial(keep_alive, self._gateway, self.id))
+        except Exception:
+            self._end()
+            raise
+        self._end()
 
     async def revoke(self) -> bool:
         """Revoke the lease, which deletes its keys. Return False if it was already lost.
 
-        If no member responds, the lease expires after its TTL.
+        If no member responds, this returns anyway, and the client keeps trying until it is closed.
         """
-        seconds_left = self._ends_at - time.monotonic()
-        self._ends_at = 0.0
-        fields = {"ID": str(self.id)}
-        try:
-            async with asyncio.timeout(seconds_left):
-                try:
-                    await self._gateway.call("lease/revoke", fields)
-                except Refused as error:
-                    if error.message == NOT_FOUND:
-                        return False
-                    raise
-                except Unavailable:
-                    # Retry. "Not found" is now harmless: the first attempt may have succeeded.
-                    await self._gateway.call("lease/revoke", fields, idempotent=True)
-        except (ClientError, TimeoutError) as error:
-            self.is_left = seconds_left > 0 and str(error) != NOT_FOUND
-            if self.is_left:
+        return await self._clean_up(self._send_revocation, ends_lease=True)
+
+    def _end(self) -> None:
+        self._renewal.stop()
+        self._tenure.end()
+
+    async def _clean_up(
+        self, work: Callable[[Cleanup], Awaitable[object]], *, ends_lease: bool
+    ) -> bool:
+        """Start a cleanup of the lease or of one of its keys, and wait for it within reason.
+
+        Returns False if the lease turns out to have been lost.
+        """
+        was_held = self.is_held
+        # There is no point in waiting longer than the lease would take to expire.
+        wait_seconds = max(self._renewal.seconds_left, self._grace_seconds)
+        if ends_lease:
+            self._end()
+
+        def report(error: Exception) -> None:
+            self.is_left = was_held
+            if was_held and ends_lease:
                 text = "lease %x was not revoked, so its keys and locks stay for up to %d s: %s"
-                log.warning(text, self.id, self.ttl_seconds, str(error) or "no response")
-        return seconds_left > 0
+                log.warning(text, self.id, self.ttl_seconds, error)
+            elif was_held:
+                log.warning("a lock on lease %x has not been released: %s", self.id, error)
+
+        await self._gateway.background.cleanups.start(work, wait_seconds, report).wait()
+        return was_held and not self._was_missing
+
+    async def _send_revocation(self, cleanup: Cleanup) -> None:
+        async def request(is_retry: bool) -> None:
+            try:
+                await self._gateway.call("lease/revoke", {"ID": str(self.id)}, idempotent=is_retry)
+            except Refused as error:
+                if error.message != NOT_FOUND:
+                    raise
+                self._was_missing = not is_retry
+
+        await cleanup.send(request)
 
 
-async def keep_alive(gateway: GatewayClient, lease_id: int, timeout_seconds: float = 0) -> int:
+async def keep_alive(
+    gateway: GatewayClient, lease_id: int, endpoint: str = "", timeout_seconds: float = 0
+) -> int:
     """Renew a lease once. Return its TTL in seconds, or 0 if the lease no longer exists."""
     answer = await gateway.call(
-        "lease/keepalive", {"ID": str(lease_id)}, idempotent=True, timeout_seconds=timeout_seconds
+        "lease/keepalive",
+        {"ID": str(lease_id)},
+        idempotent=True,
+        endpoint=endpoint,
+        timeout_seconds=timeout_seconds,
     )
     result = answer.get("result")
     if not isinstance(result, dict):
         raise NotEtcd
     return integer_of(result, "TTL")
+
+
+async def adopt(gateway: GatewayClient, lease_id: int) -> Lease:
+    """Renew an existing lease, and return a `Lease` for it. Raises LeaseLost if it is gone."""
+    asked_at = time.monotonic()
+    lease = Lease(gateway, await keep_alive(gateway, lease_id))
+    lease.id = lease_id
+    lease._renewal.start(asked_at, lease.ttl_seconds)
+    if not lease.is_held:
+        raise LeaseLost(lease_id)
+    return lease
+
+
+@contextmanager
+def kept_alive(lease: Lease) -> Iterator[None]:
+    """Renew a lease in the background during the block. Afterwards, it is no longer held."""
+    _kept[lease] = asyncio.get_running_loop()
+    try:
+        with running(lease.renew()):
+            yield
+    finally:
+        del _kept[lease]
+        lease._end()
 
 
 @async_block
@@ -152,54 +179,25 @@ async def hold(gateway: GatewayClient, ttl_seconds: int) -> AsyncIterator[Lease]
     """
     lease = Lease(gateway, ttl_seconds)
     await lease.grant()
-    user = asyncio.current_task()
-    assert user is not None, "no task"
-    cancellations = user.cancelling()
-    renewal = asyncio.create_task(_renew(lease, user))
-    try:
-        yield lease
-    except BaseException as error:
-        is_canceled = isinstance(error, asyncio.CancelledError)
-        # Raise LeaseLost only if the renewal task alone cancelled this task, so that other
-        # cancellations still propagate. `asyncio.timeout` makes the same check.
-        if renewal.done() and user.uncancel() <= cancellations and is_canceled:
-            raise LeaseLost(lease.id) from None
-        raise
-    finally:
-        renewal.cancel()
-        was_held = await lease.revoke()
+    with kept_alive(lease):
+        try:
+            with lease._tenure.interrupting(lease.id):
+                yield lease
+        finally:
+            was_held = await lease.revoke()
     if not was_held:
         raise LeaseLost(lease.id)
 
 
-async def _renew(lease: Lease, user: asyncio.Task[Any]) -> None:
-    await lease.renew()
-    user.cancel()
+def report_expired(lease_ids: Collection[int]) -> None:
+    """Tell this process's clients that leases have expired. Any thread can call this.
 
-
-async def stay_registered(
-    gateway: GatewayClient,
-    key: str,
-    value: str | bytes,
-    ttl_seconds: int,
-    registered: asyncio.Future[None],
-) -> None:
-    """Put a key with a lease, and recreate the key whenever it is lost. Runs until cancelled.
-
-    `registered` receives the outcome of the first attempt, which is not retried if it fails.
+    The test fixtures use it when they advance the server's clock, which a client that is cut off
+    cannot notice. Since that client cannot clean up either, it does not wait for its cleanups.
     """
-    while True:
-        try:
-            async with hold(gateway, ttl_seconds) as lease:
-                await gateway.call("kv/put", put_request(key, value, lease), idempotent=True)
-                lease.condition = Compare(key, "version", ">", 0)
-                if not registered.done():
-                    registered.set_result(None)
-                await asyncio.Event().wait()
-        except Exception as error:
-            # Forward any error from the first attempt, even a TypeError, or `register` would hang.
-            if not registered.done():
-                registered.set_exception(error)
-                return
-            log.warning("%s is no longer registered; registering it again: %s", key, error)
-            await asyncio.sleep(_RETRY_SECONDS)
+    for lease, loop in _kept.copy().items():
+        if lease.id in lease_ids:
+            lease._grace_seconds = 0
+            lease._renewal.stop()
+            with suppress(RuntimeError):  # The loop is closed.
+                loop.call_soon_threadsafe(lease._tenure.end)

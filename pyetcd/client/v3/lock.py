@@ -1,32 +1,25 @@
-"""Locks and elections, using the same keys as etcd's Go package `concurrency`.
-
-Each candidate creates the key NAME/LEASE_ID. The candidate with the oldest key holds the lock or
-the leadership, and every other candidate waits for the next older key to be deleted. As in Go, keys
-are matched by prefix, so a candidate for the lock `a` also waits for candidates for `a/b`.
-
-A candidate whose key is deleted or recreated loses its place, even if it already held the lock.
-"""
+"""Locks, read locks, semaphores and leaderships, which are all places in a queue of keys."""
 
 import asyncio
 import os
 import socket
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
-from dataclasses import dataclass, replace
+from contextlib import nullcontext
+from dataclasses import dataclass, field
 
 from pyetcd.client.endpoints import check_wait, warn
-from pyetcd.client.errors import ClientError, Unavailable
-from pyetcd.client.v3.gateway import GatewayClient, until_answered
-from pyetcd.client.v3.kv import execute
-from pyetcd.client.v3.lease import RENEWALS_PER_TTL, Lease, LeaseLost
-from pyetcd.client.v3.mirror import Mirror
-from pyetcd.client.v3.watch import Compacted, EventStream
-from pyetcd.client.v3.wire import Compare, Delete, Get, KeyValue, Put, Txn, encoded
+from pyetcd.client.v3.admission import Admission
+from pyetcd.client.v3.block import async_block
+from pyetcd.client.v3.candidate import Candidate, created_at
+from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.client.v3.lease import Lease, adopt, kept_alive
+from pyetcd.client.v3.tenure import LeaseLost, Tenure, running
+from pyetcd.client.v3.wire import Compare, id_of
 
 
 @dataclass(frozen=True, slots=True)
 class Lock:
-    """A lock that this program holds, or an election that it has won.
+    """A lock or a slot of a semaphore that this program holds, or an election that it has won.
 
     Attributes:
         key: The key that represents this holder. Deleting it releases the lock.
@@ -38,16 +31,20 @@ class Lock:
     key: str
     token: int
     lease: Lease
+    _tenure: Tenure = field(default_factory=Tenure, kw_only=True, repr=False, compare=False)
 
     @property
     def is_held(self) -> bool:
-        """Whether the lease was renewed within its TTL. To ask the server, use `condition`."""
-        return self.lease.is_held
+        """Whether the client still holds the lock, as far as it knows.
+
+        This does not contact the server. To make a write depend on the lock, use `condition`.
+        """
+        return self.lease.is_held and not self._tenure.is_over
 
     @property
     def condition(self) -> Compare:
         """A `Compare` that makes a transaction succeed only while the lock is still held."""
-        return Compare(self.key, "create_revision", "==", self.token)
+        return created_at(self.key, self.token)
 
 
 def check_name(name: object) -> None:
@@ -58,108 +55,66 @@ def check_name(name: object) -> None:
         warn(f'the name {name!r} is bytes, so its keys start with "{name!r}/"; pass a str')
 
 
-def oldest_candidate(name: str) -> Get:
-    """Return the `Get` that finds the holder of a lock or the leader of an election."""
-    return Get(f"{name}/", prefix=True, limit=1, sort_by="create_revision")
-
-
+@async_block
 async def acquire(
     gateway: GatewayClient,
     name: str,
-    value: str | bytes | None,
-    lease: Lease,
+    admission: Admission,
     *,
-    can_wait: bool = True,
-) -> Lock:
-    """Wait for a lock. Raises LeaseLost if this program's key is deleted in the meantime.
-
-    If `can_wait` is false, raises TimeoutError when another program holds the lock. If this call
-    fails or is cancelled, the key remains until `lease` is revoked or expires. `value` defaults to
-    `HOST:PID`.
-    """
+    value: str | bytes | None,
+    ttl_seconds: int,
+    wait_seconds: float | None = None,
+    lease: Lease | int | None = None,
+) -> AsyncIterator[Lock]:
+    """Hold a lock for the duration of an `async with` block, as `AsyncClient.lock` describes."""
+    check_name(name)
+    wait_seconds = check_wait(wait_seconds)
     if value is None:
         value = f"{socket.gethostname()}:{os.getpid()}"
-    key = f"{name}/{lease.id:x}"
-    is_missing = Compare(key, "create_revision", "==", 0)
-    txn = Txn([is_missing], [Put(key, value, lease)], [Get(key)])
-    result = await execute(gateway, txn, idempotent=True)
-    # The key already exists if the response to an earlier attempt was lost.
-    existing = next(iter(result.found), None)
-    lock = Lock(key, result.revision if existing is None else existing.create_revision, lease)
-    lease.condition = lock.condition
-    # Look up our predecessor in the same transaction that checks our key, because our place in the
-    # queue is only valid while the key exists.
-    older = replace(oldest_candidate(name), descending=True, max_create_revision=lock.token - 1)
-    while True:
-        result = await until_answered(lambda: execute(gateway, Txn([lock.condition], [older])))
-        if not result.succeeded:
-            raise LeaseLost(lease.id)
-        next_older = next(iter(result.listings[0].kvs), None)
-        if next_older is None:
-            return lock
-        if not can_wait:
-            raise TimeoutError
-        await _wait_deleted(gateway, next_older.key, result.revision)
-
-
-@asynccontextmanager
-async def owned(gateway: GatewayClient, lock: Lock) -> AsyncIterator[Lock]:
-    """Release a lock when the block exits. Raises LeaseLost if the lock was no longer held."""
-    was_owner = False
-    try:
-        yield lock
-    finally:
-        was_owner = await release(gateway, lock)
-    if not was_owner:
-        raise LeaseLost(lock.lease.id)
-
-
-async def release(gateway: GatewayClient, lock: Lock) -> bool:
-    """Delete a lock's key. Return False if this program no longer held the lock.
-
-    Revoking the lease is not enough, because a later `put` may have detached the key from it.
-    """
-    if not lock.is_held:
-        return False
-    lock.lease.condition = None
-    txn = Txn([lock.condition], [Delete(lock.key)])
-    seconds = lock.lease.ttl_seconds / RENEWALS_PER_TTL
-    try:
-        return (await execute(gateway, txn, timeout_seconds=seconds)).succeeded
-    except ClientError:
-        return True  # The key will be deleted along with the lease.
-
-
-class Leaders(AsyncIterator[KeyValue | None]):
-    """Yields an election's current leader, then each new one. Short-lived leaders may be missed."""
-
-    def __init__(self, candidates: Mirror, wait_seconds: float | None) -> None:
-        self._candidates = candidates
-        self._wait_seconds = check_wait(wait_seconds)
-        self._is_first = True
-        self._last: KeyValue | None = None
-
-    async def __anext__(self) -> KeyValue | None:
+    used = await _lease_for(gateway, lease, ttl_seconds)
+    candidate = Candidate(gateway, name, admission, used, owns_lease=lease is None)
+    with nullcontext() if used is lease else kept_alive(used):
+        tenure = candidate.tenure
         try:
-            async with asyncio.timeout(self._wait_seconds):
-                while (leader := self._leader()) == self._last and not self._is_first:
-                    await self._candidates.changes()
-        except TimeoutError:
-            raise TimeoutError(f"no change of the leader within {self._wait_seconds} s") from None
-        self._is_first, self._last = False, leader
-        return leader
+            with used._tenure.on_end(tenure.end), tenure.interrupting(used.id):
+                try:
+                    # `wait_seconds=0` means "try once", but a timeout of 0 would cancel that.
+                    async with asyncio.timeout(wait_seconds or None):
+                        await candidate.join(value)
+                        await candidate.wait(can_wait=wait_seconds != 0)
+                except TimeoutError:
+                    text = f"did not get the {admission.noun} {name} within {wait_seconds} s"
+                    owner = f"the value of the oldest key below {name}/ names the owner"
+                    raise TimeoutError(f"{text}; {owner}") from None
+                with running(candidate.guard()):
+                    yield Lock(candidate.key, candidate.token, used, _tenure=tenure)
+        finally:
+            was_held = await candidate.leave()
+    if not was_held:
+        raise LeaseLost(used.id)
 
-    def _leader(self) -> KeyValue | None:
-        kvs = self._candidates.kvs.values()
-        return min(kvs, key=lambda kv: (kv.create_revision, kv.key), default=None)
+
+async def _lease_for(gateway: GatewayClient, lease: Lease | int | None, ttl_seconds: int) -> Lease:
+    """Return the lease for a lock. Unless that is `lease` itself, the lock must keep it alive."""
+    if lease is None:
+        lease = Lease(gateway, ttl_seconds)
+        await lease.grant()
+    elif not isinstance(lease, Lease) or lease._gateway.background is not gateway.background:
+        lease = await adopt(gateway, id_of(lease))
+    elif not lease.is_held:
+        raise LeaseLost(lease.id)
+    return lease
 
 
-async def _wait_deleted(gateway: GatewayClient, key: str, revision: int) -> None:
-    """Wait until `key` is deleted after `revision`, or until the watch fails."""
-    try:
-        async with EventStream(gateway, {"key": encoded(key)}, after=revision) as events:
-            async for event in events:
-                if event.is_deletion:
-                    return
-    except (Compacted, Unavailable):
-        return  # The caller will reread the keys, retrying until the cluster is available.
+async def wait_lost(gateway: GatewayClient, held: Lock | Lease, wait_seconds: float | None) -> bool:
+    """Wait until a lock or lease is no longer held, and return False after `wait_seconds`."""
+    if not isinstance(held, Lock | Lease):
+        raise TypeError(f"expected a Lock or a Lease, not {held!r}")
+    lease = held if isinstance(held, Lease) else held.lease
+    if lease._gateway.background is not gateway.background:
+        raise ValueError(f"{held!r} belongs to another client; call wait_lost on that client")
+    wait_seconds = check_wait(wait_seconds)
+    if held.is_held:
+        with running(held._tenure.wait()) as waiting:
+            await asyncio.wait([waiting], timeout=wait_seconds)
+    return not held.is_held

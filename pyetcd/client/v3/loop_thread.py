@@ -8,7 +8,6 @@ import threading
 import weakref
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from concurrent.futures import CancelledError, Future, wait
 from contextlib import (
     AbstractAsyncContextManager,
     AbstractContextManager,
@@ -27,6 +26,9 @@ from pyetcd.client.exchange import BlockingTransport, complete
 from pyetcd.client.v3.block import AsyncBlock, Block
 from pyetcd.client.v3.client import AsyncClient
 from pyetcd.client.v3.kv import Scan
+from pyetcd.client.v3.lease import Lease, LeaseLost
+from pyetcd.client.v3.lock import Lock
+from pyetcd.client.v3.loop_call import LoopCall
 from pyetcd.client.v3.watch import AsyncWatch, EventStream, Watch
 from pyetcd.client.v3.wire import KeyValue
 
@@ -58,8 +60,10 @@ class LoopThread:
         self._direct = _direct_client(client._endpoints)
         # The parent client, if this is a namespace view. The reference keeps the parent alive.
         self._owner: Self | None = None
+        # The tasks of the calls and `with` blocks that are in progress
+        self._calls: set[asyncio.Task[Any]] = set()
         self._finalizer = weakref.finalize(
-            self, _close, self._client, self._loop, self._thread, self._direct
+            self, _close, self._client, self._loop, self._thread, self._direct, self._calls
         )
 
     def __enter__(self) -> Self:
@@ -89,21 +93,19 @@ class LoopThread:
         if os.getpid() != self._process:
             raise RuntimeError(FORKED)
 
-    def _start(self, call: Coroutine[Any, Any, T]) -> Future[T]:
+    def _start(self, call: LoopCall[T]) -> None:
         """Start a call on the event loop. Raises RuntimeError if the client is closed."""
         try:
             self._check_open()
-            future = asyncio.run_coroutine_threadsafe(call, self._loop)
+            call.start()
         except RuntimeError:
-            call.close()
+            call.discard()
+            self._check_open()
             raise
         if not self._finalizer.alive:
             # Another thread is closing the client, so the loop may stop without running the call.
             self._thread.join()
-            if future.cancel():
-                call.close()
-                raise Closed
-        return future
+            call.discard()
 
     def _call(
         self,
@@ -136,15 +138,19 @@ class LoopThread:
 
         return self._pull(scan.kvs.popleft, read_page)
 
-    def _run(self, call: Coroutine[Any, Any, T]) -> T:
+    def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a call on the event loop and wait for it. Interrupting the wait cancels the call."""
-        future = self._start(call)
+        call = LoopCall(self._loop, coroutine, self._calls)
         try:
-            return future.result()
-        except CancelledError:
-            raise Closed from None
+            self._start(call)
+            return call.result()
         finally:
-            future.cancel()
+            self._cancel(call)
+
+    def _cancel(self, call: LoopCall[T]) -> None:
+        # A forked child has no loop thread, and shares the loop's wake-up socket with its parent.
+        if os.getpid() == self._process:
+            call.cancel()
 
     def _enter(self, manager: AbstractAsyncContextManager[T]) -> AbstractContextManager[T]:
         """Return a blocking wrapper that enters and exits an async context manager in one task."""
@@ -152,43 +158,47 @@ class LoopThread:
 
     @contextmanager
     def _hold(self, manager: AbstractAsyncContextManager[T]) -> Iterator[T]:
-        entered: Future[T] = Future()
+        entered: list[T] = []
         left = asyncio.Event()
 
         async def hold() -> None:
             # When used as a decorator, an `AsyncBlock` must be recreated for each call.
             block = manager.again() if isinstance(manager, AsyncBlock) else manager
             async with block as value:
-                entered.set_result(value)
+                entered.append(value)
+                call.progress.open()
                 await left.wait()
 
-        held = self._start(hold())
-        # Wake the caller if `hold` fails to enter the context. After entry, this has no effect.
-        held.add_done_callback(lambda _: entered.cancel())
+        call = LoopCall(self._loop, hold(), self._calls)
+        # Wherever an interrupt arrives, `hold` is cancelled. That is safe at any point, because the
+        # client finishes a release that has begun.
         try:
-            value = entered.result()
-        except CancelledError:
-            if self._finalizer.alive:
-                held.result()
-            raise Closed from None
-        except BaseException:
-            held.cancel()
-            raise
-        try:
-            yield value
+            self._start(call)
+            call.progress.wait()
+            if not entered:
+                call.result()
+            try:
+                yield entered[0]
+            finally:
+                # A forked child has no loop thread, so it would wait for `hold` forever.
+                if os.getpid() == self._process:
+                    with suppress(RuntimeError):  # The loop is closed if the client is.
+                        self._loop.call_soon_threadsafe(left.set)
+                    # Garbage collection can close an abandoned block in the loop's own thread.
+                    if threading.current_thread() is not self._thread:
+                        call.wait()
         finally:
-            # A forked child has no loop thread, so it would wait for `hold` forever.
-            if os.getpid() == self._process:
-                with suppress(RuntimeError):  # The loop is closed if the block closed the client.
-                    self._loop.call_soon_threadsafe(left.set)
-                wait([held])
+            self._cancel(call)
         if os.getpid() != self._process:
             raise RuntimeError(FORKED)
         # Check the result last, so that LeaseLost never masks an exception from the block.
         try:
-            held.result()
-        except CancelledError:
-            raise Closed from None
+            call.result()
+        except Closed:
+            # Closing the client has given up the lock or lease while the block was still running.
+            if isinstance(held := entered[0], Lock | Lease):
+                raise LeaseLost((held if isinstance(held, Lease) else held.lease).id) from None
+            raise
 
     def _iterate(
         self, manager: AbstractAsyncContextManager[AsyncIterator[T]]
@@ -213,7 +223,7 @@ class LoopThread:
             assert isinstance(stream, EventStream), "not a watch"
 
             def fill(progress: bool = False) -> None:
-                self._run(stream.fill(progress))
+                self._run(stream.wait(progress))
 
             return Watch(
                 self._pull(stream.pop_event, fill),
@@ -287,26 +297,29 @@ def _close(
     loop: asyncio.AbstractEventLoop,
     thread: threading.Thread,
     direct: AsyncClient | None,
+    calls: set[asyncio.Task[Any]],
 ) -> None:
     """Close a client. This also runs on garbage collection and at interpreter exit."""
     # In a forked child, the thread no longer exists and there is nothing to close.
     if thread.is_alive():
         if direct is not None:
             complete(direct._endpoints.close())
-        asyncio.run_coroutine_threadsafe(_end(client), loop)
+        asyncio.run_coroutine_threadsafe(_end(client, calls), loop)
         # Limit the wait to avoid a deadlock: garbage collection can run this function while the
         # current thread holds a lock that the loop needs.
         if thread is not threading.current_thread():
             thread.join(_CLOSE_SECONDS)
 
 
-async def _end(client: AsyncClient) -> None:
-    """Cancel all calls, close all connections, and stop the event loop."""
-    calls = asyncio.all_tasks() - {asyncio.current_task()}
-    for call in calls:
-        # Don't cancel a call twice: the second cancellation could interrupt a lease revocation.
-        if not call.cancelling():
-            call.cancel()
-    await asyncio.gather(*calls, return_exceptions=True)
+async def _end(client: AsyncClient, calls: set[asyncio.Task[Any]]) -> None:
+    """Cancel all calls, close the client, and stop the event loop."""
+    await _cancel_all(calls)
     await client.close()
+    await _cancel_all(asyncio.all_tasks() - {asyncio.current_task()})
     asyncio.get_running_loop().stop()
+
+
+async def _cancel_all(tasks: set[asyncio.Task[Any]]) -> None:
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)

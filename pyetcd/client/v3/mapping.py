@@ -33,6 +33,8 @@ class LiveMapping(Mapping[str, bytes]):
         self._on_change = on_change
         # The current contents. Each change replaces the dict, so that iterators stay valid.
         self._values = {key: kv.value for key, kv in mirror.kvs.items()}
+        # The changes that have not been applied to `_values` yet
+        self._unpublished: list[Event] = []
         # For each key, the latest change that `on_change` has not received yet
         self._pending: dict[str, Event] = {}
         self._has_pending = asyncio.Event()
@@ -111,16 +113,23 @@ class LiveMapping(Mapping[str, bytes]):
                 await asyncio.sleep(_RETRY_SECONDS)
                 continue
             is_reported = False
-            values = dict(self._values)
-            for event in events:
-                if event.is_deletion:
-                    values.pop(event.kv.key, None)
-                else:
-                    values[event.kv.key] = event.kv.value
-            self._values = values
-            if self._on_change is not None:
-                self._pending |= {event.kv.key: event for event in events}
-                self._has_pending.set()
+            if events and not self._unpublished:
+                # Defer the copying, so that all messages that have arrived share one copy.
+                self._loop.call_soon(self._publish)
+            self._unpublished += events
+
+    def _publish(self) -> None:
+        events, self._unpublished = self._unpublished, []
+        values = dict(self._values)
+        for event in events:
+            if event.is_deletion:
+                values.pop(event.kv.key, None)
+            else:
+                values[event.kv.key] = event.kv.value
+        self._values = values
+        if self._on_change is not None:
+            self._pending |= {event.kv.key: event for event in events}
+            self._has_pending.set()
 
     async def _report(self) -> None:
         """Pass changes to `on_change`. A slow callback does not delay updates to the mapping."""

@@ -23,6 +23,7 @@ class Namespace(GatewayClient):
     def __init__(self, outer: GatewayClient, prefix: str) -> None:
         super().__init__(outer._endpoints)
         self._outer = outer
+        self.background = outer.background
         self._prefix = a2b_base64(encoded(prefix))
 
     async def call(self, path: str, fields: Json, **options: Any) -> Json:
@@ -50,8 +51,8 @@ class Namespace(GatewayClient):
 
         return Lines(read, lines.close, lines.endpoint)
 
-    async def answers(self, endpoint: str) -> bool:
-        return await self._outer.answers(endpoint)
+    async def log_in(self, old_token: str) -> None:
+        await self._outer.log_in(old_token)
 
     def _add_prefix(self, request: Any) -> Any:
         """Return a copy of a request (or part of one) with the prefix added to every key."""

@@ -10,8 +10,9 @@ from collections.abc import Awaitable, Callable, Iterable
 from typing import Final, TypeAlias, TypeVar
 
 from pyetcd.client.endpoints import check_wait
-from pyetcd.client.errors import Refused
+from pyetcd.client.errors import ClientError, Refused
 from pyetcd.client.exchange import complete
+from pyetcd.client.v3.callbacks import reject_generator
 from pyetcd.client.v3.lease import Lease
 from pyetcd.client.v3.wire import (
     Compare,
@@ -20,6 +21,7 @@ from pyetcd.client.v3.wire import (
     KeyValue,
     Operation,
     Put,
+    Txn,
     TxnResult,
     encoded,
     kv_from,
@@ -34,6 +36,13 @@ _Txn: TypeAlias = Callable[
 ]
 
 _COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
+
+
+class ConditionFailed(ClientError):
+    """One of the `conditions` of an `stm` call was false, so nothing was written."""
+
+    def __str__(self) -> str:
+        return "a condition of the transaction is false, so nothing was written"
 
 
 class AsyncStm:
@@ -102,12 +111,12 @@ class AsyncStm:
             if revision or result.revision == self._revision:
                 return result.found[0]
 
-    async def _commit(self) -> "AsyncStm | None":
+    async def _commit(self, conditions: list[Compare]) -> "AsyncStm | None":
         """Commit the writes. Return None on success, or a new transaction if a retry is needed."""
         retry = AsyncStm(self._txn)
         if self._is_compacted:
             return retry
-        if not self._writes:
+        if not self._writes and not conditions:
             return None  # Reads alone need no check: they all saw the same revision.
         unchanged = [
             Compare(key, "mod_revision", "==", 0 if kv is None else kv.mod_revision)
@@ -117,11 +126,14 @@ class AsyncStm:
             Delete(key) if kv is None else Put(key, kv.value, kv.lease or None)
             for key, kv in self._writes.items()
         ]
-        result = await self._txn(unchanged, writes, [Get(it.key) for it in unchanged])
+        reads = [Get(key) for key in self._reads]
+        result = await self._txn([*conditions, *unchanged], writes, reads)
         if result.succeeded:
             return None
+        if conditions and not (await self._txn(conditions, [], [])).succeeded:
+            raise ConditionFailed
         retry._revision = result.revision
-        retry._prefetched = {it.key: kv for it, kv in zip(unchanged, result.found, strict=True)}
+        retry._prefetched = dict(zip(self._reads, result.found, strict=True))
         return retry
 
 
@@ -152,16 +164,20 @@ class Stm:
 
 
 async def run(
-    txn: _Txn, function: Callable[[AsyncStm], Awaitable[T]], wait_seconds: float | None
+    txn: _Txn,
+    function: Callable[[AsyncStm], Awaitable[T]],
+    wait_seconds: float | None,
+    conditions: Iterable[Compare],
 ) -> T:
     """Call a function until its writes commit without a conflict, and return its last result."""
     wait_seconds = check_wait(wait_seconds)
+    checked = [*Txn(conditions, []).compare]
     started_at = time.monotonic()
     stm = AsyncStm(txn)
     while True:
         results: list[T] = []
         try:
-            results.append(await function(stm))
+            results.append(await _awaitable(function(stm)))
         except Exception:
             # If a read hit a compacted revision, retry on any exception, because the function may
             # have wrapped the original error.
@@ -169,7 +185,7 @@ async def run(
                 raise
         finally:
             stm._has_returned = True
-        retry = await stm._commit()
+        retry = await stm._commit(checked)
         if retry is None:
             return results[0]
         if wait_seconds is not None and time.monotonic() - started_at >= wait_seconds:
@@ -178,9 +194,13 @@ async def run(
 
 
 def run_blocking(
-    txn: Callable[..., TxnResult], function: Callable[[Stm], T], wait_seconds: float | None
+    txn: Callable[..., TxnResult],
+    function: Callable[[Stm], T],
+    wait_seconds: float | None,
+    conditions: Iterable[Compare],
 ) -> T:
     """Like `run`, but blocking. No event loop is needed, because the coroutines never suspend."""
+    reject_generator("the function of stm", function)
 
     async def execute(*parts: object) -> TxnResult:
         return txn(*parts)
@@ -192,4 +212,10 @@ def run_blocking(
             raise TypeError("Client.stm cannot run a coroutine function; use AsyncClient")
         return result
 
-    return complete(run(execute, call, wait_seconds))
+    return complete(run(execute, call, wait_seconds, conditions))
+
+
+def _awaitable(result: Awaitable[T]) -> Awaitable[T]:
+    if not inspect.isawaitable(result):
+        raise TypeError("AsyncClient.stm needs a coroutine function; define it with `async def`")
+    return result

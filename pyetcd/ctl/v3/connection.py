@@ -115,7 +115,7 @@ class ClusterClient:
             timeout_seconds=timeout_seconds,
         )
         try:
-            return _decoded(answer, await self._connected(call))
+            return decoded(answer, await self._connected(call))
         except TimeoutError as error:
             if not is_read:
                 error.add_note("the write may have been applied")
@@ -130,6 +130,13 @@ class ClusterClient:
         path = route_of(request, streams=True).path
         fields = json.loads(request.to_json())
         return await self._connected(partial(self.gateway.open, path, fields, **options))
+
+    async def next_update(self, lines: Lines, answer: type[Answer]) -> Answer | None:
+        """Like `receive`, for a stream that may be idle: a hung member counts as its end.
+
+        This needs an event loop.
+        """
+        return _streamed(await self.gateway.background.liveness.next_line(lines), answer)
 
     async def _connected(self, attempt: Callable[[], Awaitable[Result]]) -> Result:
         """Retry refused connections until the dial timeout, in case the servers are starting."""
@@ -247,14 +254,17 @@ def connect_directly(
 
 async def receive(lines: Lines, answer: type[Answer]) -> Answer | None:
     """Return the next response, or None at the end of the stream. Raises ClientError on failure."""
-    line = await lines.next()
+    return _streamed(await lines.next(), answer)
+
+
+def _streamed(line: bytes | None, answer: type[Answer]) -> Answer | None:
     if line is None:
         return None
     message = json_object(line)
     if "error" in message:
         error = message["error"]
         raise Refused(500, str(error.get("message", "")) if isinstance(error, dict) else "")
-    return _decoded(answer, message.get("result"))
+    return decoded(answer, message.get("result"))
 
 
 def failure(reason: Exception | str, code: int = Exit.ERROR, hint: str = "") -> Failed:
@@ -280,7 +290,8 @@ def describe(reason: Exception | str) -> str:
     return "context deadline exceeded" if isinstance(reason, TimeoutError) else str(reason)
 
 
-def _decoded(answer: type[Answer], fields: Any) -> Answer:
+def decoded(answer: type[Answer], fields: Any) -> Answer:
+    """Convert JSON fields to a response. Raises NotEtcd if they do not fit."""
     try:
         return answer.from_json(fields)
     except DecodeError:

@@ -1,8 +1,8 @@
 """The `lease grant`, `revoke`, `timetolive`, `list` and `keep-alive` commands."""
 
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import closing
-from time import monotonic
 from typing import Final
 
 import click
@@ -17,6 +17,7 @@ from pyetcd.ctl.v3.connection import (
     ClusterClient,
     Exit,
     bad_arguments,
+    decoded,
     failure,
     receive,
     with_cluster,
@@ -39,8 +40,6 @@ from pyetcd.v3.messages.rpc import (
     LeaseLeasesResponse,
 )
 
-_RENEWALS_PER_TTL: Final = 3
-_RETRY_SECONDS: Final = 1.0
 _ID_TEXT: Final = "<leaseID>"
 
 
@@ -126,44 +125,68 @@ def keep_alive(settings: Settings, id_text: str, once: bool) -> None:
     lease_id = _lease_id(id_text)
 
     async def action(cluster: ClusterClient) -> None:
-        # The monotonic time at which the lease will expire unless it is renewed
-        ends_at = 0.0
-        while True:
-            try:
-                answer = await _renew(cluster, lease_id)
-            except (Unavailable, Refused):
-                # This may be a brief outage or an election, so retry until the lease expires.
-                if monotonic() > ends_at:
-                    raise
-                await cluster.sleep(_RETRY_SECONDS)
-                continue
-            ends_at = monotonic() + answer.TTL
-            if not answer.TTL:
-                if once:
-                    error = Refused(404, "etcdserver: requested lease not found")
-                    raise failure(error, Exit.BAD_CONNECTION)
-                click.echo(f"lease {lease_id:016x} expired or revoked.")
-                return
-            line = f"lease {answer.ID:016x} keepalived with TTL({answer.TTL})"
-            fields = {"ID": answer.ID, "TTL": answer.TTL}
-            _show(cluster, answer, [line], fields, fields)
-            if once:
-                return
-            await cluster.sleep(answer.TTL / _RENEWALS_PER_TTL)
+        asked_at = time.monotonic()
+        ttl = await _renew(cluster, lease_id)
+        if not once:
+            await _keep_renewing(cluster, lease_id, asked_at, ttl)
+            click.echo(f"lease {lease_id:016x} expired or revoked.")
+        elif not ttl:
+            error = Refused(404, "etcdserver: requested lease not found")
+            raise failure(error, Exit.BAD_CONNECTION)
 
-    with_cluster(settings, action, limited=once)
+    with_cluster(settings, action, limited=once, needs_loop=not once)
 
 
 COMMANDS: Final = (lease,)
 
 
-async def _renew(cluster: ClusterClient, lease_id: int) -> LeaseKeepAliveResponse:
-    """Renew a lease. The response has a TTL of 0 if the lease has expired."""
+async def _renew(cluster: ClusterClient, lease_id: int) -> int:
+    """Renew a lease once, and return its TTL, which is 0 if the lease has expired."""
     with closing(await cluster.open(LeaseKeepAliveRequest(lease_id))) as lines:
         answer = await receive(lines, LeaseKeepAliveResponse)
     if answer is None:
         raise Unavailable((Attempt(lines.endpoint, closed(lines.endpoint)),))
-    return answer
+    return _show_renewal(cluster, answer)
+
+
+async def _keep_renewing(cluster: ClusterClient, lease_id: int, asked_at: float, ttl: int) -> None:
+    """Renew a lease until it is gone. Raises the last error if no member renews it in time."""
+    # Imported late, because the other lease commands start faster without asyncio.
+    from pyetcd.client.renewal import Renewal
+
+    last_error: Exception = TimeoutError()
+
+    async def renew(endpoint: str, timeout_seconds: float) -> int:
+        nonlocal ttl, last_error
+        try:
+            message = await cluster.gateway.call(
+                "lease/keepalive",
+                {"ID": str(lease_id)},
+                idempotent=True,
+                endpoint=endpoint,
+                timeout_seconds=timeout_seconds,
+            )
+            ttl = _show_renewal(cluster, decoded(LeaseKeepAliveResponse, message.get("result")))
+        except ClientError as error:
+            last_error = error
+            raise
+        last_error = TimeoutError()
+        return ttl
+
+    renewal = Renewal()
+    renewal.start(asked_at, ttl)
+    await renewal.run(cluster.gateway.background.renewals, renew)
+    if ttl:
+        raise last_error
+
+
+def _show_renewal(cluster: ClusterClient, answer: LeaseKeepAliveResponse) -> int:
+    """Print a successful renewal, and return the response's TTL."""
+    if answer.TTL:
+        line = f"lease {answer.ID:016x} keepalived with TTL({answer.TTL})"
+        fields = {"ID": answer.ID, "TTL": answer.TTL}
+        _show(cluster, answer, [line], fields, fields)
+    return answer.TTL
 
 
 def _lease_id(argument: str) -> int:

@@ -9,14 +9,16 @@ from typing import Final
 
 import click
 
-from pyetcd.client.v3.lease import Lease, LeaseLost, hold
-from pyetcd.client.v3.lock import Lock, acquire, owned
+from pyetcd.client.v3.admission import EXCLUSIVE
+from pyetcd.client.v3.lease import LeaseLost
+from pyetcd.client.v3.lock import Lock, acquire
 from pyetcd.ctl.grammar import GoCommand, arguments, raw_arguments, switch, whole_seconds
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.arguments import encoded
-from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, receive, with_cluster
+from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, with_cluster
 from pyetcd.ctl.v3.output import show_keys
 from pyetcd.ctl.v3.program import describe_end, run_program
+from pyetcd.ctl.v3.supervision import run_supervised
 from pyetcd.v3.messages.election import LeaderRequest, LeaderResponse
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 
@@ -29,14 +31,16 @@ _SIGNALED: Final = 255
 @whole_seconds(
     "--ttl", default=_TTL_SECONDS, text="seconds until the lock expires if its holder crashes"
 )
+@switch("--kill-on-loss", text="terminate the program and its children if the lock is lost")
 @raw_arguments("<name> [program args...]")
 @pass_settings
-def lock(settings: Settings, args: tuple[str, ...], ttl: int) -> None:
+def lock(settings: Settings, args: tuple[str, ...], ttl: int, kill_on_loss: bool) -> None:
     """Acquire a lock, and hold it until interrupted or while a program runs.
 
     The program's environment contains ETCD_LOCK_KEY and ETCD_LOCK_REV. Even after a signal, the
     lock is held until the program exits. This command returns the program's exit code, or 1 if the
-    program succeeded but the lock was lost or could not be released.
+    program succeeded but the lock was lost or could not be released. If the lock is lost, the
+    program keeps running unless you pass --kill-on-loss.
     """
     if not args:
         raise bad_arguments("lock takes a lock name argument and an optional command to execute")
@@ -44,10 +48,19 @@ def lock(settings: Settings, args: tuple[str, ...], ttl: int) -> None:
         click.echo(f"Warning: --ttl={ttl} is too short; using {_TTL_SECONDS} seconds", err=True)
         ttl = _TTL_SECONDS
     name, *program = args
+    if kill_on_loss and not program:
+        raise bad_arguments("--kill-on-loss requires a program; add -- PROGRAM")
+    if kill_on_loss and sys.platform == "win32":
+        raise bad_arguments("--kill-on-loss is not supported on Windows")
 
     async def run(lock: Lock) -> int:
         variables = {"ETCD_LOCK_KEY": lock.key, "ETCD_LOCK_REV": str(lock.token)}
-        return await _run(program, variables, lock.lease)
+        try:
+            if kill_on_loss:
+                return await run_supervised(program, variables, _signals())
+            return await _run(program, variables, lock)
+        except (OSError, ValueError) as error:
+            raise failure(error) from error
 
     _with_signals(settings, lambda it: _own(it, name, None, ttl, run if program else None))
 
@@ -67,7 +80,7 @@ def elect(settings: Settings, name: str, value: str | None = None, *, listen: bo
 
     async def observe(cluster: ClusterClient) -> None:
         with closing(await cluster.open(LeaderRequest(encoded(name)))) as lines:
-            while answer := await receive(lines, LeaderResponse):
+            while answer := await cluster.next_update(lines, LeaderResponse):
                 leader = [answer.kv] if answer.kv else []
                 show_keys(settings, RangeResponse(answer.header, leader, count=len(leader)))
         raise failure("elect: observer lost")
@@ -97,17 +110,15 @@ async def _own(
     # The message to print if the lock's key or lease disappears
     loss = f"{name} was not acquired"
     try:
-        async with hold(cluster.gateway, ttl) as lease:
-            lock = await acquire(cluster.gateway, name, value, lease)
+        async with acquire(cluster.gateway, name, EXCLUSIVE, value=value, ttl_seconds=ttl) as lock:
             loss = f"{name} was lost, so another program may have owned it meanwhile"
-            async with owned(cluster.gateway, lock):
-                if run is None:
-                    answer = await cluster.call(RangeRequest(encoded(lock.key)), RangeResponse)
-                    show_keys(cluster.settings, answer)
-                    await _wait_for_signal(lease)
-                else:
-                    code = await run(lock)
-        if lease.is_left and not code:
+            if run is None:
+                answer = await cluster.call(RangeRequest(encoded(lock.key)), RangeResponse)
+                show_keys(cluster.settings, answer)
+                await _wait_for_signal(lock)
+            else:
+                code = await run(lock)
+        if lock.lease.is_left and not code:
             raise failure(f"{name} was not released; it expires within {ttl} s")
     except asyncio.CancelledError:
         raise failure("context canceled") from None
@@ -119,12 +130,12 @@ async def _own(
         raise failure(describe_end(code), code if code > 0 else _SIGNALED)
 
 
-async def _wait_for_signal(lease: Lease) -> None:
-    """Wait until a signal cancels this task. Raises CancelledError if the lease is lost."""
+async def _wait_for_signal(lock: Lock) -> None:
+    """Wait until a signal cancels this task. Raises CancelledError if the lock is lost."""
     try:
         await asyncio.Event().wait()
     except asyncio.CancelledError:
-        if not lease.is_held:
+        if not lock.is_held:
             raise
         _go_on()
 
@@ -136,7 +147,7 @@ def _go_on() -> None:
     task.uncancel()
 
 
-async def _run(program: list[str], variables: dict[str, str], lease: Lease) -> int:
+async def _run(program: list[str], variables: dict[str, str], lock: Lock) -> int:
     running = asyncio.create_task(run_program(program, variables))
     while not running.done():
         try:
@@ -144,12 +155,9 @@ async def _run(program: list[str], variables: dict[str, str], lease: Lease) -> i
         except asyncio.CancelledError:
             # The program keeps running after a signal, so it still needs the lock.
             _go_on()
-            if not lease.is_held:
+            if not lock.is_held:
                 click.echo("Warning: the lock is lost, but the program still runs", err=True)
-    try:
-        return running.result()
-    except (OSError, ValueError) as error:
-        raise failure(error) from error
+    return running.result()
 
 
 def _with_signals(
@@ -161,12 +169,16 @@ def _with_signals(
 async def _until_signal(work: Coroutine[None, None, None]) -> None:
     """Run `work`. On a signal, cancel it instead of exiting, so that it can revoke its lease."""
     task = asyncio.create_task(work)
-    if sys.platform != "win32":  # On Windows, asyncio itself cancels the task on Ctrl-C.
-        signals = [signal.SIGINT, signal.SIGTERM]
-        # Closing the terminal sends SIGHUP. Handle it too, unless it is ignored, as under `nohup`.
-        if signal.getsignal(signal.SIGHUP) is signal.SIG_DFL:
-            signals.append(signal.SIGHUP)
-        for number_ in signals:
-            asyncio.get_running_loop().add_signal_handler(number_, task.cancel)
+    for number in _signals():
+        asyncio.get_running_loop().add_signal_handler(number, task.cancel)
     with suppress(asyncio.CancelledError):
         await task
+
+
+def _signals() -> list[int]:
+    """Return the signals that ask this command to exit."""
+    if sys.platform == "win32":
+        return []  # There, asyncio itself cancels the task on Ctrl-C.
+    # Closing the terminal sends SIGHUP. Handle it too, unless it is ignored, as under `nohup`.
+    hangup = [] if signal.getsignal(signal.SIGHUP) is signal.SIG_IGN else [signal.SIGHUP]
+    return [signal.SIGINT, signal.SIGTERM, *hangup]

@@ -1,5 +1,6 @@
 """The `watch` command."""
 
+import asyncio
 import os
 import sys
 import threading
@@ -18,7 +19,6 @@ from pyetcd.ctl.v3.connection import (
     Exit,
     bad_arguments,
     failure,
-    receive,
     with_cluster,
 )
 from pyetcd.ctl.v3.output import (
@@ -85,7 +85,9 @@ def watch(
         with_cluster(settings, _interactive, limited=False, needs_loop=True)
         return
     request = watch_request(_watched(args), **flags)
-    with_cluster(settings, lambda it: follow(it, request, program), limited=False)
+    with_cluster(
+        settings, lambda cluster: follow(cluster, request, program), limited=False, needs_loop=True
+    )
 
 
 COMMANDS: Final = (watch,)
@@ -115,8 +117,6 @@ def _watched(args: tuple[str, ...]) -> tuple[str, ...]:
 
 async def _interactive(cluster: ClusterClient) -> None:
     """Run the `watch` and `progress` commands read from stdin."""
-    import asyncio
-
     followed: list[rpc.WatchCreateRequest] = []
     lines: asyncio.Queue[str | None] = asyncio.Queue()
     loop = asyncio.get_running_loop()
@@ -140,8 +140,6 @@ async def _interactive(cluster: ClusterClient) -> None:
 
 async def _show_progress(cluster: ClusterClient, followed: list[rpc.WatchCreateRequest]) -> None:
     """Print the current revision once for each watch, after that watch has caught up."""
-    import asyncio
-
     for request in list(followed):
         try:
             async with asyncio.timeout(_PROGRESS_SECONDS):
@@ -208,7 +206,7 @@ async def follow(
     while True:
         # Reconnect after a refusal, because the cause may be temporary, such as a lost leader.
         with closing(lines), suppress(Refused):
-            while answer := await receive(lines, rpc.WatchResponse):
+            while answer := await cluster.next_update(lines, rpc.WatchResponse):
                 if answer.canceled:
                     if cluster.settings.output == "json":
                         _show(answer, cluster.settings)
@@ -216,7 +214,7 @@ async def follow(
                 if not answer.created:
                     _show(answer, cluster.settings)
                 for event in answer.events if program else ():
-                    await _run(program, event_variables(event, answer), has_loop=cluster.has_loop)
+                    await _run(program, event_variables(event, answer))
                 request.start_revision = _next_revision(answer, request.start_revision)
         lines = await _reconnect(cluster, request)
 
@@ -284,10 +282,10 @@ def event_variables(event: Event, answer: rpc.WatchResponse) -> dict[str, str]:
     }
 
 
-async def _run(program: list[str], variables: dict[str, str], *, has_loop: bool) -> None:
+async def _run(program: list[str], variables: dict[str, str]) -> None:
     command = f"command [{' '.join(map(quoted, program))}]"
     try:
-        code = await run_program(program, variables, has_loop=has_loop)
+        code = await run_program(program, variables)
     except (OSError, ValueError) as error:
         raise Failed(Exit.ERROR, f"{command} error ({error})\n") from error
     if code:

@@ -28,7 +28,6 @@ HEAVY = {"aiohttp", "asyncio", "cryptography", "dns", "http", "logging", "raft",
         ("3", "del a"),
         ("3", "get"),  # an error
         ("3", "history a"),
-        ("3", "watch a --rev 1 -- false"),
         ("3", "--help"),
         ("2", "set a 1"),
         ("2", "get a"),

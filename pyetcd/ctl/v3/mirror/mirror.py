@@ -335,7 +335,7 @@ class Mirror:
         # not fall behind the source's compaction.
         request = rpc.WatchCreateRequest(*keys, progress.revision + 1, progress_notify=True)
         with closing(await self._source.cluster.open(rpc.WatchRequest(request))) as lines:
-            while answer := await receive(lines, rpc.WatchResponse):
+            while answer := await self._source.cluster.next_update(lines, rpc.WatchResponse):
                 steps = [*self._steps(answer, progress)]
                 # Batch any changes that have queued up in the meantime.
                 while lines.has_next and (answer := await receive(lines, rpc.WatchResponse)):

@@ -1,63 +1,96 @@
-"""The order of events and errors that arrive together."""
+"""How a watch handles the messages of a scripted server."""
 
+import asyncio
 import json
 from typing import Any
 
 import pytest
 
+from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.lines import Lines
+from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.watch import Compacted, EventStream
 from pyetcd.client.v3.wire import encoded
+from tests.virtual_time import virtual
+
+CREATED = {"header": {"revision": "4"}, "created": True}
 
 
-class OneAnswer:
-    """Stands for the gateway to a server that sends all its messages at once."""
+class ScriptedGateway(GatewayClient):
+    """A server that sends one message per read, and then stays silent. None closes the stream."""
 
-    def __init__(self, *messages: dict[str, Any]) -> None:
-        self.data = b"".join(json.dumps({"result": it}).encode() + b"\n" for it in messages)
+    def __init__(self, *messages: dict[str, Any] | None, revision: int = 4) -> None:
+        super().__init__(Endpoints("localhost"))
+        self.messages = [*messages]
+        self.revision = revision
 
-    async def open(self, *_: object) -> Lines:
+    async def open(self, *_: object, **__: object) -> Lines:
         async def read() -> bytes:
-            data, self.data = self.data, b""
-            assert data, "asked for more than has arrived"
-            return data
+            if not self.messages:
+                await asyncio.Event().wait()
+            message = self.messages.pop(0)
+            return b"" if message is None else json.dumps({"result": message}).encode() + b"\n"
 
         return Lines(read, lambda: None, "")
 
+    async def call(self, *_: object, **__: object) -> dict[str, Any]:
+        return {"header": {"revision": str(self.revision)}}
 
-def put(key: str, revision: int) -> dict[str, Any]:
-    kv = {"key": encoded(key), "mod_revision": str(revision)}
+
+def put(key: str, revision: int, value: str = "") -> dict[str, Any]:
+    kv = {"key": encoded(key), "value": encoded(value), "mod_revision": str(revision)}
     return {"header": {"revision": str(revision)}, "events": [{"kv": kv}]}
 
 
-@pytest.mark.asyncio
+def progress(revision: int) -> dict[str, Any]:
+    return {"header": {"revision": str(revision)}}
+
+
+@virtual
 async def test_all_events_that_have_arrived_come_before_the_error_behind_them() -> None:
-    created = {"header": {"revision": "4"}, "created": True}
     canceled = {"header": {"revision": "9"}, "canceled": True, "compact_revision": "8"}
-    gateway: Any = OneAnswer(created, put("a", 5), put("b", 6), canceled)
+    gateway = ScriptedGateway(CREATED, put("a", 5), put("b", 6), canceled)
     async with EventStream(gateway, {}, 5) as stream:
-        assert [event.kv.key for event in await stream.take()] == ["a", "b"]
+        assert [(await anext(stream)).kv.key for _ in range(2)] == ["a", "b"]
         with pytest.raises(Compacted, match="before revision 8"):
-            await stream.take()
+            await anext(stream)
 
 
-@pytest.mark.asyncio
+@virtual
 async def test_progress_never_overtakes_or_trails_events() -> None:
-    created = {"header": {"revision": "4"}, "created": True}
-    idle = [{"header": {"revision": revision}} for revision in ("5", "7")]
-    gateway: Any = OneAnswer(created, idle[0], put("a", 6), idle[1], put("b", 8))
+    gateway = ScriptedGateway(CREATED, progress(5), put("a", 6), progress(7), put("b", 8))
     async with EventStream(gateway, {}, 5) as stream:
-        await stream.fill()
+        await stream.wait()
         assert [stream.pop_batch(progress=True).revision for _ in range(2)] == [6, 8]
         with pytest.raises(IndexError):
             stream.pop_batch(progress=True)
 
 
-@pytest.mark.asyncio
+@virtual
 async def test_progress_before_a_future_start_is_not_taken_for_lost_history() -> None:
-    created = {"header": {"revision": "4"}, "created": True}
-    # The second "created" stands for a reconnection.
-    gateway: Any = OneAnswer(created, {"header": {"revision": "4"}}, created, put("a", 100))
+    gateway = ScriptedGateway(CREATED, progress(4), None, CREATED, put("a", 100))
     async with EventStream(gateway, {}, 100) as stream:
         batches = stream.batches(progress=True)
         assert [(await anext(batches)).revision for _ in range(2)] == [4, 100]
+
+
+@virtual
+async def test_watch_never_resumes_after_the_cluster_has_lost_its_history() -> None:
+    gateway = ScriptedGateway(CREATED, put("a", 9), None, CREATED)
+    async with EventStream(gateway, {}, 5) as stream:
+        await anext(stream)
+        for _ in range(2):
+            with pytest.raises(Compacted):
+                await anext(stream)
+            # The restored cluster reuses the revisions.
+            gateway.messages = [CREATED | progress(10), put("b", 10)]
+
+
+@virtual
+async def test_unconsumed_watch_stops_reading_and_resumes_without_a_gap() -> None:
+    revisions = range(5, 305)
+    gateway = ScriptedGateway(CREATED, *(put("k", number, "x" * 10_000) for number in revisions))
+    async with EventStream(gateway, {}, 5) as stream:
+        await asyncio.sleep(1)
+        assert 250 < len(gateway.messages) < 300
+        assert [(await anext(stream)).kv.mod_revision for _ in revisions] == [*revisions]

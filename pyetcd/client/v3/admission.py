@@ -1,0 +1,61 @@
+"""The rules that admit a candidate to a lock, a read lock or a semaphore.
+
+All candidates for NAME queue in the order in which they created their keys under NAME/. A rule
+looks only at older keys, so once it has admitted a candidate, no later one can displace it.
+"""
+
+from dataclasses import dataclass
+from typing import Final
+
+from pyetcd.client.v3.wire import Get, KeyValue, TxnResult, counted, end_of
+
+_READER: Final = "read-"
+
+
+@dataclass(frozen=True, slots=True)
+class Admission:
+    """Admits a candidate once fewer than `limit` older keys conflict with it."""
+
+    # What messages call this kind of lock
+    noun: str
+    # The start of the candidate's key after NAME/, by which others recognize its kind
+    tag: str = ""
+    limit: int = 1
+
+    def reads(self, name: str, token: int) -> list[Get]:
+        """Return the reads that find the nearest conflicting keys created before `token`."""
+        first, readers = f"{name}/", f"{name}/{_READER}"
+        ranges = [(first, end_of(first))]
+        if self.tag == _READER:
+            ranges = [(first, readers), (end_of(readers), end_of(first))]
+        return [
+            Get(
+                start,
+                end=end,
+                limit=self.limit,
+                keys_only=True,
+                sort_by="create_revision",
+                descending=True,
+                max_create_revision=token - 1,
+            )
+            for start, end in ranges
+        ]
+
+    def blockers(self, result: TxnResult) -> list[KeyValue]:
+        """Return no keys if the candidate is admitted, given the result of `reads`.
+
+        Otherwise, it cannot be admitted until one of the returned keys is deleted.
+        """
+        older = [kv for listing in result.listings for kv in listing.kvs]
+        older.sort(key=lambda kv: kv.create_revision)
+        return older[-self.limit :] if len(older) >= self.limit else []
+
+
+EXCLUSIVE: Final = Admission("lock")
+SHARED: Final = Admission("read lock", _READER)
+
+
+def up_to(limit: int) -> Admission:
+    """Return the rule of a semaphore. Raises ValueError unless `limit` is a positive integer."""
+    limit = int(counted("limit", limit, 1))
+    return Admission("semaphore", f"slots{limit}-", limit)

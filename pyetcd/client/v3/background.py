@@ -1,0 +1,25 @@
+"""The work that a client does on its own, whether or not a caller is waiting."""
+
+from pyetcd.client.cleanup import Cleanups
+from pyetcd.client.endpoints import Endpoints
+from pyetcd.client.errors import Closed
+from pyetcd.client.liveness import Liveness
+from pyetcd.client.renewal import Renewals
+from pyetcd.client.v3.feed import Feed
+
+
+class Background:
+    """The renewals, cleanups, probes and watches of one client and its namespace views."""
+
+    def __init__(self, endpoints: Endpoints) -> None:
+        self._endpoints = endpoints
+        self.renewals = Renewals(endpoints)
+        self.cleanups = Cleanups()
+        self.liveness = Liveness(endpoints)
+        self.feeds: set[Feed] = set()
+
+    async def close(self) -> None:
+        """Stop the watches, let the cleanups finish if possible, and close the connections."""
+        for feed in self.feeds:
+            feed.close(Closed())
+        await self.cleanups.close(self._endpoints.close)

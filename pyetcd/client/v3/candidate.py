@@ -1,0 +1,222 @@
+"""One place in the queue of a lock: joining, waiting, holding and leaving.
+
+The keys are those of etcd's Go package `concurrency`: NAME/LEASE_ID, matched by prefix, so a
+candidate for the lock `a` also waits for candidates for `a/b`. A candidate whose key is deleted or
+recreated loses its place, even if it already held the lock.
+
+Every candidate has a key of its own, so a delayed request of one can never affect another.
+"""
+
+import asyncio
+import secrets
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from typing import Final
+
+from pyetcd.client.cleanup import Cleanup
+from pyetcd.client.errors import ClientError, Refused, Unavailable
+from pyetcd.client.renewal import RENEWALS_PER_TTL
+from pyetcd.client.v3.admission import Admission
+from pyetcd.client.v3.gateway import GatewayClient, until_answered
+from pyetcd.client.v3.kv import execute
+from pyetcd.client.v3.lease import NOT_FOUND, Lease
+from pyetcd.client.v3.tenure import LeaseLost, Tenure, running
+from pyetcd.client.v3.watch_connection import Compacted, WatchConnection
+from pyetcd.client.v3.wire import (
+    Compare,
+    Delete,
+    Get,
+    KeyValue,
+    Put,
+    Txn,
+    TxnResult,
+    encoded,
+    integer_of,
+    range_request,
+)
+
+# Marks a holder's watch on its own key, so that the test fixtures can tell it from the program's
+OWN_KEY_WATCH_ID: Final = 0x6C6F636B
+# How long a lock is held before its holder starts to watch the key. Most are released sooner.
+_UNWATCHED_SECONDS: Final = 0.25
+# The first interval at which the client looks for a key that a delayed request has created
+_SWEEP_SECONDS: Final = 0.25
+
+
+class Candidate:
+    """A program's key in the queue of one lock."""
+
+    def __init__(
+        self,
+        gateway: GatewayClient,
+        name: str,
+        admission: Admission,
+        lease: Lease,
+        *,
+        owns_lease: bool,
+    ) -> None:
+        """Prepare a candidate. If `owns_lease` is true, `leave` also revokes the lease."""
+        self._gateway = gateway
+        self._name = name
+        self._admission = admission
+        self._lease = lease
+        self._owns_lease = owns_lease
+        suffix = "" if owns_lease else f"-{secrets.randbits(64):x}"
+        self.key = f"{name}/{admission.tag}{lease.id:x}{suffix}"
+        # The create revision of the key, or 0 until it is known
+        self.token = 0
+        self.tenure = Tenure()
+        self._is_admitted = False
+        self._was_lost = False
+        # Whether a request that creates the key may still be on its way
+        self._is_in_doubt = False
+
+    async def join(self, value: str | bytes) -> None:
+        """Create the key. Raises LeaseLost if the lease no longer exists."""
+        txn = Txn([created_at(self.key, 0)], [Put(self.key, value, self._lease)], [Get(self.key)])
+        try:
+            result = await self._create(txn)
+        except Refused as error:
+            if error.message == NOT_FOUND:
+                raise LeaseLost(self._lease.id) from None
+            raise
+        # The key already exists if the response to an earlier attempt was lost.
+        existing = next(iter(result.found), None)
+        self.token = result.revision if existing is None else existing.create_revision
+
+    async def _create(self, txn: Txn) -> TxnResult:
+        """Execute `txn`, and note whether a copy of it might be executed later."""
+        try:
+            return await execute(self._gateway, txn)
+        except asyncio.CancelledError:
+            self._is_in_doubt = True
+            raise
+        except Unavailable as error:
+            if not error.maybe_done:
+                raise
+            self._is_in_doubt = True
+            return await execute(self._gateway, txn, idempotent=True)
+
+    async def wait(self, *, can_wait: bool) -> None:
+        """Wait until the candidate is admitted. Raises LeaseLost if it loses its place.
+
+        If `can_wait` is false, raises TimeoutError instead of waiting for another candidate.
+        """
+        while True:
+            # Read the others in the transaction that checks our key, because our place in the queue
+            # is only valid while the key exists.
+            result = await self._read([], self._admission.reads(self._name, self.token))
+            if not result.succeeded or not self._lease.is_held:
+                raise LeaseLost(self._lease.id)
+            blockers = self._admission.blockers(result)
+            if not blockers:
+                self._is_admitted = True
+                return
+            if not can_wait:
+                raise TimeoutError
+            await self._wait_for_deletion(blockers, result.revision)
+
+    async def guard(self) -> None:
+        """End the tenure when the key is deleted."""
+        own = KeyValue(self.key, create_revision=self.token)
+        while True:
+            await asyncio.sleep(_UNWATCHED_SECONDS)
+            try:
+                result = await self._read([])
+                if not result.succeeded:
+                    self.tenure.end()
+                    return
+                await self._wait_for_deletion([own], result.revision)
+            except ClientError:
+                # The user may no longer read the key, or a proxy does not allow watches.
+                await asyncio.sleep(self._check_seconds)
+
+    async def leave(self) -> bool:
+        """Give up the place or the lock. Return False if it had been lost."""
+        self._was_lost = self.tenure.is_over
+        # End the tenure first, because the next holder may start before our response arrives.
+        self.tenure.end()
+        if self._is_in_doubt and not self._owns_lease:
+            self._gateway.background.cleanups.start(self._sweep, 0)
+        had_lease = await self._lease._clean_up(self._remove, ends_lease=self._owns_lease)
+        return had_lease and not self._was_lost
+
+    @property
+    def _check_seconds(self) -> float:
+        return self._lease.ttl_seconds / RENEWALS_PER_TTL
+
+    async def _read(self, conditions: Sequence[Compare], reads: Sequence[Get] = ()) -> TxnResult:
+        """Execute `reads` if our key exists and `conditions` hold. Retries through outages."""
+        txn = Txn([created_at(self.key, self.token), *conditions], reads)
+        return await until_answered(lambda: execute(self._gateway, txn))
+
+    async def _wait_for_deletion(self, kvs: Sequence[KeyValue], revision: int) -> None:
+        """Return when our key or one of `kvs` may have been deleted after `revision`."""
+        # A watch takes ten seconds to leave a hung member, and may not cover our key, so poll too.
+        oldest = [created_at(kvs[0].key, kvs[0].create_revision)]
+
+        async def poll() -> None:
+            while True:
+                await asyncio.sleep(self._check_seconds)
+                if not (await self._read(oldest)).succeeded:
+                    return
+
+        keys = {kv.key for kv in kvs}
+        with running(self._watch(keys, revision)) as watching, running(poll()) as polling:
+            done, _ = await asyncio.wait([watching, polling], return_when=asyncio.FIRST_COMPLETED)
+            for task in done:
+                task.result()
+
+    async def _watch(self, keys: set[str], revision: int) -> None:
+        # With a single key, a release wakes only the next waiter.
+        key_range = {"key": encoded(*keys)} if len(keys) == 1 else range_request(f"{self._name}/")
+        watch_id = OWN_KEY_WATCH_ID if self._is_admitted else 0
+        connection = WatchConnection(self._gateway, key_range, after=revision, watch_id=watch_id)
+        with closing(connection), suppress(Compacted, Unavailable):
+            await connection.open()
+            while True:
+                events = (await connection.next()).events
+                deleted = {event.kv.key for event in events if event.is_deletion}
+                if self.key in deleted:
+                    self.tenure.end()
+                if deleted & keys:
+                    return
+
+    async def _remove(self, cleanup: Cleanup) -> None:
+        """Delete the key and, if it is ours, the lease."""
+        if not self._owns_lease:
+            await cleanup.send(self._delete)
+            return
+        # Revoking is not enough for a holder, whose `put` may have detached the key from the lease.
+        if self._is_admitted:
+            with suppress(Refused):
+                await cleanup.send(self._delete)
+        await self._lease._send_revocation(cleanup)
+
+    async def _delete(self, is_retry: bool) -> None:
+        is_ours = [created_at(self.key, self.token)] if self.token else []
+        result = await execute(self._gateway, Txn(is_ours, [Delete(self.key)]), idempotent=is_retry)
+        if not result.succeeded and not is_retry:
+            self._was_lost = True
+
+    async def _sweep(self, cleanup: Cleanup) -> None:
+        """Delete the key whenever a delayed request creates it, for as long as the lease exists.
+
+        A paused member can execute such a request at any time, but that gets less and less likely.
+        """
+        gateway, seconds = self._gateway, _SWEEP_SECONDS
+        removal = Txn([], [Delete(self.key)])
+        lookup = Txn([created_at(self.key, 0)], [])
+        lease = {"ID": str(self._lease.id)}
+        while True:
+            await asyncio.sleep(seconds)
+            seconds *= 1.2
+            if not (await cleanup.send(lambda _: execute(gateway, lookup))).succeeded:
+                await cleanup.send(lambda _: execute(gateway, removal, idempotent=True))
+            if integer_of(await gateway.read("lease/timetolive", lease), "TTL") < 0:
+                return
+
+
+def created_at(key: str, revision: int) -> Compare:
+    """Return a comparison of a key's create revision. 0 matches a key that does not exist."""
+    return Compare(key, "create_revision", "==", revision)

@@ -1,0 +1,56 @@
+"""Keeps a key alive for service discovery."""
+
+import asyncio
+import logging
+from contextlib import suppress
+from typing import Final
+
+from pyetcd.client.errors import ClientError
+from pyetcd.client.renewal import RENEWALS_PER_TTL
+from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.client.v3.kv import execute
+from pyetcd.client.v3.lease import LeaseLost, hold
+from pyetcd.client.v3.wire import Compare, Txn, put_request
+
+log = logging.getLogger(__name__)
+
+# The delay before a lost key is recreated
+_RETRY_SECONDS: Final = 1.0
+
+
+async def stay_registered(
+    gateway: GatewayClient,
+    key: str,
+    value: str | bytes,
+    ttl_seconds: int,
+    registered: asyncio.Future[None],
+) -> None:
+    """Put a key with a lease, and recreate the key whenever it is lost. Runs until cancelled.
+
+    `registered` receives the outcome of the first attempt, which is not retried if it fails.
+    """
+    while True:
+        try:
+            async with hold(gateway, ttl_seconds) as lease:
+                await gateway.call("kv/put", put_request(key, value, lease), idempotent=True)
+                if not registered.done():
+                    registered.set_result(None)
+                await _wait_until_missing(gateway, key, lease.ttl_seconds / RENEWALS_PER_TTL)
+                raise LeaseLost(lease.id)
+        except Exception as error:
+            # Forward any error from the first attempt, even a TypeError, or `register` would hang.
+            if not registered.done():
+                registered.set_exception(error)
+                return
+            log.warning("%s is no longer registered; registering it again: %s", key, error)
+            await asyncio.sleep(_RETRY_SECONDS)
+
+
+async def _wait_until_missing(gateway: GatewayClient, key: str, interval_seconds: float) -> None:
+    exists = Txn([Compare(key, "version", ">", 0)], [])
+    while True:
+        await asyncio.sleep(interval_seconds)
+        # The cluster may be unavailable, or the user may only be allowed to write the key.
+        with suppress(ClientError):
+            if not (await execute(gateway, exists)).succeeded:
+                return

@@ -1,0 +1,184 @@
+"""`WatchConnection` reads the messages of one watch, and moves it to another member if needed."""
+
+import asyncio
+from typing import NamedTuple
+
+from pyetcd.client.errors import ClientError, Refused
+from pyetcd.client.lines import Lines
+from pyetcd.client.request import json_object, text_of
+from pyetcd.client.v3.gateway import RETRY_SECONDS, GatewayClient, until_answered
+from pyetcd.client.v3.wire import Event, Json, event_from, integer_of, messages_of, revision_of
+from pyetcd.system import real_time as time
+
+
+class Compacted(ClientError):
+    """The server no longer has the events that a watch needs.
+
+    Either they were compacted, or the cluster was restored from a backup. Read the keys again, and
+    start a new watch at the revision of that read plus one.
+    """
+
+    def __init__(self, revision: int) -> None:
+        super().__init__(revision)
+        # The first revision that can still be read.
+        self.revision = revision
+
+    def __str__(self) -> str:
+        return f"the events before revision {self.revision} have been compacted"
+
+
+class Update(NamedTuple):
+    """One message of a watch. Without events, it is a progress notification."""
+
+    # Everything up to and including this revision has been received.
+    revision: int
+    events: list[Event]
+    # The size of the message in bytes
+    size: int
+
+
+class WatchConnection:
+    """Receives the events of a key range exactly once and in order, even across failovers.
+
+    Cancelling `next` abandons a reconnection or a probe in progress. It must therefore run in a
+    background task, and never directly under a caller's timeout.
+    """
+
+    def __init__(
+        self,
+        gateway: GatewayClient,
+        key_range: Json,
+        start_revision: int = 0,
+        *,
+        after: int = 0,
+        with_previous: bool = False,
+        watch_id: int = 0,
+    ) -> None:
+        """Prepare a watch without connecting. `EventStream` describes the arguments."""
+        self._gateway = gateway
+        self._key_range = key_range
+        self._options = {"prev_kv": bool(with_previous), "watch_id": str(watch_id)}
+        # The revision at which to resume: all earlier events have been received. If no start
+        # revision was given, this is 0 until the first connection.
+        self._next_revision = after + 1 if after else start_revision
+        # A revision that the store is known to have reached. If a member reports a lower one, the
+        # cluster may have lost history.
+        self._reached = after
+        # The revision for Compacted, once events have been missed
+        self._compacted = 0
+        self._lines: Lines | None = None
+        # The token that the connection was opened with
+        self._token = ""
+        # Whether the watch has caused a login since a server last accepted it
+        self._has_logged_in = False
+        self._heard_at = time.monotonic()
+
+    async def open(self) -> None:
+        """Start the watch. Raises Refused or Unavailable if the request fails."""
+        await self._connect()
+        try:
+            # Without a start revision, the watch starts at the revision in the first message.
+            while not self._next_revision:
+                await self._receive()
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        """Close the connection. A later `next` opens a new one."""
+        if self._lines is not None:
+            self._lines.close()
+            self._lines = None
+
+    @property
+    def silent_seconds(self) -> float:
+        """The number of seconds since the connection was lost, or 0 while connected."""
+        return 0.0 if self._lines is not None else time.monotonic() - self._heard_at
+
+    async def next(self) -> Update:
+        """Wait for events or a progress notification, reconnecting for as long as it takes.
+
+        Raises Refused if the server rejects the watch, and Compacted if events have been missed.
+        """
+        try:
+            while not self._compacted:
+                if (update := await self._receive()) is not None:
+                    return update
+            raise Compacted(self._compacted)
+        except ClientError:
+            self.close()
+            raise
+
+    async def _connect(self) -> Lines:
+        request = {
+            **self._key_range,
+            **self._options,
+            "start_revision": str(self._next_revision),
+            # Without progress notifications, an idle watch would reconnect at an old revision,
+            # which might have been compacted by then.
+            "progress_notify": True,
+        }
+        gateway = self._gateway
+        self._lines = await gateway.open("watch", {"create_request": request}, reuses_token=True)
+        self._token = gateway.token
+        return self._lines
+
+    async def _receive(self) -> Update | None:
+        """Handle the next message, or the end of the connection."""
+        lines = self._lines
+        if lines is None:
+            await asyncio.sleep(RETRY_SECONDS)
+            lines = await until_answered(self._connect)
+        line = await self._gateway.background.liveness.next_line(lines, self._note_alive)
+        if line is not None:
+            self._note_alive()
+        message = None if line is None else json_object(line).get("result")
+        if line is None or not isinstance(message, dict):
+            # Treat an error such as "no leader" like a closed connection. If the problem persists,
+            # the attempt to reconnect will report it.
+            self.close()
+            return None
+        if message.get("canceled"):
+            self.close()
+            self._compacted = integer_of(message, "compact_revision")
+            if not self._compacted:
+                await self._log_in_or_raise(text_of(message, "cancel_reason"))
+            return None
+        if message.get("created"):
+            await self._on_created(revision_of(message))
+            return None
+        events = [event_from(fields) for fields in messages_of(message, "events")]
+        # With events, ignore the header's revision: some events up to it may still be on their way.
+        self._reach(events[-1].kv.mod_revision if events else revision_of(message))
+        return Update(self._reached, events, len(line))
+
+    def _note_alive(self) -> None:
+        self._heard_at = time.monotonic()
+
+    async def _log_in_or_raise(self, reason: str) -> None:
+        """Prepare to repeat a rejected watch with a new token, or raise Refused if that was tried.
+
+        The reason does not tell whether the token is at fault, because etcd 3.4 reports a stale
+        token as "permission denied".
+        """
+        if self._has_logged_in or not self._gateway.has_user:
+            self._has_logged_in = False
+            raise Refused(400, reason)
+        await until_answered(lambda: self._gateway.log_in(self._token))
+        self._has_logged_in = True
+
+    async def _on_created(self, revision: int) -> None:
+        """Handle the first message of a connection, which has the member's revision."""
+        self._has_logged_in = False
+        if not self._next_revision:
+            self._reach(revision)
+        elif revision < self._reached:
+            # Either the member lags, or the cluster was restored from a backup and has lost
+            # revisions that this watch has seen. A linearizable read tells which.
+            answer = await self._gateway.read("kv/range", {**self._key_range, "count_only": True})
+            if revision_of(answer) < self._reached:
+                self._compacted = revision_of(answer)
+
+    def _reach(self, revision: int) -> None:
+        self._reached = max(self._reached, revision)
+        self._next_revision = max(self._next_revision, self._reached + 1)

@@ -1,0 +1,147 @@
+"""Renewals through outages, in virtual time."""
+
+import asyncio
+from collections.abc import Callable
+from types import SimpleNamespace
+
+import pytest
+
+from pyetcd.client import Unavailable
+from pyetcd.client.endpoints import Endpoints, Ranked
+from pyetcd.client.renewal import Renewal, Renewals
+from tests.virtual_time import virtual
+
+TTL = 20
+
+
+class Members:
+    """Members that respond after `latency`, if `works(number, seconds since the start)` is true."""
+
+    def __init__(
+        self,
+        monkeypatch: pytest.MonkeyPatch,
+        count: int,
+        works: Callable[[int, float], bool] = lambda *_: True,
+        *,
+        hangs: bool = True,
+        latency: float = 0.05,
+    ) -> None:
+        self.now = asyncio.get_running_loop().time
+        monkeypatch.setattr("pyetcd.client.renewal.time", SimpleNamespace(monotonic=self.now))
+        self.endpoints = Endpoints(Ranked(f"http://m{number}" for number in range(count)))
+        self.renewals = Renewals(self.endpoints)
+        self.works, self.hangs, self.latency = works, hangs, latency
+        self.started_at = self.now()
+        self.requests = self.in_flight = 0
+        self.ttl = TTL
+        self.tasks: list[asyncio.Task[None]] = []
+
+    def keep(self) -> Renewal:
+        renewal = Renewal()
+        renewal.start(self.now(), TTL)
+        self.tasks.append(asyncio.create_task(renewal.run(self.renewals, self.renew)))
+        return renewal
+
+    async def renew(self, url: str, timeout_seconds: float) -> int:
+        self.requests += 1
+        self.in_flight += 1
+        try:
+            number, sent_at = int(url[-1]), self.now() - self.started_at
+            if self.works(number, sent_at) and self.works(number, sent_at + self.latency):
+                await asyncio.sleep(self.latency)
+                return self.ttl
+            await asyncio.sleep(timeout_seconds if self.hangs else 0.001)
+            raise Unavailable(())
+        finally:
+            self.in_flight -= 1
+
+
+@pytest.mark.parametrize("hangs", [True, False])
+@pytest.mark.parametrize("count", [1, 3, 5])
+@virtual
+async def test_any_second_with_one_working_member_is_enough(monkeypatch, count, hangs):
+    for working in range(count):
+        for tenth in range(10 * TTL // 4, 10 * (TTL - 1), 7):
+
+            def works(number, seconds, working=working, start=tenth / 10):
+                return number == working and start <= seconds <= start + 1
+
+            members = Members(monkeypatch, count, works, hangs=hangs)
+            renewal = members.keep()
+            await asyncio.sleep(TTL + 1)
+            assert renewal.seconds_left, (working, tenth)
+            members.tasks[0].cancel()
+
+
+@pytest.mark.parametrize("hangs", [True, False])
+@pytest.mark.parametrize("period", [TTL / 2, TTL - 1, TTL - 0.3])
+@virtual
+async def test_repeated_outages_with_one_good_second_each_are_survived(monkeypatch, hangs, period):
+    members = Members(monkeypatch, 3, lambda _, seconds: (seconds - 7) % period < 1, hangs=hangs)
+    renewal = members.keep()
+    await asyncio.sleep(30 * TTL)
+    assert renewal.seconds_left
+
+
+@virtual
+async def test_healthy_lease_is_renewed_four_times_per_ttl_also_after_an_outage(monkeypatch):
+    members = Members(monkeypatch, 3, lambda _, seconds: not 102 < seconds < 110)
+    members.keep()
+    await asyncio.sleep(5 * TTL + 1)
+    assert members.requests == 20
+    await asyncio.sleep(2 * TTL)
+    members.requests = 0
+    await asyncio.sleep(5 * TTL)
+    assert members.requests == 20
+
+
+@virtual
+async def test_slow_response_counts_from_when_it_was_requested(monkeypatch):
+    members = Members(monkeypatch, 3, latency=3)
+    renewal = members.keep()
+    await asyncio.sleep(TTL / 4 + 3.5)
+    assert renewal.seconds_left == pytest.approx(TTL - 3.5)
+    assert members.in_flight == 0
+
+
+@virtual
+async def test_lease_is_lost_when_its_ttl_passes_or_the_server_says_so(monkeypatch):
+    unreachable, gone = Members(monkeypatch, 3, lambda *_: False), Members(monkeypatch, 3)
+    gone.ttl = 0
+    renewals = unreachable.keep(), gone.keep()
+    await asyncio.sleep(TTL / 4 + 0.1)
+    assert (unreachable.tasks[0].done(), gone.tasks[0].done()) == (False, True)
+    await asyncio.sleep(TTL * 3 / 4)
+    assert unreachable.tasks[0].done()
+    assert [renewal.seconds_left for renewal in renewals] == [0, 0]
+    assert unreachable.in_flight == 0
+
+
+@virtual
+async def test_response_does_not_revive_a_lease_that_was_reported_as_lost(monkeypatch):
+    members = Members(monkeypatch, 1)
+    renewal = members.keep()
+    await asyncio.sleep(TTL / 4 + 0.01)
+    renewal.stop()
+    await asyncio.sleep(1)
+    assert (renewal.seconds_left, members.tasks[0].done()) == (0, True)
+
+
+@pytest.mark.parametrize("hangs", [True, False])
+@virtual
+async def test_many_leases_share_their_retries_and_recover_together(monkeypatch, hangs):
+    members = Members(monkeypatch, 3, lambda number, at: number == 2 and 15 < at < 16, hangs=hangs)
+    renewals = [members.keep() for _ in range(300)]
+    await asyncio.sleep(15)
+    assert members.requests < 300 + 60
+    await asyncio.sleep(TTL - 14)
+    assert all(renewal.seconds_left for renewal in renewals)
+    assert members.endpoints.preferred == "http://m2"
+
+
+@virtual
+async def test_unexpected_error_reaches_the_caller(monkeypatch):
+    members = Members(monkeypatch, 1, lambda *_: 1 / 0)
+    members.keep()
+    with pytest.raises(ZeroDivisionError):
+        await members.tasks[0]

@@ -59,7 +59,8 @@ class Liveness:
                 url, EndpointRequest("GET", "/version", timeout_seconds=CHECK_SECONDS)
             )
         except Unavailable as error:
-            log.warning("%s stopped responding, so its watches reconnect: %s", url, error)
+            reason = error.attempts[0].reason
+            log.warning("%s stopped responding, so its watches reconnect: %s", url, reason)
             self._endpoints.avoid(url)
             return False
         return True

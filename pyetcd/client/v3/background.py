@@ -1,11 +1,17 @@
 """The work that a client does on its own, whether or not a caller is waiting."""
 
+import asyncio
+from typing import Final
+
 from pyetcd.client.cleanup import Cleanups
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import Closed
 from pyetcd.client.liveness import Liveness
 from pyetcd.client.renewal import Renewals
 from pyetcd.client.v3.feed import Feed
+
+# Each watch takes a connection, so only this many holders watch their keys. The others poll.
+MAX_HOLDER_WATCHES: Final = 100
 
 
 class Background:
@@ -17,6 +23,7 @@ class Background:
         self.cleanups = Cleanups()
         self.liveness = Liveness(endpoints)
         self.feeds: set[Feed] = set()
+        self.holder_watches = asyncio.Semaphore(MAX_HOLDER_WATCHES)
 
     async def close(self) -> None:
         """Stop the watches, let the cleanups finish if possible, and close the connections."""

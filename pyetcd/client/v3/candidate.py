@@ -10,7 +10,7 @@ Every candidate has a key of its own, so a delayed request of one can never affe
 import asyncio
 import secrets
 from collections.abc import Sequence
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 from typing import Final
 
 from pyetcd.client.cleanup import Cleanup
@@ -172,15 +172,15 @@ class Candidate:
         key_range = {"key": encoded(*keys)} if len(keys) == 1 else range_request(f"{self._name}/")
         watch_id = OWN_KEY_WATCH_ID if self._is_admitted else 0
         connection = WatchConnection(self._gateway, key_range, after=revision, watch_id=watch_id)
-        with closing(connection), suppress(Compacted, Unavailable):
-            await connection.open()
-            while True:
-                events = (await connection.next()).events
-                deleted = {event.kv.key for event in events if event.is_deletion}
-                if self.key in deleted:
-                    self.tenure.end()
-                if deleted & keys:
-                    return
+        async with self._gateway.background.holder_watches if self._is_admitted else nullcontext():
+            with closing(connection), suppress(Compacted, Unavailable):
+                await connection.open()
+                deleted: set[str] = set()
+                while not deleted & keys:
+                    events = (await connection.next()).events
+                    deleted = {event.kv.key for event in events if event.is_deletion}
+                    if self.key in deleted:
+                        self.tenure.end()
 
     async def _remove(self, cleanup: Cleanup) -> None:
         """Delete the key and, if it is ours, the lease."""

@@ -92,7 +92,7 @@ class ClusterClient:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await self.endpoints.close()
+        await (self.gateway.background if self.has_loop else self.endpoints).close()
 
     async def call(
         self,

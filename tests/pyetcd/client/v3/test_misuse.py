@@ -11,10 +11,15 @@ import pytest
 from pyetcd.client import AsyncClient, Client, Compare, Get, Put, v2
 from pyetcd.client.endpoints import Credentials
 from pyetcd.testing import Server
+from tests.cluster.processes import wait_for
 from tests.pyetcd.testing.calls import stop_clock
 
 URL = "http://127.0.0.1:1"
 Use = Callable[[Any], Any]
+
+
+def generator(argument: object) -> Iterator[object]:
+    yield argument
 
 
 @pytest.fixture
@@ -121,6 +126,13 @@ def test_wait_that_has_already_run_out_tries_once(etcd: Server) -> None:
         (lambda client: client.put("k", "v", ttl_seconds=0), "ttl_seconds must be a whole"),
         (lambda client: client.put("k", "v", lease=5, ttl_seconds=5), "a lease or ttl_seconds"),
         (lambda client: client.mapping("", on_change="no"), "on_change must be a function"),
+        (lambda client: client.mapping("", on_change=asyncio.sleep), "use AsyncClient"),
+        (lambda client: client.mapping("", on_change=generator), "on_change is a generator"),
+        (lambda client: client.stm(generator), "stm is a generator function"),
+        (lambda client: client.stm(print, conditions=[Get("a")]), "takes Compare, not Get"),
+        (lambda client: client.semaphore("s", 0), "limit must be a whole number of at least 1"),
+        (lambda client: client.lock("l", lease="5").__enter__(), "a Lease or its ID, not '5'"),
+        (lambda client: client.wait_lost("l"), "expected a Lock or a Lease, not 'l'"),
         (lambda client: client.txn([Get("a")], []), "takes Compare, not Get"),
         (lambda client: client.txn([], [("put", "a")]), "takes Get, Put, Delete, Txn, not"),
         (lambda client: client.txn([], Get("a")), r"must be a list; use \[Get\(key='a'\)\]"),
@@ -248,3 +260,19 @@ def test_other_names_keep_their_keys(etcd: Server) -> None:
         assert lock.key.startswith("42/")
     with pytest.warns(RuntimeWarning, match="is bytes"), client.lock(b"a") as lock:
         assert lock.key.startswith("b'a'/")
+
+
+@pytest.mark.asyncio
+async def test_callback_that_the_asyncio_client_cannot_run_is_refused(etcd: Server) -> None:
+    async with AsyncClient(etcd.url) as client:
+        with pytest.raises(TypeError, match="needs a coroutine function"):
+            await client.stm(lambda stm: stm.put("k", "v"))
+        with pytest.raises(TypeError, match="on_change is a generator"):
+            await client.mapping("", on_change=generator)
+        assert await client.get("k") is None
+
+
+def test_coroutine_behind_a_lambda_is_reported_when_a_change_arrives(etcd: Server, caplog) -> None:
+    with etcd.client.mapping("", on_change=lambda _: asyncio.sleep(0)):
+        etcd.client.put("k", "v")
+        wait_for(lambda: "use AsyncClient" in caplog.text, 30, "the error")

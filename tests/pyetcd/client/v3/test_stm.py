@@ -11,7 +11,18 @@ from random import Random
 import pytest
 import pytest_asyncio
 
-from pyetcd.client import AsyncClient, AsyncStm, Client, KeyValue, Put, Refused, Stm, Unavailable
+from pyetcd.client import (
+    AsyncClient,
+    AsyncStm,
+    Client,
+    Compare,
+    ConditionFailed,
+    KeyValue,
+    Put,
+    Refused,
+    Stm,
+    Unavailable,
+)
 from pyetcd.testing import Cluster, Server
 from tests.pyetcd.client.v3.relay import Relay
 from tests.pyetcd.client.v3.servers import SERVERS, command_of
@@ -272,3 +283,28 @@ async def test_bank_transfers_survive_leader_kills_and_lost_responses(server: st
         assert applied in {True: [1], False: [0], None: [0, 1]}[outcome], receipt
         expected.update({source: -amount * applied, target: amount * applied})
     assert {key: int(kvs[key].value) for key in ACCOUNTS} == dict(expected)
+
+
+def test_conditions_guard_the_commit_without_preventing_retries(client: Client) -> None:
+    client.put("owner", "me")
+    is_owner = Compare("owner", "value", "==", "me")
+    interference = [Put("counter", "10")]
+
+    def increment(stm: Stm) -> None:
+        found = stm.get("counter")
+        client.txn([], [interference.pop()] if interference else [])
+        stm.put("counter", str(int(found.value if found else 0) + 1))
+
+    client.stm(increment, conditions=iter([is_owner]))
+    interference.append(Put("owner", "other"))
+    with pytest.raises(ConditionFailed, match="nothing was written"):
+        client.stm(increment, conditions=[is_owner])
+    assert client.get_value("counter") == b"11"
+
+
+@pytest.mark.asyncio
+async def test_conditions_also_guard_a_function_that_only_reads(async_client: AsyncClient) -> None:
+    async with async_client.lock("l") as lock:
+        assert await async_client.stm(lambda stm: stm.get("k"), conditions=[lock.condition]) is None
+    with pytest.raises(ConditionFailed):
+        await async_client.stm(lambda stm: stm.get("k"), conditions=[lock.condition])

@@ -1,5 +1,6 @@
 """The client at a server with TLS and users."""
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -108,3 +109,48 @@ async def test_refusal_with_the_status_of_a_failure_is_a_refusal() -> None:
         async with AsyncClient(etcd.url, username="ann", password="x") as client:
             with pytest.raises(Refused, match="password was given for no password user"):
                 await client.get("a")
+
+
+@pytest.mark.parametrize("server", SERVERS)
+async def test_watches_share_one_login_until_it_becomes_invalid(server: str) -> None:
+    with Server(command=command_of(server)) as etcd:
+        etcd.enable_auth("secret")
+        requests: list[str] = []
+
+        async def watch_all(client: AsyncClient) -> int:
+            """Receive an event on each of several watches, and return the number of logins."""
+            revision = etcd.client.put("a/k", "v")
+
+            async def watch(view: AsyncClient, key: str) -> None:
+                async with view.watch(key, start_revision=revision, wait_seconds=30) as events:
+                    await anext(events)
+
+            requests.clear()
+            await asyncio.gather(*[watch(client, "a/k") for _ in range(5)])
+            await watch(client.namespace("a/"), "k")
+            return sum("auth/authenticate" in request for request in requests)
+
+        async with AsyncClient(etcd.url, username="root", password="secret") as client:
+            client._endpoints._trace = requests.append
+            assert [await watch_all(client), await watch_all(client)] == [1, 0]
+            etcd.client.user_passwd("root", "secret")  # This invalidates the user's tokens.
+            assert await watch_all(client) == 1
+
+
+@pytest.mark.parametrize("server", SERVERS)
+async def test_watch_without_permission_is_refused_until_it_is_granted(server: str) -> None:
+    with Server(command=command_of(server)) as etcd:
+        etcd.enable_auth("secret")
+        admin = etcd.client
+        admin.user_add("ann", "pw")
+        admin.role_add("reader")
+        admin.user_grant_role("ann", "reader")
+        revision = admin.put("k", "v")
+        async with (
+            AsyncClient(etcd.url, username="ann", password="pw") as client,
+            client.watch("k", start_revision=revision, wait_seconds=30) as events,
+        ):
+            with pytest.raises(Refused, match="permission denied"):
+                await anext(events)
+            admin.role_grant_permission("reader", "read", "k")
+            assert (await anext(events)).kv.value == b"v"

@@ -1,0 +1,210 @@
+"""Locks and leases are released whatever happens to their callers or their connections."""
+
+import asyncio
+import gc
+import sys
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, suppress
+from itertools import count
+
+import pytest
+import pytest_asyncio
+
+from pyetcd.client import AsyncClient, Client, LeaseLost, Unavailable
+from pyetcd.client.v3 import background
+from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.testing import Server
+from tests.raft.transport.members import until
+
+pytestmark = pytest.mark.slow
+
+WAIT_SECONDS = 30
+# So long that no key disappears merely by expiring
+LONG_TTL = 1000
+
+
+@pytest_asyncio.fixture
+async def client(etcd: Server) -> AsyncIterator[AsyncClient]:
+    async with AsyncClient(etcd.url) as opened:
+        yield opened
+
+
+def keys(etcd: Server) -> list[str]:
+    return [kv.key for kv in etcd.client.get_prefix("").kvs]
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("kind", ["lock", "shared lease", "lease", "register"])
+async def test_block_that_is_cancelled_at_every_await_leaves_no_key(etcd: Server, kind: str):
+    """Cancel scopes such as anyio's also cancel the cleanup, and then the closing of the client."""
+    entered = asyncio.Event()
+    lease = etcd.client.lease_grant(LONG_TTL)
+
+    async def work() -> None:
+        async with AsyncClient(etcd.url) as client, AsyncExitStack() as stack:
+            if kind == "register":
+                await stack.enter_async_context(client.register("k", "", ttl_seconds=LONG_TTL))
+            elif kind == "lease":
+                await client.put("k", "", lease=await stack.enter_async_context(client.lease(999)))
+            else:
+                shared = None if kind == "lock" else lease
+                await stack.enter_async_context(client.lock("l", ttl_seconds=999, lease=shared))
+            entered.set()
+            await asyncio.Event().wait()
+
+    task = asyncio.create_task(work())
+    await entered.wait()
+    while task.cancel():  # noqa: ASYNC110
+        await asyncio.sleep(0)
+    await until(lambda: asyncio.all_tasks() == {asyncio.current_task()})
+    assert keys(etcd) == []
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("is_shared", [False, True])
+async def test_lock_is_released_once_the_connection_is_back(etcd: Server, is_shared, caplog):
+    link = etcd.link()
+    lease = etcd.client.lease_grant(LONG_TTL) if is_shared else None
+    async with AsyncClient(link.url) as client:
+        async with client.lock("l", ttl_seconds=LONG_TTL, lease=lease) as lock:
+            link.crash()
+        assert keys(etcd) == [lock.key]
+        assert ("has not been released" if is_shared else "was not revoked") in caplog.text
+        link.heal()
+        await until(lambda: not keys(etcd))
+
+
+@pytest.mark.asyncio
+async def test_closing_gives_up_on_a_release_that_no_member_responds_to(etcd: Server):
+    link = etcd.link()
+    async with AsyncClient(link.url) as client, client.lock("l", ttl_seconds=LONG_TTL):
+        link.crash()
+    await until(lambda: asyncio.all_tasks() == {asyncio.current_task()})
+
+
+@pytest.mark.asyncio
+async def test_lease_that_expired_only_in_the_client_is_still_revoked(etcd: Server):
+    link = etcd.link()
+    async with AsyncClient(link.url) as client:
+        with pytest.raises(LeaseLost):  # noqa: PT012
+            async with client.lock("l", ttl_seconds=LONG_TTL) as lock:
+                link.crash()
+                lock.lease._renewal.stop()
+        link.heal()
+        await until(lambda: not etcd.client.lease_list())
+
+
+@pytest.mark.asyncio
+async def test_lost_lock_takes_the_other_keys_of_its_lease_along(etcd: Server, client):
+    with pytest.raises(LeaseLost):  # noqa: PT012
+        async with client.campaign("e", "", ttl_seconds=LONG_TTL) as lock:
+            await client.put("address", "", lease=lock.lease)
+            etcd.client.delete(lock.key)
+            await asyncio.sleep(WAIT_SECONDS)
+    assert keys(etcd) == []
+
+
+@pytest.mark.asyncio
+async def test_release_whose_response_is_lost_is_not_taken_for_a_lost_lock(etcd: Server, client):
+    async with client.lock("l") as lock:
+        etcd.disturb_next_write("lost", key=lock.key)
+    assert etcd.client.lease_list() == ()
+
+
+@pytest.mark.asyncio
+async def test_lock_is_no_longer_held_when_its_release_is_sent(client, monkeypatch):
+    was_held, call = [], GatewayClient.call
+
+    async def record(*args, **options):
+        was_held.append(lock.is_held)
+        return await call(*args, **options)
+
+    async with client.lease() as lease:
+        for shared in (None, lease):
+            with monkeypatch.context() as patch:
+                async with client.lock("l", lease=shared) as lock:
+                    patch.setattr(GatewayClient, "call", record)
+    assert set(was_held) == {False}
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("failure", [Unavailable((), maybe_done=True), asyncio.CancelledError()])
+async def test_key_that_a_delayed_request_creates_is_deleted(etcd, client, monkeypatch, failure):
+    """A paused member executes the request after the client has cleaned up."""
+    delayed, call = [], GatewayClient.call
+
+    async def delay_first_put(*args, **options):
+        if "request_put" in str(args) and not delayed:
+            delayed.append(args)
+            raise failure
+        return await call(*args, **options)
+
+    monkeypatch.setattr(GatewayClient, "call", delay_first_put)
+    async with client.lease(LONG_TTL) as lease:
+        with suppress(asyncio.CancelledError):
+            async with client.lock("l", lease=lease):
+                pass
+        await asyncio.sleep(0.5)
+        assert (await call(*delayed[0]))["succeeded"]
+        await until(lambda: not keys(etcd))
+    # The client stops looking once the lease is gone.
+    await until(lambda: asyncio.all_tasks() == {asyncio.current_task()})
+
+
+@pytest.mark.asyncio
+async def test_ordinary_lock_on_a_shared_lease_leaves_no_background_work(client):
+    async with client.lease() as lease:
+        before = asyncio.all_tasks()
+        async with client.lock("l", lease=lease):
+            pass
+        await until(lambda: asyncio.all_tasks() == before)
+
+
+@pytest.mark.asyncio
+async def test_holders_beyond_the_limit_poll_until_a_watch_is_free(etcd: Server, monkeypatch):
+    monkeypatch.setattr(background, "MAX_HOLDER_WATCHES", 1)
+    requests = []
+
+    def watches() -> int:
+        return sum("/v3/watch" in request for request in requests)
+
+    async with AsyncClient(etcd.url) as client, AsyncExitStack() as first:
+        client._endpoints._trace = requests.append
+        await first.enter_async_context(client.lock("first", ttl_seconds=LONG_TTL))
+        await until(lambda: watches() == 1)
+        with pytest.raises(LeaseLost):  # noqa: PT012
+            async with client.lock("polled", ttl_seconds=3) as lock:
+                await asyncio.sleep(0.5)
+                etcd.client.delete(lock.key)
+                await asyncio.sleep(WAIT_SECONDS)
+        async with client.lock("last", ttl_seconds=LONG_TTL):
+            await asyncio.sleep(0.5)
+            assert watches() == 1
+            await first.aclose()
+            await until(lambda: watches() == 2)
+
+
+# An interrupt can strike a destructor, or drop a coroutine or a context manager before it is used.
+@pytest.mark.filterwarnings("ignore::RuntimeWarning")
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+def test_interrupt_at_any_point_leaves_no_lock_and_a_working_client(etcd: Server):
+    """Raise KeyboardInterrupt wherever Python handles signals, at one place per round."""
+    with Client(etcd.url) as client:
+        for position in count():
+            places = count()
+
+            def interrupt(_frame, event, _argument, position=position, places=places):
+                if event in ("call", "c_return") and next(places) == position:
+                    raise KeyboardInterrupt
+
+            with suppress(KeyboardInterrupt):
+                sys.setprofile(interrupt)
+                with client.lock("l", ttl_seconds=LONG_TTL):
+                    pass
+                sys.setprofile(None)
+            with client.lock("l", wait_seconds=WAIT_SECONDS):
+                pass
+            if next(places) <= position:
+                break
+    assert position > 20
+    gc.collect()

@@ -79,6 +79,7 @@ nav:
       - migration.md
       - ui.md
       - python-client.md
+      - locks.md
       - raft-library.md
   - Reference:
       - configuration.md

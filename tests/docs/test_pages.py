@@ -89,6 +89,7 @@ def test_example_test_of_readme_passes(etcd: Server) -> None:
         "v2-api.md",
         "v3-api.md",
         "python-client.md",
+        "locks.md",
         "pyetcdctl.md",
     ],
 )

@@ -9,7 +9,8 @@ have been applied, and raises `Unavailable` instead. Errors from the store, such
 are raised as subclasses of `pyetcd.errors.EtcdError`.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from functools import cached_property
 from typing import TYPE_CHECKING, Final, Self
 
 from pyetcd.client.endpoints import Endpoints, Trace
@@ -23,6 +24,8 @@ from pyetcd.client.v2.wire import Event, Fields, event_from, key_request
 if TYPE_CHECKING:
     import random
     import ssl
+
+    from pyetcd.client.v2.background import Background
 
 DEFAULT_ENDPOINTS: Final = ("http://127.0.0.1:2379", "http://127.0.0.1:4001")
 DEFAULT_TIMEOUT_SECONDS: Final = 5.0
@@ -87,8 +90,22 @@ class Client:
         await self.close()
 
     async def close(self) -> None:
-        """Close all connections."""
-        await self._endpoints.close()
+        """Close all connections.
+
+        Watchers that are waiting raise Closed. Locks that are still held are lost, and their keys
+        expire after their TTL.
+        """
+        if "_background" in vars(self):
+            await self._background.close()
+        else:
+            await self._endpoints.close()
+
+    @cached_property
+    def _background(self) -> "Background":
+        # Created on first use, because pyetcdctl runs most commands without asyncio.
+        from pyetcd.client.v2.background import Background
+
+        return Background(self._endpoints)
 
     @property
     def endpoints(self) -> tuple[str, ...]:
@@ -168,8 +185,15 @@ class Client:
         prev_index: int | None = None,
     ) -> Event:
         """Change the TTL of an existing key without notifying watchers."""
-        query = _conditions(True, prev_value, prev_index)
-        return await self._send("PUT", key, query, [*_ttl(ttl_seconds), ("refresh", "true")])
+        request = _refresh_request(key, ttl_seconds, prev_value, prev_index)
+        return event_from(await self._endpoints.send(request))
+
+    async def _refresh_at(
+        self, url: str, key: str, ttl_seconds: int, timeout_seconds: float
+    ) -> Event:
+        """Like `refresh`, but through one endpoint only."""
+        request = _refresh_request(key, ttl_seconds)._replace(timeout_seconds=timeout_seconds)
+        return event_from(await self._endpoints.ask(url, request))
 
     async def delete(
         self,
@@ -201,13 +225,23 @@ class Client:
         Returns None if the server closes the long poll without an event. `on_header` is called with
         the store's index at the start of the wait. To receive more than one event, use `Watcher`.
         """
+        return await self._wait(key, wait_index, recursive, on_header)
+
+    async def _wait(
+        self,
+        key: str,
+        wait_index: int,
+        recursive: bool,
+        on_header: OnHeader | None,
+        on_attempt: Callable[[str], None] | None = None,
+    ) -> Event | None:
         query = (
             ("recursive", _text(recursive)),
             ("wait", "true"),
             ("waitIndex", str(wait_index)),
         )
         request = key_request("GET", key, query=query, waits=True)
-        answer = await self._endpoints.send(request, on_header)
+        answer = await self._endpoints.send(request, on_header, on_attempt=on_attempt)
         if answer.status == 200 and not answer.body:
             return None
         return event_from(answer)
@@ -217,6 +251,13 @@ class Client:
     ) -> Event:
         request = key_request(method, key, query=query, form=form)
         return event_from(await self._endpoints.send(request))
+
+
+def _refresh_request(
+    key: str, ttl_seconds: int, prev_value: str | None = None, prev_index: int | None = None
+) -> EndpointRequest:
+    query = _conditions(True, prev_value, prev_index)
+    return key_request("PUT", key, query=query, form=[*_ttl(ttl_seconds), ("refresh", "true")])
 
 
 def _conditions(

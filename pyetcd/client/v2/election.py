@@ -8,9 +8,10 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from pyetcd.client.v2.client import Client
+from pyetcd.client.v2.feed import Feed
 from pyetcd.client.v2.lock import DEFAULT_TTL_SECONDS, Lock
-from pyetcd.client.v2.watch import Watcher
-from pyetcd.errors import EventIndexCleared, KeyNotFound
+from pyetcd.client.v2.watch import wait_for_change
+from pyetcd.errors import KeyNotFound
 
 PREFIX: Final = "/_elections"
 
@@ -54,25 +55,25 @@ class Election:
         """Return the value of the current leader, or None."""
         return (await self._look())[0]
 
-    async def observe(self) -> AsyncIterator[str | None]:
-        """Yield the leader's value now and on each change. Short-lived leaders may be missed."""
-        shown = False
-        last: str | None = None
-        while True:
-            leader, etcd_index = await self._look()
-            if not shown or leader != last:
-                shown, last = True, leader
-                yield leader
-            watcher = Watcher(
-                self._client,
-                f"{self._prefix}/{self._name}",
-                recursive=True,
-                after_index=etcd_index,
-            )
-            try:
-                await anext(watcher)
-            except EventIndexCleared:
-                pass  # The leader may have changed while events were missed, so read it again.
+    def observe(self) -> AsyncIterator[str | None]:
+        """Yield the leader's value now and on each change. Short-lived leaders may be missed.
+
+        As with a `Watcher`, you can continue to iterate after a cancelled wait or an error.
+        """
+        directory = f"{self._prefix}/{self._name}"
+        # The last value that was delivered and the index at which it was read
+        last: tuple[str | None, int] | None = None
+
+        async def next_leader() -> str | None:
+            nonlocal last
+            while True:
+                if last is not None:
+                    await wait_for_change(self._client, directory, last[1], recursive=True)
+                previous, last = last, await self._look()
+                if previous is None or last[0] != previous[0]:
+                    return last[0]
+
+        return Feed(self._client, next_leader)
 
     async def _look(self) -> tuple[str | None, int]:
         """Return the leader's value (or None) and the store index at which it was read."""

@@ -9,21 +9,24 @@ the protected resource as a fencing token, so that the resource can reject forme
 """
 
 import asyncio
-import uuid
-from collections.abc import Coroutine
-from typing import Any, Final, Self
+import math
+import secrets
+from contextlib import suppress
+from typing import Final, Self
 
+from pyetcd.client.cleanup import Cleanup
 from pyetcd.client.errors import ClientError, Unavailable
+from pyetcd.client.renewal import Renewal
+from pyetcd.client.v2.background import first_of
 from pyetcd.client.v2.client import Client
-from pyetcd.client.v2.watch import Watcher
+from pyetcd.client.v2.watch import wait_for_change
 from pyetcd.client.v2.wire import Node
-from pyetcd.errors import EtcdError, EventIndexCleared, KeyExists, KeyNotFound
+from pyetcd.errors import EtcdError, KeyExists, KeyNotFound
+from pyetcd.system import real_time as time
 
 DEFAULT_TTL_SECONDS: Final = 30
-# How many times the key is refreshed per TTL. With three, one refresh may fail or time out.
-REFRESHES_PER_TTL: Final = 3
-# The `Event.action` values that mean a key was removed.
-REMOVALS: Final = frozenset({"delete", "expire", "compareAndDelete"})
+# The delay before a program watches its own key, which spares briefly held locks the requests
+_WATCH_DELAY_SECONDS: Final = 0.25
 
 
 class LockLost(Exception):
@@ -54,15 +57,13 @@ class Lock:
         self._client = client
         self._value = value
         self._ttl_seconds = ttl_seconds
-        # The key is unique to this object, so after a lost response we can tell if we created it.
-        self._key = f"{self.directory}/{uuid.uuid4().hex}"
-        self._keeper: asyncio.Task[None] | None = None
-        self._first = False
+        # The latest acquisition
+        self._candidate: _Candidate | None = None
 
     @property
     def held(self) -> bool:
         """Whether this program's key is the oldest, and was refreshed within its TTL."""
-        return self._first and not self.lost.is_set()
+        return self._candidate is not None and self._candidate.holds and not self.lost.is_set()
 
     async def __aenter__(self) -> Self:
         await self.acquire()
@@ -76,125 +77,181 @@ class Lock:
 
         Raises LockLost if the key disappears during the wait.
         """
-        assert self._keeper is None, f"{self._key}: acquired twice"
+        previous = self._candidate
+        assert previous is None or previous.is_withdrawn, f"{self.directory}: acquired twice"
+        self.lost.clear()
+        candidate = self._candidate = _Candidate(
+            self._client, self.directory, self._value, self._ttl_seconds, self.lost
+        )
         try:
-            self.lost.clear()
-            began = asyncio.get_running_loop().time()
-            self.token = await self._create()
-            self._keeper = asyncio.create_task(self._keep(began))
-            await self._wait_first()
-            self._first = True
+            self.token = await candidate.enqueue()
+            await candidate.wait_first()
         except BaseException:
-            await asyncio.shield(self._give_up())
+            await candidate.withdraw().wait()
             raise
 
     async def release(self) -> None:
-        """Release the lock. If no endpoint responds, the key remains until its TTL expires."""
-        await self._stop_keeper()
-        self._first = False
-        try:
-            await self._client.delete(self._key)
-        except KeyNotFound:
-            pass  # The key has already expired or been deleted.
+        """Release the lock. The client deletes the key even if this call is cancelled.
 
-    async def _create(self) -> int:
-        """Create the key and return its index, retrying once if the outcome is unknown."""
-        try:
-            node = await self._set()
-        except Unavailable as error:
-            if not error.maybe_done:
-                raise
-            node = await self._set()
-        return node.created_index
-
-    async def _set(self) -> Node:
-        try:
-            event = await self._client.set(
-                self._key, self._value, ttl_seconds=self._ttl_seconds, prev_exist=False
-            )
-        except KeyExists:
-            # No other program uses this key, so our own earlier attempt must have created it.
-            event = await self._client.get(self._key, quorum=True)
-        return event.node
-
-    async def _wait_first(self) -> None:
-        """Wait until this program's key is the oldest in the lock's directory.
-
-        Each program watches only the key just before its own, so a release wakes only one waiter.
+        Raises Unavailable if no endpoint responds. The client then keeps trying until it is closed.
         """
-        while True:
+        if (candidate := self._candidate) is not None:
+            await candidate.withdraw().wait()
+            if candidate.failure is not None:
+                raise candidate.failure
+
+
+class _Candidate:
+    """One acquisition of a lock, from the creation of its key to the deletion."""
+
+    def __init__(
+        self, client: Client, directory: str, value: str, ttl_seconds: int, lost: asyncio.Event
+    ) -> None:
+        """Start creating the key. `lost` is set if it is lost before `withdraw` is called."""
+        # The key is never reused, so after a lost response we can tell if we created it, and a late
+        # deletion cannot affect the next acquisition.
+        self.key = f"{directory}/{secrets.token_hex(16)}"
+        # Why the latest attempt to withdraw has not succeeded yet
+        self.failure: Exception | None = None
+        self._client = client
+        self._directory = directory
+        self._ttl_seconds = ttl_seconds
+        self._lost = lost
+        self._token = 0
+        self._is_first = False
+        self._may_exist = True
+        self._renewal = Renewal()
+        self._renewal.start(time.monotonic(), ttl_seconds)
+        self._keeper: asyncio.Task[None] | None = None
+        self._cleanup: Cleanup | None = None
+        # Set once the key is lost or withdrawn
+        self._stopped = asyncio.Event()
+        # This is never cancelled, because the deletion could then overtake its request.
+        self._creation = asyncio.create_task(self._create(value))
+
+    @property
+    def holds(self) -> bool:
+        return self._is_first and self._renewal.seconds_left > 0
+
+    @property
+    def is_withdrawn(self) -> bool:
+        return self._cleanup is not None
+
+    async def enqueue(self) -> int:
+        """Wait for the key, start keeping it alive, and return its index."""
+        await asyncio.wait([self._creation])
+        self._token = self._creation.result().created_index
+        self._keeper = self._client._background.start(self._keep())
+        self._keeper.add_done_callback(self._on_lost)
+        return self._token
+
+    async def wait_first(self) -> None:
+        """Wait until the key is the oldest in the lock's directory.
+
+        A waiter ignores all other keys except the one just before its own, so a release wakes only
+        one waiter.
+        """
+        while not self._stopped.is_set():
             try:
-                listing = await self._client.get(self.directory, quorum=True)
+                listing = await self._client.get(self._directory, quorum=True)
             except KeyNotFound as error:
-                raise LockLost(f"{self.directory} was removed") from error
+                raise LockLost(f"{self._directory} was removed") from error
             older = {
                 node.created_index: node.key
                 for node in listing.node.nodes
-                if node.created_index <= self.token
+                if node.created_index <= self._token
             }
             # A key that was deleted and recreated has lost its place in the queue.
-            if older.pop(self.token, "") != self._key or self.lost.is_set():
-                raise LockLost(f"{self._key} was removed")
-            if not older:
-                return
-            gone = wait_gone(self._client, older[max(older)], after_index=listing.etcd_index)
-            await _first_of(gone, self.lost.wait())
-
-    async def _keep(self, asked: float) -> None:
-        """Refresh the key until it is deleted or may have expired, and then set `lost`.
-
-        `asked` is the event-loop time just before the key was created.
-        """
-        loop = asyncio.get_running_loop()
-        interval = self._ttl_seconds / REFRESHES_PER_TTL
-        ends_at = asked + self._ttl_seconds
-        while loop.time() < ends_at:
-            # Count from the start of the last attempt, which may have taken a whole interval.
-            await asyncio.sleep(min(asked + interval, ends_at) - loop.time())
-            asked = loop.time()
-            try:
-                async with asyncio.timeout(min(interval, ends_at - asked)):
-                    event = await self._client.refresh(self._key, self._ttl_seconds)
-                if event.node.created_index != self.token:
-                    break  # The key was deleted and recreated.
-                ends_at = asked + self._ttl_seconds
-            except KeyNotFound:
+            if older.pop(self._token, "") != self.key or not self._renewal.seconds_left:
                 break
-            except (ClientError, EtcdError, TimeoutError):
-                pass  # The next refresh may still succeed within the TTL.
-        self.lost.set()
+            if not older:
+                self._is_first = True
+                return
+            changed = wait_for_change(self._client, older[max(older)], listing.etcd_index)
+            await first_of(changed, self._stopped.wait())
+        raise LockLost(f"{self.key} was removed")
 
-    async def _give_up(self) -> None:
+    def withdraw(self) -> Cleanup:
+        """Stop holding or waiting at once, and delete the key in the background."""
+        self._stop()
+        if self._cleanup is not None:
+            if self.failure is None:
+                return self._cleanup
+            self._cleanup.task.cancel()  # Start over, so that the caller learns the new outcome.
+            self.failure = None
+        # The client's timeout already limits each request.
+        cleanups = self._client._background.cleanups
+        self._cleanup = cleanups.start(self._delete, math.inf, self._note_failure)
+        return self._cleanup
+
+    async def _create(self, value: str) -> Node:
+        """Create the key, retrying once if the outcome is unknown."""
         try:
-            await self.release()
-        except (ClientError, EtcdError):
-            pass  # The key will expire anyway.
+            return await self._set(value)
+        except Unavailable as error:
+            self._may_exist = error.maybe_done
+            if not error.maybe_done or self.is_withdrawn:
+                raise
+        return await self._set(value)
 
-    async def _stop_keeper(self) -> None:
+    async def _set(self, value: str) -> Node:
+        try:
+            event = await self._client.set(
+                self.key, value, ttl_seconds=self._ttl_seconds, prev_exist=False
+            )
+        except KeyExists:
+            # No other program uses this key, so our own earlier attempt must have created it.
+            event = await self._client.get(self.key, quorum=True)
+        return event.node
+
+    async def _keep(self) -> None:
+        """Refresh the key, and return once it has been deleted or may have expired."""
+        renewals = self._client._background.renewals
+        await first_of(self._renewal.run(renewals, self._refresh), self._wait_deleted())
+
+    async def _refresh(self, url: str, timeout_seconds: float) -> float:
+        """Refresh the key and return its TTL, or 0 if it was deleted or recreated."""
+        try:
+            event = await self._client._refresh_at(
+                url, self.key, self._ttl_seconds, timeout_seconds
+            )
+        except KeyNotFound:
+            return 0
+        return self._ttl_seconds if event.node.created_index == self._token else 0
+
+    async def _wait_deleted(self) -> None:
+        """Return once the key has been deleted or recreated."""
+        while True:
+            await asyncio.sleep(_WATCH_DELAY_SECONDS)
+            try:
+                event = await self._client.get(self.key, quorum=True)
+                if event.node.created_index != self._token:
+                    return
+                await wait_for_change(self._client, self.key, event.etcd_index)
+            except KeyNotFound:
+                return
+            except (ClientError, EtcdError):
+                pass  # Only the refreshes decide whether the lock survives an outage.
+
+    def _on_lost(self, _keeper: asyncio.Task[None]) -> None:
+        if not self.is_withdrawn:
+            self._stop()
+            self._lost.set()
+            # A holder may still be in its critical section, so its key stays until it is released.
+            if not self._is_first:
+                self.withdraw()
+
+    def _stop(self) -> None:
+        self._renewal.stop()
+        self._stopped.set()
         if self._keeper is not None:
             self._keeper.cancel()
-            await asyncio.wait([self._keeper])
-            self._keeper = None
 
+    async def _delete(self, cleanup: Cleanup) -> None:
+        await asyncio.gather(asyncio.shield(self._creation), return_exceptions=True)
+        if self._may_exist:
+            with suppress(KeyNotFound):  # The key has already expired or been deleted.
+                await cleanup.send(lambda _: self._client.delete(self.key))
 
-async def _first_of(*calls: Coroutine[Any, Any, object]) -> None:
-    """Wait for the first of several calls to finish, and cancel the others."""
-    tasks = [asyncio.create_task(call) for call in calls]
-    try:
-        done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-    finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.wait(tasks)
-    for task in done:
-        task.result()
-
-
-async def wait_gone(client: Client, key: str, *, after_index: int) -> None:
-    """Wait until a key is deleted or expires, or until the watch has missed events."""
-    try:
-        async for event in Watcher(client, key, after_index=after_index):
-            if event.action in REMOVALS:
-                return
-    except EventIndexCleared:
-        return
+    def _note_failure(self, error: Exception) -> None:
+        self.failure = error

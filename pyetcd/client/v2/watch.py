@@ -4,9 +4,14 @@ It sends one long poll per event. It does not use streams (`stream=true`), becau
 first event comes from the history is closed after that event.
 """
 
+import asyncio
+from contextlib import suppress
 from typing import Self
 
+from pyetcd.client.liveness import CHECK_SECONDS
+from pyetcd.client.v2.background import first_of
 from pyetcd.client.v2.client import Client
+from pyetcd.client.v2.feed import Feed
 from pyetcd.client.v2.wire import Event
 from pyetcd.errors import EventIndexCleared, KeyNotFound
 
@@ -17,19 +22,16 @@ class Watcher:
         async for event in Watcher(client, "/jobs", recursive=True):
             ...
 
-    Every event is delivered exactly once.
+    Every event is delivered exactly once. A wait can be cancelled, for example by
+    `asyncio.timeout`, without interrupting the watch, which stops when the watcher is garbage
+    collected or the client is closed.
     """
 
     def __init__(
         self, client: Client, key: str, *, recursive: bool = False, after_index: int = 0
     ) -> None:
         """Create a watcher that starts after `after_index`, or by default with the next event."""
-        self._client = client
-        self._key = key
-        self._recursive = recursive
-        self._wait_index = after_index + 1 if after_index else 0
-        # The highest store index seen in a response header
-        self._reached = 0
+        self._events = Feed(client, Cursor(client, key, recursive, after_index).next)
 
     def __aiter__(self) -> Self:
         return self
@@ -37,18 +39,40 @@ class Watcher:
     async def __anext__(self) -> Event:
         """Wait for the next event.
 
+        Raises Unavailable if no endpoint accepts the watch, in which case you can try again.
+
         Raises EventIndexCleared if the server no longer has that event, either because it only
         keeps the last 1000 or because the cluster was restored from a backup. To recover, read the
         key again and start a new watcher with the response's `etcd_index` as `after_index`.
         """
+        return await anext(self._events)
+
+    async def next(self) -> Event:
+        """Wait for the next event. Equivalent to `await anext(watcher)`."""
+        return await anext(self)
+
+
+class Cursor:
+    """A position in the events for a key, which it follows from member to member."""
+
+    def __init__(self, client: Client, key: str, recursive: bool, after_index: int) -> None:
+        self._client = client
+        self._key = key
+        self._recursive = recursive
+        self._wait_index = after_index + 1 if after_index else 0
+        # The highest store index seen in a response header
+        self._reached = 0
+        # The endpoint of the current long poll
+        self._url = ""
+
+    async def next(self) -> Event:
+        """Wait for the next event, and move past it. Raises the same errors as `Watcher`."""
         while True:
+            poll = self._client._wait(
+                self._key, self._wait_index, self._recursive, self._note_index, self._note_url
+            )
             try:
-                event = await self._client.wait(
-                    self._key,
-                    wait_index=self._wait_index,
-                    recursive=self._recursive,
-                    on_header=self._note_index,
-                )
+                event = await first_of(poll, self._find_better_member())
             except _Behind:
                 self._reached = await self._check_history()
                 continue
@@ -56,9 +80,21 @@ class Watcher:
                 self._wait_index = event.node.modified_index + 1
                 return event
 
-    async def next(self) -> Event:
-        """Wait for the next event. Equivalent to `await anext(watcher)`."""
-        return await anext(self)
+    async def _find_better_member(self) -> None:
+        """Return once the current member is unhealthy and the client prefers a healthy one.
+
+        Until then, it is best to keep the long poll, because a new one fails if the history no
+        longer reaches back to `_wait_index`.
+        """
+        health = self._client._background.health
+        while True:
+            await asyncio.sleep(CHECK_SECONDS)
+            url = self._url
+            if not await health.responds(url) and await health.prefer_another(url):
+                return
+
+    def _note_url(self, url: str) -> None:
+        self._url = url
 
     def _note_index(self, etcd_index: int) -> None:
         """Record the index from a response header. Raises _Behind if the index has gone backwards.
@@ -86,6 +122,14 @@ class Watcher:
         if index < self._reached:
             raise EventIndexCleared(f"the history ends at index {index}", index)
         return 0
+
+
+async def wait_for_change(
+    client: Client, key: str, after_index: int, *, recursive: bool = False
+) -> None:
+    """Wait until a key may have changed: there is an event, or events were missed."""
+    with suppress(EventIndexCleared):
+        await Cursor(client, key, recursive, after_index).next()
 
 
 class _Behind(Exception):

@@ -2,123 +2,49 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from dataclasses import replace
-from itertools import cycle
-from typing import Any, cast
+from contextlib import suppress
 
 import pytest
 
-from pyetcd.client.v2 import Attempt, Client, Election, Event, Lock, LockLost, Node, Unavailable
-from pyetcd.errors import EtcdError, EventIndexCleared, KeyExists, KeyNotFound
+from pyetcd.client.transport import NoAnswer
+from pyetcd.client.v2 import Attempt, Election, Lock, LockLost, Unavailable
+from pyetcd.errors import EventIndexCleared
+from tests.pyetcd.client.v2.fake_cluster import FakeCluster, State, cancel, now
 from tests.virtual_time import virtual
 
+pytestmark = pytest.mark.usefixtures("loop_clock")
 
-class FakeClient:
-    """The calls that a lock makes, on a dictionary; TTLs run on the loop's clock."""
-
-    def __init__(self) -> None:
-        self.nodes: dict[str, Node] = {}
-        self.index = 0
-        self.history: list[Event] = []
-        self.changed = asyncio.Event()
-        # Called before each request with its name; may raise.
-        self.before: Callable[[str], None] = lambda _: None
-        # Called after each write is done; may raise, as if the answer were lost.
-        self.after: Callable[[str], None] = lambda _: None
-        self._expiries: dict[str, asyncio.TimerHandle] = {}
-
-    async def set(self, key: str, value: str, *, ttl_seconds: int, prev_exist: bool) -> Event:
-        self.before("set")
-        assert prev_exist is False
-        if key in self.nodes:
-            raise KeyExists(key, self.index)
-        self.index += 1
-        self.nodes[key] = Node(
-            key, value, created_index=self.index, modified_index=self.index, ttl=ttl_seconds
-        )
-        self._arm(key, ttl_seconds)
-        self._tell("create", self.nodes[key])
-        self.after("set")
-        return Event("create", self.nodes[key], None, self.index)
-
-    async def refresh(self, key: str, ttl_seconds: int) -> Event:
-        self.before("refresh")
-        if key not in self.nodes:
-            raise KeyNotFound(key, self.index)
-        self._arm(key, ttl_seconds)
-        return Event("update", self.nodes[key], None, self.index)
-
-    async def get(self, key: str, *, quorum: bool) -> Event:
-        self.before("get")
-        assert quorum
-        if key in self.nodes:
-            return Event("get", self.nodes[key], None, self.index)
-        children = tuple(node for name, node in self.nodes.items() if name.startswith(key + "/"))
-        if not children:
-            raise KeyNotFound(key, self.index)
-        return Event("get", Node(key, is_dir=True, nodes=children), None, self.index)
-
-    async def delete(self, key: str) -> Event:
-        self.before("delete")
-        return self.remove(key, "delete")
-
-    async def wait(
-        self, key: str, *, wait_index: int, recursive: bool, on_header: object
-    ) -> Event | None:
-        self.before("wait")
-        while True:
-            for event in self.history:
-                name = event.node.key
-                if event.node.modified_index >= wait_index:
-                    if name == key or (recursive and name.startswith(key + "/")):
-                        return event
-            await self.changed.wait()
-
-    def remove(self, key: str, action: str) -> Event:
-        """Delete or expire a key."""
-        if key not in self.nodes:
-            raise KeyNotFound(key, self.index)
-        self.index += 1
-        self._expiries.pop(key).cancel()
-        node = replace(self.nodes.pop(key), modified_index=self.index, value="")
-        return self._tell(action, node)
-
-    def _arm(self, key: str, seconds: int) -> None:
-        if key in self._expiries:
-            self._expiries[key].cancel()
-        loop = asyncio.get_running_loop()
-        self._expiries[key] = loop.call_later(seconds, self.remove, key, "expire")
-
-    def _tell(self, action: str, node: Node) -> Event:
-        event = Event(action, node, None, self.index)
-        self.history.append(event)
-        self.changed.set()
-        self.changed = asyncio.Event()
-        return event
+Hook = Callable[[str], Awaitable[None]]
 
 
-def fake() -> tuple[FakeClient, Client]:
-    """A store, and the same as what a lock takes."""
-    store = FakeClient()
-    return store, cast(Client, store)
+def delay(delayed_call: str, seconds: float) -> Hook:
+    async def hook(call: str) -> None:
+        if call == delayed_call:
+            await asyncio.sleep(seconds)
+
+    return hook
 
 
-def lost_answer(*_: Any) -> None:
-    raise Unavailable((Attempt("http://h:1", "EOF"),), maybe_done=True)
+def fail_once(failing_call: str, error: Exception) -> Hook:
+    errors = [error]
+
+    async def hook(call: str) -> None:
+        if call == failing_call and errors:
+            raise errors.pop()
+
+    return hook
 
 
-def down(*_: Any) -> None:
-    raise Unavailable((Attempt("http://h:1", "refused", unsent=True),))
-
-
-async def cancel(task: "asyncio.Task[Any]") -> None:
-    task.cancel()
-    await asyncio.wait([task])
+def replace_key(cluster: FakeCluster, key: str, comes_back: bool) -> None:
+    cluster.remove(key)
+    if comes_back:
+        cluster.put(key)
 
 
 @virtual
 async def test_lock_has_one_holder_at_a_time_in_order() -> None:
-    store, client = fake()
+    cluster = FakeCluster()
+    client = cluster.client()
     holders: list[int] = []
     inside = 0
 
@@ -131,108 +57,138 @@ async def test_lock_has_one_holder_at_a_time_in_order() -> None:
             assert lock.held
             holders.append(number)
             inside -= 1
+        assert not lock.lost.is_set()
 
     await asyncio.gather(*(work(number) for number in range(5)))
     assert holders == [0, 1, 2, 3, 4]
-    assert store.nodes == {}
+    assert cluster.nodes == {}
 
 
 @virtual
-async def test_lock_of_crashed_program_is_free_after_its_ttl() -> None:
-    _, client = fake()
-    loop = asyncio.get_running_loop()
-    dead, waiting = Lock(client, "l", ttl_seconds=10), Lock(client, "l", ttl_seconds=10)
-    await dead.acquire()
-    assert dead._keeper is not None
-    await cancel(dead._keeper)
-    begin = loop.time()
-    await waiting.acquire()
-    assert loop.time() - begin == pytest.approx(10, abs=0.1)
-    assert waiting.token > dead.token
-    await waiting.release()
+async def test_briefly_held_lock_takes_three_requests() -> None:
+    cluster = FakeCluster()
+    async with Lock(cluster.client(), "l"):
+        await asyncio.sleep(0.1)
+    await asyncio.sleep(60)
+    assert cluster.calls == ["put", "get", "delete"]
 
 
 @virtual
-async def test_lock_without_refresh_for_a_ttl_is_lost() -> None:
-    store, client = fake()
-    async with Lock(client, "l", ttl_seconds=9) as lock:
-        store.before = lambda call: down() if call == "refresh" else None
-        await asyncio.wait_for(lock.lost.wait(), 10)
+async def test_lock_of_a_closed_client_is_lost_and_free_after_its_ttl() -> None:
+    cluster = FakeCluster()
+    async with cluster.client() as client:
+        abandoned = Lock(client, "l", ttl_seconds=10)
+        await abandoned.acquire()
+    assert abandoned.lost.is_set()
+    began = now()
+    async with Lock(cluster.client(), "l") as successor:
+        assert now() - began == pytest.approx(10, abs=0.1)
+        assert successor.token > abandoned.token
+
+
+@virtual
+async def test_closing_the_client_withdraws_its_waiters_first() -> None:
+    cluster = FakeCluster()
+    cluster.put("/_locks/l/holder")
+    async with cluster.client() as client:
+        waiting = asyncio.create_task(Lock(client, "l").acquire())
+        await asyncio.sleep(1)
+    with pytest.raises(LockLost):
+        await waiting
+    assert cluster.calls[-2:] == ["delete", "close"]
+
+
+@virtual
+@pytest.mark.parametrize("state", ["down", "hung"])
+async def test_lock_is_lost_when_its_ttl_passes_without_a_refresh(state: State) -> None:
+    cluster = FakeCluster()
+    cluster.before = delay("put", 4)
+    began = now()
+    lock = Lock(cluster.client(), "l", ttl_seconds=9)
+    await lock.acquire()
+    cluster.become(state)
+    await lock.lost.wait()
+    assert now() - began == pytest.approx(9)
+    assert not lock.held
+
+
+@virtual
+async def test_held_is_false_after_a_pause_longer_than_the_ttl(monkeypatch) -> None:
+    async with Lock(FakeCluster().client(), "l", ttl_seconds=9) as lock:
+        assert lock.held
+        monkeypatch.setattr("pyetcd.system.real_time.monotonic", lambda: now() + 9)
         assert not lock.held
 
 
 @virtual
-async def test_lock_is_lost_in_time_if_the_cluster_is_silent() -> None:
-    store, client = fake()
-    async with Lock(client, "l", ttl_seconds=9) as lock:
+async def test_lock_that_expired_during_the_last_read_is_not_acquired() -> None:
+    cluster = FakeCluster()
+    cluster.before, cluster.after = delay("refresh", 99), delay("get", 4)
+    with pytest.raises(LockLost):
+        await Lock(cluster.client(), "l", ttl_seconds=3).acquire()
+
+
+@virtual
+@pytest.mark.parametrize("state", ["down", "hung", "leaderless"])
+async def test_lock_survives_on_one_second_of_one_member_per_ttl(state: State) -> None:
+    cluster = FakeCluster(3)
+    async with Lock(cluster.client(), "l", ttl_seconds=20) as lock:
+        for url in cluster.urls * 2:
+            cluster.become(state)
+            await asyncio.sleep(18)
+            cluster.become("working", url)
+            await asyncio.sleep(1)
+        cluster.become("working")
+        assert lock.held
+
+
+@virtual
+@pytest.mark.parametrize("comes_back", [False, True])
+@pytest.mark.parametrize("held_seconds", [0, 5])
+async def test_holder_notices_a_deletion_within_a_second(held_seconds, comes_back) -> None:
+    cluster = FakeCluster()
+    async with Lock(cluster.client(), "l", ttl_seconds=600) as lock:
+        await asyncio.sleep(held_seconds)
+        replace_key(cluster, *cluster.nodes, comes_back)
+        await asyncio.wait_for(lock.lost.wait(), 1)
+        assert not lock.held
+
+
+@virtual
+async def test_holder_notices_a_deletion_after_an_outage() -> None:
+    cluster = FakeCluster()
+    async with Lock(cluster.client(), "l", ttl_seconds=600) as lock:
+        for state in ("working", "down", "working"):
+            cluster.become(state)
+            await asyncio.sleep(3)
+        assert lock.held
+        cluster.remove(*cluster.nodes)
+        await asyncio.wait_for(lock.lost.wait(), 1)
+
+
+@virtual
+@pytest.mark.parametrize("comes_back", [False, True])
+async def test_refresh_reveals_a_deletion_that_the_watch_missed(comes_back: bool) -> None:
+    cluster = FakeCluster()
+    cluster.before = delay("wait", 99)
+    async with Lock(cluster.client(), "l", ttl_seconds=8) as lock:
         await asyncio.sleep(1)
-        begin = asyncio.get_running_loop().time()
-        store.refresh = lambda *_: asyncio.Event().wait()  # type: ignore[method-assign]
-        await lock.lost.wait()
-        assert asyncio.get_running_loop().time() - begin <= 8.1
-
-
-@virtual
-async def test_lock_survives_one_failed_refresh() -> None:
-    store, client = fake()
-    failures = [True]
-
-    def fail_once(call: str) -> None:
-        if call == "refresh" and failures:
-            failures.pop()
-            down()
-
-    async with Lock(client, "l", ttl_seconds=9) as lock:
-        store.before = fail_once
-        await asyncio.sleep(60)
-        assert lock.held
-
-
-@virtual
-async def test_lock_survives_refreshes_that_time_out_once_each() -> None:
-    store, client = fake()
-    refresh, hangs = store.refresh, cycle([True, False])
-    store.refresh = lambda *args: asyncio.Event().wait() if next(hangs) else refresh(*args)
-    async with Lock(client, "l", ttl_seconds=9) as lock:
-        await asyncio.sleep(60)
-        assert lock.held
-
-
-@virtual
-async def test_lock_that_was_slow_to_create_is_lost_when_its_ttl_ends() -> None:
-    async def set_slowly(*args, **options) -> Event:
-        await asyncio.sleep(8)
-        return await create(*args, **options)
-
-    store, client = fake()
-    create, store.set = store.set, set_slowly
-    store.before = lambda call: down() if call == "refresh" else None
-    begin = asyncio.get_running_loop().time()
-    async with Lock(client, "l", ttl_seconds=9) as lock:
-        await lock.lost.wait()
-        assert asyncio.get_running_loop().time() - begin == pytest.approx(9)
-
-
-@virtual
-async def test_lock_with_deleted_key_is_lost() -> None:
-    store, client = fake()
-    async with Lock(client, "l", ttl_seconds=9) as lock:
-        store.remove(next(iter(store.nodes)), "delete")
-        await asyncio.wait_for(lock.lost.wait(), 4)
+        replace_key(cluster, *cluster.nodes, comes_back)
+        await asyncio.wait_for(lock.lost.wait(), 2)
         assert not lock.held
 
 
 @virtual
 @pytest.mark.parametrize("comes_back", [False, True])
 async def test_waiting_lock_with_deleted_key_raises(comes_back: bool) -> None:
-    store, client = fake()
-    first, second, third = (Lock(client, "l") for _ in range(3))
+    cluster = FakeCluster()
+    first, second, third = (Lock(cluster.client(), "l") for _ in range(3))
     await first.acquire()
     waiting = asyncio.create_task(second.acquire())
     await asyncio.sleep(1)
     last = asyncio.create_task(third.acquire())
     await asyncio.sleep(1)
-    await replace_key(store, second, comes_back)
+    replace_key(cluster, [*cluster.nodes][1], comes_back)
     # The first lock is still held.
     with pytest.raises(LockLost):
         await waiting
@@ -243,66 +199,142 @@ async def test_waiting_lock_with_deleted_key_raises(comes_back: bool) -> None:
 
 
 @virtual
-async def test_held_lock_whose_key_was_created_again_is_lost() -> None:
-    store, client = fake()
-    async with Lock(client, "l", ttl_seconds=9) as lock:
-        await replace_key(store, lock, comes_back=True)
-        await asyncio.wait_for(lock.lost.wait(), 4)
-
-
-async def replace_key(store: FakeClient, lock: Lock, comes_back: bool) -> None:
-    """Delete the key of a lock, and create it again."""
-    store.remove(lock._key, "delete")
-    if comes_back:
-        await store.set(lock._key, "", ttl_seconds=99, prev_exist=False)
+@pytest.mark.parametrize("state", ["hung", "leaderless"])
+async def test_waiter_gets_the_lock_although_its_member_failed(state: State) -> None:
+    cluster = FakeCluster(3)
+    cluster.put("/_locks/l/holder", ttl_seconds=2)
+    lock = Lock(cluster.client(), "l")
+    waiting = asyncio.create_task(lock.acquire())
+    await asyncio.sleep(1)
+    cluster.become(state, cluster.urls[0])
+    await asyncio.wait_for(waiting, 11)
+    assert lock.held
 
 
 @virtual
-async def test_lock_is_created_once_if_the_answer_is_lost() -> None:
-    store, client = fake()
-    answers = [True]
-
-    def lose_first(call: str) -> None:
-        if answers:
-            answers.pop()
-            lost_answer()
-
-    store.after = lose_first
-    async with Lock(client, "l", value="me"):
-        assert [node.value for node in store.nodes.values()] == ["me"]
+async def test_lock_is_created_once_if_the_response_is_lost() -> None:
+    cluster = FakeCluster()
+    cluster.after = fail_once("put", NoAnswer(Attempt(cluster.urls[0], "EOF")))
+    async with Lock(cluster.client(), "l", value="me"):
+        assert [node.value for node in cluster.nodes.values()] == ["me"]
 
 
 @virtual
 async def test_cancelled_wait_for_lock_removes_its_key() -> None:
-    store, client = fake()
-    async with Lock(client, "l"):
-        waiting = asyncio.create_task(Lock(client, "l").acquire())
+    cluster = FakeCluster()
+    async with Lock(cluster.client(), "l"):
+        waiting = asyncio.create_task(Lock(cluster.client(), "l").acquire())
         await asyncio.sleep(1)
-        assert len(store.nodes) == 2
+        assert len(cluster.nodes) == 2
         await cancel(waiting)
-        assert len(store.nodes) == 1
+        assert len(cluster.nodes) == 1
+
+
+@virtual
+async def test_key_is_removed_if_it_is_created_after_the_cancellation() -> None:
+    async def arrive_late(call: str) -> None:
+        if call == "put":
+            # As on a network, the request arrives even if its sender no longer waits.
+            with suppress(asyncio.CancelledError):
+                await asyncio.sleep(2)
+
+    cluster = FakeCluster()
+    cluster.before = arrive_late
+    waiting = asyncio.create_task(Lock(cluster.client(), "l").acquire())
+    await asyncio.sleep(1)
+    await cancel(waiting)
+    assert waiting.cancelled()
+    assert [event.action for event in cluster.history] == ["set", "delete"]
+
+
+@virtual
+async def test_release_survives_repeated_cancellation() -> None:
+    async def work() -> None:
+        async with cluster.client() as client, Lock(client, "l"):
+            await asyncio.sleep(99)
+
+    cluster = FakeCluster()
+    cluster.before = delay("delete", 0.5)
+    task = asyncio.create_task(work())
+    await asyncio.sleep(1)
+    for _ in range(50):
+        task.cancel()
+        await asyncio.sleep(0)
+    await asyncio.sleep(1)
+    assert cluster.nodes == {}
+    assert cluster.calls[-1] == "close"
+
+
+@virtual
+async def test_held_is_false_before_the_deletion_is_sent() -> None:
+    async def record(call: str) -> None:
+        seen.append((call, lock.held))
+
+    seen: list[tuple[str, bool]] = []
+    cluster = FakeCluster()
+    async with Lock(cluster.client(), "l") as lock:
+        cluster.before = record
+    assert seen == [("delete", False)]
+
+
+@virtual
+async def test_failed_release_raises_and_continues_in_the_background() -> None:
+    cluster = FakeCluster()
+    lock = Lock(cluster.client(), "l")
+    await lock.acquire()
+    cluster.become("down")
+    for _ in range(2):
+        with pytest.raises(Unavailable):
+            await lock.release()
+    await asyncio.sleep(5)
+    assert len(asyncio.all_tasks()) == 2
+    cluster.become("working")
+    await asyncio.sleep(1)
+    assert cluster.nodes == {}
+    await lock.release()
+
+
+@virtual
+async def test_lost_lock_is_deleted_on_release() -> None:
+    cluster = FakeCluster()
+    cluster.after = delay("refresh", 99)
+    async with Lock(cluster.client(), "l") as lock:
+        await lock.lost.wait()
+        await asyncio.sleep(1)
+        assert cluster.nodes
+    assert cluster.nodes == {}
+
+
+@virtual
+async def test_lock_gets_a_new_key_and_token_after_a_failed_release() -> None:
+    cluster = FakeCluster()
+    lock = Lock(cluster.client(), "l", ttl_seconds=12)
+    await lock.acquire()
+    old_token = lock.token
+    cluster.become("down")
+    with pytest.raises(Unavailable):
+        await lock.release()
+    cluster.become("working")
+    async with lock:
+        await asyncio.sleep(60)
+        assert lock.held
+        assert lock.token > old_token
 
 
 @virtual
 async def test_lock_without_cluster_raises_and_leaves_no_task() -> None:
-    store, client = fake()
-    store.before = down
+    cluster = FakeCluster()
+    cluster.become("down")
     with pytest.raises(Unavailable):
-        await Lock(client, "l").acquire()
+        await Lock(cluster.client(), "l").acquire()
     assert len(asyncio.all_tasks()) == 1
 
 
 @virtual
 async def test_lock_is_acquired_after_history_was_cleared() -> None:
-    store, client = fake()
-    failures: list[EtcdError] = [EventIndexCleared("x", 5)]
-
-    def clear_once(call: str) -> None:
-        if call == "wait" and failures:
-            raise failures.pop()
-
-    store.before = clear_once
-    first, second = Lock(client, "l"), Lock(client, "l")
+    cluster = FakeCluster()
+    cluster.before = fail_once("wait", EventIndexCleared("x", 5))
+    first, second = Lock(cluster.client(), "l"), Lock(cluster.client(), "l")
     await first.acquire()
     waiting = asyncio.create_task(second.acquire())
     await asyncio.sleep(1)
@@ -314,8 +346,7 @@ async def test_lock_is_acquired_after_history_was_cleared() -> None:
 
 @virtual
 async def test_election_observer_sees_each_leader() -> None:
-    _, client = fake()
-    election = Election(client, "e", ttl_seconds=9)
+    election = Election(FakeCluster().client(), "e", ttl_seconds=9)
     seen: list[str | None] = []
 
     async def observe() -> None:

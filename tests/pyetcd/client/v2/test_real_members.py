@@ -1,6 +1,7 @@
 """The client with real members that are killed."""
 
 import asyncio
+from contextlib import suppress
 
 import pytest
 
@@ -62,11 +63,39 @@ async def test_watch_returns_every_event_when_its_member_is_killed(etcd_cluster:
         assert seen == [f"/w/{number}" for number in range(100)]
 
 
+async def test_polled_watch_leaves_a_member_without_a_leader(
+    etcd_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("pyetcd.client.v2.watch.CHECK_SECONDS", 0.1)
+    monkeypatch.setattr("pyetcd.client.v2.health._ELECTION_SECONDS", 0.1)
+    async with (
+        asyncio.timeout(WAIT_SECONDS),
+        Client(etcd_cluster.endpoints, rng=InOrder()) as client,
+    ):
+        watcher = Watcher(client, "/w", after_index=(await client.set("/w", "old")).etcd_index)
+        etcd_cluster.partition([0], [1, 2])
+        async with Client(etcd_cluster.leader.url) as writer:
+            await writer.set("/w", "new")
+        event = None
+        while event is None:
+            with suppress(TimeoutError):
+                event = await asyncio.wait_for(anext(watcher), 0.01)
+        assert event.node.value == "new"
+
+
+async def test_holder_notices_that_its_directory_was_deleted(etcd: Server) -> None:
+    async with Client(etcd.url) as client, Lock(client, "l", ttl_seconds=600) as lock:
+        await until(etcd.watched)
+        await client.delete(lock.directory, recursive=True)
+        await asyncio.wait_for(lock.lost.wait(), WAIT_SECONDS)
+        assert not lock.held
+
+
 async def test_lock_outlives_its_ttl_until_released(
     etcd_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # A TTL that no stall can use up, but still a refresh every third of a second
-    monkeypatch.setattr("pyetcd.client.v2.lock.REFRESHES_PER_TTL", 90)
+    monkeypatch.setattr("pyetcd.client.renewal.RENEWALS_PER_TTL", 90)
     async with Client(etcd_cluster.endpoints) as client:
         first, second = (Lock(client, "l", ttl_seconds=30) for _ in range(2))
         await first.acquire()
@@ -91,7 +120,7 @@ async def test_watch_notices_that_the_cluster_has_lost_its_history() -> None:
                 await client.set("/w", "old")
             watcher = Watcher(client, "/w")
             task = asyncio.create_task(anext(watcher))
-            await until(lambda: watcher._reached)
+            await until(lambda: watcher._events._fetch.__self__._reached)
             # A new process without data
             etcd.reset()
             with pytest.raises((EventIndexCleared, Unavailable)):

@@ -49,7 +49,7 @@ async def test_shards_of_a_crashed_worker_move_to_a_healthy_one(etcd: Server) ->
         await wait_for_assignment(etcd, a=[0, 1, 2, 3])
 
 
-async def test_deposed_leader_cannot_overwrite_its_successor(etcd: Server) -> None:
+async def test_isolated_leader_steps_down_and_campaigns_again(etcd: Server) -> None:
     async with replica(etcd, "a") as a, replica(etcd, "b"):
         await wait_for_assignment(etcd, a=[0, 2], b=[1, 3])
         a.cut()
@@ -57,8 +57,8 @@ async def test_deposed_leader_cannot_overwrite_its_successor(etcd: Server) -> No
         await wait_for_assignment(etcd, b=[0, 1, 2, 3])
         published = etcd.client.get("assignment")
 
-        # Replica a still believes that it leads, and reacts to the events that it missed. Its write
-        # is rejected, so it joins the election again.
+        # Replica a has learned of its loss from `advance`. Once it is connected, it joins the
+        # election again without overwriting its successor's assignment.
         async with AsyncClient(etcd.url) as client, client.watch_prefix("scheduler/") as events:
             a.heal()
             candidate = (await asyncio.wait_for(anext(events), 10)).kv

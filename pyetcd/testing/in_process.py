@@ -4,6 +4,7 @@ import asyncio
 import logging
 import math
 import os
+from collections import Counter
 from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import replace
 from typing import Any, Final
@@ -202,10 +203,15 @@ class InProcess:
 
     def advance(self, seconds: float, *, keep_alive: bool) -> None:
         self._running.call(self._advance(round(seconds * 1e9), keep_alive))
+        if expired := self._running.call(self._expired_behind_cut_links()):
+            # Imported lazily, because many tests never need the client.
+            from pyetcd.client.v3.lease import report_expired
+
+            report_expired(expired)
 
     def watched(self) -> list[str]:
         async def read() -> list[str]:
-            return self._resetting.watched
+            return self._watched()
 
         return self._running.call(read())
 
@@ -213,9 +219,17 @@ class InProcess:
         """Like `watched`, but includes cancelled watches whose client has not closed its stream."""
 
         async def read() -> list[str]:
-            return self._resetting.watched + self._watch_streams.keys()
+            return self._watched() + self._watch_streams.keys()
 
         return self._running.call(read())
+
+    def _watched(self) -> list[str]:
+        keys = Counter(self._resetting.watched) - Counter(self._watch_streams.own_keys())
+        return [*keys.elements()]
+
+    async def _expired_behind_cut_links(self) -> set[int]:
+        leases = self._v3.store.leases
+        return {lease for lease in self.holders.cut_off() if leases.get(lease) is None}
 
     async def _reset(self, hidden_keys: int) -> None:
         self._watch_streams.forget_closed()

@@ -32,6 +32,10 @@ class LeaseHolders:
         """Return the IDs of leases whose link is connected, possibly including revoked leases."""
         return tuple(lease for lease, link in self._holders.copy().items() if link.is_connected)
 
+    def cut_off(self) -> list[int]:
+        """Return the IDs of leases whose link is cut, possibly including revoked leases."""
+        return [lease for lease, link in self._holders.copy().items() if link._state == "cut"]
+
     def clear(self) -> None:
         self._holders.clear()
 

@@ -55,12 +55,16 @@ class ClientLink:
         """Drop the client's connections and refuse new ones.
 
         To the servers, this looks as if the client's process had been killed. The client itself
-        keeps running, but cannot renew or release anything.
+        keeps running, but cannot renew or release anything. Unlike after `cut`, `advance` does not
+        tell it that its leases have expired.
         """
         self._change("crashed")
 
     def cut(self) -> None:
-        """Hold up all traffic, as a network partition does. Requests hang until they time out."""
+        """Hold up all traffic, as a network partition does. Requests hang until they time out.
+
+        If `advance` then expires a lease, a `pyetcd.client` in this process learns of that at once.
+        """
         self._change("cut")
 
     def heal(self) -> None:

@@ -22,6 +22,16 @@ if TYPE_CHECKING:
 Backend: TypeAlias = "InProcess | Executable | Remote"
 
 
+class _WatchedKeys(list[str]):
+    """Watched keys, among which a prefix also counts if a watch starts at the first key below it.
+
+    A watch on a whole namespace starts at the namespace's prefix followed by a zero byte.
+    """
+
+    def __contains__(self, key: object) -> bool:
+        return any(key in (watched, watched.removesuffix("\0")) for watched in self)
+
+
 class Server(Startable):
     """An etcd server for tests, which starts out empty.
 
@@ -176,6 +186,8 @@ class Server(Startable):
 
         Clients cannot renew their leases during the skipped time. If `keep_alive` is true, the
         server itself renews every lease last granted or renewed through a connected `link`.
+
+        A `pyetcd.client` in this process whose link is `cut` learns at once that its lease expired.
         """
         self._check_answers()
         self._backend.advance(seconds, keep_alive=keep_alive)
@@ -228,10 +240,13 @@ class Server(Startable):
     def watched(self) -> list[str]:
         """Return the keys that are being watched, with one entry per watch.
 
+        `prefix in watched()` is also true for a watch on a whole namespace with that prefix. The
+        watch that a v3 lock's holder keeps on its own key is omitted.
+
         Skips the test if the server is an external process.
         """
         self._check_answers()
-        return self._backend.watched()
+        return _WatchedKeys(self._backend.watched())
 
     @property
     def log(self) -> str:

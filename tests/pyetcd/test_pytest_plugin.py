@@ -277,6 +277,18 @@ def test_innocent(etcd):
     result.stdout.fnmatch_lines("*::test_leaks did not end a watch of 'k';*")
 
 
+def test_watch_that_was_closed_behind_a_cut_link_is_no_leak(pytester: pytest.Pytester) -> None:
+    tests = """
+def test_cut(etcd):
+    from pyetcd.client import Client
+
+    link = etcd.link()
+    with Client(link.url) as client, client.watch("k"):
+        link.cut()
+"""
+    run(pytester, tests).assert_outcomes(passed=1, warnings=0)
+
+
 def test_links_are_closed_with_their_test_or_else_healed(pytester: pytest.Pytester) -> None:
     tests = """
 @pytest.fixture(scope="session")

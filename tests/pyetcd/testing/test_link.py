@@ -7,7 +7,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, suppress
 
 import aetcd
 import etcd3gw
@@ -151,6 +151,57 @@ async def test_lock_passes_to_the_next_waiter(etcd: Server) -> None:
                 link.crash()
                 etcd.advance(10, keep_alive=True)
                 assert await waiter > lock.token
+
+
+# Less than a client's timeout, let alone a TTL
+AT_ONCE_SECONDS = 5
+BLOCKS = {
+    "lease": lambda client: client.lease(60),
+    "lock": lambda client: client.lock("l", ttl_seconds=60),
+    "campaign": lambda client: client.campaign("l", "a", ttl_seconds=60),
+}
+
+
+@pytest.mark.parametrize("block", BLOCKS)
+@pytest.mark.parametrize("fixture", ["etcd", pytest.param("etcd_cluster", marks=pytest.mark.slow)])
+def test_cut_off_holder_learns_of_its_loss_from_advance(request, fixture: str, block: str) -> None:
+    etcd = request.getfixturevalue(fixture)
+    link = etcd.link()
+    with Client(link.endpoints) as client, ExitStack() as holding:
+        held = holding.enter_context(BLOCKS[block](client))
+        link.cut()
+        etcd.advance(30)
+        assert held.is_held
+        etcd.advance(30)
+        assert not held.is_held
+        assert client.wait_lost(held, wait_seconds=AT_ONCE_SECONDS)
+        began = time.monotonic()
+        with pytest.raises(LeaseLost):
+            holding.close()
+    assert time.monotonic() - began < AT_ONCE_SECONDS
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("block", BLOCKS)
+async def test_advance_cancels_the_block_of_a_cut_off_holder(etcd: Server, block: str) -> None:
+    async def hold() -> None:
+        async with AsyncClient(link.url) as client, BLOCKS[block](client):
+            link.cut()
+            etcd.advance(60)
+            await asyncio.sleep(SECONDS)
+
+    link, began = etcd.link(), time.monotonic()
+    with pytest.raises(LeaseLost):
+        await hold()
+    assert time.monotonic() - began < AT_ONCE_SECONDS
+
+
+def test_crashed_holder_leaves_its_block_without_an_error(etcd: Server) -> None:
+    link = etcd.link()
+    with Client(link.url) as client, client.lock("l", ttl_seconds=60) as lock:
+        link.crash()
+        etcd.advance(60)
+        assert lock.is_held
 
 
 def test_crash_drops_connections_and_refuses_new_ones_until_healed(etcd: Server) -> None:

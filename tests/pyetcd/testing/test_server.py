@@ -23,7 +23,8 @@ from pyetcd.testing import Server, network
 from pyetcd.testing.certificates import Authority
 from pyetcd.testing.gateway import call
 from pyetcd.testing.network import Port
-from tests.pyetcd.testing.calls import get_v2, put_for, put_v2, stop_clock
+from tests.cluster.processes import wait_for
+from tests.pyetcd.testing.calls import SECONDS, get_v2, put_for, put_v2, stop_clock
 
 
 def test_server_stores_keys_of_both_apis() -> None:
@@ -173,6 +174,22 @@ def test_reset_ends_watches(etcd: Server) -> None:
             assert event.read() == b""
         assert b'"canceled":true' in events.readline()
         assert etcd.watched() == []
+
+
+def test_watch_of_a_namespace_is_found_by_its_prefix(etcd: Server) -> None:
+    with etcd.client.namespace("queues/q/").watch_prefix(""):
+        assert "queues/q/" in etcd.watched()
+        assert "queues/" not in etcd.watched()
+        assert etcd.watched() == ["queues/q/\0"]
+        assert "queues/q/\0" in etcd.watched()
+
+
+def test_watch_of_a_holder_on_its_own_key_is_neither_listed_nor_a_leak(etcd: Server) -> None:
+    with etcd.client.lock("l", ttl_seconds=60) as lock:
+        wait_for(lambda: etcd._backend._resetting.watched, SECONDS, "the holder's watch")
+        assert etcd.watched() == etcd._backend.ever_watched() == []
+        with etcd.client.watch(lock.key):
+            assert etcd.watched() == [lock.key]
 
 
 def test_only_the_first_reset_after_a_crash_restarts_the_server() -> None:

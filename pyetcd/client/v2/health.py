@@ -39,7 +39,7 @@ class Health(Liveness):
                 return True
             reason = "it reports that it is unhealthy"
         except Unavailable as error:
-            reason = str(error)
+            reason = error.attempts[0].reason
         _, was_healthy = self._results.get(url, (0.0, True))
         if was_healthy:
             log.warning("%s cannot serve watches, so they need another member: %s", url, reason)

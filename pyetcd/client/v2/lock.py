@@ -224,10 +224,11 @@ class _Candidate:
         while True:
             await asyncio.sleep(_WATCH_DELAY_SECONDS)
             try:
-                event = await self._client.get(self.key, quorum=True)
-                if event.node.created_index != self._token:
-                    return
-                await wait_for_change(self._client, self.key, event.etcd_index)
+                async with self._client._background.key_watches:
+                    event = await self._client.get(self.key, quorum=True)
+                    if event.node.created_index != self._token:
+                        return
+                    await wait_for_change(self._client, self.key, event.etcd_index)
             except KeyNotFound:
                 return
             except (ClientError, EtcdError):

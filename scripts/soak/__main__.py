@@ -8,6 +8,7 @@ if a check has failed; then the last lines say how to repeat the round. See test
 import argparse
 import asyncio
 import itertools
+import logging
 import os
 import resource
 import shutil
@@ -21,6 +22,8 @@ from typing import Final
 
 from pyetcd.version import IS_COMPILED
 from scripts.soak import catalogue
+from scripts.soak.coordination import go_contender
+from scripts.soak.coordination.workload import Coordination
 from scripts.soak.faults import Fault
 from scripts.soak.members import FIRST_NODE, LIBFAKETIME, Cluster, Unhealthy
 from scripts.soak.names import SMALL_STEPS
@@ -57,13 +60,17 @@ def main() -> int:
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(DESCRIPTORS, hard), hard))
     directory = Path(tempfile.mkdtemp(prefix="soak-"))
     print(f"seed {arguments.seed}, {arguments.size} members, files in {directory}", flush=True)
+    # Before this process loses its network
+    go_program = go_contender.build(directory)
+    # The Python client warns of every outage.
+    logging.getLogger("pyetcd.client").setLevel(logging.ERROR)
     # One more node, for `Cluster.guest`.
     network = Network([CLIENTS, *range(FIRST_NODE, FIRST_NODE + arguments.size + 1)])
     cluster = Cluster(directory, network, arguments.size)
     if UPGRADE in next(iter(plan(arguments))):
         use_last_release(cluster, directory)
     try:
-        totals = asyncio.run(soak(arguments, cluster, network))
+        totals = asyncio.run(soak(arguments, cluster, network, go_program))
     except (KeyboardInterrupt, asyncio.CancelledError):
         shutil.rmtree(directory)
         return 130
@@ -119,7 +126,9 @@ def plan(arguments: argparse.Namespace) -> Iterable[list[Fault]]:
     return catalogue.short(arguments.seed) if arguments.short else catalogue.draw(arguments.seed)
 
 
-async def soak(arguments: argparse.Namespace, cluster: Cluster, network: Network) -> Totals:
+async def soak(
+    arguments: argparse.Namespace, cluster: Cluster, network: Network, go_program: Path | None
+) -> Totals:
     """Run rounds until the time is over or a round fails."""
     task = asyncio.current_task()
     assert task is not None, "no task"
@@ -137,7 +146,7 @@ async def soak(arguments: argparse.Namespace, cluster: Cluster, network: Network
             break
         if not warm and elapsed > WARM_SECONDS:
             warm = usage(cluster)
-        await one_round(Round(cluster, network, arguments.seed, number), faults, totals)
+        await one_round(Round(cluster, network, arguments.seed, number, go_program), faults, totals)
     show(totals, time.monotonic() - began, warm, usage(cluster))
     return totals
 
@@ -149,7 +158,7 @@ async def one_round(round_: Round, faults: list[Fault], totals: Totals) -> None:
     try:
         problems = await round_.run(faults, totals)
     except* Unhealthy as errors:
-        problems = [str(error) for error in errors.exceptions]
+        problems = messages(errors)
     took = time.monotonic() - began
     writes = totals.counts[ACKNOWLEDGED] - before
     if not problems:
@@ -168,6 +177,13 @@ async def one_round(round_: Round, faults: list[Fault], totals: Totals) -> None:
     totals.problems += problems
 
 
+def messages(error: BaseException) -> list[str]:
+    """Return the message of an error, or those of all errors in nested groups."""
+    if isinstance(error, BaseExceptionGroup):
+        return [message for inner in error.exceptions for message in messages(inner)]
+    return [str(error)]
+
+
 def show(totals: Totals, seconds: float, warm: str, now: str) -> None:
     """Print the summary."""
     print(f"time                         {seconds:8.0f} s")
@@ -176,6 +192,7 @@ def show(totals: Totals, seconds: float, warm: str, now: str) -> None:
         "acknowledged writes lost": wrong[Writers.name] + wrong[Queues.name],
         "stale quorum reads": wrong[Registers.name],
         "problems of v3 clients": wrong[V3Keys.name] + wrong[V3Locks.name],
+        "problems of coordination": wrong[Coordination.name],
         "problems": len(totals.problems),
     }
     for what, number in {**totals.counts, **results}.items():

@@ -64,3 +64,5 @@ class Fault:
     mixes: bool = False
     # Whether it writes so many keys that the clients in `Scene.v3`, which compare all keys, pause.
     fills: bool = False
+    # Whether members of the last release take part.
+    has_old_members: bool = False

@@ -4,10 +4,13 @@ import asyncio
 import random
 from collections import Counter
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Final
 
 from raft.sim.linearizability import NEVER, READ
 from scripts.bench.members import memory_bytes
+from scripts.soak.coordination.stage import Stage
+from scripts.soak.coordination.workload import Coordination
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.http import Http
 from scripts.soak.members import Cluster
@@ -45,7 +48,9 @@ class Totals:
 class Round:
     """The clients of a round, and their checks."""
 
-    def __init__(self, cluster: Cluster, network: Network, seed: int, number: int) -> None:
+    def __init__(
+        self, cluster: Cluster, network: Network, seed: int, number: int, go_program: Path | None
+    ) -> None:
         self.seed = seed
         self.number = number
         self.random = random.Random(f"{seed}/{number}")
@@ -61,6 +66,9 @@ class Round:
         hosts = [member.host for member in cluster.members]
         self.v3_keys = V3Keys(hosts, seed, number, self._stopping)
         self.v3_locks = V3Locks(self.v3_keys.channels, number, self._stopping)
+        rng = random.Random(f"{seed}/{number}/coordination")
+        stage = Stage(hosts, self.v3_keys.channels, f"coordination/{number}/", rng, self._stopping)
+        self.coordination = Coordination(stage, self.v3_keys, go_program)
         rng = random.Random(f"{seed}/{number}/fault")
         self.scene = Scene(cluster, network, rng, self.root, self.writers, self.v3_keys)
         self.workloads: tuple[Workload, ...] = (
@@ -71,6 +79,7 @@ class Round:
             Leases(f"{self.root}/lease", make_client),
             self.v3_locks,
             self.v3_keys,
+            self.coordination,
         )
 
     def _make_client(self) -> Client:
@@ -91,13 +100,17 @@ class Round:
         await self.registers.prepare(checker)
         await self.v3_keys.prepare()
         if any(fault.fills for fault in faults):
-            self.workloads = tuple(it for it in self.workloads if it is not self.v3_keys)
+            paused = (self.v3_keys, self.coordination)
+            self.workloads = tuple(kind for kind in self.workloads if kind not in paused)
+        self.coordination.has_old_members = any(fault.has_old_members for fault in faults)
         async with asyncio.TaskGroup() as group:
             for workload in self.workloads:
                 for client in workload.clients():
                     group.create_task(client)
             try:
                 await asyncio.sleep(QUIET_SECONDS)
+                if self.coordination in self.workloads:
+                    await self._cluster.until(self.coordination.is_following, "watches to connect")
                 if not faults:
                     await asyncio.sleep(CALM_SECONDS)
                 await asyncio.gather(*(fault.run(self.scene) for fault in faults))
@@ -152,6 +165,7 @@ class Round:
                 "histories checked": histories,
                 **self.v3_keys.counts,
                 "v3 locks held": len(self.v3_locks.holds),
+                **self.coordination.counts,
             }
         )
 

@@ -33,4 +33,4 @@ async def upgrade_all(scene: Scene) -> None:
 
 
 # For the first round. In later ones, all members run this version already.
-UPGRADE: Final = Fault("rolling upgrade", upgrade_all)
+UPGRADE: Final = Fault("rolling upgrade", upgrade_all, has_old_members=True)

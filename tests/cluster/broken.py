@@ -1,4 +1,4 @@
-"""Runs a member with two bugs, to check that the fault tests notice them.
+"""Runs a member with three bugs, to check that the fault tests notice them.
 
 python -m tests.cluster.broken PLAN FLAG...
 """
@@ -12,6 +12,8 @@ from pyetcd.server.waiters import Client, Done
 from pyetcd.v2.commands import Set
 from pyetcd.v2.store import Event
 from pyetcd.v2.store.node import KeyNode
+from pyetcd.v3.services.contention import Contention, Winner
+from pyetcd.v3.transport.call import Call
 from scripts.soak.start import main
 
 
@@ -51,7 +53,22 @@ def lose_writes() -> None:
     MemberServer.propose = propose  # type: ignore[method-assign]
 
 
+def grant_every_lock() -> None:
+    """Tell the gRPC callers of the coordination workload that they have won, without a key."""
+    server_contend = Contention.contend
+
+    async def contend(
+        self: Contention, name: bytes, value: bytes, lease: int, call: Call
+    ) -> Winner | None:
+        if name.startswith(b"coordination/"):
+            return Winner(b"%b/%x" % (name, lease), 1, lease, self.kv.header())
+        return await server_contend(self, name, value, lease, call)
+
+    Contention.contend = contend  # type: ignore[method-assign]
+
+
 if __name__ == "__main__":
     answer_stale_reads()
     lose_writes()
+    grant_every_lock()
     main()

@@ -1,4 +1,4 @@
-"""Runs the fault tests with members that have two bugs; see `tests.cluster.broken`.
+"""Runs the fault tests with members that have three bugs; see `tests.cluster.broken`.
 
 python -m tests.cluster.broken_soak FLAG...
 """

@@ -50,13 +50,17 @@ def test_short_soak_loses_nothing() -> None:
     assert figure(ended.stdout, "v3 requests answered") > 1_000
     assert figure(ended.stdout, "v3 events received") > 1_000
     assert figure(ended.stdout, "v3 locks held") > 10
+    for kind in ("Python", "gRPC", *(["Go"] if shutil.which("go") else [])):
+        assert figure(ended.stdout, f"fenced writes by {kind}") > 10
+    assert figure(ended.stdout, "polled events checked") > 1_000
 
 
-def test_soak_notices_stale_reads_and_lost_writes() -> None:
+def test_soak_notices_stale_reads_lost_writes_and_false_holders() -> None:
     flags = ("--seed", "1", "--fault", "isolate one")
     ended = soak(*flags, module="tests.cluster.broken_soak")
     assert ended.returncode == 1, ended.stdout + ended.stderr
     for problem in ("stale quorum reads", "acknowledged writes lost", "problems of v3 clients"):
         assert figure(ended.stdout, problem) > 0
+    assert "was told that it holds" in ended.stdout
     (directory,) = re.findall(r"files and logs are in (\S+)", ended.stdout)
     shutil.rmtree(directory)

@@ -49,6 +49,12 @@ def address(node: int) -> str:
     return f"{PREFIX}.{node}"
 
 
+def leave_network() -> None:
+    """Move this process into a network of its own, which has only loopback addresses."""
+    _call("unshare", _CLONE_NEWNET)
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+
+
 class Network:
     """A network that connects all nodes. Node 1 is this process with the clients.
 
@@ -63,7 +69,7 @@ class Network:
         devices: dict[int, int] = {}
         home = _own_namespace()
         for node in nodes:
-            _call("unshare", _CLONE_NEWNET)
+            leave_network()
             self._namespaces[node] = _own_namespace()
             devices[node] = _make_device(node)
         _call("setns", self._namespaces[CLIENTS], _CLONE_NEWNET)
@@ -137,7 +143,6 @@ def _make_device(node: int) -> int:
     request = struct.pack("16sH22x", b"wire", _IFF_TUN | _IFF_NO_PI)
     fcntl.ioctl(descriptor, _TUNSETIFF, request)
     for arguments in (
-        ["link", "set", "lo", "up"],
         ["addr", "add", f"{address(node)}/24", "dev", "wire"],
         ["link", "set", "wire", "mtu", str(MTU_BYTES), "txqueuelen", "2000", "up"],
     ):

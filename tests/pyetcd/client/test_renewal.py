@@ -74,7 +74,7 @@ async def test_any_second_with_one_working_member_is_enough(monkeypatch, count, 
 
 
 @pytest.mark.parametrize("hangs", [True, False])
-@pytest.mark.parametrize("period", [TTL / 2, TTL - 1, TTL - 0.3])
+@pytest.mark.parametrize("period", [TTL / 2, TTL - 1, TTL])
 @virtual
 async def test_repeated_outages_with_one_good_second_each_are_survived(monkeypatch, hangs, period):
     members = Members(monkeypatch, 3, lambda _, seconds: (seconds - 7) % period < 1, hangs=hangs)
@@ -93,6 +93,16 @@ async def test_healthy_lease_is_renewed_four_times_per_ttl_also_after_an_outage(
     members.requests = 0
     await asyncio.sleep(5 * TTL)
     assert members.requests == 20
+
+
+@virtual
+async def test_overlapping_renewals_of_healthy_leases_are_not_retried(monkeypatch):
+    members = Members(monkeypatch, 3)
+    for _ in range(200):
+        members.keep()
+        await asyncio.sleep(0.02)
+    await asyncio.sleep(TTL / 4 + 0.5)
+    assert members.requests == 200
 
 
 @virtual

@@ -99,7 +99,8 @@ def test_winner_takes_its_key_back_from_a_later_call(begin):
     client.ask("Lock.Unlock", UnlockRequest(b"l/1"))
     cluster.run(0.1)
     delayed.cancel()
-    cluster.run(0.1)
+    cluster.heal()
+    cluster.run(3)
     assert (winner.ended, rival.ended) == ("OK", None)
 
 

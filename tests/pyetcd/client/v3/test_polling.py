@@ -1,0 +1,113 @@
+"""Watches, observers and waiters keep up, however briefly their callers wait."""
+
+import asyncio
+import time
+from contextlib import suppress
+
+import pytest
+
+from pyetcd.client import AsyncClient, Client, liveness
+from pyetcd.client.endpoints import Ranked
+from pyetcd.testing import Server
+from tests.raft.transport.members import until
+
+pytestmark = pytest.mark.slow
+
+WAIT_SECONDS = 30
+
+
+@pytest.fixture(params=["crash", "cut"])
+def failing(request, etcd: Server, monkeypatch):
+    """Return two endpoints, and a function that closes the first one or makes it hang."""
+    monkeypatch.setattr(liveness, "CHECK_SECONDS", 0.3)
+    link = etcd.link()
+    return Ranked([link.url, etcd.url]), getattr(link, request.param)
+
+
+def poll(items):
+    deadline = time.monotonic() + WAIT_SECONDS
+    while time.monotonic() < deadline:
+        with suppress(TimeoutError):
+            return next(items)
+    raise AssertionError("nothing arrived")
+
+
+@pytest.mark.parametrize("wait_seconds", [0, 0.05])
+def test_polled_watch_and_observer_fail_over(etcd: Server, failing, wait_seconds: float):
+    endpoints, fail = failing
+    with (
+        Client(endpoints) as client,
+        client.watch("e/1", wait_seconds=wait_seconds) as events,
+        client.observe("e", wait_seconds=wait_seconds) as leaders,
+    ):
+        assert poll(leaders) is None
+        fail()
+        etcd.client.put("e/1", "new")
+        assert (poll(events).kv.value, poll(leaders).value) == (b"new", b"new")
+
+
+@pytest.mark.asyncio
+async def test_observer_that_is_always_cancelled_recovers_from_a_compaction(etcd: Server):
+    link = etcd.link()
+    async with AsyncClient(link.url) as client, client.observe("e") as leaders:
+        assert await anext(leaders) is None
+        link.crash()
+        etcd.client.put("e/1", "new")
+        etcd.client.compact(etcd.client.put("other", ""))
+        link.heal()
+        async with asyncio.timeout(WAIT_SECONDS):
+            while True:
+                attempt = asyncio.ensure_future(anext(leaders))
+                await asyncio.sleep(0)
+                if not attempt.cancel():
+                    break
+        assert attempt.result().value == b"new"
+
+
+@pytest.mark.asyncio
+async def test_hung_member_is_logged_once_and_an_idle_one_is_kept(etcd, monkeypatch, caplog):
+    monkeypatch.setattr(liveness, "CHECK_SECONDS", 0.5)
+    link, requests = etcd.link(), []
+
+    def count(path: str) -> int:
+        return sum(path in request for request in requests)
+
+    async with AsyncClient(Ranked([link.url, etcd.url])) as client:
+        client._endpoints._trace = requests.append
+        async with client.watch("a") as first, client.watch("a") as second:
+            await until(lambda: count("/version") >= 2)
+            assert (count("/v3/watch"), caplog.text) == (2, "")
+            link.cut()
+            etcd.client.put("a", "")
+            assert await anext(first) == await anext(second)
+    assert caplog.text.count(f"{link.url} stopped responding") == 1
+
+
+@pytest.mark.asyncio
+async def test_closing_stops_a_watch_that_is_reconnecting(etcd: Server):
+    link = etcd.link()
+    client = AsyncClient(link.url)
+    async with client.watch("k") as events:
+        link.crash()
+        await asyncio.sleep(0.3)
+        await client.close()
+        with pytest.raises(RuntimeError, match="the client is closed"):
+            await anext(events)
+        await until(lambda: asyncio.all_tasks() == {asyncio.current_task()})
+
+
+@pytest.mark.asyncio
+async def test_waiter_behind_a_silent_watch_still_gets_its_turn(etcd: Server, monkeypatch):
+    monkeypatch.setattr(liveness, "CHECK_SECONDS", 1000)
+    link = etcd.link()
+    etcd.client.put("l/holder", "")
+
+    async def release_unseen() -> None:
+        await until(lambda: "l/holder" in etcd.watched())
+        link.cut()
+        etcd.client.delete("l/holder")
+
+    async with AsyncClient(Ranked([link.url, etcd.url]), timeout_seconds=1) as client:
+        releasing = asyncio.create_task(release_unseen())
+        async with client.lock("l", ttl_seconds=4, wait_seconds=WAIT_SECONDS):
+            assert releasing.done()

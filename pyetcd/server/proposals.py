@@ -122,7 +122,7 @@ class Pending:
         self._transport = transport
         self._member_id = member_id
         self._timeouts = Timeouts(member_id, node, transport, timeout_seconds)
-        # The number of consecutive sweeps in which this member could not reach a quorum
+        # The number of consecutive sweeps in which this member could not reach a leader or quorum
         self._cut_off_sweeps = 0
         self._timeout_sweeps = round(timeout_seconds / SWEEP_SECONDS)
         self._readers: dict[int, Waiter] = {}
@@ -384,7 +384,7 @@ class Pending:
             self.failed += 1
             error = self._timeouts.error()
             # Clients retry after NotSent, so use that error only if the proposal is not in any log.
-            is_unsent = waiter.place is Place.QUEUED and not self._node.core.leader
+            is_unsent = waiter.place is Place.QUEUED and not self._reaches_leader()
             waiter.answer(NotSent(error.cause) if is_unsent else error)
         for reader in _take_due(self._readers, self.sweeps):
             self.failed_reads += 1
@@ -409,6 +409,8 @@ class Pending:
     def _refuse_unsent(self) -> None:
         """Fail unsent proposals and unconfirmed reads, so that clients fail over."""
         text = f"etcdserver: member {self._member_id:x} has no connection to a majority"
+        if self._node.core.leader:
+            text = "etcdserver: no leader"
         for request_id, proposal in list(self._waiters.items()):
             if proposal.place is Place.QUEUED:
                 del self._waiters[request_id]

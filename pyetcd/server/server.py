@@ -263,8 +263,12 @@ class MemberServer:
 
     @property
     def leader(self) -> int:
-        """The leader's ID, or 0 if no leader is known."""
-        return self.node.leadership.leader
+        """The leader's ID, or 0 unless messages get through to it and back.
+
+        Raft keeps following a leader that it only hears, but this member cannot serve clients then.
+        """
+        leader = self.node.leadership.leader
+        return leader if leader == self.member_id or self.transport.is_connected(leader) else 0
 
     @property
     def is_leader(self) -> bool:

@@ -21,9 +21,14 @@ class Timeouts:
         self._leader_lost_at = self._loop.time()
 
     def is_cut_off(self) -> bool:
-        """Return whether this member has no leader and cannot reach a quorum."""
-        now = self._loop.time()
-        return not self._node.core.leader and not self._was_connected(0, since=now)
+        """Return whether this member cannot send to its leader or, if it has none, to a quorum."""
+        leader, transport = self._node.core.leader, self._transport
+        if leader == self._member_id:
+            return False
+        if leader:
+            # A leader that is not heard either is about to be replaced, which is worth waiting for.
+            return transport.hears(leader) and transport.active_since(leader) is None
+        return not self._was_connected(0, since=self._loop.time())
 
     def error(self) -> RaftInternal:
         """Return the error for a request that has timed out."""

@@ -307,7 +307,7 @@ def test_requests_wait_for_a_majority_again_after_a_long_outage():
     member = cluster.followers[0]
     for _ in range(2):
         cluster.isolate(member)
-        while member.server.leader:
+        while member.server.node.core.leader:
             cluster.run(0.1)
         results = propose(member, put("/a"))
         cluster.run(proposals.PATIENCE_SECONDS / 2)

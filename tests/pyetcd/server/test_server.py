@@ -191,4 +191,4 @@ def test_parts_of_a_large_message_keep_the_leader_in_office():
     for _ in range(50):
         member.on_receiving(leader.server.member_id)
         cluster.run(0.1)
-    assert member.leader == leader.server.member_id
+    assert member.node.core.leader == leader.server.member_id

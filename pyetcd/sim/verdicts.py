@@ -139,8 +139,12 @@ class VerdictCheck:
             # A partition can hide the member's actual fault, so also accept these generic checks.
             checks = FAULTS[fault] + (_UNREACHABLE if is_partitioned else ())
             if not any(it.check in checks and name in it.text for it in verdict.issues):
-                # If two members cannot reach each other, the verdict may name either one.
-                if fault != "cut from one" or not any(it.check in checks for it in verdict.issues):
+                # If two members cannot reach each other, the verdict may name either one. The only
+                # voter remains the leader however it is cut off, and names the learners.
+                is_mutual = fault == "cut from one" or (
+                    fault in ("deaf", "mute") and [*self._configuration.voters] == [victim]
+                )
+                if not is_mutual or not any(issue.check in checks for issue in verdict.issues):
                     raise Unsafe(f"{name} ({fault}) is missing from {verdict}")
 
     def _check_recovery(self) -> None:

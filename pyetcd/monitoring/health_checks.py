@@ -8,7 +8,6 @@ has its own path, such as `/readyz/linearizable_read`.
 import json
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
-from functools import partial
 from typing import Final, TypeAlias
 
 from pyetcd.errors import EtcdError, RaftInternal
@@ -19,10 +18,6 @@ from pyetcd.server.server import MemberServer
 # Returns the names of the active alarms, such as "NOSPACE".
 Alarms: TypeAlias = Callable[[], Collection[str]]
 
-# As in etcd, a member is unhealthy if a quorum does not respond within this time.
-HEALTH_SECONDS: Final = 0.75
-
-_TIMED_OUT: Final = "etcdserver: request timed out"
 _NO_PROGRESS: Final = "too few members are writing to their disks to form a quorum"
 
 _READ: Final = "linearizable_read"
@@ -97,13 +92,11 @@ class HealthChecks:
                 reason = "" if refused is None else f"RANGE ERROR:{refused.cause}"
                 self._answer_health(request, reason)
 
-            server.call_later(HEALTH_SECONDS, partial(answer, RaftInternal(_TIMED_OUT)))
+            # As in etcd, this waits for up to the request timeout.
             server.read_index(answer)
 
     def _answer_health(self, request: Request, reason: str = "") -> None:
-        """Respond unless a response was already sent. An empty `reason` means healthy."""
-        if request.answered:
-            return
+        """Respond to `/health`. An empty `reason` means healthy."""
         self._answers[not reason] += 1
         content = {"health": "false" if reason else "true", "reason": reason}
         text = json.dumps(content, separators=(",", ":")).encode()

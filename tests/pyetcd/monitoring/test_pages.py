@@ -7,7 +7,7 @@ import pytest
 
 from pyetcd.errors import RaftInternal
 from pyetcd.http import Router
-from pyetcd.monitoring.health_checks import HEALTH_SECONDS, HealthChecks
+from pyetcd.monitoring.health_checks import HealthChecks
 from pyetcd.monitoring.pages import Pages
 from pyetcd.pages import Ports, routes
 from pyetcd.server.membership import members_from_peer_json
@@ -101,13 +101,20 @@ def test_health_with_full_disk_is_false_with_reason():
     assert json.loads(response.body) == {"health": "false", "reason": "no space left on the disk"}
 
 
-def test_health_without_quorum_is_false_after_timeout():
+def test_health_waits_as_long_as_a_linearizable_read():
     server = FakeServer()
     wire = begin(server, "/health")
-    ((seconds, time_out),) = server.timers
-    time_out()
+    for _, expire in server.timers:
+        expire()
     server.readers.pop()(None)
-    assert (seconds, wire.response().status) == (HEALTH_SECONDS, 503)
+    assert wire.response().status == 200
+
+
+def test_health_is_false_if_the_read_times_out():
+    server = FakeServer()
+    wire = begin(server, "/health")
+    server.readers.pop()(RaftInternal("etcdserver: request timed out"))
+    assert wire.response().status == 503
     reason = "RANGE ERROR:etcdserver: request timed out"
     assert json.loads(wire.response().body)["reason"] == reason
 

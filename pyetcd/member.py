@@ -30,6 +30,7 @@ from pyetcd.config import AUTO, Config
 from pyetcd.http.tls_port import PeerNetwork
 from pyetcd.listeners import BoundPorts, Listeners
 from pyetcd.monitoring.certificates import certificate_metrics
+from pyetcd.monitoring.full_disks import FullDisks
 from pyetcd.monitoring.metric import Metric, counters, gauge
 from pyetcd.parsers.urls import Urls, is_loopback, is_secure
 from pyetcd.server.apply import ApiState
@@ -202,6 +203,8 @@ class RunningMember:
         has_seen_leader = any(entry.term > first_term for entry in recovered.entries)
         self._may_be_founder = not identity.joined and not has_seen_leader
         self._backups = _scheduled_backups(config, self.server, v3)
+        self._full_disks = FullDisks(self.server, network.get)
+        self.server.check_full_disks = self._full_disks.check
         self._listeners = Listeners(
             config, self.server, v2, v3, self._metrics, environment.wrap_methods, network.get
         )
@@ -451,6 +454,7 @@ class RunningMember:
         if self._backups is not None:
             self._backups.stop()
         await self._listeners.close()
+        self._full_disks.stop()
         await self._transport.stop()
         await self._node.stop()
 

@@ -8,7 +8,8 @@ and a Grafana dashboard. `activity.py` defines the API counters for the web UI.
 
 `cluster_health.py` serves `/health/cluster` by collecting each member's report (`report.py`), which
 `quorum.py` and `verdict.py` evaluate. `tolerance.py` computes one member's view of the failure
-tolerance. `rollback.py` reports whether the cluster can roll back to the previous release.
+tolerance, and `full_disks.py` tells whether full disks have stopped writes. `rollback.py` reports
+whether the cluster can roll back to the previous release.
 
 This package depends on `pyetcd.server` and `pyetcd.http`. The routes are in `pyetcd/pages.py`.
 """

@@ -25,7 +25,7 @@ _CAUSE_SECONDS: Final = 1.0
 # kernel, so they succeed even if the process is frozen.
 _STEPS_OF_THE_PROCESS: Final = ("TLS handshake", "HTTP request")
 # The pause between two rounds of reports, so that clients cannot flood the peers through this page
-_PAUSE_SECONDS: Final = 0.25
+PAUSE_SECONDS: Final = 0.25
 
 
 class ClusterHealth:
@@ -61,13 +61,13 @@ class ClusterHealth:
             else:
                 for request in waiting:
                     request.respond(200, JSON_HEAD, page)
-            await asyncio.sleep(_PAUSE_SECONDS)
+            await asyncio.sleep(PAUSE_SECONDS)
 
     async def _page(self) -> bytes:
         server = self._server
         members = server.cluster.in_order()
         others = [it for it in members if it.id != server.member_id]
-        observed = await asyncio.gather(*map(self._observe, others))
+        observed = await asyncio.gather(*(observe_peer(server, self._get, peer) for peer in others))
         own = self._reporter.report()
         # A joining member is not in its own member list yet, and counts as a learner.
         is_learner = server.is_learner or len(others) == len(members)
@@ -81,42 +81,46 @@ class ClusterHealth:
         }
         return json.dumps(content).encode()
 
-    async def _observe(self, member: Member) -> Observed:
-        server = self._server
-        is_connected = server.transport.is_connected(member.id)
-        best = silent = Observed(
-            member.id, member.name, member.is_learner, is_connected=is_connected
-        )
-        seconds = probe_seconds(server.config, REPORT_SECONDS) if is_connected else _CAUSE_SECONDS
-        # Try all of the member's URLs at once, because some may silently drop packets.
-        attempts = [asyncio.create_task(self._ask(silent, it, seconds)) for it in member.peer_urls]
-        try:
-            for attempt in asyncio.as_completed(attempts):
-                found = await attempt
-                if found.report or found.is_outdated:
-                    return found
-                if found.is_frozen:
-                    best = found
-        finally:
-            for task in attempts:
-                task.cancel()
-        return best
 
-    async def _ask(self, silent: Observed, url: str, seconds: float) -> Observed:
-        """Fetch the report from a peer URL, and return `silent` updated with the outcome."""
-        clock = self._server.wall_clock
-        sent = clock() / 1e9
-        try:
-            async with step_timeout(seconds, url):
-                answer = await self._get(f"{url}/report")
-        except StepTimeout as timeout:
-            return silent._replace(is_frozen=timeout.step in _STEPS_OF_THE_PROCESS)
-        except Unreachable:
-            return silent
-        if answer.status == 404:
-            return silent._replace(is_outdated=True)
-        report = Report.decode(answer.body)
-        if report is None or report.id != silent.id:
-            return silent
-        ahead = report.now - clock() / 1e9, report.now - sent
-        return silent._replace(report=report, clock_ahead=ahead)
+async def observe_peer(server: MemberServer, get: Get, member: Member) -> Observed:
+    """Fetch another member's report, or find out why it is unavailable."""
+    is_connected = server.transport.is_connected(member.id)
+    best = silent = Observed(member.id, member.name, member.is_learner, is_connected=is_connected)
+    seconds = probe_seconds(server.config, REPORT_SECONDS) if is_connected else _CAUSE_SECONDS
+    # Try all of the member's URLs at once, because some may silently drop packets.
+    attempts = [
+        asyncio.create_task(_ask(server, get, silent, url, seconds)) for url in member.peer_urls
+    ]
+    try:
+        for attempt in asyncio.as_completed(attempts):
+            found = await attempt
+            if found.report or found.is_outdated:
+                return found
+            if found.is_frozen:
+                best = found
+    finally:
+        for task in attempts:
+            task.cancel()
+    return best
+
+
+async def _ask(
+    server: MemberServer, get: Get, silent: Observed, url: str, seconds: float
+) -> Observed:
+    """Fetch the report from a peer URL, and return `silent` updated with the outcome."""
+    clock = server.wall_clock
+    sent = clock() / 1e9
+    try:
+        async with step_timeout(seconds, url):
+            answer = await get(f"{url}/report")
+    except StepTimeout as timeout:
+        return silent._replace(is_frozen=timeout.step in _STEPS_OF_THE_PROCESS)
+    except Unreachable:
+        return silent
+    if answer.status == 404:
+        return silent._replace(is_outdated=True)
+    report = Report.decode(answer.body)
+    if report is None or report.id != silent.id:
+        return silent
+    ahead = report.now - clock() / 1e9, report.now - sent
+    return silent._replace(report=report, clock_ahead=ahead)

@@ -129,6 +129,16 @@ class HealthChecks:
                 self._results[kind, name, "error" if name in failures else "success"] += 1
             _respond(request, names, failures, is_verbose=b"verbose" in fields)
 
+        def read_if_disks_are_full(are_full: bool) -> None:
+            if are_full:
+                # Members tend to fill up together, so failing would take them all out of their
+                # load balancer although they still serve reads.
+                server.read_index(respond)
+            else:
+                # A read needs no disk and would succeed even though disks hang, but probes expect
+                # this check to fail, as it does in etcd.
+                respond(RaftInternal(f"etcdserver: {_NO_PROGRESS}"))
+
         if _READ not in names:
             respond(None)
         elif not server.is_ready:
@@ -137,9 +147,7 @@ class HealthChecks:
             # Fail immediately, because the probe would give up before `read_index` timed out.
             respond(RaftInternal("etcdserver: no leader"))
         elif not server.node.core.can_commit:
-            # Too few members can write to their disks. A read needs no disk and would still
-            # succeed, but probes expect this check to fail, as it does in etcd.
-            respond(RaftInternal(f"etcdserver: {_NO_PROGRESS}"))
+            server.check_full_disks(read_if_disks_are_full)
         else:
             server.read_index(respond)
 

@@ -181,6 +181,9 @@ class MemberServer:
         self.is_published = False
         # Called when this member has become the leader and applied all entries of earlier terms
         self.on_leading: Callable[[], object] = lambda: None
+        # Tells its callback whether full disks are the reason that writes cannot commit. The
+        # default knows only this member's disk; `monitoring.full_disks` also knows the others.
+        self.check_full_disks: Callable[[Callable[[bool], None]], None] = self._check_own_disk
         self.after_apply: list[Callable[[], object]] = []
         # Why this member has failed, or "" if it has not
         self.failure = ""
@@ -422,6 +425,9 @@ class MemberServer:
         """Drop pending `call_later` callbacks, so that this member can be garbage-collected."""
         self._is_closed = True
         self._calls.clear()
+
+    def _check_own_disk(self, done: Callable[[bool], None]) -> None:
+        done(self.node.core.disk_full)
 
     def _is_understood(self, command: Command, done: Done) -> bool:
         """Return whether all members understand a command. If not, fail it through `done`."""

@@ -45,6 +45,10 @@ def metric(member: Member) -> str:
     return line.split()[1]
 
 
+def is_ready_but_unhealthy(member: Member) -> bool:
+    return [member.request("GET", path).status for path in ("/health", "/readyz")] == [503, 200]
+
+
 def wait_writable(member: Member) -> None:
     wait_for(
         lambda: member.put("again", "1").status in (200, 201), 30, "the member to accept writes"
@@ -75,6 +79,7 @@ def test_member_with_full_disk_refuses_only_writes(tmp_path: Path) -> None:
         assert member.get("key0", quorum="true").status == 200
         health = member.request("GET", "/health")
         assert (health.status, health.json()["health"]) == (503, "false")
+        assert member.request("GET", "/readyz").status == 200
         assert metric(member) == "1"
         assert_kept(member, acknowledged)
 
@@ -135,6 +140,9 @@ def test_full_disk_of_one_member_stops_no_clients(tmp_path: Path) -> None:
         write(10)
         others[0].kill()
         wait_for(lambda: full.put("x", "1").status == 500, 30, "a refusal")
+        # Both the leader and its follower stay ready, although writes have stopped.
+        wait_for(lambda: is_ready_but_unhealthy(others[1]), 30, "a ready member with space")
+        wait_for(lambda: is_ready_but_unhealthy(full), 30, "a ready member without space")
         others[0].start()
         others[0].wait_serving()
         write(10)

@@ -109,6 +109,9 @@ class FakeServer:
     ) -> None:
         self.readers.append(done)
 
+    def check_full_disks(self, done: Callable[[bool], None]) -> None:
+        done(self.node.core.disk_full)
+
     def propose(
         self, command: object, done: Done, last_sweep: int = 0, client: object = None
     ) -> None:

@@ -76,6 +76,7 @@ def test_serializable_health_needs_no_leader():
         ({"disk_stalled": True}, ["/health"]),
         ({"disk_full": True}, ["/health"]),
         ({"can_commit": False}, ["/health", "/readyz"]),
+        ({"can_commit": False, "disk_full": True}, ["/health"]),
     ],
 )
 def test_bad_disks_never_fail_a_liveness_probe(fault, failing):

@@ -229,6 +229,12 @@ class Pending:
         except Stopped:
             pass  # `end` will fail the read shortly.
 
+    def full_disk_error(self) -> RaftInternal:
+        """Return the error for a request that fails because too few members have disk space."""
+        is_own = self._node.core.disk_full
+        owner = f"member {self._member_id:x}" if is_own else "too many members"
+        return RaftInternal(f"etcdserver: {NO_ROOM} of {owner}")
+
     # ------------------------------------------------------------------------------ log events
 
     def on_rejected(self, rejected: Rejected) -> None:
@@ -321,11 +327,7 @@ class Pending:
     def _drop(self, proposal: Proposal, reason: str) -> None:
         """Retry or fail a proposal that did not reach any log."""
         if reason == NO_ROOM:
-            # Too few members have disk space to form a quorum. Name this member in the error if its
-            # own disk is among the full ones.
-            is_own = self._node.core.disk_full
-            owner = f"member {self._member_id:x}" if is_own else "too many members"
-            self._refuse(proposal, RaftInternal(f"etcdserver: {NO_ROOM} of {owner}"))
+            self._refuse(proposal, self.full_disk_error())
         elif reason == LEARNER_BEHIND:
             learner = decode_change(proposal.data).changes[0].server_id
             self._refuse(proposal, LearnerNotReady(learner))

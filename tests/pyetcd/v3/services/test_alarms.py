@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyetcd.v3.errors import CORRUPT, INVALID_ARGUMENT, NO_SPACE
+from pyetcd.v3.errors import CORRUPT, INVALID_ARGUMENT, NO_SPACE, TIMED_OUT
 from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
 from pyetcd.v3.messages.maintenance import (
     AlarmAction,
@@ -20,7 +20,7 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
 )
 from pyetcd.v3.services.quota import CHECK_SECONDS
-from tests.pyetcd.server.cluster import SimulatedCluster
+from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v3.services.clients import Client
 
 PUT = RequestOp(request_put=PutRequest(b"b", bytes(1000)))
@@ -129,6 +129,30 @@ def test_alarms_are_listed_by_kind_and_in_the_status():
         "memberID:1 alarm:NOSPACE ",
         "memberID:1 alarm:CORRUPT ",
     ]
+
+
+def test_listing_alarms_on_a_full_disk_fails_like_a_put():
+    cluster = SimulatedCluster(1, segment_bytes=4096)
+    client = Client(cluster, cluster.leader)
+    (server,) = cluster.servers.values()
+    server.disk.is_full = True
+    while not cluster.leader.server.node.core.disk_full:
+        propose(cluster.leader, put("/fill", "x" * 100))
+        cluster.run(0.01)
+    error = client.ask("Maintenance.Alarm", AlarmRequest())
+    assert "no space left on the disk of member" in error[1]
+    assert error == client.ask("KV.Put", PutRequest(b"a"))
+    server.disk.is_full = False
+    cluster.run(5)
+    assert alarms(client) == []
+
+
+def test_listing_alarms_on_a_hung_disk_times_out():
+    cluster = SimulatedCluster(1, probe_disk=True)
+    client = Client(cluster, cluster.leader)
+    cluster.leader.process.storage.hangs = True
+    cluster.run(5)
+    assert client.ask("Maintenance.Alarm", AlarmRequest()) == TIMED_OUT
 
 
 @pytest.mark.parametrize("action", [AlarmAction.GET, AlarmAction.ACTIVATE])

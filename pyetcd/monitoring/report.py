@@ -51,6 +51,8 @@ class Report:
     quota_bytes: int = 0
     memory_bytes: int = 0
     memory_limit: int = 0
+    # The setting to raise for a larger quota; "" from older releases
+    quota_setting: str = ""
     disk_seconds: float = 0.0
     election_seconds: float = 0.0
     # The certificate file that expires first
@@ -149,6 +151,7 @@ class Reporter:
             quota_bytes=budget.quota % UNLIMITED,
             memory_bytes=anonymous_memory(),
             memory_limit=budget.memory_limit % UNLIMITED,
+            quota_setting=budget.limiting_setting,
             # Also report a stalled disk as slow, because release 1.2 ignores `stalled`.
             disk_seconds=max(disk_seconds, STALL_SECONDS if core.disk_stalled else 0.0),
             election_seconds=server.config.election_milliseconds / 1000,

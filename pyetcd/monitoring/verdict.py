@@ -75,7 +75,8 @@ def judge(own: Report, members: Sequence[Observed]) -> Verdict:
         if member.report is not None:
             found += [*_resource_issues(name, member.report), *_backup_issues(name, member.report)]
         issues += [it._replace(member=name) for it in found]
-    issues += _quota_issues(reports, newest)
+    if "NOSPACE" not in newest.alarms:
+        issues += _quota_issues(members)
     issues += _restore_issues(members)
     issues += _clock_issues(members)
     issues.sort(key=lambda it: it.severity != CRITICAL)
@@ -231,12 +232,23 @@ def _version_issues(members: Sequence[Observed]) -> Iterator[Issue]:
         yield Issue(WARNING, "mixed_versions", f"The versions differ: {listed}.", remedy)
 
 
-def _quota_issues(reports: Sequence[Report], newest: Report) -> Iterator[Issue]:
-    # All members hold the same data, so only the smallest quota matters.
-    fullest = max(reports, key=_quota_share, default=newest)
-    if _quota_share(fullest) > _QUOTA_SHARE and "NOSPACE" not in newest.alarms:
-        text = f"The data uses {_quota_share(fullest):.0%} of the quota, at which writes stop."
-        yield Issue(WARNING, "quota", text, "Delete keys, or raise --quota-backend-bytes.")
+def _quota_issues(members: Sequence[Observed]) -> Iterator[Issue]:
+    """Warn once for each setting that limits a nearly full member, naming those members."""
+    shares: dict[str, list[tuple[str, float]]] = {}
+    for member in members:
+        if (report := member.report) and (share := _quota_share(report)) > _QUOTA_SHARE:
+            shares.setdefault(_quota_setting(report), []).append((member.label, share))
+    for setting, limited in shares.items():
+        names, largest = [name for name, _ in limited], max(share for _, share in limited)
+        text = f"The data uses {largest:.0%} of the quota, at which writes stop."
+        remedy = f"Delete keys, or raise {setting} on {', '.join(names)}."
+        yield Issue(WARNING, "quota", text, remedy, names[0] if len(names) == 1 else "")
+
+
+def _quota_setting(report: Report) -> str:
+    if report.quota_setting:
+        return report.quota_setting
+    return "--quota-backend-bytes" + (" or the memory limit" if report.memory_limit else "")
 
 
 def _quota_share(report: Report) -> float:

@@ -166,7 +166,9 @@ def test_verdict_warns_before_the_quota_and_follows_its_alarm(tmp_path, health):
     with cluster, Client(member.client_url) as client:
         for number in range(17):
             client.put(f"k{number}", "v" * 100_000)
-        assert health(member.client_url, "% of the quota, at which writes stop")[0] == 1
+        code, printed = health(member.client_url, "% of the quota, at which writes stop")
+        assert code == 1
+        assert f"raise --quota-backend-bytes on {member.name}" in printed
         with pytest.raises(Refused, match="database space exceeded"):
             client.put("large", "v" * 400_000)
         assert health(member.client_url, "the alarm NOSPACE blocks writes")[0] == 2

@@ -93,6 +93,30 @@ def test_each_check_has_its_own_cause(check, fine, wrong):
     assert checks(members(**(fine | wrong))) == [check]
 
 
+@pytest.mark.parametrize(
+    ("fields", "setting"),
+    [
+        ({"quota_setting": "the memory limit", "memory_limit": 400}, "the memory limit"),
+        ({"quota_setting": "--quota-backend-bytes", "memory_limit": 400}, "--quota-backend-bytes"),
+        # Earlier releases do not report the setting.
+        ({"memory_limit": 400}, "--quota-backend-bytes or the memory limit"),
+        ({}, "--quota-backend-bytes"),
+    ],
+)
+def test_quota_warning_names_the_member_and_its_limiting_setting(fields, setting):
+    (issue,) = verdict(members(quota_bytes=100, data_bytes=90, **fields)).issues
+    assert (issue.member, issue.remedy) == ("m3", f"Delete keys, or raise {setting} on m3.")
+
+
+def test_quota_warning_names_every_member_that_is_nearly_full():
+    observed = members()
+    for member, quota in zip(observed, (100, 1000, 110), strict=True):
+        member.report.quota_bytes, member.report.data_bytes = quota, 90
+    (issue,) = verdict(observed).issues
+    assert issue.text == "The data uses 90% of the quota, at which writes stop."
+    assert issue.remedy == "Delete keys, or raise --quota-backend-bytes on m1, m3."
+
+
 def test_expired_certificate_is_critical():
     found = verdict(members(certificate="ca.pem", certificate_expiry=NOW - 3 * DAY))
     assert found.status == "critical"

@@ -482,3 +482,21 @@ def test_watch_shows_the_changed_field_of_json(etcd, page):
     put(etcd, "k", json.dumps({"padding": "x" * 500, "port": 81}))
     assert page.locator(".changes ins").inner_text() == '+ "port": 81'
     assert page.locator(".changes del").inner_text().endswith(' "port": 80')
+
+
+def test_banner_warns_of_stale_keys_while_the_member_has_no_quorum(etcd_cluster, page):
+    member = etcd_cluster.members[0]
+    put(member, "primary", "old-host")
+    # The browser is on the isolated member's side of the partition.
+    for other in etcd_cluster.members[1:]:
+        page.route(f"{other.url}/**", lambda route: route.abort())
+    with page.expect_response("**/readyz/*"):
+        page.goto(f"{member.url}/ui/#/keys/primary")
+    value, banner = page.get_by_text("old-host").first, page.get_by_text("may be out of date")
+    value.wait_for()
+    assert not banner.is_visible()
+    etcd_cluster.partition([0])
+    banner.wait_for()
+    assert value.is_visible()
+    etcd_cluster.heal()
+    banner.wait_for(state="detached")

@@ -12,6 +12,7 @@ import { importButton } from "../keys/import.js";
 import { fromPath, toPath } from "../keys/names.js";
 import { askToExport, showFolder } from "../keys/overview.js";
 import { showKey } from "../keys/panel.js";
+import { staleBanner } from "../keys/stale.js";
 import { Tree } from "../keys/tree.js";
 import * as v2 from "../keys/v2.js";
 import * as v3 from "../keys/v3.js";
@@ -46,7 +47,7 @@ export async function show(root, { path: whole, signal }) {
   });
   const newKey = changeButton("New key", () => ready.then(addKey), { "aria-keyshortcuts": "n", title: "New key (n)" });
   const cards = h("div", { className: "split" }, finder.element, detail);
-  root.append(h("header", {}, h("h1", {}, "Keys"), newKey), cards);
+  root.append(h("header", {}, h("h1", {}, "Keys"), newKey), staleBanner(signal), cards);
 
   const sections = [{ source: v3, title: "v3 keys" }];
   if (await hasV2Keys(signal)) sections.push({ source: v2, title: "v2 keys" });

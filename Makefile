@@ -28,7 +28,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
-.PHONY: long-run test-kubernetes
+.PHONY: sim-coordination long-run test-kubernetes
 .PHONY: mutants mutation-test bench run start kill docs site site-serve messages ci clean
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
@@ -137,24 +137,30 @@ fix: $(TOOLS)
 golden: $(TOOLS)
 	$(PYTEST) -q -m "not slow" --rewrite
 
-# Simulates raft alone, then whole clusters. `make sim SEED=8812` and `make sim-pyetcd SEED=8812`
-# replay one run and print what happens. See tests/faults.md.
+# Simulates raft alone, then whole clusters, then locks, leases and watches. With SEED=8812, each of
+# these three targets replays one run and prints what happens. See tests/faults.md.
 sim: $(RUNTIME)
 	$(BIN)/python -m raft.sim $(if $(SEED),$(SEED),--seeds 200)
 	$(if $(SEED),,$(BIN)/python -m pyetcd.sim --seeds 60)
+	$(if $(SEED),,$(BIN)/python -m pyetcd.sim.coordination --seeds 40)
 
 sim-pyetcd: $(RUNTIME)
 	$(BIN)/python -m pyetcd.sim $(if $(SEED),$(SEED),--seeds 200)
 
-# One minute. The seeds start at the commit's hash, so each commit tries new ones.
+sim-coordination: $(RUNTIME)
+	$(BIN)/python -m pyetcd.sim.coordination $(if $(SEED),$(SEED),--seeds 200)
+
+# A minute and a half. The seeds start at the commit's hash, so each commit tries new ones.
 sim-ci: $(RUNTIME)
 	$(BIN)/python -m raft.sim --first $(COMMIT) --seconds 30
 	$(BIN)/python -m pyetcd.sim --first $(COMMIT) --seconds 30
+	$(BIN)/python -m pyetcd.sim.coordination --first $(COMMIT) --seconds 25
 
 # Runs until a simulation fails; each day has its own seeds.
 soak: $(TOOLS)
 	first=$$(date -u +%Y%m%d0000); while $(BIN)/python -m raft.sim --first $$first --seeds 100 \
 		&& $(BIN)/python -m pyetcd.sim --first $$first --seeds 25 \
+		&& $(BIN)/python -m pyetcd.sim.coordination --first $$first --seeds 25 \
 		&& $(BIN)/python -m tests.pyetcd.maintenance.archive.life --first $$first --seeds 3; \
 		do first=$$((first + 100)); done | tee -a soak.log
 

@@ -23,6 +23,7 @@ exchange raw bytes with the members and check every response.
     v3_history.py, v3_rights.py                   check the v3 responses
     verdicts.py                                   checks the health verdict under known faults
     link.py                                       TCP with delay, bandwidth and buffers
+    coordination/                                 a separate run for locks, leases and watches
 """
 
 from pyetcd.sim.application import simulate_world

@@ -98,6 +98,10 @@ class Link(asyncio.Transport):
         self.capacity = capacity
         # Whether the client has closed the connection or has noticed its loss.
         self.is_over = False
+        # Whether the network is holding back all data
+        self.is_held = False
+        # Called whenever the client is about to send data
+        self.on_send: Callable[[], object] = do_nothing
         self._certificate = {"subject": ((("commonName", user),),)}
         self._up = _Pipe(self, self._wake_member)
         self._down = _Pipe(self, self._read_as_client)
@@ -130,12 +134,20 @@ class Link(asyncio.Transport):
 
     def send(self, data: bytes) -> None:
         if not self.is_over:
+            self.on_send()
             self._up.write(data)
 
     def stall(self, *, is_stalled: bool) -> None:
         """Pause or resume the client's reading from the connection."""
         self._is_stalled = is_stalled
         self._read_as_client()
+
+    def hold(self, *, is_held: bool) -> None:
+        """Black-hole the connection, or deliver everything that TCP has been retransmitting."""
+        was_held, self.is_held = self.is_held, is_held
+        if was_held and not is_held:
+            self._wake_member()
+            self._read_as_client()
 
     def hang_up(self, *, reset: bool = True) -> None:
         """Discard unsent data and close the client's end. Sends FIN, or RST if `reset` is true."""
@@ -153,7 +165,7 @@ class Link(asyncio.Transport):
 
     def _read_as_client(self) -> None:
         down = self._down
-        while down.arrived and not self._is_stalled:
+        while down.arrived and not (self._is_stalled or self.is_held):
             data = down.read()
             if data == _EOF:
                 self.cut()
@@ -172,6 +184,8 @@ class Link(asyncio.Transport):
         self._process.later(0, self._read_as_member)
 
     def _read_as_member(self) -> None:
+        if self.is_held:
+            return
         up = self._up
         if self._sends_reset and _EOF in up.arrived and not self._is_readable:
             self.abort()

@@ -63,7 +63,7 @@ class ProcessLoop(asyncio.AbstractEventLoop):
 
 
 @contextmanager
-def running(loop: ProcessLoop) -> Iterator[None]:
+def running(loop: asyncio.AbstractEventLoop) -> Iterator[None]:
     """Make `asyncio.get_running_loop()` return `loop` inside the `with` block."""
     before = asyncio._get_running_loop()
     asyncio._set_running_loop(loop)

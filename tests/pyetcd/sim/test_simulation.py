@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from pyetcd.sim import Load, World, draw_world, parse, simulate_world
+from pyetcd.sim import Load, World, coordination, draw_world, parse, simulate_world
 from pyetcd.sim.options import draw_bystanders
 from raft.sim import Options, Outcome, Verdict
 
@@ -36,7 +36,13 @@ def passed(world: World) -> Outcome:
 @pytest.mark.parametrize("world", listed_worlds())
 def test_world_that_found_a_bug_passes(world: str) -> None:
     """`seeds.txt` says what each one found."""
-    passed(parse(world))
+    if world.startswith("coordination "):
+        outcome = coordination.simulate_scenario(
+            coordination.parse(world.removeprefix("coordination "))
+        )
+    else:
+        outcome = simulate_world(parse(world))
+    assert outcome.verdict is Verdict.PASSED, outcome.problem
 
 
 @pytest.mark.slow

@@ -1,0 +1,91 @@
+"""Runs the clients against the members of `pyetcd.sim`, as a `raft.sim` application."""
+
+from contextlib import ExitStack
+from functools import partial
+from typing import Final
+
+from pyetcd.sim.application import Etcd
+from pyetcd.sim.coordination.admin import Admin
+from pyetcd.sim.coordination.availability import WorkingMembers
+from pyetcd.sim.coordination.checks import Checks
+from pyetcd.sim.coordination.faults import Faults
+from pyetcd.sim.coordination.machine import ClientMachine
+from pyetcd.sim.coordination.program import Program
+from pyetcd.sim.coordination.record import ADMIN
+from pyetcd.sim.coordination.scenario import Scenario, Workload
+from pyetcd.sim.coordination.service_caller import ServiceCaller
+from pyetcd.sim.coordination.sockets import simulated_system
+from pyetcd.sim.member import SimulatedMember
+from pyetcd.sim.options import Load
+from raft.sim import MILLISECOND, Outcome, Process, Say, SimulatedCluster, World, simulate
+
+# How often the members' availability is recorded and the deadlines are checked
+_SAMPLE_US: Final = 40 * MILLISECOND
+
+
+class Coordination(Etcd):
+    """A cluster whose only clients are those of a `Workload`."""
+
+    def __init__(self, workload: Workload, at_exit: ExitStack, world: World) -> None:
+        """Create the application. The caller must close `at_exit` after the run."""
+        super().__init__(Load(watchers=0, snapshot_count=workload.snapshot_count), world)
+        self._workload = workload
+        self._at_exit = at_exit
+        self._checks = Checks(world)
+        self._client_machines: list[ClientMachine] = []
+        self.v3_history = self._checks.record
+        at_exit.enter_context(simulated_system(world))
+
+    def make_machine(self, process: Process) -> SimulatedMember:
+        member = super().make_machine(process)
+        self._checks.record.follow(member)
+        return member
+
+    def start(self, cluster: SimulatedCluster) -> None:
+        super().start(cluster)
+        workload, checks = self._workload, self._checks
+        for number in range(workload.callers):
+            ServiceCaller(self._add_machine(f"caller {number}"), checks)
+        for number in range(workload.programs):
+            Program(self._add_machine(f"program {number}"), workload, checks)
+        # The administrator is added afterwards, so that it is spared the clients' faults.
+        self._faults = Faults(self.world, workload, cluster, self._client_machines.copy())
+        Admin(self._add_machine(ADMIN), workload, checks.record)
+        self._sample(WorkingMembers(self.world, cluster, self.members))
+
+    def heal(self) -> None:
+        super().heal()
+        self._faults.heal()
+
+    def stop(self) -> None:
+        super().stop()
+        for machine in self._client_machines:
+            machine.is_stopping = True
+
+    def unrest(self, leader: Process) -> str:
+        busy = [
+            f"{machine.name} is still {duty}"
+            for machine in self._client_machines
+            for duty, task in machine.duties.items()
+            if not task.done()
+        ]
+        return ", ".join(busy) or super().unrest(leader)
+
+    def _add_machine(self, name: str) -> ClientMachine:
+        # mypy considers the loop abstract, since it implements only what the clients need.
+        machine = ClientMachine(self.world, name, self.members)  # type: ignore[abstract]
+        self._client_machines.append(machine)
+        self._at_exit.callback(machine.shut_down)
+        return machine
+
+    def _sample(self, members: WorkingMembers) -> None:
+        working = members.sample()
+        for machine in self._client_machines:
+            machine.sample(working)
+        self._checks.check_deadlines()
+        self.world.clock.after(_SAMPLE_US, partial(self._sample, members))
+
+
+def simulate_scenario(scenario: Scenario, say: Say | None = None) -> Outcome:
+    with ExitStack() as at_exit:
+        return simulate(scenario.options, say, partial(Coordination, scenario.workload, at_exit))

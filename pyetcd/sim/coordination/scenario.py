@@ -1,0 +1,149 @@
+"""The parameters of a run, which are derived from a seed."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from random import Random
+from typing import Final
+
+from raft.sim import MILLISECOND, Options, read, show
+
+
+@dataclass(slots=True)
+class Workload:
+    """The clients and their faults, which supplement Raft's `Options`.
+
+    A field for a recurring event holds the mean interval in seconds, and 0 disables the event.
+    """
+
+    # The number of callers of the gRPC services
+    callers: int = 0
+    # The number of programs that use `AsyncClient`, and what each of them does
+    programs: int = 0
+    takes_locks: bool = False
+    keeps_leases: bool = False
+    watches: bool = False
+    # An administrator compacts the history, and deletes a holder's key or revokes its lease.
+    compaction_seconds: float = 0.0
+    eviction_seconds: float = 0.0
+    # A member hangs. If the hang is long, it outlasts every deadline of the checks.
+    short_hang_seconds: float = 0.0
+    long_hang_seconds: float = 0.0
+    # A client's connections are refused or black-holed: once, or repeatedly with short breaks.
+    outage_seconds: float = 0.0
+    # One route of a client is black-holed for a few seconds, in the middle of a request.
+    delay_seconds: float = 0.0
+    # A client's connections are reset.
+    reset_seconds: float = 0.0
+    client_pause_seconds: float = 0.0
+    # The members' --snapshot-count
+    snapshot_count: int = 1000
+
+
+@dataclass(frozen=True, slots=True)
+class Scenario:
+    """The parameters of one run. `parse(str(scenario))` recreates them."""
+
+    options: Options
+    workload: Workload
+
+    def __str__(self) -> str:
+        return f"{self.options} {show(self.workload)}".rstrip()
+
+
+def parse(text: str) -> Scenario:
+    """Parse the string form of a `Scenario`. Raises ValueError if it is invalid."""
+    words = text.split()
+    options, workload = read(Options, words), read(Workload, words)
+    if words or "seed" not in options:
+        raise ValueError(f"expected a seed and known options: {text!r}")
+    return Scenario(Options(**options), Workload(**workload))
+
+
+def draw_scenario(seed: int) -> Scenario:
+    """Return a run of any kind. Any five consecutive seeds include all kinds."""
+    return (draw_locks, draw_services, draw_locks, draw_leases, draw_watches)[seed % 5](seed)
+
+
+def draw_locks(seed: int) -> Scenario:
+    """Return a run in which programs take locks, beside a random selection of other clients."""
+    choice = Random(f"coordination {seed}").choice
+    options = Options(
+        seed,
+        servers=choice((1, 1, 3, 3, 3, 3, 3, 3, 3, 5)),
+        fault_seconds=choice((15, 40)),
+        heartbeat_ticks=2,
+        probe_disk=True,
+        mixed_versions=False,
+        snapshot_entries=0,
+        catch_up_entries=choice((0, 50)),
+        segment_bytes=1 << 16,
+        clients=0,
+        delay_us=choice((1, 2, 5)) * MILLISECOND,
+        write_us=choice((1, 5)) * MILLISECOND,
+        slow_seconds=choice((0.0, 0.0, 10.0)),
+        partition_seconds=choice((0.0, 0.0, 12.0)),
+        one_way_seconds=choice((0.0, 0.0, 0.0, 12.0)),
+        kill_seconds=choice((0.0, 5.0, 15.0)),
+        transfer_seconds=choice((0.0, 0.0, 10.0)),
+    )
+    workload = Workload(
+        callers=choice((0, 2, 3)),
+        programs=2,
+        takes_locks=True,
+        keeps_leases=choice((True, False)),
+        watches=choice((True, False)),
+        compaction_seconds=choice((0.0, 3.0)),
+        eviction_seconds=choice((0.0, 0.0, 4.0)),
+        short_hang_seconds=choice((0.0, 3.0, 10.0)),
+        long_hang_seconds=choice((0.0, 5.0)),
+        outage_seconds=choice((0.0, 5.0, 20.0)),
+        delay_seconds=choice((0.0, 0.5)),
+        reset_seconds=choice((0.0, 0.0, 5.0)),
+        client_pause_seconds=choice((0.0, 0.0, 15.0)),
+        snapshot_count=choice((50, 1000)),
+    )
+    return Scenario(options, workload)
+
+
+def draw_services(seed: int) -> Scenario:
+    """Return a run with only callers of the gRPC services, whose members often hang or crash."""
+    mixed = draw_locks(seed)
+    workload = Workload(
+        callers=3,
+        short_hang_seconds=1.0,
+        delay_seconds=2 * mixed.workload.delay_seconds,
+        eviction_seconds=mixed.workload.eviction_seconds,
+        outage_seconds=4 * mixed.workload.outage_seconds,
+    )
+    options = replace(mixed.options, servers=3, fault_seconds=25, kill_seconds=seed % 2 * 3.0)
+    return Scenario(options, workload)
+
+
+def draw_leases(seed: int) -> Scenario:
+    """Return a run with only programs that keep leases alive, and are often cut off."""
+    mixed = draw_locks(seed)
+    workload = replace(mixed.workload, callers=0, programs=3, takes_locks=False, watches=False)
+    workload = replace(workload, keeps_leases=True, outage_seconds=4.0)
+    return Scenario(replace(mixed.options, fault_seconds=40), workload)
+
+
+def draw_watches(seed: int) -> Scenario:
+    """Return a run with only programs that watch keys, usually while a member hangs for long."""
+    mixed = draw_locks(seed)
+    workload = replace(mixed.workload, callers=0, programs=3, takes_locks=False, watches=True)
+    workload = replace(workload, keeps_leases=False)
+    options = replace(mixed.options, servers=3, fault_seconds=35)
+    if seed % 3:
+        # Other faults would close the connections to the hung member, and so rescue its watches.
+        workload = Workload(programs=3, watches=True, long_hang_seconds=3.0)
+        options = replace(options, kill_seconds=0.0, slow_seconds=0.0)
+    return Scenario(options, workload)
+
+
+# The kinds of run, by their command-line flag
+KINDS: Final[dict[str, Callable[[int], Scenario]]] = {
+    "locks": draw_locks,
+    "services": draw_services,
+    "leases": draw_leases,
+    "watches": draw_watches,
+}

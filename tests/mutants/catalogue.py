@@ -9,10 +9,16 @@ import pytest
 from raft.lab import mutants
 from raft.lab.mutants import find_mutants
 from raft.lab.mutants.mutant import find_failure
-from tests.mutants import clients, v2, v3
+from tests.mutants import clients, coordination, v2, v3
 from tests.mutants.simulations import SIMULATIONS
 
-MUTANTS: Final = mutants.MUTANTS | find_mutants(v2) | find_mutants(v3) | find_mutants(clients)
+MUTANTS: Final = (
+    mutants.MUTANTS
+    | find_mutants(v2)
+    | find_mutants(v3)
+    | find_mutants(clients)
+    | find_mutants(coordination)
+)
 # The CPU time for each bug.
 SECONDS: Final = 120
 # Errors of the mutant itself, if it no longer fits the product.

@@ -13,7 +13,8 @@ has won with:
 3. A call never withdraws a key that was already the oldest when it took it over, because an earlier
    call may have succeeded with it.
 
-A call that has the key to itself therefore writes exactly what it would in etcd.
+A call that has the key to itself therefore writes exactly what it would in etcd. Recording the
+owner outside the key would need a new log command, which prevents a rollback.
 """
 
 from collections.abc import Callable

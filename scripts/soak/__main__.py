@@ -8,7 +8,6 @@ if a check has failed; then the last lines say how to repeat the round. See test
 import argparse
 import asyncio
 import itertools
-import logging
 import os
 import resource
 import shutil
@@ -62,8 +61,6 @@ def main() -> int:
     print(f"seed {arguments.seed}, {arguments.size} members, files in {directory}", flush=True)
     # Before this process loses its network
     go_program = go_contender.build(directory)
-    # The Python client warns of every outage.
-    logging.getLogger("pyetcd.client").setLevel(logging.ERROR)
     # One more node, for `Cluster.guest`.
     network = Network([CLIENTS, *range(FIRST_NODE, FIRST_NODE + arguments.size + 1)])
     cluster = Cluster(directory, network, arguments.size)
@@ -158,7 +155,7 @@ async def one_round(round_: Round, faults: list[Fault], totals: Totals) -> None:
     try:
         problems = await round_.run(faults, totals)
     except* Unhealthy as errors:
-        problems = messages(errors)
+        problems = [str(error) for error in errors.exceptions]
     took = time.monotonic() - began
     writes = totals.counts[ACKNOWLEDGED] - before
     if not problems:
@@ -175,13 +172,6 @@ async def one_round(round_: Round, faults: list[Fault], totals: Totals) -> None:
         mixed += " --small-steps" if SMALL_STEPS in os.environ else ""
         print(f"repeat: python -m scripts.soak --seed {round_.seed} {fault_flags}{mixed}")
     totals.problems += problems
-
-
-def messages(error: BaseException) -> list[str]:
-    """Return the message of an error, or those of all errors in nested groups."""
-    if isinstance(error, BaseExceptionGroup):
-        return [message for inner in error.exceptions for message in messages(inner)]
-    return [str(error)]
 
 
 def show(totals: Totals, seconds: float, warm: str, now: str) -> None:

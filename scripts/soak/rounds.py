@@ -9,7 +9,6 @@ from typing import Final
 
 from raft.sim.linearizability import NEVER, READ
 from scripts.bench.members import memory_bytes
-from scripts.soak.coordination.stage import Stage
 from scripts.soak.coordination.workload import Coordination
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.http import Http
@@ -66,9 +65,9 @@ class Round:
         hosts = [member.host for member in cluster.members]
         self.v3_keys = V3Keys(hosts, seed, number, self._stopping)
         self.v3_locks = V3Locks(self.v3_keys.channels, number, self._stopping)
-        rng = random.Random(f"{seed}/{number}/coordination")
-        stage = Stage(hosts, self.v3_keys.channels, f"coordination/{number}/", rng, self._stopping)
-        self.coordination = Coordination(stage, self.v3_keys, go_program)
+        self.coordination = Coordination(
+            hosts, seed, number, self._stopping, self.v3_keys, go_program
+        )
         rng = random.Random(f"{seed}/{number}/fault")
         self.scene = Scene(cluster, network, rng, self.root, self.writers, self.v3_keys)
         self.workloads: tuple[Workload, ...] = (
@@ -110,7 +109,7 @@ class Round:
             try:
                 await asyncio.sleep(QUIET_SECONDS)
                 if self.coordination in self.workloads:
-                    await self._cluster.until(self.coordination.is_following, "watches to connect")
+                    await self._cluster.until(self.coordination.is_connected, "watches to connect")
                 if not faults:
                     await asyncio.sleep(CALM_SECONDS)
                 await asyncio.gather(*(fault.run(self.scene) for fault in faults))

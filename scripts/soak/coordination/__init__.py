@@ -1,5 +1,5 @@
 """The coordination workload: locks, elections, leases and watches, as programs use them.
 
-`workload` runs the clients of a round. They write to the `Records` in `checks`, which compares them
-with the history of the store.
+For each round, `workload` starts `clients` as a process. The clients write to the `Records` in
+`checks`, which compares them with the history of the store.
 """

@@ -92,6 +92,8 @@ class Records:
     unlocked: dict[bytes, int] = field(default_factory=dict)
     # The attempts that timed out or were cancelled
     abandoned: int = 0
+    # What was still wrong long after the cluster had recovered
+    unsettled: list[str] = field(default_factory=list)
 
 
 def holders(holds: Iterable[Hold], contents: Mapping[int, Mapping[bytes, KeyValue]]) -> list[str]:

@@ -1,14 +1,13 @@
 """Builds and runs `tests/cluster/go_client/contender`, which uses etcd's `concurrency` package."""
 
-import asyncio
 import shutil
 import subprocess
 from pathlib import Path
 from typing import Final
 
 from scripts.soak.coordination.checks import Hold
+from scripts.soak.coordination.child import running
 from scripts.soak.coordination.stage import Stage
-from scripts.soak.members import Unhealthy
 from scripts.soak.names import PASSWORD, USER
 
 MODULE: Final = Path(__file__).parents[3] / "tests/cluster/go_client"
@@ -27,28 +26,11 @@ def build(directory: Path) -> Path | None:
     return program
 
 
-async def run(stage: Stage, program: Path) -> None:
+async def run(stage: Stage, program: str) -> None:
     """Record the program's holds until the round stops. Raises Unhealthy if it fails."""
-    process = await asyncio.create_subprocess_exec(
-        *(program, ",".join(stage.endpoints()), USER, PASSWORD, stage.fenced_key, *stage.locks),
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        # So that Ctrl-C interrupts only this process
-        start_new_session=True,
-    )
-    assert process.stdout is not None, "no pipe"
-    output = asyncio.create_task(process.stdout.read())
-    try:
-        await stage.stopping.wait()
-        assert process.stdin is not None, "no pipe"
-        process.stdin.close()
-        lines = (await output).splitlines()
-        if await process.wait():
-            raise Unhealthy(f"etcd's Go client exited with {process.returncode}")
-    finally:
-        if process.returncode is None:
-            process.kill()
-            await process.wait()
+    command = [program, ",".join(stage.endpoints()), USER, PASSWORD, stage.fenced_key, *stage.locks]
+    async with running(command, stage.stopping) as output:
+        lines = (await output.read()).splitlines()
     for recipe, key, revision, is_fenced in map(bytes.split, lines):
         hold = Hold(f"Go {recipe.decode()}", key, int(revision), is_fenced == b"true")
         stage.records.holds.append(hold)

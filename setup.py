@@ -2,6 +2,10 @@
 
 PYETCD_COMPILE=1 compiles the hot path with mypyc; without it, pyetcd runs as plain Python.
 PYETCD_AS_ETCD=1 also installs the programs under etcd's names.
+
+Compilation is optional because it needs a C compiler. Editable installs are never compiled, so that
+they always run the latest edits. We chose mypyc over Cython, which needs its own type syntax to be
+as fast, and over a C extension, which could corrupt memory.
 """
 
 import os

@@ -12,6 +12,9 @@ limits how much work runs in each event-loop iteration, and serves clients in tu
 identified by address. `http/outbox.py` decides when to give up on a stalled client.
 
 Blocked work is polled rather than notified, because one missed notification would stall it forever.
+
+Threads would require locks around the store, and a queue per service would let several large
+requests run in the same event-loop iteration.
 """
 
 from collections import deque

@@ -1,7 +1,8 @@
 """The HTTP/1.1 client shared by the Python clients, pyetcdctl, members and test servers.
 
 Existing libraries are too slow for this: importing `http.client` takes half as long as a whole
-pyetcdctl command, and a request through aiohttp needs twice the CPU time.
+pyetcdctl command, and a request through aiohttp needs twice the CPU time. This client also knows
+exactly whether a request was sent, which determines whether a write can safely be retried.
 """
 
 import socket

@@ -19,6 +19,10 @@ memory that clients can hold, and `uploads.py` queues large requests.
 
 `form.py` parses the fields of a request, and `long_form.py` does so incrementally for large bodies.
 `cors.py` wraps a handler to reject cross-origin writes.
+
+This server dominates pyetcd's performance, so unlike aiohttp and uvicorn, it creates no task,
+future or timer per request. It does not use httptools, which rejects methods and UTF-8 that Go
+accepts, and whose callbacks take as long as our whole parser.
 """
 
 from pyetcd.http.form import Fields, FormError, read_form

@@ -24,7 +24,9 @@ from pyetcd.version import major_minor
 log = logging.getLogger(__name__)
 
 MAX_ID: Final = 2**64 - 1
-# The largest ID that JavaScript, and jq before 1.7, can read from JSON without losing precision
+# The largest ID that JavaScript, and jq before 1.7, can read from JSON without losing precision.
+# Lease IDs and the IDs of added members do not exceed it. IDs derived from `--initial-cluster` use
+# 64 bits, because members of different releases would reject each other if the derivation changed.
 MAX_EXACT_ID: Final = 2**53 - 1
 # The limit on removed members, whose IDs are kept forever. This many IDs take about 30 MB.
 MAX_REMOVED: Final = 100_000

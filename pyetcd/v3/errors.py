@@ -106,6 +106,8 @@ RESTORING: Final = (UNAVAILABLE, "etcdserver: the member is restoring a snapshot
 TIMED_OUT: Final = (UNAVAILABLE, "etcdserver: request timed out")
 # Use this only for writes that are certain never to be applied, because etcd's Go client retries a
 # write when it sees this message, or any error with the code DEADLINE_EXCEEDED or CANCELED.
+# (Java's jetcd reports it to the caller instead.) The HTTP/2 error REFUSED_STREAM would not do,
+# because gRPC retries it only once, possibly on the same member.
 NOT_SENT: Final = (UNAVAILABLE, "there is no connection available")
 PROPOSAL_TIMED_OUT: Final = (DEADLINE_EXCEEDED, "context deadline exceeded")
 UNKNOWN_SERVICE: Final = (NOT_FOUND, "unknown service")

@@ -3,6 +3,11 @@
 Routes, permission checks, metrics and the paths that pyetcdctl calls are all derived from it.
 `row.py` explains the columns, and ARCHITECTURE.md shows how to add a method. Rows refer to handlers
 by name, so that pyetcdctl can import this module without loading them.
+
+Everything that decides who may call a method is a column, and no column has a default, so that an
+omission cannot grant access. A waiting method is resumed directly by a callback, because with
+asyncio tasks, other commands could be applied between a permission check and the code that relies
+on it. Writes are checked again when they are applied.
 """
 
 from typing import Final

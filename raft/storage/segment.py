@@ -10,6 +10,9 @@ next one starts, so a crash can damage only the last record, and only by leaving
 zeroed. A record's header is 16 bytes long and 16-byte aligned, so it lies within one sector and is
 either complete or all zeros. format.md explains this with examples.
 
+Files are never recycled. A server must start after a torn write, but not after corruption, which
+may have destroyed an acknowledged entry or a vote, and only the zeros tell the two apart.
+
 These functions only operate on bytes. `raft.storage.wal` does the file I/O.
 """
 

@@ -445,6 +445,9 @@ class Core:
         Only entries that are applied and durable are evicted. A leader also keeps the entries
         needed by any follower that is responsive or is catching up from a snapshot. If an evicted
         entry is needed after all, `needs_snapshot` becomes true.
+
+        Shortening the log with more frequent snapshots would save the same memory, but would
+        multiply the bytes written to disk.
         """
         log, role = self.log, self._elections.role
         raft_index = min(raft_index, self.applied_index, log.stable_index)

@@ -4,6 +4,9 @@ One thread writes the log, and another writes snapshots and removes old files. E
 a time and notifies the loop when it is done. Any error except a full disk stops the server, because
 after a failed write or flush, later successes cannot be trusted. While the disk is full, log writes
 are rejected and snapshots are abandoned. A snapshot is also abandoned if capturing the state fails.
+
+We rejected io_uring with `O_DIRECT` because the kernel can complete such a write after the process
+has been killed, overwriting entries that the next process has already acknowledged.
 """
 
 import asyncio

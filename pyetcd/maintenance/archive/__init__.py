@@ -23,4 +23,13 @@ locks. Files are ordered by their position in the log, because wall clocks can b
     ambiguity.py     warns if a restore would not choose this cluster's backups
     verification.py  checks the change files and finds the restorable time ranges
     overview.py      describes the branches and their restorable time ranges
+
+A restore applies committed log entries with the members' own state machine. The result is exact for
+both APIs, whereas shipping watch events would miss users and leases. The drawback is that a full
+backup must hold the whole replicated state, in additional database buckets that etcd ignores.
+
+Each cluster records its predecessor in the replicated state, because revisions, addresses and
+clocks cannot tell which branch is current. Once two branches have run at the same time, only an
+operator decides between them: picking the last one to write would let a forgotten test copy replace
+production.
 """

@@ -3,7 +3,9 @@
     server = GrpcServer({"KV.Put": put, "Watch.Watch": watch}, Scheduler(call_later, clock))
     listener = Listener(handler, clock=time.time, open_stream=server.open)
 
-Each message has a five-byte prefix: a compression flag, followed by the message size.
+Each message has a five-byte prefix: a compression flag, followed by the message size. A large
+response is therefore read from the store twice. Keeping the encoded message instead would cost its
+full size for each reader.
 """
 
 import zlib

@@ -1,8 +1,8 @@
 """Serves `/health/cluster`: collects the reports of all members, and responds with the verdict.
 
 Reports are fetched through the peer ports, so a client only has to reach one member. The page is
-public because it must work without a quorum, and logging in is impossible without one. It therefore
-reveals no more than `/metrics`.
+public because it must work without a quorum, and logging in is impossible without one. It must
+therefore reveal no more than `/metrics`.
 """
 
 import asyncio

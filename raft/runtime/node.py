@@ -255,7 +255,12 @@ class Node:
         self._report(partial(self.core.report_receiving, server_id))
 
     def report_leader_lost(self) -> None:
-        """Report that the leader has closed its connections, so that an election begins soon."""
+        """Report that the leader has closed its connections, so that an election begins soon.
+
+        The kernel closes them when the leader's process exits. The followers then campaign, tens of
+        milliseconds apart, without waiting for an election timeout. A single dropped connection
+        cannot depose a healthy leader, because members that still hear from it deny their votes.
+        """
         self._report(self.core.report_leader_lost)
 
     def campaign(self) -> None:

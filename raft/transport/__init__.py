@@ -8,6 +8,12 @@ Start with `transport.py`, which owns the other components. Outgoing messages pa
 `channel.py` and `stream.py`. `peer.py` dials the other members, and `listener.py` accepts their
 connections. Both use `connection.py` to perform the handshake that `handshake.py` defines.
 `dialing.py` resolves names and opens TCP and TLS connections.
+
+Speaking etcd's peer protocol would gain little, since a mixed cluster would also need identical log
+and snapshot formats. Ours is designed to expose configuration mistakes instead: a member that
+rejects a connection says which flag to fix, and one-way connections reveal a wrong advertised URL
+immediately. Heartbeats share a connection with entries, because a second one would reorder
+messages.
 """
 
 from raft.transport.channel import PeerStats

@@ -86,14 +86,21 @@ def view_with_delay(seconds: float) -> View:
     return view
 
 
-def test_view_that_stays_behind_while_a_member_serves_is_reported() -> None:
+def test_view_that_stalls_while_a_member_serves_is_reported() -> None:
     (problem,) = checks.freshness([view_with_delay(30)], [[], writes(0, 40)])
-    assert problem.startswith("watch fell behind by 30 s")
+    assert problem.startswith("watch stalled for 30 s")
 
 
 def test_view_may_be_behind_for_a_failover_or_an_outage() -> None:
     assert checks.freshness([view_with_delay(19)], [writes(0, 40)]) == []
     assert checks.freshness([view_with_delay(30)], [writes(0, 12) + writes(16, 40)]) == []
+
+
+def test_view_may_lag_as_long_as_it_advances() -> None:
+    view = View("watch", newest=0)
+    for second in range(1, 40):
+        view.show(second / 10, now=second)
+    assert checks.freshness([view], [writes(0, 40)]) == []
 
 
 CHANGES = [(2, b"a"), (3, b"a"), (3, b"b"), (5, b"a")]

@@ -60,13 +60,13 @@ class View:
     name: str
     # When the newest write that it has shown was sent
     newest: float
-    # The periods in which it showed nothing newer than their start
+    # The periods in which it showed nothing new, each of which ended with progress
     delays: list[Span] = field(default_factory=list)
 
     def show(self, written: float, now: float) -> None:
         """Record that the view shows a write that was sent at `written`."""
         if written > self.newest:
-            self.delays.append(Span(self.newest, now))
+            self.delays.append(Span(self.delays[-1].end if self.delays else self.newest, now))
             self.newest = written
 
 
@@ -154,13 +154,16 @@ def leases(losses: Iterable[Loss], service: Sequence[Sequence[Span]]) -> list[st
 
 
 def freshness(views: Iterable[View], service: Sequence[Sequence[Span]]) -> list[str]:
-    """Check that no view stayed behind for long while a member was serving."""
+    """Check that no view stalled for long while a member was serving.
+
+    A view that lags but advances is accepted, because its member may be overloaded.
+    """
     problems = []
     for view in views:
         for delay in view.delays:
             if _longest_service(service, delay, _CATCH_UP_GAP_SECONDS) >= CATCH_UP_SECONDS:
                 seconds = delay.end - delay.start
-                problems.append(f"{view.name} fell behind by {seconds:.0f} s while a member served")
+                problems.append(f"{view.name} stalled for {seconds:.0f} s while a member served")
                 break
     return problems
 

@@ -125,10 +125,14 @@ def keep_alive(settings: Settings, id_text: str, once: bool) -> None:
     lease_id = _lease_id(id_text)
 
     async def action(cluster: ClusterClient) -> None:
-        asked_at = time.monotonic()
-        ttl = await _renew(cluster, lease_id)
-        if not once:
+        # When the TTL seems to have passed, ask again: it stands still while there is no leader.
+        while True:
+            asked_at = time.monotonic()
+            ttl = await _renew(cluster, lease_id)
+            if once or not ttl:
+                break
             await _keep_renewing(cluster, lease_id, asked_at, ttl)
+        if not once:
             click.echo(f"lease {lease_id:016x} expired or revoked.")
         elif not ttl:
             error = Refused(404, "etcdserver: requested lease not found")
@@ -150,34 +154,23 @@ async def _renew(cluster: ClusterClient, lease_id: int) -> int:
 
 
 async def _keep_renewing(cluster: ClusterClient, lease_id: int, asked_at: float, ttl: int) -> None:
-    """Renew a lease until it is gone. Raises the last error if no member renews it in time."""
+    """Renew a lease until it is gone, or no member has renewed it in time."""
     # Imported late, because the other lease commands start faster without asyncio.
     from pyetcd.client.renewal import Renewal
 
-    last_error: Exception = TimeoutError()
-
     async def renew(endpoint: str, timeout_seconds: float) -> int:
-        nonlocal ttl, last_error
-        try:
-            message = await cluster.gateway.call(
-                "lease/keepalive",
-                {"ID": str(lease_id)},
-                idempotent=True,
-                endpoint=endpoint,
-                timeout_seconds=timeout_seconds,
-            )
-            ttl = _show_renewal(cluster, decoded(LeaseKeepAliveResponse, message.get("result")))
-        except ClientError as error:
-            last_error = error
-            raise
-        last_error = TimeoutError()
-        return ttl
+        message = await cluster.gateway.call(
+            "lease/keepalive",
+            {"ID": str(lease_id)},
+            idempotent=True,
+            endpoint=endpoint,
+            timeout_seconds=timeout_seconds,
+        )
+        return _show_renewal(cluster, decoded(LeaseKeepAliveResponse, message.get("result")))
 
     renewal = Renewal()
     renewal.start(asked_at, ttl)
     await renewal.run(cluster.gateway.background.renewals, renew)
-    if ttl:
-        raise last_error
 
 
 def _show_renewal(cluster: ClusterClient, answer: LeaseKeepAliveResponse) -> int:

@@ -1,7 +1,7 @@
 """Runs the program of `lock --kill-on-loss`, which must not outlive its lock.
 
-The program gets a process group of its own, so that the children of a shell script can be
-terminated with it.
+The program gets a session of its own, so that all the processes of a shell script can be found,
+even those that start a new process group, as `timeout` does.
 """
 
 import asyncio
@@ -10,7 +10,8 @@ import signal
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import Final
 
 import click
@@ -31,42 +32,54 @@ async def run_supervised(
     terminal. Raises OSError if the program cannot be started.
     """
     if sys.platform == "win32":
-        raise AssertionError("Windows has no process groups")
+        raise AssertionError("Windows has no sessions")
     # asyncio's own subprocesses cannot be started without an `await`, which could be cancelled.
     with starting(program, variables) as options:
-        process = subprocess.Popen(program, process_group=0, **options)  # noqa: ASYNC220
-
-    def send(number: int) -> bool:
-        """Send a signal to the process group, and return whether it has any processes left."""
-        try:
-            os.killpg(process.pid, number)
-        except (ProcessLookupError, PermissionError):
-            return False
-        return True
-
+        process = subprocess.Popen(program, start_new_session=True, **options)  # noqa: ASYNC220
+    session, loop = process.pid, asyncio.get_running_loop()
     for number in forwarded:
-        asyncio.get_running_loop().add_signal_handler(number, send, number)
-    with _killed_if_we_die(process.pid):
+        loop.add_signal_handler(number, _signal_session, session, number)
+    # Ctrl-Z would stop the renewals, but not the program.
+    loop.add_signal_handler(signal.SIGTSTP, lambda: None)
+    with _killed_if_we_die(session):
         try:
             return await asyncio.to_thread(process.wait)
         except asyncio.CancelledError:
-            send(signal.SIGTERM)
+            _signal_session(session, signal.SIGTERM)
             click.echo("Warning: the lock is lost; terminating the program", err=True)
-            for _ in range(round(_GRACE_SECONDS / _POLL_SECONDS)):
-                if not send(0):
-                    break
+            deadline = loop.time() + _GRACE_SECONDS
+            while _signal_session(session, 0) and loop.time() < deadline:  # noqa: ASYNC110
                 await asyncio.sleep(_POLL_SECONDS)
-            send(signal.SIGKILL)
+            _signal_session(session, signal.SIGKILL)
             raise
 
 
+def _signal_session(session: int, number: int) -> bool:
+    """Send a signal to the processes of a session, and return whether there were any.
+
+    Without /proc, only the session's first process group can be found.
+    """
+    if sys.platform == "win32":
+        raise AssertionError("Windows has no sessions")
+    groups, has_processes = {session}, False
+    for path in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):  # The process has exited.
+            if os.getsid(int(path.name)) == session:
+                groups.add(os.getpgid(int(path.name)))
+    for group in groups:
+        with suppress(OSError):
+            os.killpg(group, number)
+            has_processes = True
+    return has_processes
+
+
 @contextmanager
-def _killed_if_we_die(group: int) -> Iterator[None]:
-    """Kill a process group unless the block finishes, even if this process is killed.
+def _killed_if_we_die(session: int) -> Iterator[None]:
+    """Kill a session unless the block finishes, even if this process is killed.
 
     Nobody would renew the lock then. A shell waits for a line from us, and acts on EOF.
     """
-    script = f"read line || kill -s KILL -- -{group} 2>/dev/null"
+    script = f"read line || {{ kill -s KILL -- -{session}; pkill -KILL -s {session}; }} 2>/dev/null"
     with subprocess.Popen(
         ["/bin/sh", "-c", script], stdin=subprocess.PIPE, start_new_session=True
     ) as watchdog:

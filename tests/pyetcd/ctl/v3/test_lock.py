@@ -4,6 +4,7 @@ import select
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 
@@ -30,7 +31,7 @@ sys.exit(run(sys.argv[1:]))
 def ctl(endpoints: str, *words: str) -> Iterator[subprocess.Popen[bytes]]:
     command = [sys.executable, "-c", PROGRAM, "--endpoints", endpoints, *words]
     pipe = subprocess.PIPE
-    with subprocess.Popen(command, stdout=pipe, stderr=pipe, bufsize=0) as process:
+    with subprocess.Popen(command, stdout=pipe, stderr=pipe, bufsize=0, process_group=0) as process:
         try:
             yield process
         finally:
@@ -61,8 +62,9 @@ def job(endpoints: str, script: str, *flags: str) -> Iterator[subprocess.Popen[b
             b"stopping\n",
         ),
         ("trap '' TERM; echo ready; sleep 100; echo next", b""),
+        ("timeout 100 sh -c 'echo ready; sleep 100'; echo next", b""),
     ],
-    ids=["graceful", "ignores SIGTERM"],
+    ids=["graceful", "ignores SIGTERM", "own process group"],
 )
 def test_program_and_its_children_are_terminated_on_loss(etcd: Server, script, output):
     with job(etcd.url, script) as lock:
@@ -98,6 +100,13 @@ def test_signal_is_forwarded_and_the_lock_is_held_until_the_program_exits(etcd: 
     assert etcd.client.leader("job") is None
 
 
+def test_ctrl_z_does_not_stop_the_supervision(etcd: Server):
+    with job(etcd.url, "sleep 1; echo ready; sleep 100") as lock:
+        lock.send_signal(signal.SIGTSTP)
+        etcd.client.delete_prefix("job/")
+        assert lock.wait(WAIT_SECONDS) == 1
+
+
 def test_program_that_keeps_its_lock_is_left_alone(etcd: Server):
     with job(etcd.url, "echo ready; (sleep 1; echo background) &") as lock:
         assert lock.communicate(timeout=WAIT_SECONDS) == (b"background\n", b"")
@@ -131,11 +140,25 @@ def test_observer_of_an_election_reports_a_hung_member(etcd: Server):
         assert b"observer lost" in observer.communicate(timeout=WAIT_SECONDS)[1]
 
 
+def test_keep_alive_resumes_a_lease_that_has_outlived_its_pause(etcd: Server):
+    lease = etcd.client.lease_grant(3)
+    with ctl(etcd.url, "lease", "keep-alive", f"{lease:x}") as keeping:
+        first = next_line(keeping)
+        keeping.send_signal(signal.SIGSTOP)
+        with etcd.client.lock("l", lease=lease):  # This keeps the lease alive meanwhile.
+            time.sleep(3.1)
+        keeping.send_signal(signal.SIGCONT)
+        assert [next_line(keeping) for _ in range(3)] == [first] * 3
+
+
 def test_keep_alive_leaves_a_hung_member_and_reports_how_the_lease_ended(etcd: Server):
     link = etcd.link()
     with etcd.client.lease(4) as kept:
         words = "lease", "keep-alive", f"{kept.id:x}"
-        with ctl(f"{link.url},{etcd.url}", *words) as both, ctl(link.url, *words) as only:
+        with (
+            ctl(f"{link.url},{etcd.url}", *words) as both,
+            ctl(link.url, "--command-timeout=2s", *words) as only,
+        ):
             assert next_line(both) == next_line(only)
             link.cut()
             wait_for(lambda: only.poll() == 1, WAIT_SECONDS, "the expiry")

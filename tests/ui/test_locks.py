@@ -57,6 +57,7 @@ def test_view_shows_every_holder_of_a_semaphore(etcd, page):
     page.get_by_text("1 waiting").wait_for()
     places = [text.split()[0] for text in page.get_by_role("listitem").all_inner_texts()]
     assert places == ["owner", "owner", "waits"]
+    assert page.get_by_text("owner (limit 2)").count() == 2
 
 
 def test_key_of_an_ended_lock_returns_only_when_asked_and_is_shown_as_the_obstacle(etcd, page):

@@ -75,9 +75,17 @@ function drawCandidate({ name, key, value, client, seconds, state }, onChange) {
   const isOwner = state === "holds";
   const machine = [decode(value).text, client].filter(Boolean).join(" · ") || "unknown program";
   const age = seconds === undefined ? "time unknown" : `for ${duration(Number(seconds))}`;
-  const place = isOwner ? h("strong", {}, "owner") : h("span", { className: "muted" }, "waits");
+  const kind = describeKind(key);
+  const place = isOwner ? h("strong", {}, `owner${kind}`) : h("span", { className: "muted" }, `waits${kind}`);
   const release = () => deleteButton({ action: "Release", name, key, about: ABOUT_RELEASE, onChange });
   return drawPlace(place, key, machine, h("small", { className: "muted" }, age), isOwner ? release() : "");
+}
+
+// Explains why a lock can have several owners.
+function describeKind(key) {
+  const [, isReader, limit] = atob(key).match(/\/(?:(read)|slots(\d+))-[^/]*$/) ?? [];
+  if (isReader) return " (reader)";
+  return limit ? ` (limit ${limit})` : "";
 }
 
 // Renders a key that is not a candidate but blocks the queue, because it is older than one of them.

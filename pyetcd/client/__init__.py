@@ -12,6 +12,7 @@ from pyetcd.client import v3
 
 # The redundant `as` tells type checkers that these names are re-exported.
 from pyetcd.client.errors import ClientError as ClientError
+from pyetcd.client.errors import Closed as Closed
 from pyetcd.client.errors import Refused as Refused
 from pyetcd.client.errors import Unavailable as Unavailable
 
@@ -19,7 +20,7 @@ if TYPE_CHECKING:
     from pyetcd.client.tls import tls_context as tls_context
     from pyetcd.client.v3 import *  # noqa: F403
 
-__all__ = v3.__all__ + ["ClientError", "Unavailable", "Refused", "tls_context"]  # noqa: RUF005
+__all__ = v3.__all__ + ["ClientError", "Unavailable", "Refused", "Closed", "tls_context"]  # noqa: RUF005
 
 # Names that release 0.1 exported from here and that now live in `pyetcd.client.v2`
 _MOVED = (

@@ -14,7 +14,10 @@ from pyetcd.errors import EtcdError
 
 T = TypeVar("T")
 
-_RETRY_SECONDS: Final = 0.25
+# The delay between attempts grows with the outage, of which it is about a tenth.
+_FIRST_RETRY_SECONDS: Final = 0.25
+_LAST_RETRY_SECONDS: Final = 10.0
+_RETRY_GROWTH: Final = 1.1
 # The least time for which a caller should wait. It is enough for a member that works.
 MIN_WAIT_SECONDS: Final = 1.0
 
@@ -46,7 +49,7 @@ class Cleanup:
 
         If `is_retry` is true, an earlier attempt may already have taken effect.
         """
-        is_retry = False
+        is_retry, seconds = False, _FIRST_RETRY_SECONDS
         while True:
             try:
                 return await request(is_retry)
@@ -56,7 +59,8 @@ class Cleanup:
                 # A write with an unknown outcome has not been tried on the other endpoints yet.
                 if is_retry or not (isinstance(error, Unavailable) and error.maybe_done):
                     self._settle(error)
-                    await asyncio.sleep(_RETRY_SECONDS)
+                    await asyncio.sleep(seconds)
+                    seconds = min(seconds * _RETRY_GROWTH, _LAST_RETRY_SECONDS)
             is_retry = True
 
     async def _run(self, work: Callable[["Cleanup"], Awaitable[object]]) -> None:

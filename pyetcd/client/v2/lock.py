@@ -12,6 +12,7 @@ import asyncio
 import math
 import secrets
 from contextlib import suppress
+from posixpath import basename
 from typing import Final, Self
 
 from pyetcd.client.cleanup import Cleanup
@@ -162,7 +163,9 @@ class _Candidate:
                 if node.created_index <= self._token
             }
             # A key that was deleted and recreated has lost its place in the queue.
-            if older.pop(self._token, "") != self.key or not self._renewal.seconds_left:
+            # Compare only the last component, because the server normalizes slashes.
+            is_queued = basename(older.pop(self._token, "")) == basename(self.key)
+            if not is_queued or not self._renewal.seconds_left:
                 break
             if not older:
                 self._is_first = True

@@ -16,7 +16,7 @@ _READER: Final = "read-"
 class Admission:
     """Admits a candidate once fewer than `limit` older keys conflict with it."""
 
-    # What messages call this kind of lock
+    # What messages call this kind of lock, before its name
     noun: str
     # The start of the candidate's key after NAME/, by which others recognize its kind
     tag: str = ""
@@ -52,6 +52,7 @@ class Admission:
 
 
 EXCLUSIVE: Final = Admission("lock")
+LEADERSHIP: Final = Admission("leadership of")
 SHARED: Final = Admission("read lock", _READER)
 
 

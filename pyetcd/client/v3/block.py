@@ -22,6 +22,7 @@ class _Explained:
 
     usage = "use a block: `with client.lock(…) as lock:` or `with client.watch(…) as events:`"
     is_used = False
+    _is_entered = False
     # The wrapped context manager. It comes from `contextlib`, so it also works as a decorator.
     _manager: object
 
@@ -29,6 +30,11 @@ class _Explained:
         """Decorate a function so that each call runs inside a fresh context."""
         self.is_used = True
         return cast("Callable[[F], F]", self._manager)(function)
+
+    def _enter_once(self) -> None:
+        if self._is_entered:
+            raise RuntimeError("this block has been used; call the client's method for each block")
+        self.is_used = self._is_entered = True
 
     def __iter__(self) -> NoReturn:
         self.is_used = True
@@ -64,7 +70,7 @@ class Block(_Explained, AbstractContextManager[T]):
         return super().__call__(function)
 
     def __enter__(self) -> T:
-        self.is_used = True
+        self._enter_once()
         return self._manager.__enter__()
 
     def __exit__(
@@ -91,7 +97,7 @@ class AsyncBlock(_Explained, AbstractAsyncContextManager[T]):
         return AsyncBlock(self._create)
 
     async def __aenter__(self) -> T:
-        self.is_used = True
+        self._enter_once()
         return await self._manager.__aenter__()
 
     async def __aexit__(

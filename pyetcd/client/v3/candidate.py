@@ -39,7 +39,7 @@ from pyetcd.client.v3.wire import (
 OWN_KEY_WATCH_ID: Final = 0x6C6F636B
 # How long a lock is held before its holder starts to watch the key. Most are released sooner.
 _UNWATCHED_SECONDS: Final = 0.25
-# The first interval at which the client looks for a key that a delayed request has created
+# The first interval at which the client looks for a key that has reappeared after its cleanup
 _SWEEP_SECONDS: Final = 0.25
 
 
@@ -136,7 +136,8 @@ class Candidate:
         self._was_lost = self.tenure.is_over
         # End the tenure first, because the next holder may start before our response arrives.
         self.tenure.end()
-        if self._is_in_doubt and not self._owns_lease:
+        # The blocking client leaves as soon as the lock is lost, while its program may still put.
+        if (self._is_in_doubt or self._was_lost) and not self._owns_lease:
             self._gateway.background.cleanups.start(self._sweep, 0)
         had_lease = await self._lease._clean_up(self._remove, ends_lease=self._owns_lease)
         return had_lease and not self._was_lost
@@ -194,15 +195,17 @@ class Candidate:
         await self._lease._send_revocation(cleanup)
 
     async def _delete(self, is_retry: bool) -> None:
+        # Delete the key even if it was recreated, as by a leader's `put` just after a loss.
         is_ours = [created_at(self.key, self.token)] if self.token else []
-        result = await execute(self._gateway, Txn(is_ours, [Delete(self.key)]), idempotent=is_retry)
+        txn = Txn(is_ours, [Delete(self.key)], [Delete(self.key)])
+        result = await execute(self._gateway, txn, idempotent=is_retry)
         if not result.succeeded and not is_retry:
             self._was_lost = True
 
     async def _sweep(self, cleanup: Cleanup) -> None:
-        """Delete the key whenever a delayed request creates it, for as long as the lease exists.
+        """Delete the key whenever it reappears, for as long as the lease exists.
 
-        A paused member can execute such a request at any time, but that gets less and less likely.
+        A paused member can execute a delayed request at any time, but that gets ever less likely.
         """
         gateway, seconds = self._gateway, _SWEEP_SECONDS
         removal = Txn([], [Delete(self.key)])

@@ -12,7 +12,7 @@ from typing import Final, Self, TypeVar, Unpack
 
 from pyetcd.client.endpoints import Endpoints, warn
 from pyetcd.client.v3.admin import Admin
-from pyetcd.client.v3.admission import EXCLUSIVE, SHARED, up_to
+from pyetcd.client.v3.admission import EXCLUSIVE, LEADERSHIP, SHARED, up_to
 from pyetcd.client.v3.block import async_block
 from pyetcd.client.v3.callbacks import reject_generator
 from pyetcd.client.v3.gateway import GatewayClient
@@ -513,8 +513,14 @@ class AsyncClient(LeaseCalls, Past, Admin):
         If the leadership is lost, the block is cancelled at its next `await`, and LeaseLost is
         raised.
         """
-        return self.lock(
-            name, value=value, ttl_seconds=ttl_seconds, wait_seconds=wait_seconds, lease=lease
+        return acquire(
+            self._gateway,
+            name,
+            LEADERSHIP,
+            value=value,
+            ttl_seconds=ttl_seconds,
+            wait_seconds=wait_seconds,
+            lease=lease,
         )
 
     async def wait_lost(self, held: Lock | Lease, *, wait_seconds: float | None = None) -> bool:

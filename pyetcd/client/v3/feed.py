@@ -57,8 +57,9 @@ class Feed:
                     if self._error is not None:
                         error, self._error = self._error, None
                         raise error
-                    self.start()
+                    # Clear first, because an eager task can notify before `start` returns.
                     self._changed.clear()
+                    self.start()
                     await self._changed.wait()
         return has_result()
 

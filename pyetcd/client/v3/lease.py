@@ -31,6 +31,8 @@ _kept: Final["dict[Lease, asyncio.AbstractEventLoop]"] = {}
 class Lease:
     """A lease that the client keeps alive. Pass it to `put` to attach a key to it.
 
+    The client calls `grant`, `renew` and `revoke` itself. To end a lease, leave its block.
+
     Attributes:
         id: The lease ID.
         ttl_seconds: The TTL that the server granted, which may exceed the requested one.
@@ -155,7 +157,9 @@ async def adopt(gateway: GatewayClient, lease_id: int) -> Lease:
     lease.id = lease_id
     lease._renewal.start(asked_at, lease.ttl_seconds)
     if not lease.is_held:
-        raise LeaseLost(lease_id)
+        error = LeaseLost(lease_id)
+        error.add_note(f"no lease has the ID {lease_id}; to set a TTL, pass ttl_seconds instead")
+        raise error
     return lease
 
 

@@ -21,7 +21,6 @@ from pyetcd.client.v3.wire import (
     KeyValue,
     Operation,
     Put,
-    Txn,
     TxnResult,
     encoded,
     kv_from,
@@ -171,7 +170,9 @@ async def run(
 ) -> T:
     """Call a function until its writes commit without a conflict, and return its last result."""
     wait_seconds = check_wait(wait_seconds)
-    checked = [*Txn(conditions, []).compare]
+    checked = [*conditions] if isinstance(conditions, Iterable) else None
+    if checked is None or not all(isinstance(condition, Compare) for condition in checked):
+        raise TypeError("conditions must be a list of Compare objects, such as [lock.condition]")
     started_at = time.monotonic()
     stm = AsyncStm(txn)
     while True:

@@ -137,3 +137,9 @@ async def wait_refreshed(client: Client, directory: str) -> None:
             if sum((node.ttl or 0) > 25 for node in nodes) == 2:
                 return
             await asyncio.sleep(0.02)
+
+
+@pytest.mark.parametrize("name", ["/job", "job/", "a//b"])
+async def test_lock_name_may_have_extra_slashes(etcd, name: str) -> None:
+    async with Client(etcd.url) as client, Lock(client, name) as lock:
+        assert lock.held

@@ -3,6 +3,7 @@
 import asyncio
 import gc
 import sys
+import time
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, suppress
 from itertools import count
@@ -149,6 +150,20 @@ async def test_key_that_a_delayed_request_creates_is_deleted(etcd, client, monke
         await until(lambda: not keys(etcd))
     # The client stops looking once the lease is gone.
     await until(lambda: asyncio.all_tasks() == {asyncio.current_task()})
+
+
+@pytest.mark.parametrize("is_noticed", [False, True])
+def test_key_that_a_former_leader_puts_again_does_not_block_the_election(etcd, is_noticed):
+    client = etcd.client
+    with client.lease(LONG_TTL) as lease:
+        with pytest.raises(LeaseLost), client.campaign("e", "1", lease=lease) as lock:  # noqa: PT012
+            client.delete(lock.key)
+            if is_noticed:
+                client.wait_lost(lock)
+                time.sleep(0.5)
+            client.put(lock.key, "2", lease=lease)
+        with client.campaign("e", "next", wait_seconds=WAIT_SECONDS):
+            pass
 
 
 @pytest.mark.asyncio

@@ -129,7 +129,7 @@ def test_wait_that_has_already_run_out_tries_once(etcd: Server) -> None:
         (lambda client: client.mapping("", on_change=asyncio.sleep), "use AsyncClient"),
         (lambda client: client.mapping("", on_change=generator), "on_change is a generator"),
         (lambda client: client.stm(generator), "stm is a generator function"),
-        (lambda client: client.stm(print, conditions=[Get("a")]), "takes Compare, not Get"),
+        (lambda client: client.stm(print, conditions=[Get("a")]), "must be a list of Compare"),
         (lambda client: client.semaphore("s", 0), "limit must be a whole number of at least 1"),
         (lambda client: client.lock("l", lease="5").__enter__(), "a Lease or its ID, not '5'"),
         (lambda client: client.wait_lost("l"), "expected a Lock or a Lease, not 'l'"),
@@ -276,3 +276,11 @@ def test_coroutine_behind_a_lambda_is_reported_when_a_change_arrives(etcd: Serve
     with etcd.client.mapping("", on_change=lambda _: asyncio.sleep(0)):
         etcd.client.put("k", "v")
         wait_for(lambda: "use AsyncClient" in caplog.text, 30, "the error")
+
+
+def test_block_that_is_entered_twice_says_how_to_avoid_that(etcd: Server) -> None:
+    slot = etcd.client.semaphore("pool", 2)
+    with slot as lock:
+        with pytest.raises(RuntimeError, match="call the client's method for each block"), slot:
+            pass
+        assert lock.is_held

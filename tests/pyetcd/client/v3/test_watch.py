@@ -86,8 +86,11 @@ async def test_watch_never_resumes_after_the_cluster_has_lost_its_history() -> N
             gateway.messages = [CREATED | progress(10), put("b", 10)]
 
 
+@pytest.mark.parametrize("is_eager", [False, True])
 @virtual
-async def test_unconsumed_watch_stops_reading_and_resumes_without_a_gap() -> None:
+async def test_unconsumed_watch_stops_reading_and_resumes_without_a_gap(is_eager: bool) -> None:
+    if is_eager:  # Python 3.11 has no eager tasks.
+        asyncio.get_running_loop().set_task_factory(getattr(asyncio, "eager_task_factory", None))
     revisions = range(5, 305)
     gateway = ScriptedGateway(CREATED, *(put("k", number, "x" * 10_000) for number in revisions))
     async with EventStream(gateway, {}, 5) as stream:

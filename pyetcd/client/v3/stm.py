@@ -170,8 +170,8 @@ async def run(
 ) -> T:
     """Call a function until its writes commit without a conflict, and return its last result."""
     wait_seconds = check_wait(wait_seconds)
-    checked = [*conditions] if isinstance(conditions, Iterable) else None
-    if checked is None or not all(isinstance(condition, Compare) for condition in checked):
+    checked = [*conditions]
+    if not all(isinstance(condition, Compare) for condition in checked):
         raise TypeError("conditions must be a list of Compare objects, such as [lock.condition]")
     started_at = time.monotonic()
     stm = AsyncStm(txn)

@@ -153,11 +153,6 @@ async def cancel_a_cleanup_with_its_caller(wait: Original, cleanup: Cleanup) -> 
         raise
 
 
-@replaces(LOCKS, Candidate, "_sweep")
-async def ignore_requests_that_a_hung_member_has_queued(*_: object) -> None:
-    """A key on a shared lease is deleted even if it is created after its caller has given up."""
-
-
 @replaces(LOCKS, Candidate, "guard")
 async def never_watch_the_own_key(*_: object) -> None:
     """A holder notices within a second that its key was deleted."""

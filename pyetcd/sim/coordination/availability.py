@@ -78,8 +78,11 @@ class Availability:
         """Like `seconds_of`, for the member that has been usable the longest."""
         return max((self.seconds_of(member_id, since) for member_id in self._current), default=0.0)
 
+    def is_uninterrupted(self, member_id: int, since: float) -> bool:
+        """Return whether a member has been usable from `since` until now."""
+        return member_id in self._current and self._current[member_id].start <= since
+
     def is_flawless(self, since: float) -> bool:
         """Return whether all members have been usable from `since` until now."""
-        return len(self._current) == self._world.options.servers and all(
-            period.start <= since for period in self._current.values()
-        )
+        member_ids = range(1, self._world.options.servers + 1)
+        return all(self.is_uninterrupted(member_id, since) for member_id in member_ids)

@@ -34,6 +34,7 @@ class Faults:
         self._random = world.stream("coordination faults")
         self._repeat(workload.short_hang_seconds, partial(self._hang, 0.3, 4.0))
         self._repeat(workload.long_hang_seconds, partial(self._hang, 8.0, 80.0))
+        self._repeat(workload.crash_seconds, self._crash)
         for machine in machines:
             self._repeat(workload.outage_seconds, partial(self._cut_off, machine))
             self._repeat(workload.delay_seconds, partial(self._delay, machine))
@@ -81,6 +82,17 @@ class Faults:
             world.trace(f"{member_id:x} hangs for {seconds:.3f} s")
             world.count("members hung")
             process.pause(round(seconds * SECOND))
+
+    def _crash(self) -> Fault:
+        """Kill a member before it reads what a client is sending, and restart it at once."""
+
+        def kill(member_id: int) -> None:
+            self._world.count("members crashed during a request")
+            self._world.clock.after(0, partial(self._cluster.servers[member_id].stop, power=False))
+            self._world.clock.after(SECOND // 10, self._cluster.start_all)
+
+        yield from self._strike(self._random.choice(self._machines), kill)
+        self._cluster.start_all()
 
     def _cut_off(self, machine: ClientMachine) -> Fault:
         """Cut a client off. In the breaks between its outages, it can reach only one member."""

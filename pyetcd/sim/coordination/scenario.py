@@ -28,6 +28,8 @@ class Workload:
     # A member hangs. If the hang is long, it outlasts every deadline of the checks.
     short_hang_seconds: float = 0.0
     long_hang_seconds: float = 0.0
+    # A member crashes in the middle of a request, and restarts at once.
+    crash_seconds: float = 0.0
     # A client's connections are refused or black-holed: once, or repeatedly with short breaks.
     outage_seconds: float = 0.0
     # One route of a client is black-holed for a few seconds, in the middle of a request.
@@ -116,6 +118,10 @@ def draw_services(seed: int) -> Scenario:
         outage_seconds=4 * mixed.workload.outage_seconds,
     )
     options = replace(mixed.options, servers=3, fault_seconds=25, kill_seconds=seed % 2 * 3.0)
+    if seed % 4 == 1:
+        # With only brief crashes, the queues are busy enough for waiters to lose their members.
+        workload = Workload(callers=4, crash_seconds=0.5)
+        options = replace(options, kill_seconds=0.0, partition_seconds=0.0, slow_seconds=0.0)
     return Scenario(options, workload)
 
 

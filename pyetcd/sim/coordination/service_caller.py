@@ -22,6 +22,8 @@ _DEADLINES: Final = (0.004, 0.008, 0.015, 0.03, 0.2, 0.5, 1.0, 1.0, 3.0)
 _TTLS: Final = (4, 1000, 1000, 1000)
 # How long a usable member may take to withdraw a key. This allows for one proposal that times out.
 _WITHDRAWAL_SECONDS: Final = 12.0
+# The same for a member that has been usable ever since the call entered the queue
+_PROMPT_SECONDS: Final = 1.0
 # How long a call that has found its key may take to become responsible for it
 _CLAIM_SECONDS: Final = 0.1
 
@@ -67,7 +69,7 @@ class ServiceCaller:
             await self._acquire()
             if self._hold is not None:
                 await self._work_and_release()
-            elif self._random.random() < persistence:
+            elif self._random.random() < (0.2 if self._has_survived_a_crash() else persistence):
                 self._machine.world.count("service calls retried")
                 await self._machine.rest(0, 0, 0.02)
                 continue
@@ -98,6 +100,20 @@ class ServiceCaller:
         )
         self._hold = hold
         self._checks.exclusion.add(hold)
+
+    def _has_survived_a_crash(self) -> bool:
+        """Return whether a retry has reached a key whose creator's member has crashed.
+
+        That is rare, so the caller usually takes the chance to test giving up in this state.
+        """
+        if (kv := self._record.current.get(self._key)) is None:
+            return False
+        created_at = self._record.times[kv.create_revision]
+        entries = self._record.entries[self._key]
+        first, *retries = (entry for entry in entries if entry.time >= created_at)
+        member = self._calls[first.call].member
+        has_crashed = member is not None and member.process.ended
+        return has_crashed and not self._ample_entries.isdisjoint(retries)
 
     def _note_ample_entries(self) -> None:
         """Examine the entries of the call that has just failed."""
@@ -136,11 +152,13 @@ class ServiceCaller:
                 machine.world.count("service keys removed by their caller")
                 await self._insist("Lock.Unlock", UnlockRequest(self._key))
                 continue
-            since = max(gave_up_at, entry.time)
-            if machine.availability.seconds_of(process.server_id, since) > _WITHDRAWAL_SECONDS:
+            availability, member_id = machine.availability, process.server_id
+            is_prompt = availability.is_uninterrupted(member_id, entry.time)
+            limit = _PROMPT_SECONDS if is_prompt else _WITHDRAWAL_SECONDS
+            if availability.seconds_of(member_id, max(gave_up_at, entry.time)) > limit:
                 raise Stuck(
                     f"{self._key.decode()} is still queued, although {call.name} was abandoned and"
-                    f" its member was usable for {_WITHDRAWAL_SECONDS:g} s"
+                    f" its member was usable for {limit:g} s"
                 )
             await asyncio.sleep(0.1)
 

@@ -197,7 +197,8 @@ class Contention:
             if not isinstance(result, TxnResponse):
                 server.call_later(_RETRY_SECONDS, partial(self._withdraw, key, mod_revision, user))
 
-        version = store.keys.get(key)
+        # While a snapshot is being restored, only the transaction can tell whether the key is ours.
+        version = None if store.is_dropped else store.keys.get(key)
         if store.is_dropped or (version is not None and version.mod_revision == mod_revision):
             server.propose(txn, on_result, user=user)
 

@@ -6,6 +6,8 @@ from pyetcd.v3.messages.election import CampaignRequest
 from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
 from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest, AlarmType
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
+from pyetcd.v3.services.election import NOT_LEADER
+from pyetcd.v3.services.lock import SESSION_EXPIRED
 from tests.pyetcd.v3.services.clients import Client
 from tests.pyetcd.v3.services.test_lock import keys, lock, start
 
@@ -102,6 +104,26 @@ def test_winner_takes_its_key_back_from_a_later_call(begin):
     cluster.heal()
     cluster.run(3)
     assert (winner.ended, rival.ended) == ("OK", None)
+
+
+def test_call_fails_if_its_key_is_deleted_before_it_has_taken_it_back(begin, monkeypatch):
+    cluster, client, follower = three_members()
+    lock(cluster, client, 1)
+    first = begin(follower, 2)
+    cluster.run(0.1)
+    begin(client, 2)
+    rival = lock(cluster, client, 3)
+    pending, delayed = follower.member.server.pending, []
+    with monkeypatch.context() as patch:
+        patch.setattr(pending, "propose", lambda *args: delayed.append(args))
+        client.ask("Lock.Unlock", UnlockRequest(b"l/1"))
+        cluster.run(0.1)
+    client.ask("Lock.Unlock", UnlockRequest(b"l/2"))
+    (proposal,) = delayed
+    pending.propose(*proposal)
+    cluster.run(0.5)
+    assert first.ended in (SESSION_EXPIRED, NOT_LEADER)
+    assert rival.ended == "OK"
 
 
 def test_winner_keeps_a_value_that_was_put_while_it_waited(begin):

@@ -165,6 +165,17 @@ def test_waiting_lock_outlasts_a_restore_that_begins_as_it_wakes_up(client, monk
     assert call.ended == "OK"
 
 
+def test_waiter_that_is_cancelled_during_a_restore_leaves_the_queue(client):
+    client.ask("Lease.LeaseGrant", LeaseGrantRequest(1000, 7))
+    call = client.begin("Lock.Lock", LockRequest(b"k", 7))
+    client.cluster.run(0.1)
+    steps = begin_restore(client)
+    call.cancel()
+    finish(steps)
+    client.cluster.run(2)
+    assert client.ask("KV.Range", RangeRequest(b"k/7")).kvs == []
+
+
 def test_observer_outlasts_a_restore_that_begins_as_it_wakes_up(client):
     observer = client.begin("Election.Observe", LeaderRequest(b"k"))
     client.cluster.run(0.1)

@@ -22,10 +22,13 @@ from pyetcd.system import real_time as time
 
 # Sends one renewal to an endpoint, with a timeout in seconds. Returns the new TTL in seconds, or 0
 # if there is nothing left to renew. If it raises ClientError or EtcdError, the renewal is retried.
-# Any other exception ends `Renewal.run`.
+# Any other exception propagates from `Renewal.run`.
 Renew: TypeAlias = Callable[[str, float], Awaitable[float]]
 
 RENEWALS_PER_TTL: Final = 4
+# How many of a client's locks watch their own key. Each watch takes a connection, and a client that
+# ran out of file descriptors could not renew any of them.
+MAX_HOLDER_WATCHES: Final = 100
 # Every endpoint is retried within this time, which leaves the rest of a second for the response.
 _ROUND_SECONDS: Final = 0.6
 # The timeout of an attempt. By default, members give up on a request after this time too.

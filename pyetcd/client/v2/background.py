@@ -2,18 +2,14 @@
 
 import asyncio
 from collections.abc import Coroutine
-from typing import Any, Final, TypeVar
+from typing import Any, TypeVar
 
 from pyetcd.client.cleanup import Cleanups
 from pyetcd.client.endpoints import Endpoints
-from pyetcd.client.renewal import Renewals
+from pyetcd.client.renewal import MAX_HOLDER_WATCHES, Renewals
 from pyetcd.client.v2.health import Health
 
 T = TypeVar("T")
-
-# How many locks may watch their own key. Each takes a connection, and a client that ran out of file
-# descriptors could not refresh any of them.
-MAX_KEY_WATCHES: Final = 100
 
 
 class Background:
@@ -23,7 +19,7 @@ class Background:
         self.renewals = Renewals(endpoints)
         self.cleanups = Cleanups()
         self.health = Health(endpoints)
-        self.key_watches = asyncio.Semaphore(MAX_KEY_WATCHES)
+        self.key_watches = asyncio.Semaphore(MAX_HOLDER_WATCHES)
         self._endpoints = endpoints
         self._tasks: set[asyncio.Task[Any]] = set()
         self._closing: asyncio.Task[None] | None = None
@@ -51,7 +47,7 @@ class Background:
         await self.cleanups.close(self._endpoints.close)
         # A closed client can be used again, even in another event loop.
         self.health = Health(self._endpoints)
-        self.key_watches = asyncio.Semaphore(MAX_KEY_WATCHES)
+        self.key_watches = asyncio.Semaphore(MAX_HOLDER_WATCHES)
 
 
 async def first_of(*calls: Coroutine[Any, Any, T]) -> T:

@@ -8,8 +8,8 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from pyetcd.client.v2.client import Client
-from pyetcd.client.v2.feed import Feed
 from pyetcd.client.v2.lock import DEFAULT_TTL_SECONDS, Lock
+from pyetcd.client.v2.prefetcher import Prefetcher
 from pyetcd.client.v2.watch import wait_for_change
 from pyetcd.errors import KeyNotFound
 
@@ -73,7 +73,7 @@ class Election:
                 if previous is None or last[0] != previous[0]:
                     return last[0]
 
-        return Feed(self._client, next_leader)
+        return Prefetcher(self._client, next_leader)
 
     async def _look(self) -> tuple[str | None, int]:
         """Return the leader's value (or None) and the store index at which it was read."""

@@ -11,7 +11,7 @@ from typing import Self
 from pyetcd.client.liveness import CHECK_SECONDS
 from pyetcd.client.v2.background import first_of
 from pyetcd.client.v2.client import Client
-from pyetcd.client.v2.feed import Feed
+from pyetcd.client.v2.prefetcher import Prefetcher
 from pyetcd.client.v2.wire import Event
 from pyetcd.errors import EventIndexCleared, KeyNotFound
 
@@ -31,7 +31,7 @@ class Watcher:
         self, client: Client, key: str, *, recursive: bool = False, after_index: int = 0
     ) -> None:
         """Create a watcher that starts after `after_index`, or by default with the next event."""
-        self._events = Feed(client, Cursor(client, key, recursive, after_index).next)
+        self._events = Prefetcher(client, Cursor(client, key, recursive, after_index).next)
 
     def __aiter__(self) -> Self:
         return self

@@ -1,17 +1,13 @@
 """The work that a client does on its own, whether or not a caller is waiting."""
 
 import asyncio
-from typing import Final
 
 from pyetcd.client.cleanup import Cleanups
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import Closed
 from pyetcd.client.liveness import Liveness
-from pyetcd.client.renewal import Renewals
+from pyetcd.client.renewal import MAX_HOLDER_WATCHES, Renewals
 from pyetcd.client.v3.feed import Feed
-
-# Each watch takes a connection, so only this many holders watch their keys. The others poll.
-MAX_HOLDER_WATCHES: Final = 100
 
 
 class Background:

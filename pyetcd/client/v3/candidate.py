@@ -66,6 +66,7 @@ class Candidate:
         # The create revision of the key, or 0 until it is known
         self.token = 0
         self.tenure = Tenure()
+        self._creation: asyncio.Task[None] | None = None
         self._is_admitted = False
         self._was_lost = False
         # Whether a request that creates the key may still be on its way
@@ -73,9 +74,21 @@ class Candidate:
 
     async def join(self, value: str | bytes) -> None:
         """Create the key. Raises LeaseLost if the lease no longer exists."""
+        # Cancelling the caller must not abandon the request, or the cleanup could overtake it.
+        self._creation = asyncio.create_task(self._create(value))
+        await asyncio.wait([self._creation])
+        self._creation.result()
+
+    async def _create(self, value: str | bytes) -> None:
         txn = Txn([created_at(self.key, 0)], [Put(self.key, value, self._lease)], [Get(self.key)])
         try:
-            result = await self._create(txn)
+            try:
+                result = await execute(self._gateway, txn)
+            except Unavailable as error:
+                if not error.maybe_done:
+                    raise
+                self._is_in_doubt = True
+                result = await execute(self._gateway, txn, idempotent=True)
         except Refused as error:
             if error.message == NOT_FOUND:
                 raise LeaseLost(self._lease.id) from None
@@ -83,19 +96,6 @@ class Candidate:
         # The key already exists if the response to an earlier attempt was lost.
         existing = next(iter(result.found), None)
         self.token = result.revision if existing is None else existing.create_revision
-
-    async def _create(self, txn: Txn) -> TxnResult:
-        """Execute `txn`, and note whether a copy of it might be executed later."""
-        try:
-            return await execute(self._gateway, txn)
-        except asyncio.CancelledError:
-            self._is_in_doubt = True
-            raise
-        except Unavailable as error:
-            if not error.maybe_done:
-                raise
-            self._is_in_doubt = True
-            return await execute(self._gateway, txn, idempotent=True)
 
     async def wait(self, *, can_wait: bool) -> None:
         """Wait until the candidate is admitted. Raises LeaseLost if it loses its place.
@@ -136,9 +136,6 @@ class Candidate:
         self._was_lost = self.tenure.is_over
         # End the tenure first, because the next holder may start before our response arrives.
         self.tenure.end()
-        # The blocking client leaves as soon as the lock is lost, while its program may still put.
-        if (self._is_in_doubt or self._was_lost) and not self._owns_lease:
-            self._gateway.background.cleanups.start(self._sweep, 0)
         had_lease = await self._lease._clean_up(self._remove, ends_lease=self._owns_lease)
         return had_lease and not self._was_lost
 
@@ -185,7 +182,14 @@ class Candidate:
 
     async def _remove(self, cleanup: Cleanup) -> None:
         """Delete the key and, if it is ours, the lease."""
+        if self._creation is not None:
+            if self._owns_lease:
+                self._creation.cancel()  # Once the lease is revoked, the request can only fail.
+            await asyncio.gather(self._creation, return_exceptions=True)
         if not self._owns_lease:
+            # The blocking client leaves as soon as a lock is lost, while its program may still put.
+            if self._is_in_doubt or self._was_lost:
+                self._gateway.background.cleanups.start(self._sweep, 0)
             await cleanup.send(self._delete)
             return
         # Revoking is not enough for a holder, whose `put` may have detached the key from the lease.

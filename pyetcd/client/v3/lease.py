@@ -44,7 +44,7 @@ class Lease:
         self.id = secrets.randbits(62) + 1
         # The requested TTL. `grant` may increase it, because the server enforces a minimum.
         self.ttl_seconds = int(counted("ttl_seconds", ttl_seconds))
-        # True if the last cleanup did not finish in time, in which case keys may linger
+        # True if a cleanup did not finish while its caller waited, so that keys may linger
         self.is_left = False
         self._gateway = gateway
         self._renewal = Renewal()

@@ -4,6 +4,7 @@ import enum
 import json
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Self, TypeAlias, TypeVar
 
@@ -40,6 +41,7 @@ _HINTS: Final[dict[type | str, str]] = {
 
 # The delay between connection attempts
 _RETRY_SECONDS: Final = 0.05
+_RELEASE_SECONDS: Final = 1.0
 
 Answer = TypeVar("Answer", bound=Message)
 Result = TypeVar("Result")
@@ -92,7 +94,15 @@ class ClusterClient:
         return self
 
     async def __aexit__(self, *_: object) -> None:
-        await (self.gateway.background if self.has_loop else self.endpoints).close()
+        if self.has_loop:
+            import asyncio
+
+            # A signal may have interrupted the wait for a release. Let that finish, but only if it
+            # is quick, since the user wants the command to exit.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_RELEASE_SECONDS):
+                    await self.gateway.background.close()
+        await self.endpoints.close()
 
     async def call(
         self,
@@ -132,7 +142,7 @@ class ClusterClient:
         return await self._connected(partial(self.gateway.open, path, fields, **options))
 
     async def next_update(self, lines: Lines, answer: type[Answer]) -> Answer | None:
-        """Like `receive`, for a stream that may be idle: a hung member counts as its end.
+        """Like `receive`, for a stream that may be idle. Also returns None if the member hangs.
 
         This needs an event loop.
         """

@@ -9,7 +9,7 @@ import os
 import signal
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
@@ -33,15 +33,17 @@ async def run_supervised(
     """
     if sys.platform == "win32":
         raise AssertionError("Windows has no sessions")
-    # asyncio's own subprocesses cannot be started without an `await`, which could be cancelled.
-    with starting(program, variables) as options:
-        process = subprocess.Popen(program, start_new_session=True, **options)  # noqa: ASYNC220
-    session, loop = process.pid, asyncio.get_running_loop()
-    for number in forwarded:
-        loop.add_signal_handler(number, _signal_session, session, number)
-    # Ctrl-Z would stop the renewals, but not the program.
-    loop.add_signal_handler(signal.SIGTSTP, lambda: None)
-    with _killed_if_we_die(session):
+    loop = asyncio.get_running_loop()
+    with _watchdog() as guard:
+        # asyncio's own subprocesses cannot be started without an `await`, which could be cancelled.
+        with starting(program, variables) as options:
+            process = subprocess.Popen(program, start_new_session=True, **options)  # noqa: ASYNC220
+        session = process.pid
+        guard(session)
+        for number in forwarded:
+            loop.add_signal_handler(number, _signal_session, session, number)
+        # Ctrl-Z would stop the renewals, but not the program.
+        loop.add_signal_handler(signal.SIGTSTP, lambda: None)
         try:
             return await asyncio.to_thread(process.wait)
         except asyncio.CancelledError:
@@ -74,14 +76,17 @@ def _signal_session(session: int, number: int) -> bool:
 
 
 @contextmanager
-def _killed_if_we_die(session: int) -> Iterator[None]:
-    """Kill a session unless the block finishes, even if this process is killed.
+def _watchdog() -> Iterator[Callable[[int], object]]:
+    """Provide a function that has a session killed unless the block finishes.
 
-    Nobody would renew the lock then. A shell waits for a line from us, and acts on EOF.
+    That includes this process being killed, after which nobody would renew the lock. A shell reads
+    the session's ID, and acts if its input is closed without a second line.
     """
-    script = f"read line || {{ kill -s KILL -- -{session}; pkill -KILL -s {session}; }} 2>/dev/null"
+    script = "read id && ! read line && { kill -s KILL -- -$id; pkill -KILL -s $id; } 2>/dev/null"
     with subprocess.Popen(
-        ["/bin/sh", "-c", script], stdin=subprocess.PIPE, start_new_session=True
+        ["/bin/sh", "-c", script], stdin=subprocess.PIPE, bufsize=0, start_new_session=True
     ) as watchdog:
-        yield
+        pipe = watchdog.stdin
+        assert pipe is not None, "no pipe"
+        yield lambda session: pipe.write(b"%d\n" % session)
         watchdog.communicate(b"\n")

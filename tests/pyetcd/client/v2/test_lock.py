@@ -6,9 +6,9 @@ from contextlib import suppress
 
 import pytest
 
+from pyetcd.client.renewal import MAX_HOLDER_WATCHES
 from pyetcd.client.transport import NoAnswer
 from pyetcd.client.v2 import Attempt, Election, Lock, LockLost, Unavailable
-from pyetcd.client.v2.background import MAX_KEY_WATCHES
 from pyetcd.errors import EventIndexCleared
 from tests.pyetcd.client.v2.fake_cluster import FakeCluster, State, cancel, now
 from tests.virtual_time import virtual
@@ -159,11 +159,11 @@ async def test_holder_notices_a_deletion_within_a_second(held_seconds, comes_bac
 async def test_only_a_limited_number_of_locks_watch_their_keys() -> None:
     cluster = FakeCluster()
     async with cluster.client() as client:
-        locks = [Lock(client, str(name), ttl_seconds=600) for name in range(MAX_KEY_WATCHES + 1)]
+        locks = [Lock(client, str(name), ttl_seconds=600) for name in range(MAX_HOLDER_WATCHES + 1)]
         for lock in locks:
             await lock.acquire()
             await asyncio.sleep(0.3)
-        assert len(cluster.polls) == MAX_KEY_WATCHES
+        assert len(cluster.polls) == MAX_HOLDER_WATCHES
         await locks[0].release()
         cluster.remove([*cluster.nodes][-1])
         await asyncio.wait_for(locks[-1].lost.wait(), 1)

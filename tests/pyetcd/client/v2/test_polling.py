@@ -10,7 +10,7 @@ import pytest
 
 from pyetcd.client.errors import Closed
 from pyetcd.client.v2 import Client, Election, Unavailable, Watcher
-from pyetcd.client.v2.feed import READ_AHEAD
+from pyetcd.client.v2.prefetcher import READ_AHEAD
 from tests.pyetcd.client.v2.fake_cluster import FakeCluster, State, now
 from tests.virtual_time import virtual
 

@@ -11,7 +11,7 @@ from itertools import count
 import pytest
 import pytest_asyncio
 
-from pyetcd.client import AsyncClient, Client, LeaseLost, Unavailable
+from pyetcd.client import AsyncClient, Client, LeaseLost, Refused, Unavailable
 from pyetcd.client.v3 import background
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.testing import Server
@@ -102,6 +102,7 @@ async def test_lost_lock_takes_the_other_keys_of_its_lease_along(etcd: Server, c
             await client.put("address", "", lease=lock.lease)
             etcd.client.delete(lock.key)
             await asyncio.sleep(WAIT_SECONDS)
+            raise AssertionError("not noticed")
     assert keys(etcd) == []
 
 
@@ -129,22 +130,20 @@ async def test_lock_is_no_longer_held_when_its_release_is_sent(client, monkeypat
 
 
 @pytest.mark.asyncio
-@pytest.mark.parametrize("failure", [Unavailable((), maybe_done=True), asyncio.CancelledError()])
-async def test_key_that_a_delayed_request_creates_is_deleted(etcd, client, monkeypatch, failure):
+async def test_key_that_a_delayed_request_creates_is_deleted(etcd, client, monkeypatch):
     """A paused member executes the request after the client has cleaned up."""
     delayed, call = [], GatewayClient.call
 
     async def delay_first_put(*args, **options):
         if "request_put" in str(args) and not delayed:
             delayed.append(args)
-            raise failure
+            raise Unavailable((), maybe_done=True)
         return await call(*args, **options)
 
     monkeypatch.setattr(GatewayClient, "call", delay_first_put)
     async with client.lease(LONG_TTL) as lease:
-        with suppress(asyncio.CancelledError):
-            async with client.lock("l", lease=lease):
-                pass
+        async with client.lock("l", lease=lease):
+            pass
         await asyncio.sleep(0.5)
         assert (await call(*delayed[0]))["succeeded"]
         await until(lambda: not keys(etcd))
@@ -164,6 +163,64 @@ def test_key_that_a_former_leader_puts_again_does_not_block_the_election(etcd, i
             client.put(lock.key, "2", lease=lease)
         with client.campaign("e", "next", wait_seconds=WAIT_SECONDS):
             pass
+
+
+@pytest.mark.asyncio
+async def test_timeout_while_the_key_is_being_created_leaves_no_key(etcd, client, monkeypatch):
+    call = GatewayClient.call
+
+    async def delay_puts(*args, **options):
+        if "request_put" not in str(args):
+            return await call(*args, **options)
+        # As on a slow network, the request arrives even if the client stops waiting for it.
+        return await asyncio.shield(send_late(*args, **options))
+
+    async def send_late(*args, **options):
+        await asyncio.sleep(0.3)
+        return await call(*args, **options)
+
+    monkeypatch.setattr(GatewayClient, "call", delay_puts)
+    async with client.lease(LONG_TTL) as lease:
+        before = asyncio.all_tasks()
+        with pytest.raises(TimeoutError):
+            async with client.lock("l", lease=lease, wait_seconds=0.01):
+                pass
+        await until(lambda: asyncio.all_tasks() == before)
+        assert keys(etcd) == []
+
+
+@pytest.mark.asyncio
+async def test_waiter_whose_ttl_passes_just_before_its_turn_never_enters(client, monkeypatch):
+    call = GatewayClient.call
+
+    async def pause_after_reading_the_queue(*args, **options):
+        response = await call(*args, **options)
+        if "max_create_revision" in str(args):
+            lease._renewal.stop()
+        return response
+
+    monkeypatch.setattr(GatewayClient, "call", pause_after_reading_the_queue)
+    with pytest.raises(LeaseLost):
+        async with client.lease() as lease, client.lock("l", lease=lease):
+            raise AssertionError("entered without a lease")
+
+
+@pytest.mark.asyncio
+async def test_holder_whose_watch_is_refused_still_notices_a_deletion(etcd, client, monkeypatch):
+    refusals = []
+
+    async def refuse(*_, **__):
+        refusals.append(Refused(403))
+        raise refusals[-1]
+
+    monkeypatch.setattr(GatewayClient, "open", refuse)
+    async with client.lease(4) as lease:
+        with pytest.raises(LeaseLost):  # noqa: PT012
+            async with client.lock("l", lease=lease) as lock:
+                await until(lambda: refusals)
+                etcd.client.delete(lock.key)
+                await asyncio.sleep(WAIT_SECONDS)
+                raise AssertionError("not noticed")
 
 
 @pytest.mark.asyncio
@@ -188,10 +245,11 @@ async def test_holders_beyond_the_limit_poll_until_a_watch_is_free(etcd: Server,
         await first.enter_async_context(client.lock("first", ttl_seconds=LONG_TTL))
         await until(lambda: watches() == 1)
         with pytest.raises(LeaseLost):  # noqa: PT012
-            async with client.lock("polled", ttl_seconds=3) as lock:
+            async with client.lock("polled", ttl_seconds=5) as lock:
                 await asyncio.sleep(0.5)
                 etcd.client.delete(lock.key)
                 await asyncio.sleep(WAIT_SECONDS)
+                raise AssertionError("not noticed")
         async with client.lock("last", ttl_seconds=LONG_TTL):
             await asyncio.sleep(0.5)
             assert watches() == 1

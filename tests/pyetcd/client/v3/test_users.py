@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.client import AsyncClient, Refused, Unavailable, tls_context
+from pyetcd.client.endpoints import Ranked
 from pyetcd.testing import Server
 from pyetcd.testing.certificates import Authority, certificates
 from tests.pyetcd.client.v3.servers import SERVERS, command_of
@@ -154,3 +155,16 @@ async def test_watch_without_permission_is_refused_until_it_is_granted(server: s
                 await anext(events)
             admin.role_grant_permission("reader", "read", "k")
             assert (await anext(events)).kv.value == b"v"
+
+
+async def test_renewal_logs_in_again_at_a_member_that_responds(etcd: Server) -> None:
+    etcd.enable_auth("secret")
+    link = etcd.link()
+    endpoints = Ranked([link.url, etcd.url])
+    async with (
+        AsyncClient(endpoints, username="root", password="secret", timeout_seconds=100) as client,
+        client.lease(6) as lease,
+    ):
+        link.cut()
+        etcd.client.user_passwd("root", "secret")  # This invalidates the user's tokens.
+        assert not await client.wait_lost(lease, wait_seconds=6)

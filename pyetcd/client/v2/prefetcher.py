@@ -1,4 +1,4 @@
-"""`Feed` is an async iterator whose progress does not depend on how long its caller waits."""
+"""`Prefetcher` is an async iterator whose progress does not depend on how long its caller waits."""
 
 import asyncio
 import weakref
@@ -15,13 +15,13 @@ T = TypeVar("T")
 READ_AHEAD: Final = 100
 
 
-class Feed(AsyncIterator[T]):
+class Prefetcher(AsyncIterator[T]):
     """Iterates over the results of repeated calls to `fetch`, which run in the client's tasks.
 
     Items are fetched on demand until a wait is cancelled. That indicates a caller that polls, and
-    might never wait long enough for a request, so from then on the feed reads ahead.
+    might never wait long enough for a request, so from then on the prefetcher reads ahead.
 
-    `fetch` must not refer to the feed, whose task is cancelled when the feed is garbage collected.
+    `fetch` must not refer to the prefetcher, whose task is cancelled when it is garbage collected.
     """
 
     def __init__(self, client: Client, fetch: Callable[[], Coroutine[Any, Any, T]]) -> None:
@@ -66,8 +66,8 @@ class Feed(AsyncIterator[T]):
         reference = weakref.ref(self)
 
         def on_done(task: asyncio.Task[T]) -> None:
-            if _has_succeeded(task) and (feed := reference()) is not None:
-                feed._read_ahead()
+            if _has_succeeded(task) and (prefetcher := reference()) is not None:
+                prefetcher._read_ahead()
 
         self._tasks.append(self._client._background.start(self._fetch()))
         self._tasks[-1].add_done_callback(on_done)

@@ -316,8 +316,10 @@ class Endpoints:
         if request.content_type:
             headers["Content-Type"] = request.content_type
         # Send the password only to known endpoints, because a redirect may lead to another server.
-        if self.authorization and any(
-            url.startswith(base_url(known) + "/") for known in self._urls
+        if (
+            self.authorization
+            and not request.is_anonymous
+            and any(url.startswith(base_url(known) + "/") for known in self._urls)
         ):
             headers["Authorization"] = self.authorization
         return headers

@@ -36,6 +36,8 @@ class EndpointRequest(NamedTuple):
     # Whether a leaderless member should reject the request at once, so that the client can fail
     # over. This has no effect if there is no other endpoint to try.
     prefers_leader: bool = False
+    # Whether to omit the client's Authorization header
+    is_anonymous: bool = False
 
     @property
     def repeatable(self) -> bool:

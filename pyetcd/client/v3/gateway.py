@@ -173,7 +173,10 @@ class GatewayClient:
             if credentials is None or self._endpoints.authorization != old_token:
                 return
             fields = {"name": credentials.username, "password": credentials.password}
-            request = _request("auth/authenticate", fields, secret=True, idempotent=True)
+            # etcd 3.7 rejects even a login if it carries an invalid token.
+            request = _request(
+                "auth/authenticate", fields, secret=True, idempotent=True, is_anonymous=True
+            )
             answer = await self._endpoints.send(request)
             if answer.status != 200 and reason_in(answer) == _AUTH_NOT_ENABLED:
                 # Drop the old token, which the server would now reject.

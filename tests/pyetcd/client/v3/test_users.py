@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.client import AsyncClient, Refused, Unavailable, tls_context
+from pyetcd.client.connections import Connections
 from pyetcd.client.endpoints import Ranked
 from pyetcd.testing import Server
 from pyetcd.testing.certificates import Authority, certificates
@@ -168,3 +169,20 @@ async def test_renewal_logs_in_again_at_a_member_that_responds(etcd: Server) -> 
         link.cut()
         etcd.client.user_passwd("root", "secret")  # This invalidates the user's tokens.
         assert not await client.wait_lost(lease, wait_seconds=6)
+
+
+async def test_login_does_not_carry_the_token_that_it_replaces(etcd: Server, monkeypatch) -> None:
+    etcd.enable_auth("secret")
+    logins, exchange = [], Connections.exchange
+
+    async def record(self, endpoint, url, request, headers, on_header):
+        if url.endswith("/authenticate"):
+            logins.append("Authorization" in headers)
+        return await exchange(self, endpoint, url, request, headers, on_header)
+
+    async with AsyncClient(etcd.url, username="root", password="secret") as client:
+        await client.get("k")
+        etcd.client.user_passwd("root", "secret")
+        monkeypatch.setattr(Connections, "exchange", record)
+        await client.get("k")
+    assert logins == [False]

@@ -34,6 +34,8 @@ _ROUND_SECONDS: Final = 0.6
 # The timeout of an attempt. By default, members give up on a request after this time too.
 _ATTEMPT_SECONDS: Final = 7.0
 _MIN_INTERVAL_SECONDS: Final = 0.2
+# Each attempt takes a connection, so further renewals wait until one of this many has finished.
+_MAX_MAIN_ATTEMPTS: Final = 100
 
 
 class Renewal:
@@ -87,41 +89,34 @@ class Renewal:
 
 
 class _Race:
-    """The concurrent attempts at one renewal."""
+    """One renewal: its main attempt, and any retries beside it. The first response wins."""
 
     def __init__(self, renew: Renew) -> None:
         self._renew = renew
-        self.attempts: set[asyncio.Task[None]] = set()
-        # When the first successful attempt was sent, its TTL, and whether it was a retry
+        # When the winning attempt was sent, its TTL, and whether it was a retry
         self.winner: asyncio.Future[tuple[float, float, bool]]
         self.winner = asyncio.get_running_loop().create_future()
-        self.tried_at = 0.0
-        self._has_tried = False
+        self.main: asyncio.Task[None] | None = None
+        # When the main attempt was sent; infinite while it waits for a connection
+        self.main_sent_at = math.inf
+        self.retries: set[asyncio.Task[None]] = set()
+        self.tried_at = time.monotonic()
 
-    def attempt(self, url: str, on_success: Callable[[str], None] | None = None) -> None:
-        """Start another attempt. If it is the first to succeed, call `on_success(url)`."""
-        if not self.winner.done():
-            task = asyncio.create_task(self._send(url, on_success, is_retry=self._has_tried))
-            self.tried_at, self._has_tried = time.monotonic(), True
-            self.attempts.add(task)
-            task.add_done_callback(self.attempts.discard)
-
-    async def _send(
-        self, url: str, on_success: Callable[[str], None] | None, *, is_retry: bool
-    ) -> None:
+    async def attempt(self, url: str, *, is_retry: bool) -> bool:
+        """Send the renewal to an endpoint, and return whether this attempt has won."""
         asked_at = time.monotonic()
         try:
             ttl_seconds = await self._renew(url, _ATTEMPT_SECONDS)
         except (ClientError, EtcdError):
-            return
+            return False
         except Exception as error:
             if not self.winner.done():
                 self.winner.set_exception(error)
-            return
-        if not self.winner.done():
-            self.winner.set_result((asked_at, ttl_seconds, is_retry))
-            if on_success is not None:
-                on_success(url)
+            return False
+        if self.winner.done():
+            return False
+        self.winner.set_result((asked_at, ttl_seconds, is_retry))
+        return True
 
 
 class Renewals:
@@ -135,25 +130,31 @@ class Renewals:
         self._endpoints = endpoints
         # An ordered set, starting with the renewal that is next to retry
         self._races: dict[_Race, None] = {}
+        self._connections = asyncio.Semaphore(_MAX_MAIN_ATTEMPTS)
         self._timer: asyncio.TimerHandle | None = None
 
     @contextmanager
     def race(self, renew: Renew) -> Iterator[_Race]:
         """Attempt one renewal again and again while the block runs."""
-        race, url = _Race(renew), self._endpoints.preferred
-        race.attempt(url)
+        race, endpoints = _Race(renew), self._endpoints
+        race.main = asyncio.create_task(self._send_main(race, is_retry=False))
         self._races[race] = None
         if self._timer is None:
-            self._plan_retry(self._endpoints.urls.index(url) + 1)
+            self._plan_retry(endpoints.urls.index(endpoints.preferred) + 1)
         try:
             yield race
         finally:
             del self._races[race]
-            for attempt in race.attempts:
+            for attempt in (race.main, *race.retries):
                 attempt.cancel()
             if not self._races and self._timer is not None:
                 self._timer.cancel()
                 self._timer = None
+
+    async def _send_main(self, race: _Race, *, is_retry: bool) -> None:
+        async with self._connections:
+            race.main_sent_at = time.monotonic()
+            await race.attempt(self._endpoints.preferred, is_retry=is_retry)
 
     @property
     def _step_seconds(self) -> float:
@@ -169,10 +170,21 @@ class Renewals:
         # With many leases, some renewal is always in flight, but none of them is overdue.
         if time.monotonic() - race.tried_at >= self._step_seconds / 2:
             self._races[race] = self._races.pop(race)
-            race.attempt(urls[position % len(urls)], self._follow)
+            race.tried_at = time.monotonic()
+            task = asyncio.create_task(self._send_retry(race, urls[position % len(urls)]))
+            race.retries.add(task)
+            task.add_done_callback(race.retries.discard)
         self._plan_retry(position + 1)
 
-    def _follow(self, url: str) -> None:
-        self._endpoints.prefer(url)
-        for race in self._races:
-            race.attempt(url)
+    async def _send_retry(self, race: _Race, url: str) -> None:
+        """Send a retry. If it wins, repeat the main attempts that failed or lag at `url`."""
+        sent_at = time.monotonic()
+        if not await race.attempt(url, is_retry=True):
+            return
+        for other in [*self._races]:
+            if other.main is not None and (other.main.done() or other.main_sent_at < sent_at):
+                self._endpoints.prefer(url)
+                if not other.winner.done():
+                    other.main.cancel()
+                    other.main_sent_at = math.inf
+                    other.main = asyncio.create_task(self._send_main(other, is_retry=True))

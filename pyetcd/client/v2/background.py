@@ -46,6 +46,7 @@ class Background:
         await asyncio.gather(*self._tasks, return_exceptions=True)
         await self.cleanups.close(self._endpoints.close)
         # A closed client can be used again, even in another event loop.
+        self.renewals = Renewals(self._endpoints)
         self.health = Health(self._endpoints)
         self.key_watches = asyncio.Semaphore(MAX_HOLDER_WATCHES)
 

@@ -1,6 +1,7 @@
 """The work that a client does on its own, whether or not a caller is waiting."""
 
 import asyncio
+from typing import Final
 
 from pyetcd.client.cleanup import Cleanups
 from pyetcd.client.endpoints import Endpoints
@@ -8,6 +9,10 @@ from pyetcd.client.errors import Closed
 from pyetcd.client.liveness import Liveness
 from pyetcd.client.renewal import MAX_HOLDER_WATCHES, Renewals
 from pyetcd.client.v3.feed import Feed
+
+# How many locks and registrations check their key at once. In an outage, all of them would
+# otherwise open a connection and wait.
+_MAX_KEY_CHECKS: Final = 32
 
 
 class Background:
@@ -19,6 +24,7 @@ class Background:
         self.cleanups = Cleanups()
         self.liveness = Liveness(endpoints)
         self.feeds: set[Feed] = set()
+        self.key_checks = asyncio.Semaphore(_MAX_KEY_CHECKS)
         self.holder_watches = asyncio.Semaphore(MAX_HOLDER_WATCHES)
 
     async def close(self) -> None:

@@ -156,8 +156,9 @@ class Candidate:
         async def poll() -> None:
             while True:
                 await asyncio.sleep(self._check_seconds)
-                if not (await self._read(oldest)).succeeded:
-                    return
+                async with self._gateway.background.key_checks:
+                    if not (await self._read(oldest)).succeeded:
+                        return
 
         keys = {kv.key for kv in kvs}
         with running(self._watch(keys, revision)) as watching, running(poll()) as polling:

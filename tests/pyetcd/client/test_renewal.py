@@ -32,7 +32,7 @@ class Members:
         self.renewals = Renewals(self.endpoints)
         self.works, self.hangs, self.latency = works, hangs, latency
         self.started_at = self.now()
-        self.requests = self.in_flight = 0
+        self.requests = self.in_flight = self.most_in_flight = 0
         self.ttl = TTL
         self.tasks: list[asyncio.Task[None]] = []
 
@@ -45,6 +45,7 @@ class Members:
     async def renew(self, url: str, timeout_seconds: float) -> int:
         self.requests += 1
         self.in_flight += 1
+        self.most_in_flight = max(self.most_in_flight, self.in_flight)
         try:
             number, sent_at = int(url[-1]), self.now() - self.started_at
             if self.works(number, sent_at) and self.works(number, sent_at + self.latency):
@@ -147,6 +148,39 @@ async def test_many_leases_share_their_retries_and_recover_together(monkeypatch,
     await asyncio.sleep(TTL - 14)
     assert all(renewal.seconds_left for renewal in renewals)
     assert members.endpoints.preferred == "http://m2"
+
+
+@virtual
+async def test_cluster_that_resumes_after_a_pause_is_not_flooded(monkeypatch):
+    members = Members(monkeypatch, 3)
+    respond, resumed = members.renew, asyncio.Event()
+
+    async def renew_after_the_pause(url: str, timeout_seconds: float) -> int:
+        members.in_flight += 1
+        try:
+            await resumed.wait()
+        finally:
+            members.in_flight -= 1
+        return await respond(url, timeout_seconds)
+
+    members.renew = renew_after_the_pause
+    renewals = [members.keep() for _ in range(500)]
+    await asyncio.sleep(TTL / 4 + 4)
+    assert members.in_flight <= 130
+    resumed.set()
+    await asyncio.sleep(1)
+    assert min(renewal.seconds_left for renewal in renewals) > TTL - 6
+    assert members.most_in_flight <= 130
+    assert members.requests < 2 * len(renewals)
+
+
+@virtual
+async def test_burst_of_healthy_renewals_stays_on_its_endpoint(monkeypatch):
+    members = Members(monkeypatch, 3, latency=0.04)
+    renewals = [members.keep() for _ in range(1000)]
+    await asyncio.sleep(TTL / 4 + 1)
+    assert min(renewal.seconds_left for renewal in renewals) > TTL - 1.1
+    assert members.endpoints.preferred == "http://m0"
 
 
 @virtual

@@ -62,7 +62,10 @@ def job(endpoints: str, script: str, *flags: str) -> Iterator[subprocess.Popen[b
             b"stopping\n",
         ),
         ("trap '' TERM; echo ready; sleep 100; echo next", b""),
-        ("timeout 100 sh -c 'echo ready; sleep 100'; echo next", b""),
+        (
+            "timeout 99 sh -c 'trap \"echo stopping; exit\" TERM; echo ready; sleep 99 & wait'; :",
+            b"stopping\n",
+        ),
     ],
     ids=["graceful", "ignores SIGTERM", "own process group"],
 )
@@ -70,7 +73,8 @@ def test_program_and_its_children_are_terminated_on_loss(etcd: Server, script, o
     with job(etcd.url, script) as lock:
         etcd.client.delete_prefix("job/")
         stdout, stderr = lock.communicate(timeout=WAIT_SECONDS)
-    assert (lock.returncode, stdout) == (1, output)
+    # `timeout` passes the signal on, so a handler can run twice.
+    assert (lock.returncode, {*stdout.splitlines()}) == (1, {*output.splitlines()})
     assert b"terminating the program" in stderr
     assert b"job was lost" in stderr
 

@@ -1,10 +1,11 @@
 """The `lock` and `elect` commands."""
 
 import asyncio
+import logging
 import signal
 import sys
-from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import closing, suppress
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
+from contextlib import closing, contextmanager, suppress
 from typing import Final
 
 import click
@@ -112,12 +113,13 @@ async def _own(
     try:
         async with acquire(cluster.gateway, name, EXCLUSIVE, value=value, ttl_seconds=ttl) as lock:
             loss = f"{name} was lost, so another program may have owned it meanwhile"
-            if run is None:
-                answer = await cluster.call(RangeRequest(encoded(lock.key)), RangeResponse)
-                show_keys(cluster.settings, answer)
-                await _wait_for_signal(lock)
-            else:
-                code = await run(lock)
+            with _without_warnings():
+                if run is None:
+                    answer = await cluster.call(RangeRequest(encoded(lock.key)), RangeResponse)
+                    show_keys(cluster.settings, answer)
+                    await _wait_for_signal(lock)
+                else:
+                    code = await run(lock)
         if lock.lease.is_left and not code:
             raise failure(f"{name} was not released; it expires within {ttl} s")
     except asyncio.CancelledError:
@@ -128,6 +130,18 @@ async def _own(
         click.echo(f"Warning: {loss}", err=True)
     if code:
         raise failure(describe_end(code), code if code > 0 else _SIGNALED)
+
+
+@contextmanager
+def _without_warnings() -> Iterator[None]:
+    """Keep outages that the lock survives off stderr, which cron would send by mail."""
+    logger = logging.getLogger("pyetcd.client")
+    level = logger.level
+    logger.setLevel(logging.ERROR)
+    try:
+        yield
+    finally:
+        logger.setLevel(level)
 
 
 async def _wait_for_signal(lock: Lock) -> None:

@@ -13,10 +13,12 @@ has won with:
 3. A call never withdraws a key that was already the oldest when it took it over, because an earlier
    call may have succeeded with it.
 
-A call that has the key to itself therefore writes exactly what it would in etcd. Recording the
+A call that has the key to itself therefore writes exactly what it would in etcd. So does a holder
+that calls the same member again, which knows that there is nothing to take over. Recording the
 owner outside the key would need a new log command, which prevents a rollback.
 """
 
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -50,6 +52,8 @@ from pyetcd.v3.transport.call import Call, UnaryMethod
 _TTL: Final = 60
 # The delay before retrying a failed read index request or withdrawal
 _RETRY_SECONDS: Final = 1.0
+# How many recent winners a member remembers. Forgetting one costs a write if it calls again.
+_MAX_WINS: Final = 1000
 
 
 class Winner(NamedTuple):
@@ -79,6 +83,9 @@ class Contention:
         self.kv = kv
         self.queues = CandidateQueues(kv.store)
         self._grant = as_callback(leases.grant)
+        # The puts with which calls to this member have succeeded, and which therefore no call will
+        # withdraw. Each is identified by `Store.installs` and its revision.
+        self._wins: deque[tuple[int, int]] = deque(maxlen=_MAX_WINS)
 
     async def ask(
         self, method: UnaryMethod, request: Message, call: Call, scheduler: Scheduler | None = None
@@ -125,7 +132,10 @@ class Contention:
             if isinstance(error, V3Error):
                 raise V3Error(UNKNOWN, error.message) from None
             raise
-        return Winner(key, claim.create_revision, lease, claim.header) if has_won else None
+        if not has_won:
+            return None
+        self._wins.append((self.kv.store.installs, claim.mod_revision))
+        return Winner(key, claim.create_revision, lease, claim.header)
 
     async def _claim(
         self, queue: CandidateQueue, entry: TxnRequest, put: PutRequest, call: Call
@@ -141,7 +151,9 @@ class Contention:
                 revision = entered.header.revision
                 return _Claim(revision, revision, entered.header, may_withdraw=True)
             (found,) = entered.responses[0].response_range.kvs
-            created = found.create_revision
+            created, modified = found.create_revision, found.mod_revision
+            if found.value == put.value and (self.kv.store.installs, modified) in self._wins:
+                return _Claim(created, modified, entered.header, may_withdraw=False)
             taken = await self.ask(self.kv.txn, replacement(put, created), call)
             if taken.succeeded:
                 # An older key that exists now also existed at the time of the put.

@@ -117,6 +117,17 @@ def test_program_that_keeps_its_lock_is_left_alone(etcd: Server):
     assert lock.returncode == 0
 
 
+def test_outage_that_the_lock_survives_is_not_reported(etcd: Server, tmp_path):
+    link = etcd.link()
+    with job(link.url, f"echo ready; until test -e {tmp_path}/end; do sleep 0.02; done") as lock:
+        link.crash()
+        time.sleep(1)
+        link.heal()
+        (tmp_path / "end").touch()
+        assert lock.communicate(timeout=WAIT_SECONDS) == (b"", b"")
+    assert lock.returncode == 0
+
+
 def test_kill_on_loss_needs_a_program_that_exists(etcd: Server, capsys):
     command = ["--endpoints", etcd.url, "lock", "--kill-on-loss", "job"]
     assert run(command) == 128

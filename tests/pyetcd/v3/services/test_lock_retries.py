@@ -34,6 +34,9 @@ def test_call_without_a_retry_writes_its_key_once(begin):
     client.ask("Lock.Unlock", UnlockRequest(b"l/1"))
     cluster.run(0.1)
     assert (waiter.ended, client.store.revision) == ("OK", before + 3)
+    again = begin(client, 2)
+    cluster.run(0.1)
+    assert (again.ended, client.store.revision) == ("OK", before + 3)
 
 
 @pytest.mark.parametrize("is_on_same_member", [True, False])
@@ -140,9 +143,10 @@ def test_winner_keeps_a_value_that_was_put_while_it_waited(begin):
 
 def test_holder_that_calls_again_keeps_the_lock_whenever_it_disconnects(begin):
     cluster, client, follower = three_members()
-    lock(cluster, client, 1)
     outcomes = set()
     for step in range(100):
+        # The holder's latest successful call is on another member.
+        lock(cluster, client, 1)
         again = begin(follower, 1)
         cluster.run(step / 2000)
         outcomes.add(again.ended)

@@ -67,7 +67,8 @@ def withdraw_a_waiter_that_has_retried_elsewhere(patch: pytest.MonkeyPatch) -> N
 async def withdraw_only_keys_that_the_call_created(claim: Original, *arguments: Any) -> _Claim:
     """A waiter that gives up after a retry leaves the queue."""
     made = await claim(*arguments)
-    return made._replace(may_withdraw=made.create_revision == made.mod_revision)
+    has_created = made.create_revision == made.mod_revision
+    return made._replace(may_withdraw=made.may_withdraw and has_created)
 
 
 @mutant(SERVICES)

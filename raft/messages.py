@@ -29,7 +29,7 @@ class PreVote:
     sender's term plus one. The recipient does not adopt that term.
 
     The recipient agrees if it has not heard from a leader for an election timeout and its own log
-    is not more up to date than the sender's.
+    is not more up to date than the sender's. It does not respond while it is writing a vote.
     """
 
     last_index: int  # >= 0; the index of the sender's last entry

@@ -3,6 +3,9 @@
 With pre-votes, an attempt has two steps (thesis 9.6). The server first asks whether the others
 would vote for it, and starts the election in a new term only if a quorum agrees.
 
+An election that times out stays open during the next pre-vote, which servers ignore while they are
+still writing their vote. So the election lasts as long as the disks of its quorum need.
+
 `Elections` checks the term of each message before it gets here, and responds to vote requests.
 """
 
@@ -62,6 +65,8 @@ class Candidate:
     votes: dict[int, bool] = field(default_factory=dict)  # True for a granted vote
     # The log level for this attempt. It is DEBUG for pre-vote retries, which can number thousands.
     log_level: int = INFO
+    # During a pre-vote, the votes in this server's election for the current term, if that is open.
+    open_election: dict[int, bool] | None = None
 
     def request_votes(self, *, transfer: bool) -> Transition | None:
         """Request a vote from every voter, including this server."""
@@ -98,6 +103,10 @@ class Candidate:
             case VoteResponse(granted=granted):
                 if not self.pre_vote:
                     return self._count(envelope.sender, granted=granted)
+                if self.open_election is not None:
+                    self.open_election.setdefault(envelope.sender, granted)
+                    if vote_result(state.configuration, self.open_election) is VoteResult.WON:
+                        return Win()
             case PreVoteResponse(granted=granted):
                 # Ignore responses to earlier attempts. A granted pre-vote carries the term of the
                 # proposed election, whereas a rejection carries the voter's own term.

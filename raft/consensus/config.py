@@ -17,7 +17,7 @@ class CoreConfig:
 
     # A follower starts an election if it has not heard from the leader for this many ticks. The
     # actual timeout is randomized, up to twice this value, so that followers rarely start together.
-    # Lower values speed up failover, but if the timeout drops below network and disk latency,
+    # Lower values speed up failover, but if the timeout drops below the network latency,
     # healthy leaders are deposed and writes stall during each election.
     election_ticks: int
 
@@ -47,7 +47,8 @@ class CoreConfig:
     max_apply_bytes: int = 1 << 20
 
     # Hold a pre-vote before incrementing the term (thesis 9.6). Without this, a partitioned server
-    # forces an election when it reconnects.
+    # forces an election when it reconnects, and an election fails if a voter that it needs takes
+    # longer than the election timeout to write its vote.
     pre_vote: bool = True
 
     # If true, a leader steps down when no quorum responds for election_ticks, and servers that have

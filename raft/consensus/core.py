@@ -359,10 +359,13 @@ class Core:
         """Report that `write` is durable. The driver may then send its messages."""
         assert write is self._writing, f"{write} is not the write in flight, {self._writing}"
         self._end_write()
-        self._hard_state = write.hard_state
+        state, hard_state = self._state, write.hard_state
+        self._hard_state = hard_state
+        if state.is_vote_unsaved:
+            state.is_vote_unsaved = hard_state.term != state.term or hard_state.vote != state.vote
         if write.snapshot is not None:
-            if write.snapshot == self._state.restoring:
-                self._state.snapshot = self._restore = write.snapshot
+            if write.snapshot == state.restoring:
+                state.snapshot = self._restore = write.snapshot
             self.log.mark_stable(*write.snapshot.id)
         if write.entries:
             last = write.entries[-1]

@@ -77,7 +77,9 @@ class Elections:
     # ----------------------------------------------------------------------------------- inputs
 
     def tick(self) -> None:
-        self._change_role(self.role.tick())
+        # An election cannot finish before its votes are on disk, so that time does not count.
+        if self._state.leader or not self._state.is_vote_unsaved:
+            self._change_role(self.role.tick())
 
     def step(self, envelope: Envelope) -> None:
         state, message = self._state, envelope.message
@@ -234,6 +236,10 @@ class Elections:
             # A server votes at most once per term, so that two candidates cannot both win a
             # majority (thesis 3.4). It casts no new vote if the term already has a known leader.
             granted = state.vote == candidate or (state.vote == 0 and state.leader == 0)
+        elif state.is_vote_unsaved:
+            # This vote may still decide the current election, and a vote in the next one would
+            # queue behind it. A refusal would make the candidate give up the current election.
+            return
         else:
             granted = term > state.term and not self._hears_leader()
         if not self._log.is_up_to_date(message.last_index, message.last_term):
@@ -258,7 +264,7 @@ class Elections:
             refusal = VoteResponse if is_vote else PreVoteResponse
             state.send(candidate, refusal(False, *commit_id))
         elif is_vote:
-            state.vote = candidate
+            self._vote_for(candidate)
             state.send_after_write(candidate, VoteResponse(True, *commit_id))
             self._wait_for_candidate(candidate)
         else:
@@ -266,6 +272,11 @@ class Elections:
             # never start a real election.
             response = PreVoteResponse(True, *commit_id)
             state.messages.append(Envelope(self._server_id, candidate, term, response))
+
+    def _vote_for(self, candidate: int) -> None:
+        state = self._state
+        if state.vote != candidate:
+            state.vote, state.is_vote_unsaved = candidate, True
 
     def _replace_candidate(self) -> None:
         """Campaign soon, because this server's log is more up to date than the candidate's."""
@@ -338,9 +349,14 @@ class Elections:
         if not pre_vote:
             self._enter_term(state.term + 1)
             self._log.forget_unpromised()
-            state.vote = self._server_id
+            self._vote_for(self._server_id)
         level = DEBUG if pre_vote and self.role_name == "pre_candidate" else INFO
         candidate = Candidate(state, pre_vote, state.draw_timeout(), log_level=level)
+        previous = self.role
+        if pre_vote and isinstance(previous, Candidate):
+            candidate.open_election = (
+                previous.open_election if previous.pre_vote else previous.votes
+            )
         self.role = candidate
         name = "pre-candidate" if pre_vote else "candidate"
         state.logger.log(level, "%x became %s at term %d", self._server_id, name, state.term)
@@ -359,7 +375,7 @@ class Elections:
         state = self._state
         assert term >= state.term, f"term {term} after {state.term}"
         if term > state.term:
-            state.term, state.vote = term, 0
+            state.term, state.vote, state.is_vote_unsaved = term, 0, False
             # Drop pending votes and acknowledgements. They are useless in a later term, and a new
             # leader may replace the acknowledged entries before they are written.
             state.messages_after_write.clear()

@@ -41,7 +41,7 @@ from raft.types import Configuration, Entry, EntryID, HardState, SnapshotMeta
 
 _NEXT_ROLES: Final = {
     "follower": ("follower", "pre_candidate", "candidate"),
-    "pre_candidate": ("follower", "pre_candidate", "candidate"),
+    "pre_candidate": ("follower", "pre_candidate", "candidate", "leader"),
     "candidate": ("follower", "pre_candidate", "candidate", "leader"),
     "leader": ("follower", "leader"),
 }

@@ -64,6 +64,8 @@ class State:
     # The newest durable snapshot. A leader sends it to followers that need compacted entries.
     snapshot: SnapshotMeta | None
     leader: int = 0  # the leader of `term`; 0 while unknown
+    # Whether `vote` has been cast but is not on disk yet.
+    is_vote_unsaved: bool = False
     # The snapshot received from the leader, kept here until the state machine has restored it.
     restoring: SnapshotMeta | None = None
     # A snapshot that the next `Write` must record in the log.

@@ -87,7 +87,7 @@ class Listeners:
         self._config = config
         self._server = server
         self._announcing: asyncio.Task[None] | None = None
-        self._passwords = passwords = Bcrypt(rounds=config.bcrypt_cost)
+        self.passwords = passwords = Bcrypt(rounds=config.bcrypt_cost)
         v2_api = V2Api(server, v2, passwords, v3.auth)
         v2_access = v2_api.open_access if config.enable_v2 else str
         self._v3_api = v3_api = V3Api(server, v3, config, passwords, v2_access, wrap_methods)
@@ -193,4 +193,4 @@ class Listeners:
         self._restored_peers.stop()
         for listener in (self._clients, self._metrics, self._peers):
             await listener.close(grace_seconds=0)
-        self._passwords.close()
+        self.passwords.close()

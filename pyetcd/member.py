@@ -28,6 +28,7 @@ from pyetcd.bootstrap import (
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import AUTO, Config
 from pyetcd.http.tls_port import PeerNetwork
+from pyetcd.initial_root import InitialRoot, has_only_initial_root, locking_commands
 from pyetcd.listeners import BoundPorts, Listeners
 from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.monitoring.full_disks import FullDisks
@@ -133,6 +134,7 @@ class RunningMember:
         on_removed: Callable[[], None],
         environment: Environment,
         network: bootstrap.Network,
+        is_new: bool = False,
     ) -> None:
         """Create the components without starting them. Use `RunningMember.start` instead."""
         own = identity.member_as_of(config)
@@ -208,6 +210,9 @@ class RunningMember:
         self._listeners = Listeners(
             config, self.server, v2, v3, self._metrics, environment.wrap_methods, network.get
         )
+        self.server.before_ready = InitialRoot(
+            self.server, v2.auth, v3.auth, self._listeners.passwords, is_new=is_new
+        ).unlock
         if (limit := environment.memory_limit) is not None:
             read_limit = limit if callable(limit) else lambda: limit
             MemoryGuard(self.server, config, self._listeners.budget, read_limit).start()
@@ -275,7 +280,10 @@ class RunningMember:
                 )
             )
             hooks = bootstrap.Hooks(
-                environment.rng, _auto_restore(config), environment.on_first_start
+                environment.rng,
+                _auto_restore(config),
+                environment.on_first_start,
+                locking_commands(),
             )
             plan, disk, recovered = await bootstrap.open_log(
                 config, storage, files, network, opened, hooks
@@ -301,6 +309,7 @@ class RunningMember:
                 on_removed,
                 environment,
                 network,
+                is_new=plan.start is Start.NEW and recovered.snapshot is None,
             )
             del recovered  # Otherwise its entries would stay in memory throughout the replay.
             await member._run(ports)
@@ -476,7 +485,8 @@ def storage_of(config: Config) -> raft.StorageConfig:
 def _has_client_data(v2: V2State, v3: V3State) -> bool:
     """Return whether clients have written anything that discarding the state would lose."""
     has_keys = v3.store.revision > 1 or any(node.path != "/" for node in v2.store.nodes())
-    has_users = v3.auth.users or v3.auth.roles or v2.auth.users or v2.auth.roles
+    has_users = bool(v3.auth.users or v3.auth.roles or v2.auth.users or v2.auth.roles)
+    has_users = has_users and not has_only_initial_root(v2.auth, v3.auth)
     return bool(has_keys or has_users or len(v3.store.leases))
 
 

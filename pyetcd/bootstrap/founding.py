@@ -16,6 +16,7 @@ from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.remote import Finding
 from pyetcd.bootstrap.without_data import NewestBackup, Waiting, WithoutData
 from pyetcd.config import Config
+from pyetcd.server.commands import Command
 from pyetcd.server.membership import MAX_EXACT_ID, Member, Membership, cluster_id
 from pyetcd.system.logs import NOTICE
 
@@ -49,6 +50,8 @@ class Hooks(NamedTuple):
     backups: Backups | None = None
     # Called while the member waits for other members of a new cluster to start.
     on_first_start: Callable[[], None] = lambda: None
+    # The commands that enable authentication in a new cluster that has a root password
+    locking_commands: tuple[Command, ...] = ()
 
 
 class Founding:

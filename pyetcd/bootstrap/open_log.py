@@ -11,12 +11,12 @@ from pyetcd.bootstrap.founding import Hooks
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.new_id import forget_id
 from pyetcd.bootstrap.plan import Plan, Start, plan
-from pyetcd.bootstrap.remote import Network
+from pyetcd.bootstrap.remote import Answer, Network
 from pyetcd.bootstrap.set_aside import has_snapshots, require_space, set_aside
 from pyetcd.bootstrap.succession import check_conflict
-from pyetcd.config import AUTO, Config
+from pyetcd.config import AUTO, Config, ConfigError
 from pyetcd.server.apply import decode_head
-from pyetcd.server.commands import AddMember, config_change
+from pyetcd.server.commands import AddMember, Command, config_change, encode
 from pyetcd.server.membership import Member, Membership
 
 log = logging.getLogger(__name__)
@@ -64,8 +64,11 @@ async def open_log(
         unusable = BootstrapError(
             f"{storage.snapshot_path} has snapshots, but there is no log in {storage.wal_path}"
         )
+    peers = _PeerPasswords(network)
     if opened is None:
-        way = await _plan_without_data(config, storage, network, hooks, unusable)
+        if config.initial_cluster_state == "new":
+            _has_root_password(config)  # Reject an invalid password before anything is written.
+        way = await _plan_without_data(config, storage, peers.network, hooks, unusable)
         # If the new cluster was restored from a backup, the restore has already created the log.
         if config.if_backups_exist == "restore" and raft.DiskStorage.exists(storage, files):
             disk, recovered = raft.DiskStorage.open(storage, files)
@@ -83,7 +86,9 @@ async def open_log(
     is_empty = recovered.snapshot is None and not recovered.entries
     if is_empty and not identity.joined:
         # Either the log is new, or the previous process was killed just after creating it.
-        recovered = _begin_log(disk, identity)
+        is_locked = _has_root_password(config) or bool(peers.urls)
+        locking = hooks.locking_commands if hooks and is_locked else ()
+        recovered = _begin_log(disk, identity, locking)
     if config.force_new_cluster and way.start is Start.RESTART:
         await _remove_others(disk, recovered, identity, network)
     return way, disk, recovered
@@ -110,13 +115,45 @@ async def _plan_without_data(
     return way
 
 
-def _begin_log(disk: raft.DiskStorage, identity: Identity) -> raft.Recovered:
-    """Write the first entries of a new cluster.
+class _PeerPasswords:
+    """Notes which peers say, in their responses, that they create the cluster with a password."""
 
-    They can be marked as committed right away, because all members begin with the same entries.
+    def __init__(self, network: Network) -> None:
+        self.urls: set[str] = set()
+        self.network = network._replace(get=self._get)
+        self._inner = network
+
+    async def _get(self, url: str) -> Answer:
+        answer = await self._inner.get(url)
+        if answer.has_root_password:
+            self.urls.add(url)
+        else:
+            self.urls.discard(url)
+        return answer
+
+
+def _has_root_password(config: Config) -> bool:
+    """Return whether a root password is set. Raises BootstrapError if it is unusable."""
+    try:
+        return config.root_password is not None and bool(config.root_password.read())
+    except ConfigError as error:
+        raise BootstrapError(str(error)) from None
+
+
+def _begin_log(
+    disk: raft.DiskStorage, identity: Identity, locking: Iterable[Command]
+) -> raft.Recovered:
+    """Write the first entries of a new cluster, atomically.
+
+    Those that add the members are committed right away, because all members begin with them. The
+    `locking` commands stay uncommitted, because some members may lack them. Raft never votes for a
+    shorter log, so the first leader has them unless a whole quorum does not. If the cluster is
+    already running without them, its leader overwrites them.
     """
     entries = first_entries(identity.members)
     hard_state = raft.HardState(term=1, vote=0, commit=len(entries))
+    for index, command in enumerate(locking, start=len(entries) + 1):
+        entries.append(raft.Entry(index, 1, raft.NORMAL, encode(0, command), FIRST_TIME))
     disk.write_blocking(raft.Write(hard_state, entries, None, []))
     return raft.Recovered(identity.encode(), hard_state, None, entries)
 

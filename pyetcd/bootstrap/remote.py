@@ -36,6 +36,10 @@ RESOLVE_SECONDS: Final = 10.0
 # Timeout for each step of the handshake in `ask_member`.
 ASK_SECONDS: Final = 10.0
 
+# A member that has a root password adds this header to `/members` until its cluster has started, so
+# that initial members without the password enable authentication too.
+ROOT_PASSWORD_HEADER: Final = b"X-Pyetcd-Initial-Auth: true\r\n"
+
 _TIMED_OUT: Final = "no response in"
 _NOT_HTTP: Final = "did not send a valid HTTP response"
 _CLOSE: Final = {"Connection": "close"}
@@ -52,6 +56,8 @@ class Answer(NamedTuple):
     # The X-Etcd-Cluster-ID header, or "" if it is missing.
     cluster_id: str
     body: bytes
+    # Whether the member is creating a cluster with a root password; see `ROOT_PASSWORD_HEADER`.
+    has_root_password: bool = False
 
 
 class RemoteCluster(NamedTuple):
@@ -175,7 +181,8 @@ async def http_get(
     try:
         with closing(Connection(stream, name, MAX_ANSWER_BYTES)) as connection:
             status, fields = await connection.request("GET", f"/{page}", _CLOSE, b"")
-            return Answer(status, fields.get("x-etcd-cluster-id", ""), await connection.read_all())
+            cluster_id, body = fields.get("x-etcd-cluster-id", ""), await connection.read_all()
+            return Answer(status, cluster_id, body, "x-pyetcd-initial-auth" in fields)
     except BadAnswer as error:
         raise Unreachable(_NOT_HTTP) from error
     except (OSError, ValueError) as error:

@@ -11,6 +11,7 @@ from collections.abc import Coroutine, Iterable
 from random import Random
 from typing import Any, Final, NoReturn, Self, cast
 
+from pyetcd.bootstrap.remote import ROOT_PASSWORD_HEADER
 from pyetcd.bootstrap.without_data import NO_DATA, Dialer, Waiting
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import Config
@@ -50,6 +51,7 @@ class WaitingPorts:
         self._waiting = waiting
         self._urls = config.listen_peer_urls
         self._ports = ports
+        self._members_head = JSON_HEAD + (ROOT_PASSWORD_HEADER if config.root_password else b"")
         self._network = network or PeerNetwork()
         self._certificates = clients, peers
         self._tasks: set[asyncio.Task[None]] = set()
@@ -137,7 +139,7 @@ class WaitingPorts:
         raise Refusal(NO_DATA, UNAVAILABLE)
 
     def _answer_members(self, request: Request) -> None:
-        request.respond(503, JSON_HEAD, self._waiting.page())
+        request.respond(503, self._members_head, self._waiting.page())
 
     def _answer_client(self, request: Request) -> None:
         reason = self._waiting.reason

@@ -20,6 +20,9 @@ from typing import Final, NamedTuple, TypeAlias, TypeVar, assert_never
 from pyetcd.config.flags import (
     DEFAULT_CLIENT_URLS,
     FLAGS,
+    ROOT_PASSWORD_FILE_VARIABLE,
+    ROOT_PASSWORD_FLAG,
+    ROOT_PASSWORD_VARIABLE,
     SECTIONS,
     Flag,
     Kind,
@@ -183,10 +186,10 @@ class Settings:
         An empty value is ignored, because scripts often pass unset variables. The exceptions are
         TEXT flags, which store it, and switches, which reject it because they may control security.
         """
-        if row.kind not in (Kind.TEXT, Kind.SWITCH, Kind.IGNORED) and not _unquoted(text).strip():
+        if row.kind not in (Kind.TEXT, Kind.SWITCH, Kind.IGNORED) and not unquoted(text).strip():
             return
         if row.kind is Kind.WORDS and row.name in self.explicit:
-            text = f"{self.text(row.name)},{_unquoted(text)}"
+            text = f"{self.text(row.name)},{unquoted(text)}"
         self.values[row.name] = _value(row, text)
         self.explicit.add(row.name)
 
@@ -231,7 +234,7 @@ def read(argv: Sequence[str], environ: Mapping[str, str]) -> Settings:
     _read_arguments(argv, settings)
     if settings.switch("version"):
         raise ShowAndExit(version_text())
-    path = settings.text("config-file") or _unquoted(environ.get("ETCD_CONFIG_FILE", ""))
+    path = settings.text("config-file") or unquoted(environ.get("ETCD_CONFIG_FILE", ""))
     if path:
         settings = _read_file(path, settings.explicit, environ)
     else:
@@ -360,6 +363,12 @@ def _read_file(path: str, flags: set[str], environ: Mapping[str, str]) -> Settin
     ignored = [f"--{name}" for name in sorted(flags - {"config-file"})]
     variables = {row.environment for row in FLAGS.values()} - {"ETCD_CONFIG_FILE", ""}
     ignored += [name for name in sorted(variables) if environ.get(name)]
+    password_names = {f"--{ROOT_PASSWORD_FLAG}", FLAGS[ROOT_PASSWORD_FLAG].environment}
+    if password_names.intersection(ignored) and not settings.text(ROOT_PASSWORD_FLAG):
+        raise ConfigError(
+            f"--config-file replaces --{ROOT_PASSWORD_FLAG}, so a new cluster would be open to"
+            f" everyone; set {ROOT_PASSWORD_FLAG} in {path}"
+        )
     if ignored:
         settings.note(
             logging.WARNING,
@@ -373,7 +382,8 @@ def _read_environment(environ: Mapping[str, str], settings: Settings) -> None:
     """Apply the environment variables that no flag overrides. Like etcd, ignore empty values."""
     by_variable = {row.environment: row for row in FLAGS.values()}
     for variable, text in sorted(environ.items()):
-        if not variable.startswith("ETCD_"):
+        is_password = variable in (ROOT_PASSWORD_VARIABLE, ROOT_PASSWORD_FILE_VARIABLE)
+        if is_password or not variable.startswith("ETCD_"):
             continue
         row = by_variable.get(variable)
         if row is None:
@@ -399,7 +409,7 @@ def _read_environment(environ: Mapping[str, str], settings: Settings) -> None:
             )
 
 
-def _unquoted(text: str) -> str:
+def unquoted(text: str) -> str:
     """Strip surrounding quotes, which Docker and Compose pass through from their env files."""
     inner = text.strip()[1:-1]
     is_quoted = text.strip() in (f'"{inner}"', f"'{inner}'") and not set(inner) & set("\"'")
@@ -408,7 +418,7 @@ def _unquoted(text: str) -> str:
 
 def _value(row: Flag, text: str) -> Value:
     """Parse a flag's value. Raises ValueError with a description of the valid values."""
-    text = _unquoted(text)
+    text = unquoted(text)
     if row.kind is not Kind.TEXT:
         text = text.strip()
     match row.kind:

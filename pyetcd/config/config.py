@@ -34,6 +34,7 @@ from pyetcd.config.discovery import (
 )
 from pyetcd.config.flags import DEFAULT_CLIENT_URLS, DEFAULT_NAME, FLAGS
 from pyetcd.config.logging import read_log_outputs, read_log_rotation, read_package_levels
+from pyetcd.config.root_password import RootPassword, find_root_password
 from pyetcd.config.security import IN_MEMORY, JwtConfig, read_jwt, read_tls_files
 from pyetcd.parsers.urls import (
     UrlError,
@@ -169,6 +170,8 @@ class Config:
     jwt: JwtConfig | None
     token_seconds: int
     bcrypt_cost: int
+    # The root password if this start creates a cluster, or None to create it without authentication
+    root_password: RootPassword | None = None
 
     client_tls: TlsFiles
     peer_tls: TlsFiles
@@ -325,6 +328,7 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
         # As in etcd, 0 selects the default.
         token_seconds=settings.number("auth-token-ttl") or DEFAULT_TOKEN_SECONDS,
         bcrypt_cost=_bcrypt_cost(settings),
+        root_password=find_root_password(settings, environ),
         client_tls=client_tls,
         peer_tls=peer_tls,
         log_package_levels=read_package_levels(settings),

@@ -17,6 +17,10 @@ DEFAULT_PEER_URLS: Final = "http://localhost:2380,http://localhost:7001"
 DEFAULT_CLIENT_URLS: Final = "http://localhost:2379,http://localhost:4001"
 # The --initial-cluster-state value that lets an empty member rejoin its cluster automatically
 AUTO: Final = "auto"
+ROOT_PASSWORD_FLAG: Final = "initial-root-password-file"
+# The variables of Bitnami's image, which provide the same password but correspond to no flag
+ROOT_PASSWORD_VARIABLE: Final = "ETCD_ROOT_PASSWORD"
+ROOT_PASSWORD_FILE_VARIABLE: Final = "ETCD_ROOT_PASSWORD_FILE"
 
 
 class Kind(Enum):
@@ -301,6 +305,9 @@ tls-max-version |TLS1.2|TLS1.3
 cipher-suites TEXT
     comma-separated cipher suites, such as TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256. Does not apply to
     TLS 1.3
+initial-root-password-file TEXT
+    file with the root password of a new cluster, which then requires authentication from its first
+    start. Ignored once the cluster exists
 auth-token TEXT simple
     type of v3 authentication token: "simple", or a JWT specification such as
     jwt,sign-method=HS256,priv-key=FILE,ttl=5m, with the same key on all members. The methods are

@@ -8,6 +8,7 @@ import logging
 import sys
 from datetime import UTC, datetime
 
+from pyetcd.bootstrap.remote import ROOT_PASSWORD_HEADER
 from pyetcd.errors import go_escapes
 from pyetcd.http import JSON_HEAD, TEXT_PLAIN, Request
 from pyetcd.http.json_body import BadBody, answer_message, read_field, to_text
@@ -37,6 +38,8 @@ class Pages:
         """Serve `/members`, from which joining members learn the membership."""
         cluster = self._server.cluster
         head = JSON_HEAD + b"X-Etcd-Cluster-Id: %x\r\n" % cluster.id
+        if not cluster.client_urls() and self._server.config.root_password:
+            head += ROOT_PASSWORD_HEADER
         request.respond(200, head, cluster.peer_members_json())
 
     def probing(self, request: Request) -> None:

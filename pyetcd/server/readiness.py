@@ -47,6 +47,8 @@ class Readiness:
         self.is_ready = False
         # Why the member is not ready yet
         self.reason = "the member has not caught up since its start"
+        # What the member is waiting for although it has caught up, or ""
+        self.obstacle = ""
         # Set once the member is ready, for callers that wait without a timeout
         self.opened = asyncio.Event()
         self._member_id = member_id
@@ -167,6 +169,8 @@ class Readiness:
     def _missing(self) -> str:
         """Describe what this member is waiting for, naming the peers responsible, if any."""
         leader = self._node.leadership.leader
+        if leader and self.obstacle:
+            return self.obstacle
         if leader and self._node.core.disk_full:
             return "its disk has no space for the entries that it has missed; free some (see df)"
         if leader:

@@ -184,6 +184,8 @@ class MemberServer:
         # Tells its callback whether full disks are the reason that writes cannot commit. The
         # default knows only this member's disk; `monitoring.full_disks` also knows the others.
         self.check_full_disks: Callable[[Callable[[bool], None]], None] = self._check_own_disk
+        # Called once this member has caught up. It becomes ready only after the callback has run.
+        self.before_ready: Callable[[Callable[[], None]], None] = lambda done: done()
         self.after_apply: list[Callable[[], object]] = []
         # Why this member has failed, or "" if it has not
         self.failure = ""
@@ -198,7 +200,7 @@ class MemberServer:
         # Enable digest reports only after log replay, so that old digests are not reported again.
         self.applier.consistency_check.report = self._report_digest
         self._first_election.check()
-        self._readiness.start(self._publish)
+        self._readiness.start(lambda: self.before_ready(self._publish))
 
     async def transfer_leadership(self) -> None:
         """Prepare to stop by handing leadership to a follower, if this member is the leader.
@@ -299,6 +301,10 @@ class MemberServer:
     def leader_problem(self) -> str:
         """Why this member cannot act as the leader: another member leads, or no member does."""
         return self._readiness.leader_problem()
+
+    def hold_readiness(self, reason: str) -> None:
+        """Set the explanation that clients and the log get while `before_ready` is waiting."""
+        self._readiness.obstacle = reason
 
     def wait_ready(self, done: ReadDone) -> None:
         self._readiness.wait(done)

@@ -199,6 +199,7 @@ def test_each_flag_reaches_its_field() -> None:
         "jwt": JwtConfig("HS256", Path("k"), 300),
         "token_seconds": 11,
         "bcrypt_cost": 12,
+        "root_password": None,
         "client_tls": TlsFiles(),
         "peer_tls": TlsFiles(prefix="peer-"),
         "log_package_levels": {"*": logging.DEBUG, "raft": logging.DEBUG},

@@ -55,7 +55,7 @@ warning-unary-request-duration watch-progress-notify-interval
 OWN_FLAGS = """
 backup-changes-interval backup-dir backup-interval client-cert-allowed-cn leader-priority
 max-backups max-daily-backups max-weekly-backups ui if-backups-exist
-quota-connection-bytes
+quota-connection-bytes initial-root-password-file
 """
 
 

@@ -1,0 +1,76 @@
+"""Where the root password of a new cluster comes from, and how it is read."""
+
+from pathlib import Path
+
+import pytest
+
+from pyetcd.config import ConfigError, parse
+
+FLAG = "--initial-root-password-file"
+PASSWORD = " pä$s 'word' "
+
+
+def read(argv: list[str], **environ: str) -> bytes | None:
+    password = parse(argv, environ).root_password
+    return password and password.read()
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("line_end", ["", "\n", "\r\n", "\n \n"])
+def test_only_line_ends_and_byte_order_marks_are_removed(
+    tmp_path: Path, encoding: str, line_end: str
+) -> None:
+    (tmp_path / "file").write_bytes((PASSWORD + line_end).encode(encoding))
+    assert read([FLAG, str(tmp_path / "file")]) == PASSWORD.encode()
+    assert read([], ETCD_ROOT_PASSWORD=PASSWORD + line_end) == PASSWORD.encode()
+
+
+@pytest.mark.parametrize(
+    ("content", "problem"),
+    [
+        (b"", "is empty"),
+        (b"\xef\xbb\xbf \r\n", "is empty"),
+        (b"secret\nsecret", "several lines"),
+        ("secret".encode("utf-16-le"), "control characters"),
+        (b"secret\xe4", "not valid UTF-8"),
+        (1000 * b"secret", "longer than"),
+        (None, "no such file"),
+    ],
+    ids=lambda value: repr(value)[:20],
+)
+def test_unusable_file_fails_only_when_read_and_is_never_quoted(
+    tmp_path: Path, content: bytes | None, problem: str
+) -> None:
+    if content is not None:
+        (tmp_path / "file").write_bytes(content)
+    password = parse([FLAG, str(tmp_path / "file")], {}).root_password
+    assert password is not None
+    with pytest.raises(ConfigError, match=f"^{FLAG} .*{problem}") as raised:
+        password.read()
+    assert "secret" not in str(raised.value)
+
+
+def test_files_take_precedence_and_empty_variables_are_ignored(tmp_path: Path) -> None:
+    own, bitnami = tmp_path / "own", tmp_path / "bitnami"
+    own.write_text("own")
+    bitnami.write_text("bitnami")
+    environ = {"ETCD_ROOT_PASSWORD": "value", "ETCD_ROOT_PASSWORD_FILE": str(bitnami)}
+    assert read([], **environ) == b"bitnami"
+    assert read([], **environ, ETCD_INITIAL_ROOT_PASSWORD_FILE=str(own)) == b"own"
+    assert read([], ETCD_ROOT_PASSWORD="", ETCD_ROOT_PASSWORD_FILE="") is None
+
+
+def test_configuration_neither_shows_nor_complains_about_the_password() -> None:
+    config = parse([], {"ETCD_ROOT_PASSWORD": "secret"})
+    assert "secret" not in repr(config)
+    assert "unrecognized" not in repr(config.notes)
+
+
+def test_configuration_file_never_drops_the_password(tmp_path: Path) -> None:
+    path = tmp_path / "etcd.yaml"
+    path.write_text("name: a\n")
+    assert read([f"--config-file={path}"], ETCD_ROOT_PASSWORD="value") == b"value"
+    with pytest.raises(ConfigError, match="would be open"):
+        read([f"--config-file={path}", f"{FLAG}=file"])
+    with pytest.raises(ConfigError, match="would be open"):
+        read([f"--config-file={path}"], ETCD_INITIAL_ROOT_PASSWORD_FILE="file")

@@ -10,6 +10,8 @@ PIP := -m pip --disable-pip-version-check install --quiet
 BIN := .venv/bin
 RUNTIME := .venv/runtime.stamp
 TOOLS := .venv/tools.stamp
+# Without bytecode, because most modules of the tools are never imported.
+PIP_TOOLS := $(PIP) --no-compile
 PYTEST := $(BIN)/python -m pytest
 SITE := .venv/site.stamp
 COMPILED_RUNTIME := build/wheel/runtime.stamp
@@ -28,7 +30,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
-.PHONY: sim-coordination long-run test-kubernetes
+.PHONY: test-slow-sim test-slow-scripts sim-coordination long-run test-kubernetes
 .PHONY: mutants mutation-test bench run start kill docs site site-serve messages ci clean
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
@@ -50,7 +52,7 @@ test: $(TOOLS)
 	$(PYTEST) -m "not slow" --durations=10
 
 # `make -j3 test-slow` runs the parts at the same time. They wait more than they compute.
-test-slow: test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
+test-slow: test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-sim test-slow-scripts test-slow-others
 
 test-slow-cluster: $(TOOLS)
 	$(PYTEST) -m slow --durations=10 tests/cluster
@@ -60,16 +62,26 @@ test-slow-docs: $(TOOLS) $(SITE)
 	$(PYTEST) -m slow --durations=10 tests/docs
 
 test-slow-pyetcd: $(TOOLS)
-	$(PYTEST) -m slow --durations=10 tests/pyetcd tests/clients
+	$(PYTEST) -m slow --durations=10 tests/pyetcd tests/clients --ignore tests/pyetcd/sim
+
+# These run in virtual time. CI gives them a low priority, hence the long timeout.
+SIMULATIONS := pyetcd/sim raft/sim mutants
+test-slow-sim: $(TOOLS)
+	$(PYTEST) -m slow --durations=10 --timeout=900 $(addprefix tests/,$(SIMULATIONS))
+
+test-slow-scripts: $(TOOLS)
+	$(PYTEST) -m slow --durations=10 tests/scripts
 
 test-slow-others: $(TOOLS)
-	$(PYTEST) -m slow --durations=10 $(addprefix --ignore tests/,cluster docs pyetcd clients)
+	$(PYTEST) -m slow --durations=10 $(addprefix --ignore tests/,cluster docs pyetcd clients scripts $(SIMULATIONS))
 
-# Tests the compiled modules, also in real members. Tests that replace parts of the sources are left out.
+# Tests the compiled modules, also in real members. Tests that replace parts of the sources are left out,
+# as are those of packages that have no compiled modules and hardly use any.
+UNCOMPILED := raft/sim raft/lab $(addprefix pyetcd/,sim bbolt config parsers)
 test-wheel: $(WHEEL)
 	$(INSTALLED) -c 'import raft.consensus.core as it; assert it.__file__.endswith(".so"), f"not compiled: {it}"'
 	$(INSTALLED) -m pytest -q -o pythonpath= -m "not slow and not sources_only" tests/raft tests/pyetcd \
-		--ignore tests/raft/sim --ignore tests/pyetcd/sim
+		$(addprefix --ignore tests/,$(UNCOMPILED))
 	$(INSTALLED) -m pytest -q -o pythonpath= $(CRASHES) tests/cluster/test_user_story.py
 
 wheel: $(WHEEL)
@@ -105,11 +117,18 @@ test-pure: $(TOOLS)
 		$(CRASHES)::test_restart_after_snapshots_keeps_everything \
 		$(CRASHES)::test_killed_single_member_loses_no_acknowledged_write
 
-# The quick tests and a restart on a Python of conda-forge. It is built for an old C library, so some
+# The quick tests and a restart on Python 3.14 of conda-forge. It is built for an old C library, so some
 # names of `os` and `socket` are missing. The Pythons that uv downloads lack the same names.
+# The exhaustive tests of code that uses neither the system nor asyncio are left out. Other tests and the
+# simulations still run that code, and so find what a new Python has removed or deprecated.
+PORTABLE := docs mutants releases soak raft/consensus raft/sim $(addprefix pyetcd/,sim bbolt v2/store \
+	http/test_hpack.py http/test_http2.py v3/machine v3/messages v3/services v3/store v3/test_small_steps.py)
 test-conda: $(CONDA)
-	build/conda/bin/python -m pytest -q -m "not slow"
-	build/conda/bin/python -m pytest -q $(CRASHES)::test_restart_after_snapshots_keeps_everything
+	build/conda/bin/python -m pytest -q -m "not slow" $(addprefix --ignore tests/,$(PORTABLE))
+	build/conda/bin/python -W error -m pyetcd.sim --seeds 1
+	build/conda/bin/python -W error -m pyetcd.sim.coordination --seeds 1
+	build/conda/bin/python -m pytest -q $(CRASHES)::test_restart_after_snapshots_keeps_everything \
+		$(addprefix tests/pyetcd/v3/services/,test_coroutines.py test_tokens.py)
 
 # What a commit must pass. Changes no files, and generates the same examples each time.
 check: lint
@@ -239,18 +258,18 @@ $(RUNTIME): pyproject.toml
 # Always an editable installation, so that the tools run the sources.
 $(TOOLS): $(RUNTIME)
 	@echo "installing the tools for developers into .venv: a minute or two"
-	@$(BIN)/python $(PIP) --editable '.[dev]'
+	@$(BIN)/python $(PIP_TOOLS) --editable '.[dev]'
 	@touch $@
 
 $(SITE): $(RUNTIME)
-	@$(BIN)/python $(PIP) --editable '.[site]'
+	@$(BIN)/python $(PIP_TOOLS) --editable '.[site]'
 	@touch $@
 
 $(CONDA): pyproject.toml
 	@command -v micromamba >/dev/null || { \
 		echo "skipped: the tests on a Python of conda-forge need micromamba"; exit 1; }
 	micromamba create --quiet --yes --prefix $(CURDIR)/build/conda --channel conda-forge python=3.14 pip
-	build/conda/bin/python $(PIP) --root-user-action ignore --editable '.[dev]'
+	build/conda/bin/python $(PIP_TOOLS) --root-user-action ignore --editable '.[dev]'
 	touch $@
 
 # The S3 server that the tests of backups start
@@ -278,6 +297,6 @@ $(KUBERNETES):
 
 # The checkout comes last on the path: `tests` and `scripts` are found there, raft and pyetcd are not.
 $(WHEEL): $(COMPILED_RUNTIME)
-	build/wheel/bin/python $(PIP) 'pyetcd-server[dev]'
+	build/wheel/bin/python $(PIP_TOOLS) 'pyetcd-server[dev]'
 	$(INSTALLED) -c 'import site; open(site.getsitepackages()[0] + "/checkout.pth", "w").write("$(CURDIR)")'
 	touch $@

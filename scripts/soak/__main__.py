@@ -94,7 +94,7 @@ def parse(argv: Sequence[str] | None = None) -> argparse.Namespace:
     parser.add_argument(
         "--short",
         action="store_true",
-        help="run an upgrade, five important faults, and two at once",
+        help="run an upgrade, three important faults, and two at once",
     )
     names = [fault.name for fault in catalogue.FAULTS]
     parser.add_argument(

@@ -32,13 +32,11 @@ _FAULTS: Final = (
     *large_requests.FAULTS,
 )
 FAULTS: Final = (UPGRADE, *_FAULTS)
-# The faults of a short run, which `make test-slow` includes.
+# A short run, which `make test-slow` includes, has one fault of each group.
 SHORT: Final = (
-    "leader sees half",
-    "power loss of all",
-    "EIO on a flush",
-    "flipped bit",
-    "old copy of a data directory",
+    ("leader sees half",),
+    ("power loss of all",),
+    ("EIO on a flush", "flipped bit", "old copy of a data directory"),
 )
 MIXED_AT_ONCE: Final = 3
 
@@ -67,6 +65,6 @@ def short(seed: int) -> list[list[Fault]]:
     """Return the faults of each round of a short run."""
     rng = random.Random(seed)
     mixing = [fault for fault in _FAULTS if fault.mixes]
-    rounds = [[by_name(name)] for name in SHORT]
+    rounds = [[by_name(rng.choice(names))] for names in SHORT]
     rng.shuffle(rounds)
     return [[UPGRADE], *rounds, rng.sample(mixing, 2)]

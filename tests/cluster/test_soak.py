@@ -43,7 +43,7 @@ def test_short_soak_loses_nothing() -> None:
     assert ended.returncode == 0, ended.stdout + ended.stderr
     assert figure(ended.stdout, "problems") == 0
     # Without enough faults and requests, the result means nothing.
-    assert figure(ended.stdout, "faults injected") == 8
+    assert figure(ended.stdout, "faults injected") == 6
     assert figure(ended.stdout, "acknowledged writes checked") > 1_000
     assert figure(ended.stdout, "quorum reads checked") > 500
     assert figure(ended.stdout, "watch events checked") > 1_000

@@ -511,7 +511,8 @@ def test_messages_quoted_in_tables_exist() -> None:
     messages.remove("listen tcp …: bind: address already in use")
     for message in messages:
         parts = re.split(r"…|\b[NM]\b", message)
-        assert re.search(".*".join(map(re.escape, parts)), source), message
+        # A pattern that starts with `.*` would take seconds.
+        assert re.search(".*".join(map(re.escape, filter(None, parts))), source), message
 
 
 def test_page_of_errors_lists_all_refusals_of_the_v3_api() -> None:

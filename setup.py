@@ -81,6 +81,7 @@ COMPILED = {
         "raft/runtime/node.py",
         "raft/transport/stream.py",
         "raft/transport/channel.py",
+        "raft/transport/resend.py",
     ],
     "pyetcd": [
         "pyetcd/errors.py",

@@ -54,7 +54,7 @@ from raft.types import (
 # new version, because releases that only support version 2 close the connection if a frame contains
 # anything unknown. (Later releases skip what they do not recognize.)
 OLDEST_VERSION: Final = 2
-NEWEST_VERSION: Final = 4
+NEWEST_VERSION: Final = 5
 # The size limit for frames. Valid frames stay well below it, because the core limits each message
 # to a few MiB of entries.
 MAX_FRAME_BYTES: Final = 256 * 1024 * 1024

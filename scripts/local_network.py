@@ -56,7 +56,7 @@ class Network:
             length = await reader.readexactly(HEADER_BYTES)
             hello = await reader.readexactly(int.from_bytes(length, "big"))
             begin += length + hello
-            *_, sender, recipient, _urls, _snapshot = unpack(hello)
+            sender, recipient = unpack(hello)[4:6]
             self._names[recipient] = name
             ends.add(self._names.get(sender, name))
         if ends & self.unplugged:

@@ -205,6 +205,7 @@ class Cluster(Generic[A]):
     def heal(self) -> None:
         """Clear all network and disk faults. Crashed servers stay down."""
         self.partition()
+        self.network.cut(())
         self.network.delay_seconds = MemoryNetwork.delay_seconds
         for computer in self._computers.values():
             computer.disk.is_full = False

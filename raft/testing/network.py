@@ -26,16 +26,26 @@ class MemoryNetwork:
         self._ends: list[_End] = []
         # The sides of the current partition, which cannot reach each other.
         self._groups: list[set[int]] = []
+        # The cut links, as (dialer, target) pairs.
+        self._cut: set[tuple[int, int]] = set()
         self._random: dict[tuple[int, int], random.Random] = {}
 
     def partition(self, groups: Collection[Collection[int]]) -> None:
         """Hold back all traffic between the groups. Unlisted servers form one more group."""
         self._groups = [set(group) for group in groups]
-        for end in list(self._ends):
-            end.deliver()
+        self._deliver()
+
+    def cut(self, links: Collection[tuple[int, int]]) -> None:
+        """Hold back the connections of each (dialer, target) pair, and repair all other links.
+
+        Like a firewall rule, a pair leaves the connections that the target dials unaffected.
+        """
+        self._cut = set(links)
+        self._deliver()
 
     def is_blocked(self, source: int, target: int) -> bool:
-        return self._group(source) != self._group(target)
+        """Return whether the connections that `source` dials to `target` carry no data."""
+        return self._group(source) != self._group(target) or (source, target) in self._cut
 
     def disconnect(self, server_id: int, *, silently: bool) -> None:
         """Close a server's port and connections, as the kernel does for a killed process.
@@ -75,6 +85,10 @@ class MemoryNetwork:
     def remove(self, end: "_End") -> None:
         if end in self._ends:
             self._ends.remove(end)
+
+    def _deliver(self) -> None:
+        for end in list(self._ends):
+            end.deliver()
 
     def _group(self, server_id: int) -> int:
         return next((at for at, group in enumerate(self._groups) if server_id in group), -1)
@@ -153,6 +167,8 @@ class _End(asyncio.Transport):
     """
 
     _other: "_End"
+    # The dialer and the target of the connection.
+    _link: tuple[int, int]
 
     def __init__(
         self, network: MemoryNetwork, source: int, target: int, protocol: asyncio.BaseProtocol
@@ -170,7 +186,9 @@ class _End(asyncio.Transport):
         self._is_reading = True
 
     def join(self, other: "_End") -> None:
+        """Connect this end, which has dialed, to the other."""
         self._other, other._other = other, self
+        self._link = other._link = (self.source, self._target)
         for end in (self, other):
             self._network.add(end)
             end._protocol.connection_made(end)
@@ -219,7 +237,7 @@ class _End(asyncio.Transport):
         # Allow for rounding errors in the loop's clock.
         other, now = self._other, self._loop.time() + 1e-6
         while self._sent and self._sent[0][0] <= now and other._is_reading:
-            if self._network.is_blocked(self.source, self._target):
+            if self._network.is_blocked(*self._link):
                 return
             if other._is_lost:
                 self._sent.clear()

@@ -9,6 +9,10 @@ Start with `transport.py`, which owns the other components. Outgoing messages pa
 connections. Both use `connection.py` to perform the handshake that `handshake.py` defines.
 `dialing.py` resolves names and opens TCP and TLS connections.
 
+When `link.py` finds that a direct link has stopped working, `route.py` switches to a connection
+through a third member. `tunnel.py` opens it, and that member's `relay.py` joins its two
+halves with `splice.py`. `resend.py` repeats what was lost in between.
+
 Speaking etcd's peer protocol would gain little, since a mixed cluster would also need identical log
 and snapshot formats. Ours is designed to expose configuration mistakes instead: a member that
 rejects a connection says which flag to fix, and one-way connections reveal a wrong advertised URL

@@ -1,7 +1,7 @@
 """Encodes and sends messages to one peer, and decodes, validates and delivers incoming ones.
 
-`raft.transport.peer` opens and closes the streams. This module is on the path of every message, so
-it must never block or raise.
+`raft.transport.peer` opens and closes the streams, and `raft.transport.route` chooses the outgoing
+one. This module is on the path of every message, so it must never block or raise.
 """
 
 import asyncio
@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from raft.codec import OLDEST_VERSION, DecodeError, decode_envelopes, encode_envelopes
 from raft.errors import show_id
 from raft.messages import CommandVersion, Envelope, InstallSnapshot
+from raft.transport.resend import Tallies
 from raft.transport.settings import Local
 from raft.transport.stream import PeerStream
 
@@ -35,6 +36,7 @@ class Channel:
       1. Every delivered message is from the peer, is addressed to this member, and is not a
          snapshot.
       2. Messages are buffered only in the outgoing stream.
+      3. No message is delivered twice.
     """
 
     def __init__(self, peer_id: int, local: Local) -> None:
@@ -42,6 +44,8 @@ class Channel:
         # The current streams. No other stream is used to send or receive messages.
         self.outgoing: PeerStream | None = None
         self.incoming: PeerStream | None = None
+        # The incoming stream through a relay. Both are open while the peer tests the direct link.
+        self.relayed_incoming: PeerStream | None = None
         # The protocol version of the outgoing stream, which is the newest that both sides support.
         self.version = OLDEST_VERSION
         # The command version that the peer announced on its latest stream, or 0.
@@ -56,6 +60,7 @@ class Channel:
         # The size limit for frames with several messages. It is kept low because a peer that does
         # not know this member yet accepts only small frames.
         self._max_batch_bytes = min(self._max_frame_bytes, local.tuning.max_unknown_frame_bytes)
+        self._tallies = Tallies()
         self._is_stopped = False
         self._has_reported_unreachable = False
         self._last_complaint = ""
@@ -63,10 +68,18 @@ class Channel:
     def stop(self) -> None:
         """Stop delivering messages and reporting events."""
         self._is_stopped = True
-        self.incoming = None
+        self.outgoing = self.incoming = self.relayed_incoming = None
+
+    @property
+    def incoming_streams(self) -> list[PeerStream]:
+        return [stream for stream in (self.incoming, self.relayed_incoming) if stream is not None]
+
+    @property
+    def is_heard(self) -> bool:
+        """Whether there is an incoming stream."""
+        return self.incoming is not None or self.relayed_incoming is not None
 
     def begin_sending(self, stream: PeerStream, version: int) -> None:
-        assert self.outgoing is None, f"a second stream to {show_id(self._peer_id)}"
         self.outgoing = stream
         self.version = version
         self._has_reported_unreachable = False
@@ -77,9 +90,28 @@ class Channel:
             message = CommandVersion(self._own_command_version)
             self.send([Envelope(self._member_id, self._peer_id, 1, message)])
 
-    def begin_receiving(self, stream: PeerStream) -> None:
-        self.incoming = stream
-        self.command_version = 0
+    def begin_receiving(self, stream: PeerStream, is_relayed: bool = False) -> None:
+        """Receive on `stream`, and close the older stream that took the same kind of route."""
+        if is_relayed:
+            older, self.relayed_incoming = self.relayed_incoming, stream
+        else:
+            older, self.incoming = self.incoming, stream
+        self._tallies.add(stream.tally)
+        # Beside another stream, this one is a standby, on which the peer announces nothing yet.
+        if len(self.incoming_streams) == 1:
+            self.command_version = 0
+        if older is not None:
+            older.close("replaced by a newer one")
+
+    def end_receiving(self, stream: PeerStream) -> bool:
+        """Forget a closed stream, and return whether it was the last one from the peer."""
+        if stream is self.incoming:
+            self.incoming = None
+        elif stream is self.relayed_incoming:
+            self.relayed_incoming = None
+        else:
+            return False
+        return not self.is_heard
 
     def send(self, envelopes: list[Envelope]) -> None:
         """Send messages in as few frames as possible, or drop them if they cannot be sent."""
@@ -105,13 +137,16 @@ class Channel:
         self.stats.bytes_sent += len(payload)
 
     def receive(self, stream: PeerStream, frames: list[bytes]) -> None:
-        if stream is not self.incoming:
+        if stream is not self.incoming and stream is not self.relayed_incoming:
             return  # the stream was replaced by a newer one, or the peer was removed
         accepted: list[Envelope] = []
         for frame in frames:
             self.stats.bytes_received += len(frame)
+            payload = self._tallies.accept(stream.tally, frame)
+            if not payload:
+                continue
             try:
-                envelopes = decode_envelopes(frame)
+                envelopes = decode_envelopes(payload)
             except DecodeError as error:
                 self.complain(f"sent a malformed frame: {error}")
                 stream.abort("malformed")

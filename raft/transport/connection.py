@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from ssl import SSLContext, SSLError
-from typing import Final, cast
+from typing import Final, Protocol, cast
 
 from raft.errors import PeerRejected, name_server, noun_for
 from raft.transport.addresses import describe, dialed, host_of, parse_url
@@ -22,7 +22,7 @@ from raft.transport.handshake import (
     encode_answer,
 )
 from raft.transport.network import Network
-from raft.transport.stream import HEADER_BYTES, PeerStream
+from raft.transport.stream import HEADER_BYTES
 
 # Reading from the socket is paused while more than this many bytes are buffered.
 MAX_UNREAD_BYTES: Final = 256 * 1024
@@ -32,12 +32,20 @@ class Unanswered(OSError):
     """The peer closed the connection without responding to the `Hello`."""
 
 
+class Successor(Protocol):
+    """Takes over a connection after its handshake: a `PeerStream`, or one end of a `Splice`."""
+
+    def take_over(self, transport: asyncio.Transport, received: bytes) -> None: ...
+
+    def connection_lost(self, exc: Exception | None) -> None: ...
+
+
 class Connection(asyncio.Protocol):
     """One end of a connection.
 
     Invariants:
       1. Only one task at a time waits on it.
-      2. After `give_to`, it belongs to the `PeerStream`, and `close` does nothing.
+      2. After `give_to`, it belongs to its successor, and `close` does nothing.
     """
 
     # Set by `connection_made`, before anything else is called.
@@ -100,7 +108,7 @@ class Connection(asyncio.Protocol):
             self._changed.clear()
             await self._changed.wait()
 
-    def give_to(self, stream: PeerStream) -> None:
+    def give_to(self, stream: Successor) -> None:
         """Hand the connection over to `stream`, along with any bytes already received."""
         self._is_given = True
         if self._end:
@@ -184,15 +192,29 @@ async def connect(
     url: str, *, tls: Callable[[], SSLContext] | None, network: Network
 ) -> Connection:
     """Open a connection. Raises OSError on failure, including for an invalid URL."""
+    host, port, context = resolve_url(url, tls)
+    return await open_connection(host, port, context, network)
+
+
+def resolve_url(
+    url: str, tls: Callable[[], SSLContext] | None
+) -> tuple[str, int, SSLContext | None]:
+    """Return a URL's host, port and TLS context. Raises OSError if it cannot be dialed."""
     try:
         host, port, secure = parse_url(url)
     except ValueError as error:
         raise OSError(f"dial {url}: {error}") from None
     if secure and tls is None:
         raise OSError(f"dial {url}: no certificates are configured for https")
-    context = tls() if tls is not None and secure else None
+    return host, port, tls() if tls is not None and secure else None
+
+
+async def open_connection(
+    host: str, port: int, tls: SSLContext | None, network: Network
+) -> Connection:
+    """Open a connection to an address. Raises OSError on failure."""
     try:
-        return await network.connect(Connection, host, port, tls=context)
+        return await network.connect(Connection, host, port, tls=tls)
     except (OSError, ValueError) as error:
         # A ValueError means that the host name cannot be looked up.
         raise describe(error, dialed(host, port)) from None

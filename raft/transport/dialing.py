@@ -113,12 +113,20 @@ async def open_protocol(
 
     transport, protocol = await _connect(connect, lambda it: it[0].abort(), host)
     if tls is not None:
-        async with _tls_handshake(transport, host) as name:
-            secure = await loop.start_tls(transport, protocol, tls, server_hostname=name)
-            if secure is None:
-                raise ConnectionResetError
-        protocol.connection_made(secure)
+        await start_tls(transport, protocol, host, tls)
     return protocol
+
+
+async def start_tls(
+    transport: asyncio.Transport, protocol: asyncio.Protocol, host: str, tls: SSLContext
+) -> None:
+    """Secure an open connection, and pass the TLS transport to `protocol.connection_made`."""
+    loop = asyncio.get_running_loop()
+    async with _tls_handshake(transport, host) as name:
+        secure = await loop.start_tls(transport, protocol, tls, server_hostname=name)
+        if secure is None:
+            raise ConnectionResetError
+    protocol.connection_made(secure)
 
 
 async def open_stream(

@@ -17,6 +17,9 @@ from raft.transport.addresses import parse_url
 # waiting for the rest of a request.
 MAGIC: Final = b"\0raft\r\n\r\n"
 
+# The first protocol version with receipts and relays.
+RELAY_VERSION: Final = 5
+
 MAX_HELLO_BYTES: Final = 64 * 1024
 MAX_ANSWER_BYTES: Final = 4 * 1024
 _MAX_TEXT_BYTES: Final = 2 * 1024
@@ -60,12 +63,18 @@ class Hello(NamedTuple):
     # The range of protocol versions that the sender supports.
     oldest: int = OLDEST_VERSION
     newest: int = NEWEST_VERSION
+    # The member to which the recipient is asked to open a tunnel, or 0.
+    relay_to: int = 0
+    # The member through whose tunnel this connection runs, or 0.
+    relayed_by: int = 0
 
     def encode(self) -> bytes:
         """Return the payload of the frame that follows `MAGIC`."""
+        # Earlier releases reject further fields, so only a connection that needs them has them.
+        route = (self.relay_to, self.relayed_by) if self.relay_to or self.relayed_by else ()
         return pack(
             (
-                self.oldest,
+                max(self.oldest, RELAY_VERSION) if route else self.oldest,
                 self.newest,
                 self.text,
                 self.cluster_id,
@@ -73,6 +82,7 @@ class Hello(NamedTuple):
                 self.recipient,
                 self.peer_urls,
                 self.snapshot,
+                *route,
             )
         )
 
@@ -171,12 +181,20 @@ def decode_hello(data: bytes, member_id: int, own_oldest: int = OLDEST_VERSION) 
                 f"{own} speaks {own_oldest} to {NEWEST_VERSION}. The release of {old} is too old "
                 f"for {new}: install the release that the other {noun_for(member_id)}s run"
             )
-        match fields:
-            case (int(cluster_id), int(sender), int(recipient), tuple(urls), bytes(snapshot)):
+        match fields if len(fields) > 5 else [*fields, 0, 0]:
+            case (
+                int(cluster_id),
+                int(sender),
+                int(recipient),
+                tuple(urls),
+                bytes(snapshot),
+                int(relay_to),
+                int(relayed_by),
+            ):
                 pass
             case _:
                 raise DecodeError("its fields are wrong")
-        if min(cluster_id, sender, recipient) < 1:
+        if min(cluster_id, sender, recipient) < 1 or min(relay_to, relayed_by) < 0:
             raise DecodeError("an ID is not positive")
         for url in urls:
             if type(url) is not str or not url.isprintable():
@@ -184,4 +202,7 @@ def decode_hello(data: bytes, member_id: int, own_oldest: int = OLDEST_VERSION) 
             parse_url(url)
     except (DecodeError, ValueError) as error:
         raise Refusal(f"malformed handshake: {error}") from None
-    return Hello(cluster_id, sender, recipient, text, urls[:_MAX_URLS], snapshot, oldest, newest)
+    urls = urls[:_MAX_URLS]
+    return Hello(
+        cluster_id, sender, recipient, text, urls, snapshot, oldest, newest, relay_to, relayed_by
+    )

@@ -1,19 +1,26 @@
 """The peer port, which accepts connections and dispatches each one to the right handler.
 
-A connection from another member either becomes a `PeerStream` or delivers a snapshot. All others,
-such as operators' HTTP requests, go to a protocol that the application provides.
+A connection from another member becomes a `PeerStream` or a tunnel, or delivers a snapshot. All
+others, such as operators' HTTP requests, go to a protocol that the application provides.
 """
 
 import asyncio
 import logging
 import socket
-from collections.abc import Callable, Collection
+from collections.abc import Awaitable, Callable, Collection
 from ssl import SSLContext
 from typing import Final, TypeAlias, TypeVar, cast
 
 from raft.transport.addresses import close_ports
 from raft.transport.connection import Connection
-from raft.transport.handshake import MAGIC, MAX_HELLO_BYTES, Hello, Refusal, accept_version
+from raft.transport.handshake import (
+    MAGIC,
+    MAX_HELLO_BYTES,
+    UNAVAILABLE,
+    Hello,
+    Refusal,
+    accept_version,
+)
 from raft.transport.settings import Local
 from raft.transport.snapshot_server import SnapshotServer
 from raft.transport.stream import PeerStream
@@ -44,8 +51,9 @@ class PeerListener:
         accept: Callable[[Hello, str], PeerStream],
         is_member: Callable[[int], bool],
         tls: SSLContext | None,
+        relay: Callable[[Hello, Connection], Awaitable[None]] | None = None,
     ) -> None:
-        """Create a listener. `check_hello` and `accept` raise Refusal to reject a connection.
+        """Create a listener. The callbacks raise Refusal to reject a connection.
 
         `answer` returns the response if a `Hello` comes from `Transport.ask`, and "" otherwise.
         """
@@ -54,12 +62,13 @@ class PeerListener:
         self._check_hello = check_hello
         self._answer = answer
         self._accept = accept
+        self._relay = relay
         self._snapshots = SnapshotServer(local, is_member)
         self._tls = tls
         self._servers: list[asyncio.Server] = []
         # Connections on which nothing has arrived yet.
         self.silent: dict[_FirstBytes, None] = {}
-        # Connections whose `Hello` has not been validated yet.
+        # Connections whose `Hello` has not been validated yet, or that are waiting for a tunnel.
         self._unchecked: dict[Connection, None] = {}
         self.is_stopped = False
         # The rejections logged since the last accepted connection. These are not logged again.
@@ -125,6 +134,12 @@ class PeerListener:
                 data = await connection.read_frame(MAX_HELLO_BYTES)
             connection.write(MAGIC)
             hello = self._check_hello(data)
+            if hello.relay_to:
+                if self._relay is None:
+                    raise Refusal("this port does not relay", UNAVAILABLE)
+                what = "tunnel"
+                await self._relay(hello, connection)
+                return
             del self._unchecked[connection]
             answer = self._answer(hello)
             if not answer and not hello.snapshot:
@@ -144,7 +159,7 @@ class PeerListener:
             if what == "snapshot" and refusal.__cause__ is not None:
                 # The start of every transfer is logged, so log every failure too, even a repeat.
                 log.warning("%s", text)
-            else:
+            elif what != "tunnel":  # The dialer logs that, and it is routine when a member fails.
                 self._log_refusal(text)
             connection.write_answer(refusal.answer, str(refusal))
         await connection.finish(self._local.tuning.stop_seconds)

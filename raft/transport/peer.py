@@ -1,12 +1,12 @@
 """Manages the connections to another member: one stream in each direction, plus snapshots.
 
-The outgoing stream is redialed whenever it is lost. `raft.transport.channel` sends and receives the
-messages.
+The direct outgoing stream is redialed whenever it is lost. `raft.transport.route` bypasses it while
+it does not work, and `raft.transport.channel` sends and receives the messages.
 """
 
 import asyncio
 import logging
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
 
@@ -14,12 +14,15 @@ from raft.codec import OLDEST_VERSION
 from raft.errors import PeerRejected, RaftError, show_id
 from raft.messages import Envelope, InstallSnapshot
 from raft.transport.channel import Channel
-from raft.transport.connection import Connection, Unanswered, connect, greet
+from raft.transport.connection import Connection, Unanswered, connect, dial, greet
 from raft.transport.dialing import race, step_timeout
-from raft.transport.handshake import Hello, read_version
+from raft.transport.handshake import RELAY_VERSION, Hello
+from raft.transport.link import send_receipt
+from raft.transport.route import Route
 from raft.transport.settings import Local
 from raft.transport.snapshot_sender import send_snapshot
 from raft.transport.stream import PeerStream
+from raft.transport.tunnel import Via, dial_through
 
 log = logging.getLogger(__name__)
 
@@ -28,7 +31,7 @@ class Peer:
     """Another member of the cluster.
 
     Invariants:
-      1. There is at most one outgoing and one incoming stream.
+      1. In each direction, there is at most one direct and one relayed stream.
       2. At most one snapshot is sent at a time. Each results in exactly one `on_snapshot_sent`,
          unless another snapshot supersedes it or the peer is stopped.
     """
@@ -46,12 +49,15 @@ class Peer:
         self.is_member = is_member
         self.host = host
         self.channel = Channel(peer_id, local)
+        self.route = Route(peer_id, self.channel, local, self._dial_through)
         # The URLs that the peer advertised on its incoming stream.
         self.own_urls: tuple[str, ...] = ()
         # The `server_version` that the peer sent in its latest handshake.
         self.introduction = ""
         # The newest protocol version that the peer supports.
         self._newest_version = OLDEST_VERSION
+        # The relay of the latest relayed incoming stream.
+        self._relayed_by = 0
         self._local = local
         self._urls = self._dialable(urls)
         self._working_url = ""
@@ -72,46 +78,54 @@ class Peer:
             return self._working_url
         return self._urls[0] if self._urls else None
 
+    @property
+    def relayed_by(self) -> int:
+        """The ID of the member that relays the peer's messages, or 0."""
+        return self._relayed_by if self.channel.relayed_incoming is not None else 0
+
     def start(self) -> None:
         assert self._task is None, f"{show_id(self.peer_id)} is dialed already"
         self._task = self._local.spawn(self._run())
 
     def stop(self, reason: str) -> None:
-        """Stop dialing and reporting events, and close both streams once they are flushed."""
+        """Stop dialing and reporting events, and close all streams once they are flushed."""
         for task in (self._task, self._snapshot_task):
             if task is not None:
                 task.cancel()
                 task.add_done_callback(_drop_traceback)
         # Drop the tasks, whose frames would keep this peer and its last connection alive.
         self._task = self._snapshot_task = None
-        channel = self.channel
-        for stream in (channel.outgoing, channel.incoming):
-            if stream is not None:
-                stream.close(reason)
-        if channel.outgoing is not None:
-            self._deactivate(reason)
-        channel.stop()
+        self.route.stop(reason)
+        for stream in self.channel.incoming_streams:
+            stream.close(reason)
+        self.channel.stop()
 
     def accept(self, stream: PeerStream, hello: Hello) -> None:
         """Start receiving on a stream that the peer has dialed, replacing any older one."""
         self.own_urls = hello.peer_urls
         self.introduction = hello.text
         self._newest_version = hello.newest
-        older = self.channel.incoming
-        self.channel.begin_receiving(stream)
-        if older is not None:
-            older.close("replaced by a newer one")
+        self._relayed_by = hello.relayed_by or self._relayed_by
+        self.channel.begin_receiving(stream, is_relayed=bool(hello.relayed_by))
         self.hurry()
+
+    def pulse(self, relay_targets: tuple[int, ...], relays: Sequence[Via]) -> None:
+        """Confirm what has arrived from the peer, and check the route to it.
+
+        This member offers to relay to `relay_targets`, and `relays` offer to relay to the peer.
+        """
+        if self._newest_version >= RELAY_VERSION:
+            for stream in self.channel.incoming_streams:
+                send_receipt(stream, relay_targets)
+        self.route.pulse(relays)
 
     def require_version(self, version: int) -> None:
         """Close the streams if the peer does not support the given protocol version."""
-        channel = self.channel
-        for stream, known in (
-            (channel.outgoing, channel.version),
-            (channel.incoming, self._newest_version),
-        ):
-            if stream is not None and known < version:
-                stream.close("its release is too old")
+        streams = [link.stream for link in self.route.links if link.version < version]
+        if self._newest_version < version:
+            streams += self.channel.incoming_streams
+        for stream in streams:
+            stream.close("its release is too old")
 
     def join(self, urls: list[str]) -> None:
         if not self.is_member:
@@ -139,7 +153,7 @@ class Peer:
 
     def hurry(self) -> None:
         """Cut the current backoff short, because the peer may have become reachable."""
-        if self.channel.outgoing is None:
+        if self.route.direct is None:
             self._wake.set()
 
     def send_snapshot(self, envelope: Envelope) -> None:
@@ -159,7 +173,7 @@ class Peer:
         try:
             if self.url is None:
                 raise OSError("it has no known URL")
-            await send_snapshot(self._local, self.url, envelope, meta)
+            await send_snapshot(self._local, self.url, envelope, meta, self._dial)
             delivered = True
             log.info("%s has the snapshot at index %d", show_id(self.peer_id), meta.index)
         except Exception as error:
@@ -170,8 +184,17 @@ class Peer:
         self._snapshot = None
         self._local.events.on_snapshot_sent(self.peer_id, delivered=delivered)
 
+    async def _dial(self, url: str, hello: Hello) -> Connection:
+        """Open a further connection along the route that messages take."""
+        if self.route.via is not None:
+            return await self._dial_through(self.route.via, hello)
+        return await dial(url, hello, tls=self._local.client_tls, network=self._local.network)
+
+    async def _dial_through(self, via: Via, hello: Hello) -> Connection:
+        return await dial_through(self._local, via, hello, self._urls)
+
     async def _run(self) -> None:
-        """Redial the outgoing stream whenever it is lost, until cancelled.
+        """Redial the direct outgoing stream whenever it is lost, until cancelled.
 
         The backoff doubles after each attempt. Up to half of it is random jitter, because members
         that were disconnected at the same time would otherwise redial in lockstep.
@@ -218,11 +241,13 @@ class Peer:
                     hello = self._local.hello(self.peer_id)
                     await greet(connection, url, hello, suspect_certificate=url in suspects)
                 self._working_url = url
-                return self._activate(connection)
+                self._last_failure = ""
+                return self.route.add_direct(connection, url).stream
         text = "; ".join(failures[it] for it in urls if it in failures)
         if text and text != self._last_failure:
             self._last_failure = text
-            log.warning("no connection with %s: %s", show_id(self.peer_id), text)
+            kind = "direct connection" if self.route.via else "connection"
+            log.warning("no %s with %s: %s", kind, show_id(self.peer_id), text)
         return None
 
     async def _connect(self, url: str, failures: dict[str, str]) -> tuple[str, Connection]:
@@ -244,37 +269,6 @@ class Peer:
             elif isinstance(error, Unanswered):
                 self._unanswered.add(url)
             raise
-
-    def _activate(self, connection: Connection) -> PeerStream:
-        local = self._local
-        stream = PeerStream(
-            on_frames=self._reject_frames,
-            on_lost=self._lost_outgoing,
-            max_frame_bytes=local.tuning.max_frame_bytes,
-            max_silent_ticks=local.tuning.silent_ticks,
-            streams=local.streams,
-        )
-        self.channel.begin_sending(stream, read_version(connection.answer_text))
-        self._last_failure = ""
-        log.info("the connection with %s became active", show_id(self.peer_id))
-        connection.give_to(stream)
-        self.channel.introduce()
-        local.events.on_reachable(self.peer_id)
-        return stream
-
-    def _reject_frames(self, stream: PeerStream, frames: list[bytes]) -> None:
-        # A peer sends messages only on the stream that it dialed, so an outgoing stream should
-        # receive only keepalives.
-        stream.abort(f"{len(frames)} frames arrived on an outgoing stream")
-
-    def _lost_outgoing(self, stream: PeerStream, reason: str) -> None:
-        if stream is self.channel.outgoing:
-            self._deactivate(reason)
-            self.channel.report_unreachable()
-
-    def _deactivate(self, reason: str) -> None:
-        self.channel.outgoing = None
-        log.info("the connection with %s became inactive: %s", show_id(self.peer_id), reason)
 
     def _report_rejection(self, url: str, error: PeerRejected) -> None:
         """Report each distinct rejection once, provided that it came from a member.

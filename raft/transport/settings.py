@@ -3,7 +3,7 @@
 import asyncio
 import math
 from collections.abc import Callable, Coroutine, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from random import Random
 from ssl import SSLContext
 from typing import Protocol
@@ -13,6 +13,7 @@ from raft.errors import PeerRejected
 from raft.messages import Envelope
 from raft.transport.handshake import Hello
 from raft.transport.network import Network
+from raft.transport.splice import Splice
 from raft.transport.stream import PeerStream
 from raft.types import SnapshotMeta
 
@@ -80,7 +81,7 @@ class Tuning:
     """Timeouts and size limits. The defaults suit members that are milliseconds apart."""
 
     # A connection is closed after `silent_ticks` ticks without data. An idle connection sends an
-    # empty frame on every tick as a keepalive.
+    # empty frame on every tick as a keepalive. After a fifth of that time, a relay is tried.
     tick_seconds: float = 1.0
     silent_ticks: int = 5
     # The timeout for each step of dialing: DNS lookup, TCP, TLS and the peer handshake.
@@ -144,6 +145,8 @@ class Local:
     streams: set[PeerStream]
     # The oldest protocol version accepted. Peers that only support older ones are rejected.
     oldest_version: int = OLDEST_VERSION
+    # The tunnels through this member, and the local ends of its own tunnels with TLS.
+    splices: list[Splice] = field(default_factory=list)
 
     def hello(self, recipient: int, *, snapshot: bytes = b"") -> Hello:
         return Hello(

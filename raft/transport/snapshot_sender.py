@@ -5,14 +5,15 @@ snapshot neither blocks the event loop nor uses much memory.
 """
 
 import asyncio
-from collections.abc import Generator
+from collections.abc import Awaitable, Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from raft.codec import encode_envelopes
 from raft.messages import Envelope
-from raft.transport.connection import Connection, dial, limit
+from raft.transport.connection import Connection, limit
 from raft.transport.dialing import step_timeout
+from raft.transport.handshake import Hello
 from raft.transport.settings import Local
 from raft.types import SnapshotMeta
 
@@ -20,8 +21,14 @@ from raft.types import SnapshotMeta
 PIECE_BYTES: Final = 64 * 1024
 
 
-async def send_snapshot(local: Local, url: str, envelope: Envelope, meta: SnapshotMeta) -> None:
-    """Send a snapshot and its InstallSnapshot message to the peer at `url`.
+async def send_snapshot(
+    local: Local,
+    url: str,
+    envelope: Envelope,
+    meta: SnapshotMeta,
+    dial: Callable[[str, Hello], Awaitable[Connection]],
+) -> None:
+    """Send a snapshot and its InstallSnapshot message to the peer at `url`, connecting by `dial`.
 
     Raises RaftError or OSError if the snapshot was not delivered.
     """
@@ -35,7 +42,7 @@ async def send_snapshot(local: Local, url: str, envelope: Envelope, meta: Snapsh
         chunks = await loop.run_in_executor(thread, local.files.open_snapshot, meta)
         try:
             async with step_timeout(tuning.dial_seconds, url):
-                connection = await dial(url, hello, tls=local.client_tls, network=local.network)
+                connection = await dial(url, hello)
             while not connection.has_answer:
                 # Reads have no timeout, because a slow local disk is not the peer's fault.
                 chunk = await loop.run_in_executor(thread, next, chunks, None)

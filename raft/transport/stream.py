@@ -8,6 +8,8 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
+from raft.transport.resend import Backlog, Tally
+
 HEADER_BYTES: Final = 4
 _ALIVE: Final = bytes(HEADER_BYTES)
 # The payload size above which a separate write for the header is cheaper than concatenating.
@@ -95,6 +97,12 @@ class PeerStream(asyncio.Protocol):
         `on_partial_frame` is called when data arrives that does not complete the current frame.
         """
         self.age_ticks = 0
+        # Set whenever data arrives. The stream's owner may clear it.
+        self.has_received = False
+        # What an outgoing stream has sent, if its peer sends receipts, and what an incoming one has
+        # received.
+        self.backlog: Backlog | None = None
+        self.tally = Tally()
         # When the stream connected, according to the event loop's clock.
         self.connected_at = 0.0
         self.lost = asyncio.get_running_loop().create_future()
@@ -128,6 +136,8 @@ class PeerStream(asyncio.Protocol):
         assert self._transport is not None, "written to before the handshake"
         assert payload, "an empty frame carries no message"
         self._has_written = True
+        if self.backlog is not None:
+            self.backlog.add(payload)
         # uvloop raises on writes to a closed connection, even before it has reported the loss.
         if not self._is_closing and not self._transport.is_closing():
             header = len(payload).to_bytes(HEADER_BYTES, "big")
@@ -136,6 +146,13 @@ class PeerStream(asyncio.Protocol):
             else:
                 self._transport.write(header)
                 self._transport.write(payload)
+
+    def write_keepalives(self, count: int = 1) -> None:
+        """Send empty frames in a single write, or drop them if the connection is closed."""
+        transport = self._transport
+        if transport is not None and not self._is_closing and not transport.is_closing():
+            self._has_written = True
+            transport.write(_ALIVE * count)
 
     def close(self, reason: str) -> None:
         """Close the stream once the peer has received everything that was written.
@@ -172,15 +189,15 @@ class PeerStream(asyncio.Protocol):
         self._silent_ticks += 1
         if self._silent_ticks > self._max_silent_ticks:
             self.abort(f"nothing received for {self._max_silent_ticks} ticks")
-        elif not self._has_written and not self._is_closing and not self.write_buffer_bytes:
-            if self._transport is not None and not self._transport.is_closing():
-                self._transport.write(_ALIVE)
+        elif not self._has_written and not self.write_buffer_bytes:
+            self.write_keepalives()
         self._has_written = False
 
     def data_received(self, data: bytes) -> None:
         if self._is_closing:
             return
         self._silent_ticks = 0
+        self.has_received = True
         try:
             frames = self._frames.feed(data)
         except FrameError as error:
@@ -195,4 +212,10 @@ class PeerStream(asyncio.Protocol):
         self._streams.discard(self)
         if not self.lost.done():
             self.lost.set_result(None)
-        self._on_lost(self, self._reason or (str(exc) if exc is not None else "closed by peer"))
+        # Drop the callbacks, whose owner may refer to this stream and would keep its buffers alive.
+        on_lost, self._on_lost, self._on_frames = self._on_lost, _ignore, _ignore
+        on_lost(self, self._reason or (str(exc) if exc is not None else "closed by peer"))
+
+
+def _ignore(_stream: PeerStream, _value: object) -> None:
+    pass

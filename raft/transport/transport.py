@@ -18,15 +18,18 @@ from raft.transport.channel import PeerStats
 from raft.transport.connection import dial
 from raft.transport.dialing import step_timeout
 from raft.transport.handshake import UNAVAILABLE, Hello, Refusal, check_hello, decode_hello
+from raft.transport.link import PULSES_PER_TICK
 from raft.transport.listener import PeerListener, ProtocolFactory
 from raft.transport.network import Network, Tcp
 from raft.transport.peer import Peer
+from raft.transport.relay import Relay
 from raft.transport.settings import Events, Local, SnapshotFiles, Tuning
 from raft.transport.stream import PeerStream
+from raft.transport.tunnel import Via
 
 log = logging.getLogger(__name__)
 
-# The limit on connected peers that are not known to be members. Each one costs two streams.
+# The limit on connected peers that are not known to be members. Each one costs up to four streams.
 MAX_UNKNOWN_PEERS: Final = 16
 
 
@@ -90,6 +93,7 @@ class Transport:
         )
         self._find_objection = find_objection
         self._on_other_cluster = on_other_cluster
+        self._relay = Relay(self._local, self._is_member, self._relay_targets)
         self._listener = PeerListener(
             self._local,
             check_hello=self._check_hello,
@@ -97,11 +101,13 @@ class Transport:
             accept=self._accept,
             is_member=self._is_member,
             tls=server_tls,
+            relay=self._relay.open,
         )
         self._peers: dict[int, Peer] = {}
         self._removed: set[int] = set()
         self._tasks: set[asyncio.Task[None]] = set()
         self._ticker: asyncio.TimerHandle | None = None
+        self._pulses = 0
         self._is_running = False
 
     # ------------------------------------------------------------------------- start and stop
@@ -125,7 +131,7 @@ class Transport:
         self._is_running = True
         for peer in self._peers.values():
             peer.start()
-        self._tick()
+        self._pulse()
         return bound
 
     async def stop(self) -> None:
@@ -145,6 +151,8 @@ class Transport:
             await asyncio.wait(streams, timeout=self._local.tuning.stop_seconds)
         for stream in list(self._local.streams):
             stream.abort("not flushed in time")
+        for splice in list(self._local.splices):
+            splice.abort()
 
     # ---------------------------------------------------------------------------------- peers
 
@@ -185,6 +193,10 @@ class Transport:
         for member_id in member_ids:
             self._removed.add(member_id)
             self._drop_peer(member_id, "it was removed from the cluster")
+        for splice in list(self._local.splices):
+            # Tunnels to a removed member may still deliver the news of its removal.
+            if splice.members[0] in self._removed:
+                splice.abort()
 
     @property
     def peer_ids(self) -> list[int]:
@@ -200,11 +212,22 @@ class Transport:
     def hears(self, peer_id: int) -> bool:
         """Return whether there is an incoming stream from the peer."""
         peer = self._peers.get(peer_id)
-        return peer is not None and peer.channel.incoming is not None
+        return peer is not None and peer.channel.is_heard
 
     def is_connected(self, peer_id: int) -> bool:
         """Return whether the peer is connected in both directions, so that it can respond."""
         return self.active_since(peer_id) is not None and self.hears(peer_id)
+
+    def relay_to(self, peer_id: int) -> int:
+        """Return the ID of the member that relays messages to the peer, or 0 if none does."""
+        peer = self._peers.get(peer_id)
+        via = peer.route.via if peer is not None else None
+        return via.member_id if via is not None else 0
+
+    def relay_from(self, peer_id: int) -> int:
+        """Return the ID of the member that relays messages from the peer, or 0 if none does."""
+        peer = self._peers.get(peer_id)
+        return peer.relayed_by if peer is not None else 0
 
     def stats(self, peer_id: int) -> PeerStats | None:
         """Return a peer's live traffic counters, or None if the peer is unknown."""
@@ -284,7 +307,7 @@ class Transport:
         A process advertises the same URLs on every stream, so different URLs mean a second process.
         """
         peer = self._peers.get(hello.sender)
-        if peer is None or peer.channel.incoming is None or peer.own_urls == hello.peer_urls:
+        if peer is None or not peer.channel.is_heard or peer.own_urls == hello.peer_urls:
             return ""
         noun = noun_for(hello.sender)
         return (
@@ -336,9 +359,8 @@ class Transport:
         self._drop_peer(oldest.peer_id, f"too many unknown servers dial from {crowded}")
 
     def _lost(self, peer: Peer, stream: PeerStream, reason: str) -> None:
-        if stream is not peer.channel.incoming:
+        if not peer.channel.end_receiving(stream):
             return
-        peer.channel.incoming = None
         log.debug("the stream from %s was closed: %s", show_id(peer.peer_id), reason)
         if peer.is_member:
             self._local.events.on_stream_lost(peer.peer_id)
@@ -347,12 +369,37 @@ class Transport:
 
     # ---------------------------------------------------------------------------------- tasks
 
-    def _tick(self) -> None:
+    def _pulse(self) -> None:
         self._ticker = asyncio.get_running_loop().call_later(
-            self._local.tuning.tick_seconds, self._tick
+            self._local.tuning.tick_seconds / PULSES_PER_TICK, self._pulse
         )
-        for stream in list(self._local.streams):
+        targets = tuple(self._relay_targets())
+        relays: dict[int, list[Via]] = {}
+        for peer_id, peer in self._peers.items():
+            if (link := peer.route.direct) is not None:
+                for target in link.offers:
+                    relays.setdefault(target, []).append(Via(peer_id, link.url))
+        for peer_id, peer in list(self._peers.items()):
+            peer.pulse(targets, relays.get(peer_id, ()))
+        if self._pulses % PULSES_PER_TICK == 0:
+            self._tick()
+        self._pulses += 1
+
+    def _tick(self) -> None:
+        local = self._local
+        for stream in list(local.streams):
             stream.tick()
+        for splice in list(local.splices):
+            # A snapshot's connection may be silent for this long.
+            splice.tick(local.tuning.commit_seconds / local.tuning.tick_seconds)
+
+    def _relay_targets(self) -> dict[int, str]:
+        """Return the members that this one can relay to, with the URLs at which it reaches them."""
+        return {
+            peer_id: link.url
+            for peer_id, peer in self._peers.items()
+            if peer.is_member and (link := peer.route.direct) is not None and link.can_relay
+        }
 
     def _spawn(self, coroutine: Coroutine[None, None, None]) -> asyncio.Task[None]:
         task = asyncio.get_running_loop().create_task(coroutine)

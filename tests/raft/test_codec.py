@@ -136,8 +136,8 @@ E63 = (5, 3, 1, b"x", 7)
     ("data", "problem"),
     [
         (b"", "version none"),
-        (b"\x01\x90", "version 1, not 2 to 4"),
-        (b"\x05\x90", "version 5, not 2 to 4"),
+        (b"\x01\x90", "version 1, not 2 to 5"),
+        (b"\x06\x90", "version 6, not 2 to 5"),
         (b"\x02", "not msgpack"),
         (b"\x02\x90\x90", "not msgpack"),
         (b"\x02\xc1", "not msgpack"),

@@ -79,7 +79,7 @@ def test_message_of_a_later_release_does_not_end_the_connection(run: Run) -> Non
         a = Member(1)
         unknown = b"\x03\x91\x94\x63\x02\x01\x01"
         async with cluster(a), connection(a, greeting(hello(2, 1))) as (reader, writer):
-            assert await read_answer(reader) == (0, "4")
+            assert await read_answer(reader) == (0, "5")
             writer.write(frame(unknown) + frame(b"\x03\x91\x96\x0a\x02\x01\x01\x05\x00"))
             await until(lambda: a.commits == [5])
 
@@ -111,7 +111,7 @@ def test_required_version_separates_old_members_and_says_what_to_install(run: Ru
             assert "The release of the caller is too old for server 1: install" in text
             # The old member refuses the next attempt, because it lacks version 3.
             await until(lambda: len(greetings) > 1)
-            assert [greeting[1:3] for greeting in greetings[:2]] == [b"\x02\x04", b"\x03\x04"]
+            assert [greeting[1:3] for greeting in greetings[:2]] == [b"\x02\x05", b"\x03\x05"]
             assert a.transport.active_since(2) == since
 
     run(scenario())

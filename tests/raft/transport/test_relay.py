@@ -1,0 +1,371 @@
+"""Messages and snapshots go through a third member while a direct link is down."""
+
+import asyncio
+import logging
+from itertools import permutations
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from raft.errors import PeerRejected
+from raft.messages import Envelope, Propose
+from raft.testing import network as memory
+from raft.testing import virtual_time
+from raft.testing.network import Host, MemoryNetwork
+from raft.transport import Tuning, resend
+from raft.transport.connection import dial
+from raft.transport.handshake import MemberRemoved
+from raft.transport.relay import MAX_TUNNELS_PER_PAIR
+from raft.transport.settings import Local
+from tests.raft.transport.members import Member, cluster, heartbeat, hello, install, until
+
+BOTH_WAYS = [(1, 3), (3, 1)]
+
+
+def members(count: int = 3) -> tuple[MemoryNetwork, list[Member]]:
+    network = MemoryNetwork(0)
+    return network, [Member(id_, tuning=Tuning(), network=network) for id_ in range(1, count + 1)]
+
+
+def relays(everyone: list[Member]) -> dict[tuple[int, int], int]:
+    """Return the relay of each relayed (sender, recipient) pair."""
+    return {
+        (sender.member_id, recipient.member_id): relay
+        for sender, recipient in permutations(everyone, 2)
+        if (relay := sender.transport.relay_to(recipient.member_id))
+    }
+
+
+def tunnels(member: Member) -> list:
+    return member.transport._local.splices
+
+
+async def send_for(seconds: float, sender: Member, recipient: Member, sent: list[int]) -> None:
+    """Send numbered heartbeats, twenty a second."""
+    for _ in range(round(20 * seconds)):
+        sent.append(len(sent) + 1)
+        sender.transport.send([heartbeat(sender.member_id, recipient.member_id, sent[-1])])
+        await asyncio.sleep(0.05)
+
+
+async def ask_for_tunnel(network: MemoryNetwork, relay: Member, sender: int, target: int, **fields):
+    request = hello(sender, relay.member_id, **fields)._replace(relay_to=target)
+    return await dial(relay.url, request, tls=None, network=Host(network, sender))
+
+
+@virtual_time
+async def test_cut_link_is_bypassed_and_restored_repeatedly_without_losing_a_message() -> None:
+    network, everyone = members()
+    a, b, c = everyone
+    sent: list[int] = []
+    async with cluster(*everyone):
+        for _ in range(3):
+            await send_for(2, a, c, sent)
+            network.cut(BOTH_WAYS)
+            await send_for(1.5, a, c, sent)
+            assert c.commits == sent
+            await send_for(20, a, c, sent)
+            assert relays(everyone) == {(1, 3): 2, (3, 1): 2}
+            assert a.transport.is_connected(3)
+            network.cut([])
+            await send_for(4, a, c, sent)
+            assert relays(everyone), "the direct link has yet to prove stable"
+            await send_for(4, a, c, sent)
+            assert (relays(everyone), tunnels(b), c.transport.relay_from(1)) == ({}, [], 0)
+        assert c.commits == sent
+        assert (a.unreachable, c.streams_lost, b.envelopes) == ([], [], [])
+
+
+@virtual_time
+async def test_only_the_broken_direction_is_relayed() -> None:
+    network, everyone = members()
+    a, _, c = everyone
+    async with cluster(*everyone):
+        network.cut([(3, 1)])
+        await asyncio.sleep(10)
+        assert relays(everyone) == {(3, 1): 2}
+        assert (a.transport.relay_from(3), c.transport.relay_from(1)) == (2, 0)
+
+
+@virtual_time
+async def test_flapping_link_stays_relayed() -> None:
+    network, everyone = members()
+    a = everyone[0]
+    async with cluster(*everyone):
+        await asyncio.sleep(2)
+        for _ in range(10):
+            network.cut(BOTH_WAYS)
+            await asyncio.sleep(2)
+            network.cut([])
+            await asyncio.sleep(3)
+            assert a.transport.relay_to(3) == 2
+        assert a.reachable.count(3) == 2
+
+
+@virtual_time
+async def test_slow_restarted_or_isolated_members_are_not_relayed() -> None:
+    network, everyone = members()
+    a, b, c = everyone
+    seen = {}
+
+    async def watch(seconds: float) -> None:
+        for _ in range(round(10 * seconds)):
+            await asyncio.sleep(0.1)
+            seen.update(relays(everyone))
+
+    async with cluster(*everyone):
+        network.delay_seconds = (0.05, 0.25)
+        await watch(20)
+        network.delay_seconds = MemoryNetwork.delay_seconds
+        for seconds in (0.7, 0.9, 1.1, 1.3, 3, 8):
+            network.partition([[3]])
+            await watch(seconds)
+            network.partition([])
+            await watch(3.05)
+        await c.transport.stop()
+        await watch(5)
+        assert tunnels(b) == []
+        await c.restart()
+        c.add(a, b)
+        await watch(5)
+        assert (seen, a.transport.is_connected(3)) == ({}, True)
+
+
+@virtual_time
+async def test_another_relay_takes_over_when_one_fails() -> None:
+    network, everyone = members(4)
+    a, _, c, _ = everyone
+    sent: list[int] = []
+    async with cluster(*everyone):
+        await send_for(2, a, c, sent)
+        network.cut(BOTH_WAYS)
+        await send_for(3, a, c, sent)
+        assert a.transport.relay_to(3) == 2
+        network.cut([*BOTH_WAYS, (2, 3)])
+        await send_for(2, a, c, sent)
+        assert a.transport.relay_to(3) == 4
+        assert c.commits[-20:] == sent[-20:]
+
+
+@virtual_time
+async def test_relay_that_fails_to_connect_does_not_block_the_others() -> None:
+    network, everyone = members(4)
+    a, b, _, _ = everyone
+    async with cluster(*everyone):
+        b.transport._relay._targets = dict
+        network.cut(BOTH_WAYS)
+        await asyncio.sleep(4)
+        assert a.transport.relay_to(3) == 4
+
+
+@virtual_time
+async def test_messages_take_at_most_one_relay() -> None:
+    network, everyone = members(4)
+    a = everyone[0]
+    async with cluster(*everyone):
+        network.cut([pair for pair in permutations(range(1, 5), 2) if abs(pair[0] - pair[1]) > 1])
+        await asyncio.sleep(10)
+        assert [a.transport.is_connected(peer) for peer in (2, 3, 4)] == [True, True, False]
+
+
+@virtual_time
+async def test_snapshot_takes_the_same_relay() -> None:
+    network, everyone = members()
+    a, b, c = everyone
+    a.disk.sent = [bytes([number]) * 100_000 for number in range(5)]
+    async with cluster(*everyone):
+        network.cut(BOTH_WAYS)
+        await asyncio.sleep(3)
+        a.transport.send([install(1, 3)])
+        await asyncio.sleep(1)
+        assert (a.snapshots, c.envelopes) == ([(3, True)], [install(1, 3)])
+        assert (b"".join(c.disk.received), b.disk.received) == (b"".join(a.disk.sent), [])
+        assert len(tunnels(b)) == 2
+
+
+@pytest.fixture
+def narrow(monkeypatch: pytest.MonkeyPatch) -> set[tuple[int, int]]:
+    """The links on which a connection gets stuck at its first write above 9,000 bytes."""
+    links: set[tuple[int, int]] = set()
+    write = memory._End.write
+
+    def write_unless_stuck(end, data) -> None:
+        if len(data) > 9000 and (end.source, end._target) in links:
+            end.write = lambda _: None
+        else:
+            write(end, data)
+
+    monkeypatch.setattr(memory._End, "write", write_unless_stuck)
+    return links
+
+
+@virtual_time
+async def test_link_that_drops_large_packets_is_relayed_in_a_quiet_cluster(narrow) -> None:
+    _, everyone = members()
+    async with cluster(*everyone):
+        narrow.add((1, 3))
+        await asyncio.sleep(12)
+        for _ in range(100):
+            assert relays(everyone) == {(1, 3): 2}
+            await asyncio.sleep(0.3)
+        narrow.clear()
+        await asyncio.sleep(15)
+        assert relays(everyone) == {}
+
+
+@virtual_time
+async def test_link_that_drops_large_packets_stays_down_without_a_relay(narrow, caplog) -> None:
+    _, (a, b) = members(2)
+    async with cluster(a, b):
+        narrow.add((1, 2))
+        await asyncio.sleep(25)
+        for _ in range(100):
+            assert not a.transport.is_connected(2)
+            await asyncio.sleep(0.3)
+        assert caplog.text.count("check the MTU") == 1
+        narrow.clear()
+        await asyncio.sleep(8)
+        assert a.transport.is_connected(2)
+
+
+# --------------------------------------------------------------------------------- who gets in
+
+
+@virtual_time
+async def test_relay_refuses_strangers_other_clusters_and_removed_members() -> None:
+    network, everyone = members()
+    b = everyone[1]
+    async with cluster(*everyone):
+        await asyncio.sleep(2)
+        with pytest.raises(OSError, match="does not know server 9"):
+            await ask_for_tunnel(network, b, 9, 3)
+        with pytest.raises(OSError, match="cannot reach server 9"):
+            await ask_for_tunnel(network, b, 1, 9)
+        with pytest.raises(PeerRejected, match="cluster ID mismatch"):
+            await ask_for_tunnel(network, b, 1, 3, cluster_id=7)
+        b.transport.mark_removed([1])
+        with pytest.raises(MemberRemoved):
+            await ask_for_tunnel(network, b, 1, 3)
+        assert tunnels(b) == []
+
+
+@pytest.mark.parametrize("informed", [2, 3], ids=["relay", "recipient"])
+@virtual_time
+async def test_removed_member_is_shut_out_even_if_only_one_side_knows(informed: int) -> None:
+    network, everyone = members()
+    a, _, c = everyone
+    async with cluster(*everyone):
+        network.cut(BOTH_WAYS)
+        await asyncio.sleep(8)
+        await send_for(0.1, a, c, [])
+        everyone[informed - 1].transport.mark_removed([1])
+        await send_for(10, a, c, [])
+        assert c.commits == [1, 2]
+
+
+@virtual_time
+async def test_tunnels_are_limited_and_expire_without_harming_a_busy_one() -> None:
+    network, everyone = members()
+    a, b, _ = everyone
+    async with cluster(*everyone):
+        network.cut([(1, 3)])
+        await asyncio.sleep(3)
+        everyone[2].transport._listener.handshake_seconds = 1000
+        for _ in range(3 * MAX_TUNNELS_PER_PAIR):
+            await ask_for_tunnel(network, b, 1, 3)
+            await asyncio.sleep(1)
+        assert len(tunnels(b)) == MAX_TUNNELS_PER_PAIR
+        await asyncio.sleep(Tuning().commit_seconds + 2)
+        assert (len(tunnels(b)), a.transport.relay_to(3), a.unreachable) == (1, 2, [])
+
+
+@pytest.mark.parametrize("old", [1, 2, 3], ids=["sender", "relay", "recipient"])
+@virtual_time
+async def test_earlier_release_takes_no_part_in_relaying(old: int, monkeypatch, caplog) -> None:
+    own_hello = Local.hello
+
+    def old_hello(local: Local, recipient: int, **fields):
+        said = own_hello(local, recipient, **fields)
+        return said._replace(newest=4) if old in (said.sender, recipient) else said
+
+    monkeypatch.setattr(Local, "hello", old_hello)
+    network, everyone = members()
+    async with cluster(*everyone):
+        with caplog.at_level(logging.WARNING):
+            await asyncio.sleep(20)
+        assert caplog.text == ""
+        network.cut(BOTH_WAYS)
+        await asyncio.sleep(10)
+        assert (relays(everyone), tunnels(everyone[1])) == ({}, [])
+
+
+# ------------------------------------------------------------------------------------ resending
+
+
+@virtual_time
+async def test_frames_are_not_resent_to_a_restarted_member() -> None:
+    """Its previous process may have delivered them."""
+    _, (a, b) = members(2)
+    async with cluster(a, b):
+        await asyncio.sleep(1.01)
+        await send_for(0.05, a, b, [])
+        await b.transport.stop()
+        await b.restart()
+        b.add(a)
+        await asyncio.sleep(1)
+        assert (b.commits, a.transport.is_connected(2)) == ([1], True)
+
+
+@pytest.mark.parametrize(("seconds", "commits"), [(6, [1]), (30, [])])
+@virtual_time
+async def test_frames_are_resent_only_shortly_after_a_stream_fails(seconds, commits) -> None:
+    network, (a, b) = members(2)
+    async with cluster(a, b):
+        await asyncio.sleep(1)
+        network.cut([(1, 2)])
+        await send_for(0.05, a, b, [])
+        await asyncio.sleep(seconds)
+        network.cut([])
+        await asyncio.sleep(3)
+        assert b.commits == commits
+
+
+@pytest.mark.sources_only
+@virtual_time
+async def test_backlog_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(resend, "MAX_BACKLOG_BYTES", 2500)
+    network, everyone = members()
+    a, _, c = everyone
+    proposals = [Envelope(1, 3, 1, Propose([(1, bytes([fill]) * 1000)])) for fill in range(5)]
+    async with cluster(*everyone):
+        await asyncio.sleep(2)
+        network.cut(BOTH_WAYS)
+        for proposal in proposals:
+            a.transport.send([proposal])
+        await asyncio.sleep(2)
+        assert c.envelopes == proposals[-2:]
+
+
+LINKS = st.sets(st.sampled_from(list(permutations(range(1, 5), 2))), max_size=5)
+
+
+@pytest.mark.slow
+@settings(max_examples=12)
+@given(st.lists(st.tuples(LINKS, st.sampled_from([0.2, 0.9, 1.1, 1.3, 2, 7])), max_size=8))
+@virtual_time
+async def test_no_message_is_delivered_twice_however_links_fail(faults) -> None:
+    network, everyone = members(4)
+    network.delay_seconds = (0.001, 0.05)
+    a, _, c, _ = everyone
+    sent: list[int] = []
+    async with cluster(*everyone):
+        await send_for(2, a, c, sent)
+        for number, (links, seconds) in enumerate(faults):
+            network.cut(links | {(1, 3)} if number % 2 == 0 else links)
+            await send_for(seconds, a, c, sent)
+        network.cut([])
+        await send_for(10, a, c, sent)
+        await until(lambda: sent[-1] in c.commits)
+        assert len(set(c.commits)) == len(c.commits)
+        assert relays(everyone) == {}

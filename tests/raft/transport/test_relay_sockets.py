@@ -1,0 +1,135 @@
+"""Relaying over real sockets: TLS from end to end, back pressure, and closing."""
+
+import asyncio
+import ssl
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from raft.messages import Envelope, Propose
+from raft.transport import Tcp
+from raft.transport.tunnel import Via, dial_through
+from tests.raft.transport.conftest import Run
+from tests.raft.transport.members import QUICK, Member, cluster, heartbeat, hello, install, until
+from tests.raft.transport.test_tls import KEY_AND_CERTIFICATE, contexts
+
+TUNING = replace(QUICK, tick_seconds=0.01, silent_ticks=100)
+
+
+class Firewall(Tcp):
+    """Refuses the connections to one member."""
+
+    def __init__(self, blocked: Member) -> None:
+        self._blocked = blocked
+
+    async def connect(self, make_protocol, host, port, *, tls):
+        if port == self._blocked.port:
+            raise ConnectionRefusedError
+        return await super().connect(make_protocol, host, port, tls=tls)
+
+
+def secure(tmp_path: Path) -> dict[str, ssl.SSLContext]:
+    pem = tmp_path / "member.pem"
+    pem.write_text(KEY_AND_CERTIFICATE)
+    return dict(zip(("server_tls", "client_tls"), contexts(pem, trust=True), strict=True))
+
+
+def connect_around_firewall(a: Member, b: Member, c: Member) -> None:
+    a.transport._local.network = Firewall(c)
+    a.add(b, c)
+    b.add(a, c)
+    c.add(a, b)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
+def test_messages_and_snapshots_pass_a_relay(run: Run, tmp_path: Path, has_tls: bool) -> None:
+    async def scenario() -> None:
+        tls = secure(tmp_path) if has_tls else {}
+        a, b, c = (Member(id_, tuning=TUNING, **tls) for id_ in (1, 2, 3))
+        a.disk.sent = [bytes([fill]) * 1_000_000 for fill in range(12)]
+        large = Envelope(1, 3, 1, Propose([(1, bytes(3_000_000))]))
+        async with cluster(a, b, c, connect=False):
+            connect_around_firewall(a, b, c)
+            await a.reach(c)
+            assert a.transport.relay_to(3) == 2
+            a.transport.send([install(1, 3)])
+            await until(lambda: a.snapshots, 30)
+            assert b"".join(c.disk.received) == b"".join(a.disk.sent)
+            await a.reach(c)
+            a.transport.send([large])
+            await until(lambda: large in c.envelopes)
+            a.transport.send([heartbeat(1, 3, 5)])
+            await a.transport.stop()
+            await until(lambda: c.commits == [5] and not b.transport._local.splices)
+
+    run(scenario())
+
+
+@pytest.mark.slow
+def test_relay_buffers_little_and_keeps_sending_while_a_recipient_stalls(run: Run) -> None:
+    async def scenario() -> None:
+        a, b, c = (Member(id_, tuning=replace(TUNING, silent_ticks=200)) for id_ in (1, 2, 3))
+        async with cluster(a, b, c, connect=False):
+            connect_around_firewall(a, b, c)
+            await a.reach(c)
+            stalled = c.transport._peers[1].channel.relayed_incoming._transport
+            stalled.pause_reading()
+            large = Envelope(1, 3, 1, Propose([(1, bytes(15_000_000))]))
+            a.transport.send([large])
+            [tunnel] = b.transport._local.splices
+            far = tunnel._ends[1].transport
+            await until(lambda: far.get_write_buffer_size())
+            b.transport.send([heartbeat(2, 3, 7)])
+            await until(lambda: c.commits == [7])
+            await asyncio.sleep(0.1)
+            assert far.get_write_buffer_size() < 1_000_000
+            stalled.resume_reading()
+            await until(lambda: large in c.envelopes)
+
+    run(scenario())
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("distrusting", ["sender", "recipient"])
+def test_relay_does_not_bypass_a_rejected_certificate(
+    run: Run, tmp_path: Path, distrusting: str
+) -> None:
+    """The relay accepts both ends, one of which rejects the other."""
+
+    async def scenario() -> None:
+        tls = secure(tmp_path)
+        a, b, c = (Member(id_, tuning=TUNING, **secure(tmp_path)) for id_ in (1, 2, 3))
+        async with cluster(a, b, c, connect=False):
+            b.add(a, c)
+            await until(lambda: 3 in b.transport._relay_targets())
+            local = a.transport._local
+            local.client_tls = lambda: tls["client_tls"]
+            (await dial_through(local, Via(2, b.url), hello(1, 3), [c.url])).close()
+            await until(lambda: c.transport._peers.keys() == {2})
+
+            inner = ssl.create_default_context()
+            if distrusting == "recipient":
+                inner.load_verify_locations(tmp_path / "member.pem")  # but shows no certificate
+            local.client_tls = iter([tls["client_tls"], inner]).__next__
+            with pytest.raises(OSError, match="certificate"):
+                await dial_through(local, Via(2, b.url), hello(1, 3), [c.url])
+            assert not c.transport.hears(1)
+
+    run(scenario())
+
+
+@pytest.mark.slow
+def test_relay_cannot_turn_tls_off(run: Run, tmp_path: Path) -> None:
+    async def scenario() -> None:
+        a, b = (Member(id_, tuning=TUNING, **secure(tmp_path)) for id_ in (1, 2))
+        c = Member(3, tuning=TUNING)
+        async with cluster(a, b, c, connect=False):
+            b.add(a, c)
+            await until(lambda: 3 in b.transport._relay_targets())
+            expected = c.url.replace("http", "https")
+            with pytest.raises(OSError, match="dial"):
+                await dial_through(a.transport._local, Via(2, b.url), hello(1, 3), [expected])
+
+    run(scenario())

@@ -160,6 +160,7 @@ golden: $(TOOLS)
 # these three targets replays one run and prints what happens. See tests/faults.md.
 sim: $(RUNTIME)
 	$(BIN)/python -m raft.sim $(if $(SEED),$(SEED),--seeds 200)
+	$(if $(SEED),,$(BIN)/python -m tests.raft.consensus.link_patterns)
 	$(if $(SEED),,$(BIN)/python -m pyetcd.sim --seeds 60)
 	$(if $(SEED),,$(BIN)/python -m pyetcd.sim.coordination --seeds 40)
 

@@ -67,6 +67,7 @@ COMPILED = {
         "raft/consensus/config.py",
         "raft/consensus/state.py",
         "raft/consensus/leadership_transfer.py",
+        "raft/consensus/successor_search.py",
         "raft/consensus/follower.py",
         "raft/consensus/candidate.py",
         "raft/consensus/replicator.py",

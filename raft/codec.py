@@ -27,6 +27,8 @@ from raft.messages import (
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
+    Poll,
+    PollResponse,
     PreVote,
     PreVoteResponse,
     Propose,
@@ -361,7 +363,7 @@ class _Layout(NamedTuple):
 
 # Never reuse a tag, and never remove a field.
 _LAYOUTS: Final = (
-    _Layout(1, PreVote, (natural, natural), _check_vote),
+    _Layout(1, PreVote, (natural, natural, natural), _check_vote, added=(5,)),
     _Layout(2, PreVoteResponse, (_flag, natural, natural), _check_vote_response),
     _Layout(3, Vote, (natural, natural, _flag), _check_vote),
     _Layout(4, VoteResponse, (_flag, natural, natural), _check_vote_response),
@@ -379,6 +381,8 @@ _LAYOUTS: Final = (
     _Layout(16, CommitTo, (_positive,)),
     _Layout(17, CommandVersion, (_positive,), since=3),
     _Layout(18, Received, (_positive,), since=4),
+    _Layout(19, Poll, (_positive,), since=5),
+    _Layout(20, PollResponse, (_positive, natural), since=5),
 )
 _BY_TAG: Final = {layout.tag: layout for layout in _LAYOUTS}
 

@@ -34,6 +34,9 @@ class PreVote:
 
     last_index: int  # >= 0; the index of the sender's last entry
     last_term: int  # >= 0
+    # If not 0, the sender passes on this round of a `Poll`, and expects a `PollResponse`. Before
+    # protocol version 5, the recipient sees an ordinary pre-vote, so it responds too.
+    poll_round: int = 0
 
 
 @dataclass(slots=True)
@@ -83,6 +86,24 @@ class VoteResponse:
 @dataclass(slots=True)
 class TimeoutNow:
     """Tells the recipient to take over by starting an election immediately (thesis 3.10)."""
+
+
+@dataclass(slots=True)
+class Poll:
+    """Asks a follower which working disks it reaches; see `raft.consensus.successor_search`."""
+
+    round: int  # >= 1; increases with each poll in a term
+
+
+@dataclass(slots=True)
+class PollResponse:
+    """Shows that `voter` has completed a disk write since it received a poll. It promises nothing.
+
+    The polled follower forwards these responses to the leader.
+    """
+
+    round: int  # >= 1; copied from the poll
+    voter: int  # >= 0; 0 only confirms that the follower has received the poll
 
 
 # -------------------------------------------------------------------------------- replication
@@ -246,6 +267,8 @@ Message: TypeAlias = (
     | Vote
     | VoteResponse
     | TimeoutNow
+    | Poll
+    | PollResponse
     | Append
     | AppendResponse
     | Received

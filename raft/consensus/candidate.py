@@ -36,6 +36,8 @@ from raft.messages import (
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
+    Poll,
+    PollResponse,
     PreVote,
     PreVoteResponse,
     Propose,
@@ -71,21 +73,17 @@ class Candidate:
     def request_votes(self, *, transfer: bool) -> Transition | None:
         """Request a vote from every voter, including this server."""
         state = self.state
-        own, configuration, log = state.config.server_id, state.configuration, state.log
+        own, log = state.config.server_id, state.log
         last_index = log.promised_index
         last_term = log.term(last_index)
-        for voter in sorted({*configuration.voters, *configuration.voters_outgoing} - {own}):
-            if self.pre_vote:
-                # A pre-vote carries the proposed term, one above this server's own (thesis 9.6).
-                message = PreVote(last_index, last_term)
-                state.messages.append(Envelope(own, voter, state.term + 1, message))
-            else:
-                # Wait until the new term is on disk. Otherwise, after a crash, this server could
-                # campaign in the same term again with a shorter log, and count votes that were
-                # granted for the longer log.
-                state.send_after_write(voter, Vote(last_index, last_term, transfer))
         if self.pre_vote:
+            state.send_pre_votes(PreVote(last_index, last_term))
             return self._count(own, granted=True)
+        for voter in state.other_voters:
+            # Wait until the new term is on disk. Otherwise, after a crash, this server could
+            # campaign in the same term again with a shorter log, and count votes that were granted
+            # for the longer log.
+            state.send_after_write(voter, Vote(last_index, last_term, transfer))
         state.send_after_write(own, VoteResponse(granted=True))
         return None
 
@@ -125,6 +123,8 @@ class Candidate:
                 pass  # the sender will retry
             case AppendResponse() | Received() | AppendReject() | HeartbeatResponse():
                 pass  # only a leader receives these
+            case Poll() | PollResponse():
+                pass  # this server has no leader to succeed
             case PreVote() | Vote() | ProposeReject() | CommandVersion():
                 raise AssertionError(f"Elections handles {envelope.message}")
             case unreachable:

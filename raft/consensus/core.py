@@ -217,6 +217,7 @@ class Core:
     def _tick_write(self) -> None:
         state, role = self._state, self._elections.role
         self._writing_ticks += 1
+        state.write_ticks = max(state.write_ticks, self._writing_ticks)
         if self._writing_ticks > state.config.ticks_in(STALL_SECONDS):
             state.disk_stalled = True
         if self._writing_ticks > 1 and not self.log.disk_is_slow:
@@ -229,6 +230,7 @@ class Core:
         state, ticks = self._state, self._writing_ticks
         self.log.disk_is_slow = ticks > 1
         state.disk_stalled = ticks > 1 and ticks > state.config.ticks_in(STALL_SECONDS)
+        state.write_ticks = ticks
         self._writing = None
         self._writing_ticks = self._idle_ticks = 0
 
@@ -336,11 +338,13 @@ class Core:
         if self._writing is None:
             if self._needs_write():
                 ready.write = self._writing = self._make_write()
+            elif self._needs_probe():
+                state.is_probe_due = False
+                messages = state.take_messages_after_write()
+                ready.write = self._writing = Write(self._hard_state, [], None, messages)
             elif state.messages_after_write:
                 # Nothing needs writing, so the state that these messages report is already on disk.
                 ready.messages += state.take_messages_after_write()
-            elif self._needs_probe():
-                ready.write = self._writing = Write(self._hard_state, [], None, [])
         if self._restore is not None:
             ready.restore, self._restore = self._restore, None
         elif self.may_apply():
@@ -523,8 +527,8 @@ class Core:
         )
 
     def _needs_probe(self) -> bool:
-        ticks = self._idle_ticks
-        return ticks > 0 and ticks >= self._state.config.ticks_in(PROBE_SECONDS)
+        state, ticks = self._state, self._idle_ticks
+        return state.is_probe_due or (ticks > 0 and ticks >= state.config.ticks_in(PROBE_SECONDS))
 
     def _make_write(self) -> Write:
         state, log = self._state, self.log
@@ -537,5 +541,5 @@ class Core:
         hard_state = HardState(state.term, state.vote, min(log.commit_index, log.writing_index))
         messages = state.take_messages_after_write()
         write = Write(hard_state, entries, state.unwritten_snapshot, messages)
-        state.unwritten_snapshot = None
+        state.unwritten_snapshot, state.is_probe_due = None, False
         return write

@@ -30,6 +30,8 @@ from raft.messages import (
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
+    Poll,
+    PollResponse,
     PreVote,
     PreVoteResponse,
     Propose,
@@ -95,7 +97,10 @@ class Elections:
         if envelope.term != state.term and not self._match_term(envelope):
             return
         if isinstance(message, (PreVote, Vote)):
-            self._answer_vote_request(envelope.sender, envelope.term, message)
+            if isinstance(message, PreVote) and message.poll_round:
+                state.answer_poll(envelope.sender, message.poll_round)
+            else:
+                self._answer_vote_request(envelope.sender, envelope.term, message)
         elif not isinstance(message, ProposeReject):
             transition = self.role.step(envelope)
             self._change_role(transition)
@@ -182,6 +187,8 @@ class Elections:
                 PreVoteResponse()
                 | VoteResponse()
                 | TimeoutNow()
+                | Poll()
+                | PollResponse()
                 | AppendResponse()
                 | Received()
                 | AppendReject()

@@ -31,6 +31,7 @@ from raft.consensus.state import (
     StepDown,
     Transition,
 )
+from raft.consensus.successor_search import SuccessorSearch
 from raft.errors import ProposalDropped
 from raft.interfaces import ReadState
 from raft.membership import ConfigChange, apply_change, decode_change, encode_change
@@ -45,6 +46,8 @@ from raft.messages import (
     Heartbeat,
     HeartbeatResponse,
     InstallSnapshot,
+    Poll,
+    PollResponse,
     PreVote,
     PreVoteResponse,
     Propose,
@@ -78,6 +81,7 @@ class Leader:
         "_append_due",
         "_lacks_room",
         "_replicator",
+        "_search",
         "_ticks",
         "_time",
         "deferred_reads",
@@ -120,6 +124,7 @@ class Leader:
         # (requester, context) of each read that is waiting for a commit in this term (thesis 6.4).
         self.deferred_reads: list[tuple[int, int]] = []
         self.leadership_transfer = LeadershipTransfer(state)
+        self._search = SuccessorSearch(state)
         self._ticks = 0
         # Whether `flush` may have anything to send.
         self.needs_flush = True
@@ -152,12 +157,27 @@ class Leader:
                 return StepDown("a quorum is not active")
             if self._is_blocked():
                 return StepDown("too many voters have a full disk to form a quorum")
-        if self._ticks % config.heartbeat_ticks == 0:
+        if self._search.silent_ticks:
+            self._search.tick_silently()
+            self.needs_flush = True
+        elif self._ticks % config.heartbeat_ticks == 0:
             self.state.can_commit = self.can_commit()
             self._send_heartbeats()
-            if self.leadership_transfer.leaving or self.state.log.disk_full:
+            if self.leadership_transfer.leaving:
                 self.leadership_transfer.find_successor(self.progress)
+            else:
+                self._hand_over_if_stuck()
         return None
+
+    def _hand_over_if_stuck(self) -> None:
+        successor = self._search.advance(self._ticks, self.progress, self._presumed_up())
+        if successor and not self.leadership_transfer.transferee:
+            self.state.logger.warning(
+                "%x is hindered by a slow, hung or full disk, so it hands over to %x",
+                self.state.config.server_id,
+                successor,
+            )
+            self.transfer_leadership(successor)
 
     def step(self, envelope: Envelope) -> Transition | None:
         """Handle a message from the current term."""
@@ -187,9 +207,14 @@ class Leader:
                     sender,
                     self.state.term,
                 )
-            case VoteResponse() | PreVoteResponse() | TimeoutNow():
+            case PreVoteResponse():
+                self.receiving(sender)  # see `SuccessorSearch.tick_silently`
+            case VoteResponse() | TimeoutNow():
                 pass  # the election is over
-            case ReadIndexResponse():
+            case PollResponse() as response:
+                if sender in self.progress:
+                    self._search.record(sender, response)
+            case ReadIndexResponse() | Poll():
                 pass  # only the leader of this term sends these
             case PreVote() | Vote() | ProposeReject() | CommandVersion():
                 raise AssertionError(f"Elections handles {envelope.message}")
@@ -337,6 +362,8 @@ class Leader:
         if not self.needs_flush:
             return
         self.needs_flush = False
+        if self._search.silent_ticks:
+            return
         if self.reads.needs_heartbeat:
             self._send_heartbeats()
             self._confirm_reads()  # a sole voter does not need to wait for responses
@@ -487,7 +514,11 @@ class Leader:
         if not has_quorum(state.configuration, writers):
             raise ProposalDropped(NO_ROOM)
         if state.log.disk_full:
-            raise ProposalDropped(MOVING)
+            if not self._search.is_fruitless:
+                raise ProposalDropped(MOVING)
+            # Nobody can take over, so commit on the followers' disks until memory runs short.
+            if state.log.size_since(state.log.stable_index) > state.config.max_uncommitted_bytes:
+                raise ProposalDropped(NO_ROOM)
 
     def _is_blocked(self) -> bool:
         """Return whether full disks block this leader's no-op, but would not block a successor's.
@@ -583,8 +614,10 @@ class Leader:
             or self._ticks < config.election_ticks
         )
 
+    def _presumed_up(self) -> set[int]:
+        return {server_id for server_id in self.progress if self._is_presumed_up(server_id)}
+
     def _check_quorum(self) -> bool:
         """Return False if `check_quorum` is on and no quorum responded for an election timeout."""
         state = self.state
-        active = {server_id for server_id in self.progress if self._is_presumed_up(server_id)}
-        return has_quorum(state.configuration, active) or not state.config.check_quorum
+        return has_quorum(state.configuration, self._presumed_up()) or not state.config.check_quorum

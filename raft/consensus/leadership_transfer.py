@@ -1,7 +1,7 @@
 """Transfers leadership to another voter (thesis 3.10, 4.2.2).
 
 An operator can name the next leader. A leader also starts a transfer on its own if it is no longer
-a voter or its disk is full, in which case any other voter may take over.
+a voter, in which case any other voter may take over, or if `SuccessorSearch` finds a better one.
 
 The leader only asks its successor to start an election, and steps down when it sees the new term.
 """

@@ -20,7 +20,7 @@ from raft.consensus.config import CoreConfig
 from raft.consensus.log import ENTRY_OVERHEAD, Log
 from raft.consensus.progress import ProgressState
 from raft.interfaces import ReadState, Recovered, Rejected
-from raft.messages import AppendResponse, Envelope, Message, Propose
+from raft.messages import AppendResponse, Envelope, Message, PollResponse, PreVote, Propose
 from raft.types import CONFIG, NO_ENTRY, Configuration, SnapshotMeta
 
 # User-visible reasons for rejecting a proposal.
@@ -90,6 +90,10 @@ class State:
     transfer_term: int = 0
     # Whether the write in progress, or the one before it, has exceeded `lag.STALL_SECONDS`.
     disk_stalled: bool = False
+    # The duration of the write in progress, or of the one before it if that took longer.
+    write_ticks: int = 0
+    # Whether the disk must be probed with an empty write, unless there is something else to write.
+    is_probe_due: bool = False
     # Whether a quorum is making entries durable, according to the leader.
     can_commit: bool = True
     # The leader calls this before appending a proposal forwarded by another server.
@@ -100,6 +104,13 @@ class State:
         """Whether this server counts towards elections and commits."""
         configuration, own = self.configuration, self.config.server_id
         return own in configuration.voters or own in configuration.voters_outgoing
+
+    @property
+    def other_voters(self) -> list[int]:
+        """The servers whose votes this one needs, sorted so that messages have a fixed order."""
+        configuration = self.configuration
+        voters = {*configuration.voters, *configuration.voters_outgoing}
+        return sorted(voters - {self.config.server_id})
 
     @property
     def expected_leader(self) -> int:
@@ -120,6 +131,23 @@ class State:
         self.messages_after_write.append(
             Envelope(self.config.server_id, recipient, self.term, message)
         )
+
+    def send_pre_votes(self, message: PreVote) -> None:
+        """Send a pre-vote to all other voters, with the term that it proposes (thesis 9.6)."""
+        own = self.config.server_id
+        self.messages += [
+            Envelope(own, voter, self.term + 1, message) for voter in self.other_voters
+        ]
+
+    def answer_poll(self, recipient: int, poll_round: int) -> None:
+        """Respond to a poll after the next write, because an idle disk may be hung unnoticed."""
+        if self.log.disk_full:
+            return
+        if not self.disk_stalled:
+            self.is_probe_due = True
+            self.send_after_write(recipient, PollResponse(poll_round, self.config.server_id))
+        elif self.leader == 0:
+            self.is_probe_due = True  # no entries arrive that would show that it has recovered
 
     def acknowledge(self, leader: int, match_index: int) -> None:
         """Send an AppendResponse once the entries are on disk.

@@ -35,6 +35,8 @@ from raft.messages import (
     HeartbeatResponse,
     InstallSnapshot,
     Message,
+    Poll,
+    PollResponse,
     PreVote,
     PreVoteResponse,
     Propose,
@@ -69,6 +71,8 @@ MESSAGES: list[Message] = [
     CommitTo(3),
     CommandVersion(7),
     Received(4),
+    Poll(8),
+    PollResponse(8, 0),
 ]
 SETTINGS = settings(deadline=None, max_examples=60)
 
@@ -83,7 +87,11 @@ def frame(*rows: object) -> bytes:
 
 def test_frame_with_all_classes_of_messages_is_decoded_unchanged() -> None:
     assert {type(message) for message in MESSAGES} == set(get_args(Message))
-    added_fields = [Heartbeat(3, 0, can_commit=False), HeartbeatResponse(1, disk_stalled=True)]
+    added_fields = [
+        Heartbeat(3, 0, can_commit=False),
+        HeartbeatResponse(1, disk_stalled=True),
+        PreVote(5, 2, poll_round=8),
+    ]
     sent = [Envelope(1, 2**63, 3, message) for message in [*MESSAGES, *added_fields]]
     assert decode_envelopes(encode_envelopes(sent, NEWEST_VERSION)) == sent
 

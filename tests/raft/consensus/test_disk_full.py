@@ -190,18 +190,6 @@ def test_leader_refuses_proposals_if_one_follower_is_full_and_another_has_stoppe
         leader.core.propose(b"a")
 
 
-def test_full_leader_asks_voters_with_the_whole_log_in_turn_to_take_over() -> None:
-    leader = fill(make_leader(voters=(1, 2, 3, 4)))
-    for follower in (2, 3):
-        leader.receive(follower, AppendResponse(2))
-    asked = []
-    for _ in range(3):
-        asked += [it.recipient for it in leader.tick(1) if it.message == TimeoutNow()]
-        for follower in (2, 3, 4):
-            leader.receive(follower, HeartbeatResponse(0))
-    assert asked == [2, 3, 2]
-
-
 # ----------------------------------------------------------------------------- refused writes
 
 

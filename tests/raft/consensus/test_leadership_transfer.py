@@ -74,3 +74,13 @@ def test_transferee_knows_its_predecessor_only_in_the_term_of_the_transfer() -> 
     assert (server.core.role, server.core.transferred_by) == ("candidate", 1)
     server.receive(3, HeartbeatResponse(0), term=server.core.term + 1)
     assert server.core.transferred_by == 0
+
+
+def test_removed_leader_asks_voters_with_the_whole_log_and_a_working_disk_in_turn() -> None:
+    leader = make_followed_leader(voters=(1, 2, 3, 4, 5))
+    leader.do(lambda core: core.propose_config(ConfigChange((Change(REMOVE, 1),))))
+    for follower in (2, 3, 4):
+        leader.receive(follower, AppendResponse(3))
+    leader.receive(3, HeartbeatResponse(0, disk_stalled=True))
+    asked = [sent.recipient for sent in leader.tick(3) if sent.message == TimeoutNow()]
+    assert asked == [2, 4, 2]

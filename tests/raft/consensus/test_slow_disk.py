@@ -11,11 +11,10 @@ from raft.messages import (
     Heartbeat,
     HeartbeatResponse,
     Received,
-    TimeoutNow,
 )
 from raft.types import NORMAL, Entry
 from tests.raft.consensus.server import make_followed_leader, make_server
-from tests.raft.consensus.test_disk_full import SECOND, THIRD, fill, sent
+from tests.raft.consensus.test_disk_full import SECOND, THIRD, sent
 
 # With ticks of 100 ms
 STALL_TICKS, OVERDUE_TICKS = 31, 62
@@ -200,10 +199,3 @@ def test_follower_that_responds_but_stores_nothing_is_behind() -> None:
     leader.receive(2, AppendResponse(3))
     lead(leader, 2)
     assert not leader.core.status().followers[2].is_behind
-
-
-def test_follower_with_a_hung_disk_is_not_asked_to_take_over() -> None:
-    leader = make_followed_leader()
-    lead(leader, 1, 2)
-    fill(leader)
-    assert [it.recipient for it in leader.tick(2) if it.message == TimeoutNow()] == [3, 3]

@@ -1,0 +1,130 @@
+"""A leader that bad disks keep from committing hands over, but only to a server that can commit."""
+
+from itertools import combinations
+
+import pytest
+
+from raft.consensus.state import MOVING, NO_ROOM
+from raft.errors import ProposalDropped
+from tests.raft.consensus.link_patterns import PROMISED_TICKS, Case, cases, check
+from tests.raft.consensus.timed_cluster import ELECTION_TICKS, HUNG, TimedCluster
+
+RELEASE_1_3 = 4
+
+
+def commits_in_time(cluster: TimedCluster, limit: int = PROMISED_TICKS) -> bool:
+    return cluster.ticks_until_commit(limit) < limit
+
+
+def stuck_leader(versions: dict[int, int] | None = None) -> TimedCluster:
+    """Return three servers whose leader has a hung disk and no link to server 3."""
+    cluster = TimedCluster(3)
+    cluster.versions = versions or {}
+    cluster.cut((1, 3))
+    cluster.slow_down(1, HUNG)
+    return cluster
+
+
+@pytest.mark.slow
+def test_sample_of_link_patterns() -> None:
+    for number, case in enumerate(cases()):
+        if case.size == 3 or number % 11 == 0:
+            check(case, number)
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+@pytest.mark.parametrize("bad_server", [1, 2, 3])
+def test_path_of_five_with_relays_commits_despite_a_bad_disk(
+    bad_server: int, is_full: bool
+) -> None:
+    lost = frozenset(link for link in combinations(range(1, 6), 2) if link[1] - link[0] > 2)
+    case = Case(5, lost, bad_server, is_full)
+    assert case.can_commit
+    check(case)
+
+
+def test_leader_with_a_hung_disk_stays_while_its_followers_commit() -> None:
+    cluster = TimedCluster(3)
+    cluster.slow_down(1, HUNG)
+    for _ in range(PROMISED_TICKS):
+        assert commits_in_time(cluster, 1)
+    assert cluster.leaders == [1]
+
+
+@pytest.mark.parametrize("fault", ["unreachable", "hung", "full"])
+def test_leader_serves_reads_until_another_server_could_commit(fault: str) -> None:
+    """The hung disk is idle, so server 3 only finds out about it because of the poll."""
+    cluster = stuck_leader()
+    if fault == "unreachable":
+        cluster.cut((2, 3))
+    cluster.slow_down(3, HUNG if fault == "hung" else 0)
+    cluster.fill(3, full=fault == "full")
+    for _ in range(2 * PROMISED_TICKS):
+        assert not commits_in_time(cluster, 1)
+        assert cluster.can_read(1)
+        assert cluster.can_read(2)
+    cluster.lost -= {(2, 3), (3, 2)}
+    cluster.slow_down(3, 0)
+    cluster.fill(3, full=False)
+    assert commits_in_time(cluster, 2 * ELECTION_TICKS)
+    assert cluster.leaders == [2]
+
+
+def test_stuck_leader_hands_over_to_a_quorum_of_slow_disks() -> None:
+    cluster = stuck_leader()
+    cluster.slow_down(2, 8)
+    cluster.slow_down(3, 22)
+    assert commits_in_time(cluster, 200)
+
+
+@pytest.mark.parametrize(("other_ticks", "leader"), [(0, 2), (15, 1)])
+def test_slow_leader_hands_over_only_to_a_faster_quorum(other_ticks: int, leader: int) -> None:
+    cluster = TimedCluster(3)
+    cluster.cut((1, 3))
+    cluster.slow_down(1, 15)
+    cluster.slow_down(3, other_ticks)
+    for _ in range(10):
+        assert commits_in_time(cluster)
+    assert cluster.leaders == [leader]
+
+
+def test_full_leader_without_a_successor_commits_until_its_memory_limit() -> None:
+    cluster = TimedCluster(3, max_append_bytes=1000, max_uncommitted_bytes=1000)
+    leader = cluster.servers[1].core
+    cluster.cut((2, 3))
+    cluster.fill(1)
+    with pytest.raises(ProposalDropped, match=MOVING):
+        leader.propose(b"a")
+    assert commits_in_time(cluster, 2 * ELECTION_TICKS)
+    leader.propose(bytes(1000))
+    cluster.run(1)
+    with pytest.raises(ProposalDropped, match=NO_ROOM):
+        leader.propose(b"a")
+    cluster.lost.clear()
+    assert commits_in_time(cluster, ELECTION_TICKS)
+    assert cluster.leaders != [1]
+
+
+def test_full_leader_hands_over_within_a_few_ticks() -> None:
+    cluster = TimedCluster(3)
+    cluster.fill(1)
+    assert commits_in_time(cluster, 4)
+    assert cluster.leaders != [1]
+
+
+@pytest.mark.parametrize("old_servers", [(2,), (3,), (2, 3)])
+def test_stuck_leader_is_replaced_beside_an_earlier_release(old_servers: tuple[int, ...]) -> None:
+    cluster = stuck_leader(dict.fromkeys(old_servers, RELEASE_1_3))
+    assert commits_in_time(cluster, PROMISED_TICKS + 2)
+    assert cluster.leaders == [2]
+
+
+def test_leader_keeps_its_office_if_an_earlier_release_cannot_take_over() -> None:
+    cluster = stuck_leader({2: RELEASE_1_3})
+    cluster.stop(3)
+    term, delayed_ticks = cluster.term, 0
+    for _ in range(4 * PROMISED_TICKS):
+        assert not commits_in_time(cluster, 1)
+        delayed_ticks += not cluster.can_read(2)
+    assert (cluster.leaders, cluster.term) == ([1], term)
+    assert 0 < delayed_ticks <= 2 * ELECTION_TICKS + 1

@@ -138,6 +138,8 @@ def test_full_disk_of_one_member_stops_no_clients(tmp_path: Path) -> None:
         full.start()
         wait_for(lambda: answers(full), 30, "reads from the full member")
         write(10)
+        # Stop the follower, because a new leader could not commit the no-op that reads wait for.
+        others.sort(key=lambda member: member is cluster.leader())
         others[0].kill()
         wait_for(lambda: full.put("x", "1").status == 500, 30, "a refusal")
         # Both the leader and its follower stay ready, although writes have stopped.

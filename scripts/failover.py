@@ -6,7 +6,11 @@ member must have all acknowledged writes.
 
 In the rows for hung and slow disks, which need strace, all clients use the member with that disk.
 
-The last row is the time from the start of a killed member until it has everything and answers.
+The table ends with the time from the start of a killed member until it has caught up.
+
+A second table shows what etcd's Go client notices while a link between two members is broken. It
+needs root and Go, and `--only link` selects it. Each of its rows runs once, for 20 seconds.
+
 `--etcd PATH` measures a real etcd, too.
 """
 
@@ -29,6 +33,7 @@ from pyetcd.testing.gateway import call, member_and_leader
 from scripts.bad_disk import HAS_STRACE, HUNG_SECONDS, delayed_flushes
 from scripts.bench.members import find_leader
 from scripts.bench.options import etcd_program, is_chosen, parse, positive, require_rows
+from scripts.failover_links import BROKEN_LINKS, print_table
 from tests.cluster.load import Load
 from tests.cluster.processes import COMMAND, Cluster, Member, wait_for
 
@@ -335,7 +340,7 @@ def _secure(cluster: Cluster) -> None:
 
 
 def main() -> None:
-    """Measure all ways to end the leader, and print the table."""
+    """Measure the chosen rows, and print the tables."""
     parser = argparse.ArgumentParser(prog="python -m scripts.failover", description=__doc__)
     parser.add_argument(
         "--kills", type=positive, default=50, metavar="N", help="in all ways together"
@@ -349,12 +354,24 @@ def main() -> None:
         "--limit", type=int, default=30_000, metavar="MS", help="end after a longer time"
     )
     options = parse(parser)
-    require_rows("--only", options.only, [it.name for it in WAYS])
-    ways = [it for it in WAYS if is_chosen(it.name, options.only)]
-    if not HAS_STRACE and any(it.bad_disk for it in ways):
+    every = [*WAYS, *BROKEN_LINKS]
+    require_rows("--only", options.only, [row.name for row in every])
+    rows = [row for row in every if is_chosen(row.name, options.only)]
+    if not HAS_STRACE and any(row.bad_disk for row in rows):
         print("The rows for bad disks are omitted, because strace is not installed.")
-        ways = [it for it in ways if not it.bad_disk]
-    commands = [COMMAND, *([[options.etcd]] if options.etcd else [])]
+        rows = [row for row in rows if not row.bad_disk]
+    commands = {"pyetcd": COMMAND} | ({"etcd": [options.etcd]} if options.etcd else {})
+    if ways := [way for way in WAYS if way in rows]:
+        print_failovers(ways, list(commands.values()), options)
+    # These come last, because they move this process into another network namespace.
+    if faults := [fault for fault in BROKEN_LINKS if fault in rows]:
+        print_table(faults, commands)
+
+
+def print_failovers(
+    ways: list[Way], commands: list[list[str]], options: argparse.Namespace
+) -> None:
+    """Measure these ways to end the leader with each server, and print a row for each."""
     catch_ups: list[list[float]] = [[] for _ in commands]
     print(f"{'milliseconds: median, longest':48} times {'pyetcd':>14}", end="")
     print(f" {'etcd':>14}" if options.etcd else "")

@@ -16,7 +16,7 @@ from pyetcd.v3.messages.maintenance import StatusRequest
 from raft.sim.clock import Clock
 from scripts.soak.grpc_channel import Channels
 from scripts.soak.members import RECOVERY_SECONDS
-from scripts.soak.names import PASSWORD, PEER_PORT, PORT, USER
+from scripts.soak.names import PASSWORD, USER
 from scripts.soak.namespaces import Network, address
 from tests.cluster.processes import Member
 
@@ -54,9 +54,7 @@ class Cluster:
 
     def _new_member(self, node: int, directory: Path) -> Member:
         member = Member(f"infra{NODES.index(node)}", directory)
-        member.command = self.network.command(node, member.command)
-        member.client_url = f"https://{address(node)}:{PORT}"
-        member.peer_url = f"https://{address(node)}:{PEER_PORT}"
+        self.network.place(member, node, "https")
         member.tls = self._tls
         return member
 

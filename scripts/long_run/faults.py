@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager
 from typing import Final
 
 from scripts.long_run.cluster import NODES, Cluster
-from scripts.soak.switch import Link
+from scripts.soak.switch import CUT
 from tests.cluster.processes import Member
 
 
@@ -60,8 +60,8 @@ async def pause_leader(_cluster: Cluster, leader: Member) -> AsyncIterator[None]
 async def isolate_leader(cluster: Cluster, leader: Member) -> AsyncIterator[None]:
     """Cut the leader off from the other members, while clients can still reach it."""
     node = NODES[cluster.members.index(leader)]
-    cluster.network.set([node], list(NODES), Link(loss=1))
-    cluster.network.set(list(NODES), [node], Link(loss=1))
+    cluster.network.set([node], list(NODES), CUT)
+    cluster.network.set(list(NODES), [node], CUT)
     cluster.network.apply()
     yield
     cluster.network.heal()

@@ -15,7 +15,7 @@ from typing import Any, Final, TypeVar
 
 from scripts.soak.disk import Plan
 from scripts.soak.http import NoAnswer, ask_once
-from scripts.soak.names import PASSWORD, PEER_PORT, PORT, USER
+from scripts.soak.names import PASSWORD, USER
 from scripts.soak.namespaces import Network, address
 from tests.cluster.processes import IMPORT_PATH, without_ttl
 from tests.cluster.processes import Member as Process
@@ -61,11 +61,9 @@ class Member:
         self.process = self._make_process()
 
     def _make_process(self) -> Process:
-        process = Process(f"m{self.node}-{self._generation}", self.directory)
-        process.client_url = f"http://{self.host}:{PORT}"
-        process.peer_url = f"http://{self.host}:{PEER_PORT}"
         command = [sys.executable, "-m", ENTRY_POINT, str(self.plan_path)]
-        process.command = self._network.command(self.node, command)
+        process = Process(f"m{self.node}-{self._generation}", self.directory, command)
+        self._network.place(process, self.node)
         process.environment = {"PYTHONPATH": IMPORT_PATH}
         return process
 

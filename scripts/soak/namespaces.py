@@ -15,7 +15,9 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from scripts.soak.names import PEER_PORT, PORT
 from scripts.soak.switch import CLEAR, Link, Table, encode_table
+from tests.cluster.processes import Member
 
 TUN: Final = Path("/dev/net/tun")
 TOOLS: Final = {"ip": "iproute2", "nsenter": "util-linux", "setpriv": "util-linux"}
@@ -92,6 +94,12 @@ class Network:
         """Return a command that runs at a node, and ends with this process."""
         namespace = f"/proc/{os.getpid()}/fd/{self._namespaces[node]}"
         return ["nsenter", f"--net={namespace}", "setpriv", "--pdeathsig", "KILL", *command]
+
+    def place(self, member: Member, node: int, scheme: str = "http") -> None:
+        """Make a member run at a node, with URLs for that node's address."""
+        member.command = self.command(node, member.command)
+        member.client_url = f"{scheme}://{address(node)}:{PORT}"
+        member.peer_url = f"{scheme}://{address(node)}:{PEER_PORT}"
 
     def set(self, sources: list[int], targets: list[int], link: Link) -> None:
         """Change the links from some nodes to others, in this direction only; see `apply`."""

@@ -5,10 +5,8 @@ from functools import partial
 from typing import Final
 
 from scripts.soak.faults import Fault, Scene
-from scripts.soak.switch import Link
+from scripts.soak.switch import CUT, Link
 from scripts.soak.verdicts import check_verdict
-
-CUT: Final = Link(loss=1.0)
 
 
 async def disturb(

@@ -55,6 +55,9 @@ class Link:
 
 Table = dict[tuple[int, int], Link]
 CLEAR: Final = Link()
+CUT: Final = Link(loss=1.0)
+# The source cannot connect to the target's peer port, although the target can connect to it.
+FIREWALL: Final = Link(loss=1.0, peer_port_only=True, inbound_only=True)
 
 
 def encode_table(table: Table) -> str:

@@ -1,29 +1,21 @@
 """Builds and runs `tests/cluster/go_client/contender`, which uses etcd's `concurrency` package."""
 
-import shutil
-import subprocess
 from pathlib import Path
-from typing import Final
 
+from scripts import go_programs
 from scripts.soak.coordination.checks import Hold
 from scripts.soak.coordination.child import running
 from scripts.soak.coordination.stage import Stage
 from scripts.soak.names import PASSWORD, USER
 
-MODULE: Final = Path(__file__).parents[3] / "tests/cluster/go_client"
-
 
 def build(directory: Path) -> Path | None:
     """Return the program, or print why there is none. This may download Go modules."""
-    if shutil.which("go") is None:
-        print("soak: Go is not installed, so etcd's Go client does not take part")
+    try:
+        return go_programs.build("contender", directory)
+    except go_programs.CannotBuild as error:
+        print(f"soak: {error}, so etcd's Go client does not take part")
         return None
-    program = directory / "contender"
-    command = ["go", "build", "-buildvcs=false", "-o", str(program), "./contender"]
-    if subprocess.run(command, cwd=MODULE, check=False).returncode:
-        print(f"soak: cannot build {MODULE}/contender, so etcd's Go client does not take part")
-        return None
-    return program
 
 
 async def run(stage: Stage, program: str) -> None:

@@ -220,7 +220,10 @@ class AutoStart:
         reasons = [it.removeprefix(LATER) for it in answers if it.startswith(LATER)]
         if len(reasons) == len(answers):
             # Pick the longest reason: the leader usually gives more detail than the followers.
-            return max(reasons, key=len)
+            reason = max(reasons, key=len)
+            # Only the leader accepts the request, and it may be among those that do not respond.
+            silent = sorted(finding.url for finding in findings if isinstance(finding, Failure))
+            return f"{reason}; cannot reach {', '.join(silent)}" if silent else reason
         # Any other response comes from an earlier release that doesn't understand the request.
         if is_unused:
             return self._join(remote, old.id)  # as with --initial-cluster-state=existing

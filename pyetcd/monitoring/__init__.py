@@ -7,9 +7,9 @@ metrics with `prometheus.py` and `exposition.py`. `alerts.yaml` and `dashboard.p
 and a Grafana dashboard. `activity.py` defines the API counters for the web UI.
 
 `cluster_health.py` serves `/health/cluster` by collecting each member's report (`report.py`), which
-`quorum.py` and `verdict.py` evaluate. `tolerance.py` computes one member's view of the failure
-tolerance, and `full_disks.py` tells whether full disks have stopped writes. `rollback.py` reports
-whether the cluster can roll back to the previous release.
+`links.py`, `quorum.py` and `verdict.py` evaluate. `tolerance.py` computes the failure tolerance,
+and `full_disks.py` tells whether full disks have stopped writes. `shared_rounds.py` limits their
+requests to other members. `rollback.py` reports whether the cluster can roll back.
 
 This package depends on `pyetcd.server` and `pyetcd.http`. The routes are in `pyetcd/pages.py`.
 """

@@ -103,6 +103,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} has a leader, but writes are not committed; pyetcdctl health names the cause"
+      - alert: LinkRelayed
+        expr: pyetcd_network_relayed_peers == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} reaches member {{ $labels.Remote }} only through another member; pyetcdctl health names it"
       - alert: DiskStalled
         expr: pyetcd_server_disk_stalled == 1
         for: 1m

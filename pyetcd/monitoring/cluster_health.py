@@ -3,17 +3,24 @@
 Reports are fetched through the peer ports, so a client only has to reach one member. The page is
 public because it must work without a quorum, and logging in is impossible without one. It must
 therefore reveal no more than `/metrics`.
+
+While the direct link to a member is down, its report comes from the member that relays the Raft
+messages, with `/report?member=ID`. The relay asks that member directly, so requests cannot loop.
 """
 
 import asyncio
 import json
+from functools import partial
 from typing import Final
 
 from pyetcd.bootstrap.remote import Get, Unreachable, probe_seconds
-from pyetcd.http import JSON_HEAD, Request
+from pyetcd.http import JSON_HEAD, Request, error
+from pyetcd.monitoring.links import BrokenLink
 from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Report, Reporter
+from pyetcd.monitoring.shared_rounds import SharedRounds
 from pyetcd.monitoring.verdict import judge
+from pyetcd.parsers.urls import Urls
 from pyetcd.server.membership import Member
 from pyetcd.server.server import MemberServer
 from raft.transport.dialing import StepTimeout, step_timeout
@@ -25,8 +32,6 @@ _CAUSE_SECONDS: Final = 1.0
 # The request steps in which a timeout suggests a frozen process. Earlier steps are handled by the
 # kernel, so they succeed even if the process is frozen.
 _STEPS_OF_THE_PROCESS: Final = ("TLS handshake", "HTTP request")
-# The pause between two rounds of reports, so that clients cannot flood the peers through this page
-PAUSE_SECONDS: Final = 0.25
 
 
 class ClusterHealth:
@@ -34,35 +39,43 @@ class ClusterHealth:
         self._server = server
         self._reporter = reporter
         self._get = get
-        self._waiting: list[Request] = []
-        self._task: asyncio.Task[None] | None = None
+        self._verdicts = SharedRounds(self._page)
+        # The requests that this member makes on behalf of others, by the ID of the member asked
+        self._relayed: dict[int, SharedRounds[Report | None]] = {}
 
     def report(self, request: Request) -> None:
-        """Respond to `/report` on the peer port."""
-        request.respond(200, JSON_HEAD, self._reporter.report().encode())
+        """Respond to `/report` on the peer port, with this member's report or the requested one."""
+        if not request.query:
+            request.respond(200, JSON_HEAD, self._reporter.report().encode())
+            return
+        peers = {b"member=%x" % peer: peer for peer in self._server.transport.peer_ids}
+        if (peer := peers.get(request.query)) is None:
+            error(request, 400, b"the query must be member=ID, with the hexadecimal ID of a peer")
+            return
+
+        def respond(report: Report | None) -> None:
+            if report is None:
+                error(request, 502, b"member %x did not send its report" % peer)
+            else:
+                request.respond(200, JSON_HEAD, report.encode())
+
+        rounds = self._relayed.setdefault(peer, SharedRounds(partial(self._fetch_directly, peer)))
+        rounds.join(respond, request.crash)
 
     def verdict(self, request: Request) -> None:
         """Respond to `/health/cluster`. Concurrent requests share one round of reports."""
-        self._waiting.append(request)
-        if self._task is None or self._task.done():
-            self._task = asyncio.create_task(self._serve())
+        self._verdicts.join(partial(request.respond, 200, JSON_HEAD), request.crash)
 
     def stop(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
+        self._verdicts.stop()
+        for rounds in self._relayed.values():
+            rounds.stop()
 
-    async def _serve(self) -> None:
-        while self._waiting:
-            waiting, self._waiting = self._waiting, []
-            try:
-                page = await self._page()
-            except Exception as bug:
-                for request in waiting:
-                    request.crash(bug)
-            else:
-                for request in waiting:
-                    request.respond(200, JSON_HEAD, page)
-            await asyncio.sleep(PAUSE_SECONDS)
+    async def _fetch_directly(self, peer: int) -> Report | None:
+        member = self._server.cluster.members.get(peer)
+        if member is None:
+            return None
+        return (await _observe(self._server, self._get, member, member.peer_urls, "/report")).report
 
     async def _page(self) -> bytes:
         server = self._server
@@ -75,6 +88,7 @@ class ClusterHealth:
         observed.append(Observed(own.id, server.name, is_learner, own))
         verdict = judge(own, sorted(observed, key=lambda it: it.label))
         content = verdict._asdict() | {
+            "links": [_describe(link) for link in verdict.links],
             "issues": [it._asdict() for it in verdict.issues],
             "facts": dict(verdict.facts),
             "member": server.name,
@@ -83,15 +97,30 @@ class ClusterHealth:
         return json.dumps(content).encode()
 
 
+def _describe(link: BrokenLink) -> dict[str, str]:
+    relay = f"{link.relay:x}" if link.relay else ""
+    return {"from": f"{link.source:x}", "to": f"{link.target:x}", "relay": relay}
+
+
 async def observe_peer(server: MemberServer, get: Get, member: Member) -> Observed:
     """Fetch another member's report, or find out why it is unavailable."""
+    relay = server.cluster.members.get(server.transport.relay_to(member.id))
+    if relay is None:
+        return await _observe(server, get, member, member.peer_urls, "/report")
+    found = await _observe(server, get, member, relay.peer_urls, f"/report?member={member.id:x}")
+    # A timeout does not tell which of the two members is slow.
+    return found._replace(is_frozen=False)
+
+
+async def _observe(
+    server: MemberServer, get: Get, member: Member, urls: Urls, page: str
+) -> Observed:
+    """Request `page` from `urls`, and return the first response that is a report of `member`."""
     is_connected = server.transport.is_connected(member.id)
     best = silent = Observed(member.id, member.name, member.is_learner, is_connected=is_connected)
     seconds = probe_seconds(server.config, REPORT_SECONDS) if is_connected else _CAUSE_SECONDS
-    # Try all of the member's URLs at once, because some may silently drop packets.
-    attempts = [
-        asyncio.create_task(_ask(server, get, silent, url, seconds)) for url in member.peer_urls
-    ]
+    # Try all URLs at once, because some may silently drop packets.
+    attempts = [asyncio.create_task(_ask(server, get, silent, url, page, seconds)) for url in urls]
     try:
         for attempt in asyncio.as_completed(attempts):
             found = await attempt
@@ -106,14 +135,14 @@ async def observe_peer(server: MemberServer, get: Get, member: Member) -> Observ
 
 
 async def _ask(
-    server: MemberServer, get: Get, silent: Observed, url: str, seconds: float
+    server: MemberServer, get: Get, silent: Observed, url: str, page: str, seconds: float
 ) -> Observed:
     """Fetch the report from a peer URL, and return `silent` updated with the outcome."""
     clock = server.wall_clock
     sent = clock() / 1e9
     try:
         async with step_timeout(seconds, url):
-            answer = await get(f"{url}/report")
+            answer = await get(url + page)
     except StepTimeout as timeout:
         return silent._replace(is_frozen=timeout.step in _STEPS_OF_THE_PROCESS)
     except Unreachable:

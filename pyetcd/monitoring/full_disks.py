@@ -4,62 +4,54 @@ Heartbeats tell a follower that writes have stopped, but not why. It therefore f
 report, which earlier releases also serve.
 """
 
-import asyncio
+import logging
 from collections.abc import Callable
 
 from pyetcd.bootstrap.remote import Get
-from pyetcd.monitoring.cluster_health import PAUSE_SECONDS, observe_peer
-from pyetcd.monitoring.tolerance import Members, failure_tolerance, observe_members
+from pyetcd.monitoring.cluster_health import observe_peer
+from pyetcd.monitoring.shared_rounds import SharedRounds
+from pyetcd.monitoring.tolerance import Members, is_quorum, observe_members
 from pyetcd.server.server import MemberServer
+
+log = logging.getLogger(__name__)
 
 
 class FullDisks:
     def __init__(self, server: MemberServer, get: Get) -> None:
         self._server = server
         self._get = get
-        self._waiting: list[Callable[[bool], None]] = []
-        self._task: asyncio.Task[None] | None = None
+        self._rounds = SharedRounds(self._ask_leader)
 
     def check(self, done: Callable[[bool], None]) -> None:
         """Tell `done` whether some disks are full, and a quorum would work if they had space.
 
         Concurrent calls share one request to the leader.
         """
+
+        def crashed(bug: Exception) -> None:
+            log.error("cannot check the disks of the members", exc_info=bug)
+            done(False)
+
         if self._server.is_leader:
             done(self._is_only_obstacle(observe_members(self._server)))
-            return
-        self._waiting.append(done)
-        if self._task is None or self._task.done():
-            self._task = asyncio.create_task(self._serve())
+        else:
+            self._rounds.join(done, crashed)
 
     def stop(self) -> None:
-        if self._task is not None:
-            self._task.cancel()
+        self._rounds.stop()
 
-    async def _serve(self) -> None:
-        while self._waiting:
-            members = await self._ask_leader()
-            waiting, self._waiting = self._waiting, []
-            result = members is not None and self._is_only_obstacle(members)
-            for done in waiting:
-                asyncio.get_running_loop().call_soon(done, result)
-            await asyncio.sleep(PAUSE_SECONDS)
-
-    async def _ask_leader(self) -> Members | None:
-        """Return the leader's view of the members, or None if it is unavailable."""
+    async def _ask_leader(self) -> bool:
         server = self._server
         leader = server.cluster.members.get(server.leader)
         if leader is None or not server.transport.is_connected(leader.id):
-            return None
+            return False
         report = (await observe_peer(server, self._get, leader)).report
         if report is None:
-            return None
-        return Members(
-            set(report.responsive), set(report.full), set(report.stalled), set(report.lagging)
-        )
+            return False
+        disks = set(report.full), set(report.stalled), set(report.lagging)
+        return self._is_only_obstacle(Members(report.reached, *disks, report.relays))
 
     def _is_only_obstacle(self, members: Members) -> bool:
         voters = {member.id for member in self._server.cluster.in_order() if not member.is_learner}
         full = voters & members.full & members.responsive
-        able = full | (voters & members.working)
-        return bool(full) and failure_tolerance(len(voters), len(able)) >= 0
+        return bool(full) and is_quorum(voters, full | members.working)

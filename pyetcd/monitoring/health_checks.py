@@ -84,7 +84,7 @@ class HealthChecks:
             self._answer_health(request, server.start_problem)
         elif server.leader == 0:
             self._answer_health(request, "RAFT NO LEADER")
-        elif not core.can_commit:
+        elif not server.can_commit:
             self._answer_health(request, _NO_PROGRESS)
         else:
 
@@ -146,7 +146,7 @@ class HealthChecks:
         elif not server.leader:
             # Fail immediately, because the probe would give up before `read_index` timed out.
             respond(RaftInternal("etcdserver: no leader"))
-        elif not server.node.core.can_commit:
+        elif not server.can_commit:
             server.check_full_disks(read_if_disks_are_full)
         else:
             server.read_index(respond)

@@ -140,6 +140,12 @@ def _peer_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
         names,
         [((local, f"{peer:x}"), int(transport.is_connected(peer))) for peer in peers],
     )
+    yield gauges(
+        "pyetcd_network_relayed_peers",
+        "1 for each member to which messages are relayed, because the direct link is down.",
+        names,
+        [((local, f"{peer:x}"), int(transport.relay_to(peer) != 0)) for peer in peers],
+    )
     found = [(f"{peer:x}", transport.stats(peer)) for peer in peers]
     stats = [((name,), totals) for name, totals in found if totals is not None]
     for name, label in (

@@ -3,8 +3,9 @@
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from pyetcd.monitoring.links import BrokenLink, broken_links
 from pyetcd.monitoring.report import STOPPED, Report
-from pyetcd.monitoring.tolerance import failure_tolerance
+from pyetcd.monitoring.tolerance import failure_tolerance, is_quorum
 
 
 class Observed(NamedTuple):
@@ -41,13 +42,18 @@ class Quorum(NamedTuple):
     full: set[int]
     stalled: set[int]
     behind: set[int]
-    # How many more voters can fail; -1 if writes have stopped
+    # The members whose disks are too slow for an election, which only earlier releases time out
+    too_slow: set[int]
+    links: list[BrokenLink]
+    # Whether there is a leader, but the evaluating member cannot reach it
+    is_cut_off: bool
+    # How many more voters can fail; -1 if writes through the evaluating member have stopped
     tolerance: int = -1
 
     @property
     def is_reachable(self) -> bool:
         """Whether a quorum of voters is up, regardless of the state of their disks."""
-        return 2 * len(self.voters & self.up) > len(self.voters)
+        return is_quorum(self.voters, self.up)
 
     @property
     def working(self) -> set[int]:
@@ -62,10 +68,11 @@ def assess(own: Report, members: Sequence[Observed]) -> Quorum:
     newest = max(reports, key=lambda it: (it.term, it.leader == it.id, _leader_of(it)))
     leader = _leader_of(newest)
     if leader == newest.id:
-        up = set(newest.responsive)
+        up = newest.reached
     else:
         up = {it.id for it in members if it.is_connected and (it.report or it.is_outdated)}
         up.add(leader)
+    may_time_out = not all(report.waits_for_votes for report in reports)
     quorum = Quorum(
         newest,
         leader,
@@ -74,39 +81,24 @@ def assess(own: Report, members: Sequence[Observed]) -> Quorum:
         full={*newest.full, *(it.id for it in reports if it.id in it.full)},
         stalled={*newest.stalled, *(it.id for it in reports if it.id in it.stalled)},
         behind=set(newest.lagging),
+        too_slow={report.id for report in reports if may_time_out and report.is_too_slow_to_vote},
+        links=[*broken_links([member.id for member in members], reports)],
+        is_cut_off=leader not in (0, _leader_of(own)),
     )
-    # Release 1.2 does not report stalled disks, so `quorum.working` may include stalled members. As
-    # a second check, see whether the reports agree that writes have stopped.
-    writes = {it.writes for it in reports if it.leader == leader and it.writes}
-    # Writes need a quorum of working voters that reach the leader, whose own disk need not work.
-    working = quorum._replace(up=up | set(newest.responsive)).working
-    cut_off = {it.id for it in reports if leader not in it.responsive}
-    spare = failure_tolerance(len(quorum.voters), len(working - cut_off))
-    if not leader or writes == {STOPPED} or spare < 0:
+    # The reports can only overrule a member's belief that writes work. They may be more recent than
+    # its last heartbeat, and they reveal the hung disks that a leader of release 1.2 overlooks.
+    is_refuted = not leader or quorum.is_cut_off or not is_quorum(quorum.voters, quorum.working)
+    if own.writes == STOPPED or is_refuted:
         return quorum
-    if own.id in cut_off:
-        # This member sees too little of the cluster to promise more.
-        return quorum._replace(tolerance=0)
     # The leader may fail next, so count only the voters that are fast enough to elect a new one.
-    electors = quorum.working - {it.id for it in reports if it.is_too_slow_to_vote}
-    return quorum._replace(tolerance=min(spare, max(_tolerance(quorum, electors, reports), 0)))
+    electors = quorum.working - quorum.too_slow
+    broken = [(link.source, link.target) for link in quorum.links]
+    return quorum._replace(tolerance=failure_tolerance(quorum.voters, electors, broken))
 
 
 def _leader_of(report: Report) -> int:
-    """Return the reported leader, or 0 if the member (usually a learner) cannot reach it."""
-    return report.leader if report.leader in report.responsive else 0
+    """Return the reported leader, or 0 if the member cannot reach it.
 
-
-def _tolerance(quorum: Quorum, working: set[int], reports: Sequence[Report]) -> int:
-    """Return how many voters can fail while some surviving voter can still reach a quorum."""
-    voters = len(quorum.voters)
-    reached = {member: set(working) for member in working}
-    for report in reports:
-        if report.id in working:
-            for other in working - set(report.responsive):
-                reached[report.id].discard(other)
-                reached[other].discard(report.id)
-    # To survive n failures, the cluster needs a voter that can still lead after losing n peers. It
-    # needs n + 1 such voters, because n of them could be the ones that fail.
-    spare = sorted((failure_tolerance(voters, len(it)) for it in reached.values()), reverse=True)
-    return sum(count >= failures for failures, count in enumerate(spare)) - 1
+    Earlier releases report a leader even then.
+    """
+    return report.leader if report.leader in report.reached else 0

@@ -34,13 +34,16 @@ class Report:
     leader: int = 0
     # Why the member is not serving clients, or "" if it is
     problem: str = ""
-    # `WORKING` if a quorum is making entries durable, else `STOPPED`; "" from older releases
+    # `WORKING` if `MemberServer.can_commit`, else `STOPPED`; "" from release 1.2
     writes: str = ""
-    # The IDs of the members in each state, as `tolerance.Members` defines them
+    # The IDs of the members in each state, as `tolerance.Members` defines them. `responsive` omits
+    # the peers in `relayed`, so that earlier releases also treat their links as broken.
     responsive: list[int] = field(default_factory=list)
     full: list[int] = field(default_factory=list)
     stalled: list[int] = field(default_factory=list)
     lagging: list[int] = field(default_factory=list)
+    # A [peer, relay] pair for each responsive peer to which messages are relayed
+    relayed: list[list[int]] = field(default_factory=list)
     # The peers that can reach this member, but that it cannot reach
     one_way: list[int] = field(default_factory=list)
     alarms: list[str] = field(default_factory=list)
@@ -55,6 +58,8 @@ class Report:
     quota_setting: str = ""
     disk_seconds: float = 0.0
     election_seconds: float = 0.0
+    # Whether this member's elections wait for slow disks, which those of release 1.3 do not
+    waits_for_votes: bool = False
     # The certificate file that expires first
     certificate: str = ""
     certificate_expiry: float = 0.0
@@ -67,8 +72,18 @@ class Report:
     is_restore_ambiguous: bool = False
 
     @property
+    def relays(self) -> dict[int, int]:
+        """The relay for each peer that has one."""
+        return {pair[0]: pair[1] for pair in self.relayed}
+
+    @property
+    def reached(self) -> set[int]:
+        """The members with which this one exchanges messages, directly or through a relay."""
+        return {*self.responsive, *self.relays}
+
+    @property
     def is_too_slow_to_vote(self) -> bool:
-        """Whether this member's disk is too slow for it to vote before an election times out.
+        """Whether this member's disk is too slow for an election without `waits_for_votes`.
 
         The candidate and the voter write to their disks one after the other. Both writes must fit
         into the randomized election timeout, which averages 1.5 times `election_seconds`.
@@ -93,11 +108,9 @@ class Report:
         report = Report()
         for name in values.keys() & {it.name for it in fields(Report)}:
             value = values[name]
-            items = value if isinstance(value, list) else []
-            kind = str if name in ("alarms", "alarm_owners") else int
             if not _is_valid(value, type(getattr(report, name))):
                 return None
-            if not all(_is_valid(item, kind) for item in items):
+            if isinstance(value, list) and not all(_is_valid_item(name, item) for item in value):
                 return None
             setattr(report, name, value)
         return report
@@ -106,6 +119,12 @@ class Report:
 def _is_valid(value: object, kind: type) -> bool:
     is_in_range = not isinstance(value, int | float) or -(2**64) < value < 2**64
     return type(value) is kind and is_in_range
+
+
+def _is_valid_item(name: str, item: object) -> bool:
+    if name == "relayed":
+        return isinstance(item, list) and [_is_valid(part, int) for part in item] == [True, True]
+    return _is_valid(item, str if name in ("alarms", "alarm_owners") else int)
 
 
 class Reporter:
@@ -135,11 +154,12 @@ class Reporter:
             term=server.term,
             leader=server.leader,
             problem=server.failure or ("" if server.is_ready else server.start_problem),
-            writes=WORKING if core.can_commit else STOPPED,
-            responsive=sorted(members.responsive),
+            writes=WORKING if server.can_commit else STOPPED,
+            responsive=sorted(members.responsive - members.relays.keys()),
             full=sorted(members.full),
             stalled=sorted(members.stalled),
             lagging=sorted(members.behind),
+            relayed=[[peer, relay] for peer, relay in members.relays.items()],
             one_way=[
                 it
                 for it in transport.peer_ids
@@ -155,6 +175,7 @@ class Reporter:
             # Also report a stalled disk as slow, because release 1.2 ignores `stalled`.
             disk_seconds=max(disk_seconds, STALL_SECONDS if core.disk_stalled else 0.0),
             election_seconds=server.config.election_milliseconds / 1000,
+            waits_for_votes=True,
             certificate=certificate,
             certificate_expiry=float(expiry),
             backup_interval=backup("interval_seconds"),

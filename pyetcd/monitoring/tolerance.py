@@ -3,16 +3,34 @@
 A voter counts as working only while it makes entries durable, as measured by `raft.consensus.lag`.
 """
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from pyetcd.monitoring.metric import Metric, gauge
 from pyetcd.server.server import MemberServer
 
 
-def failure_tolerance(voters: int, working: int) -> int:
-    """Return how many of the working voters can fail, or -1 if they do not form a quorum."""
-    return max(working - (voters // 2 + 1), -1)
+def is_quorum(voters: set[int], members: set[int]) -> bool:
+    return 2 * len(voters & members) > len(voters)
+
+
+def failure_tolerance(
+    voters: Collection[int], working: set[int], broken: Iterable[tuple[int, int]]
+) -> int:
+    """Return how many voters can fail in a cluster that is committing writes.
+
+    After those failures, a working voter must still be linked directly to a quorum of them. A link
+    in `broken` does not count even if it is relayed, because the relay may be the next to fail.
+    """
+    linked = {voter: set(working) for voter in working}
+    for source, target in broken:
+        if source in working and target in working:
+            linked[source].discard(target)
+            linked[target].discard(source)
+    # To survive n failures, the cluster needs a voter that can still lead after losing n peers. It
+    # needs n + 1 such voters, because n of them could be the ones that fail.
+    spares = sorted((len(peers) - len(voters) // 2 - 1 for peers in linked.values()), reverse=True)
+    return max(sum(spare >= failures for failures, spare in enumerate(spares)) - 1, 0)
 
 
 class Members(NamedTuple):
@@ -23,6 +41,8 @@ class Members(NamedTuple):
     full: set[int]
     stalled: set[int]
     behind: set[int]
+    # The responsive peers to which messages are relayed, each with its relay
+    relays: dict[int, int]
 
     @property
     def working(self) -> set[int]:
@@ -34,29 +54,36 @@ def observe_members(server: MemberServer) -> Members:
     transport, core, own = server.transport, server.node.core, {server.member_id}
     followers = core.status().followers.items()
     connected = {it for it in transport.peer_ids if transport.is_connected(it)}
+    responsive = connected - {id for id, it in followers if not it.recent_active}
     return Members(
-        responsive=(connected - {id for id, it in followers if not it.recent_active}) | own,
+        responsive=responsive | own,
         full={id for id, it in followers if it.lacks_room} | (own if core.disk_full else set()),
         stalled={id for id, it in followers if it.disk_stalled}
         | (own if core.disk_stalled else set()),
         behind={id for id, it in followers if it.is_behind},
+        relays={peer: relay for peer in sorted(responsive) if (relay := transport.relay_to(peer))},
     )
 
 
 def tolerance_metrics(server: MemberServer) -> Iterator[Metric]:
-    core = server.node.core
+    transport, core = server.transport, server.node.core
     voters = {it.id for it in server.cluster.in_order() if not it.is_learner}
-    tolerance = failure_tolerance(len(voters), len(voters & observe_members(server).working))
-    if not server.is_leader:
-        # A negative value would mean that writes have stopped, but the leader may still reach a
-        # quorum even if this member cannot.
-        tolerance = max(tolerance, 0)
+    working = voters & observe_members(server).working
+    broken = transport.relayed_links + [
+        (server.member_id, peer)
+        for peer in working
+        if transport.relay_to(peer) or transport.relay_from(peer)
+    ]
+    tolerance = failure_tolerance(voters, working, broken)
+    # The leader sees connections close before Raft misses the responses.
+    if not server.can_commit or (server.is_leader and not is_quorum(voters, working)):
+        tolerance = -1
     yield gauge("pyetcd_server_voters", "Voting members of the cluster.", len(voters))
     yield gauge(
         "pyetcd_server_failure_tolerance",
         "How many more members can fail before writes stop; -1 if they have stopped. Only the"
         " leader's value accounts for the disks of the other members.",
-        tolerance if core.can_commit else -1,
+        tolerance,
     )
     yield gauge(
         "pyetcd_server_disk_stalled",

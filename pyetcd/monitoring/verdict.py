@@ -6,8 +6,10 @@ The web UI and `pyetcdctl health` both display the resulting verdict, so they al
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
+from pyetcd.monitoring.links import BrokenLink
 from pyetcd.monitoring.quorum import Observed, Quorum, assess
 from pyetcd.monitoring.report import Report
+from pyetcd.monitoring.tolerance import is_quorum
 from pyetcd.parsers.sizes import size_text
 from raft import STALL_SECONDS
 
@@ -30,7 +32,14 @@ _ALARM_REMEDIES: Final = {
     " log names. The alarm then clears automatically.",
     "CORRUPT": "Replace the member that `pyetcdctl alarm list` names, which clears the alarm.",
 }
-_CHECK_NETWORK: Final = "Check the network, the firewall and the peer certificates."
+_CHECK_NETWORK: Final = "Check the network, the firewall, the MTU and the peer certificates."
+
+
+class _Labels(dict[int, str]):
+    """The members' names by ID, with a fallback for one whose addition is not applied here yet."""
+
+    def __missing__(self, member_id: int) -> str:
+        return Observed(member_id, "").label
 
 
 class Issue(NamedTuple):
@@ -53,8 +62,9 @@ class Verdict(NamedTuple):
     issues: list[Issue]
     # Labeled figures that are shown even if nothing is wrong
     facts: list[tuple[str, str]]
-    # Whether a write would succeed
+    # Whether a write through the evaluating member would succeed
     writable: bool
+    links: list[BrokenLink]
 
 
 def judge(own: Report, members: Sequence[Observed]) -> Verdict:
@@ -62,19 +72,22 @@ def judge(own: Report, members: Sequence[Observed]) -> Verdict:
     reports = [it.report for it in members if it.report is not None]
     quorum = assess(own, members)
     newest, up = quorum.newest, quorum.up
+    labels = _Labels({member.id: member.label for member in members})
 
-    issues = [*_cluster_issues(quorum), *_alarm_issues(newest, members), *_version_issues(members)]
+    issues = [*_cluster_issues(quorum, labels[own.id]), *_alarm_issues(newest, members)]
+    issues += _version_issues(members)
     for member in members:
         name, found = member.label, []
         if member.id not in up:
-            found.append(_down_issue(member, members, quorum))
+            found.append(_down_issue(member, members, quorum, labels))
         else:
             found += _storage_issues(member, quorum)
             if quorum.leader:
-                found += _replication_issues(member, [it for it in members if it.id in up])
+                found += _replication_issues(member, quorum, labels)
         if member.report is not None:
             found += [*_resource_issues(name, member.report), *_backup_issues(name, member.report)]
         issues += [it._replace(member=name) for it in found]
+    issues += _relay_issues(quorum.links, labels)
     if "NOSPACE" not in newest.alarms:
         issues += _quota_issues(members)
     issues += _restore_issues(members)
@@ -84,15 +97,18 @@ def judge(own: Report, members: Sequence[Observed]) -> Verdict:
     worst = issues[0].severity if issues else HEALTHY
     return Verdict(
         CRITICAL if quorum.tolerance < 0 else worst,
-        _summary(quorum),
+        _summary(quorum, labels[own.id]),
         quorum.tolerance,
         issues,
         [*_facts(reports or [own], quorum.tolerance)],
         writable=quorum.tolerance >= 0 and not newest.alarms,
+        links=quorum.links,
     )
 
 
-def _summary(quorum: Quorum) -> str:
+def _summary(quorum: Quorum, own_name: str) -> str:
+    if quorum.is_cut_off:
+        return f"{own_name} cannot reach the leader, so writes through it have stopped."
     voters, count, tolerance = len(quorum.voters), len(quorum.voters & quorum.up), quorum.tolerance
     up = f"{count} of {voters} members {'is' if count == 1 else 'are'} up"
     if count == voters:
@@ -121,8 +137,12 @@ def _obstacle(quorum: Quorum) -> str:
     return "too many disks are full" if running & quorum.full else "too few members store them"
 
 
-def _cluster_issues(quorum: Quorum) -> Iterator[Issue]:
-    if not quorum.is_reachable:
+def _cluster_issues(quorum: Quorum, own_name: str) -> Iterator[Issue]:
+    if quorum.is_cut_off:
+        text = f"{own_name} has no leader, although other members have one."
+        remedy = f"Use another member's endpoint. {_CHECK_NETWORK}"
+        yield Issue(CRITICAL, "no_leader", text, remedy, own_name)
+    elif not quorum.is_reachable:
         yield Issue(
             CRITICAL,
             "no_quorum",
@@ -133,7 +153,7 @@ def _cluster_issues(quorum: Quorum) -> Iterator[Issue]:
     elif not quorum.leader:
         remedy = "An election takes seconds. If this lasts, read the logs of the members."
         yield Issue(CRITICAL, "no_leader", "The cluster has no leader.", remedy)
-    elif quorum.tolerance < 0 and 2 * len(quorum.working) > len(quorum.voters):
+    elif quorum.tolerance < 0 and is_quorum(quorum.voters, quorum.working):
         remedy = "Check the disks and the network of all members."
         yield Issue(CRITICAL, "no_progress", "Writes are not being committed.", remedy)
 
@@ -152,18 +172,25 @@ def _alarm_issues(newest: Report, members: Sequence[Observed]) -> Iterator[Issue
         yield Issue(CRITICAL, "alarm", text, remedy, owners[0].label if len(owners) == 1 else "")
 
 
-def _down_issue(member: Observed, members: Sequence[Observed], quorum: Quorum) -> Issue:
+def _down_issue(
+    member: Observed, members: Sequence[Observed], quorum: Quorum, labels: _Labels
+) -> Issue:
     has_quorum = quorum.is_reachable
-    peers = [it.label for it in members if it.report and member.id in it.report.responsive]
+    peers = [it.label for it in members if it.report and member.id in it.report.reached]
     who = f"The learner {member.label}" if member.is_learner else member.label
     remove = f"`pyetcdctl member remove {member.id:x}`"
+    lost = [(link.source, link.target) for link in quorum.links if not link.relay]
+    one_way = [
+        f"{labels[source]} cannot reach {labels[target]}."
+        for source, target in lost
+        if member.id in (source, target) and (target, source) not in lost
+    ]
     if member.is_frozen:
         text = f"{who} is down or unreachable: it accepts connections, but does not respond."
         remedy = "Its process is probably paused or starved of CPU. Resume or restart it."
-    elif (member.report and member.report.one_way) or any(
-        member.id in it.report.one_way for it in members if it.report
-    ):
-        text, remedy = f"{who} is running, but is cut off by a one-way partition.", _CHECK_NETWORK
+    elif one_way:
+        text = f"{who} is running, but is cut off by a one-way partition. {' '.join(one_way)}"
+        remedy = _CHECK_NETWORK
     elif member.report or member.is_outdated:
         text, remedy = f"{who} is running, but does not respond to the leader.", _CHECK_NETWORK
     elif peers and quorum.newest.id == quorum.leader:
@@ -194,28 +221,47 @@ def _storage_issues(member: Observed, quorum: Quorum) -> Iterator[Issue]:
     else:
         if member.id in quorum.behind:
             text = f"{name} is far behind the leader{consequence}."
-            remedy = "It catches up automatically. If this lasts, check its disk and network."
+            remedy = "If it does not catch up soon, check its disk, its network and the MTU."
             yield Issue(severity, "member_behind", text, remedy)
         if report is not None and report.disk_seconds > _SLOW_DISK_SECONDS:
             text = f"The disk of {name} is slow: a write takes {report.disk_seconds * 1000:.0f} ms."
-            if report.is_too_slow_to_vote and len(quorum.voters) > 1 and not member.is_learner:
-                text += " That is too long to elect a new leader."
+            if member.id in quorum.too_slow and len(quorum.voters) > 1 and not member.is_learner:
+                text += " That is too long to elect a new leader until all members are upgraded."
             remedy = "Stop other heavy writers on it, or move --wal-dir to a faster disk."
             yield Issue(WARNING, "slow_disk", text, remedy)
 
 
-def _replication_issues(member: Observed, up: Sequence[Observed]) -> Iterator[Issue]:
+def _replication_issues(member: Observed, quorum: Quorum, labels: _Labels) -> Iterator[Issue]:
     name, report = member.label, member.report
+    lost = [link.target for link in quorum.links if link.source == member.id and not link.relay]
     if report is None:
-        if not member.is_outdated:
+        if not member.is_connected:
+            text = f"{name} is unreachable from here, so it was not checked."
+            yield Issue(WARNING, "no_report", text, _CHECK_NETWORK)
+        elif not member.is_outdated:
             text = f"{name} did not report its state in time, so it was not checked."
             yield Issue(WARNING, "no_report", text, f"It may be overloaded. {_CHECK_NETWORK}")
     elif report.problem:
         text = f"{name} does not serve clients: {report.problem}."
         yield Issue(WARNING, "not_ready", text, "If this lasts, read its log.")
-    elif missing := [it.label for it in up if it.id not in report.responsive]:
+    elif missing := [labels[target] for target in lost if target in quorum.up - report.reached]:
         text = f"{name} cannot reach {', '.join(missing)}."
         yield Issue(WARNING, "disconnected", text, _CHECK_NETWORK)
+
+
+def _relay_issues(links: Sequence[BrokenLink], labels: _Labels) -> Iterator[Issue]:
+    """Warn about each relayed link, only once if both directions have the same relay."""
+    for source, target, relay in links:
+        if not relay:
+            continue
+        ends, member = f"from {labels[source]} to {labels[target]}", labels[source]
+        if BrokenLink(target, source, relay) in links:
+            if (labels[source], source) > (labels[target], target):
+                continue
+            ends, member = f"between {labels[source]} and {labels[target]}", ""
+        text = f"The link {ends} is down, so {labels[relay]} relays its messages."
+        remedy = f"{_CHECK_NETWORK} Keep {labels[relay]} running until the link is repaired."
+        yield Issue(WARNING, "link_relayed", text, remedy, member)
 
 
 def _version_issues(members: Sequence[Observed]) -> Iterator[Issue]:

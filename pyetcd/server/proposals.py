@@ -97,6 +97,7 @@ class Pending:
         member_id: int,
         first_request: int,
         timeout_seconds: float,
+        election_seconds: float,
         wall_clock: Callable[[], int],
         slow_seconds: float,
         scheduler: Scheduler,
@@ -124,6 +125,10 @@ class Pending:
         self._timeouts = Timeouts(member_id, node, transport, timeout_seconds)
         # The number of consecutive sweeps in which this member could not reach a leader or quorum
         self._cut_off_sweeps = 0
+        # The number of consecutive sweeps without a reachable leader
+        self._leaderless_sweeps = 0
+        # The longest randomized election timeout
+        self._election_sweeps = round(2 * election_seconds / SWEEP_SECONDS)
         self._timeout_sweeps = round(timeout_seconds / SWEEP_SECONDS)
         self._readers: dict[int, Waiter] = {}
         # The number of reads pending in Raft, including those that have timed out
@@ -309,9 +314,9 @@ class Pending:
             self._queue(proposal)
 
     def _reaches_leader(self) -> bool:
-        """Return whether this member is the leader or is connected to the leader."""
+        """Return whether this member is the leader or is connected to it in both directions."""
         leader = self._node.core.leader
-        return leader == self._member_id or self._transport.active_since(leader) is not None
+        return leader == self._member_id or self._transport.is_connected(leader)
 
     def _propose(self, proposal: Proposal) -> None:
         node = self._node
@@ -393,7 +398,10 @@ class Pending:
             reader.answer(self._timeouts.error())
         self._drop_abandoned()
         self._held.sweep(self.sweeps)
-        self._cut_off_sweeps = self._cut_off_sweeps + 1 if self._timeouts.is_cut_off() else 0
+        self._leaderless_sweeps = 0 if self._reaches_leader() else self._leaderless_sweeps + 1
+        # A member that reaches a quorum can still be cut off from the quorum's leader.
+        is_cut_off = self._leaderless_sweeps > self._election_sweeps or self._timeouts.is_cut_off()
+        self._cut_off_sweeps = self._cut_off_sweeps + 1 if is_cut_off else 0
         if self._cut_off_sweeps * SWEEP_SECONDS > PATIENCE_SECONDS:
             self._refuse_unsent()
 
@@ -411,7 +419,7 @@ class Pending:
     def _refuse_unsent(self) -> None:
         """Fail unsent proposals and unconfirmed reads, so that clients fail over."""
         text = f"etcdserver: member {self._member_id:x} has no connection to a majority"
-        if self._node.core.leader:
+        if self._node.core.leader or not self._timeouts.is_cut_off():
             text = "etcdserver: no leader"
         for request_id, proposal in list(self._waiters.items()):
             if proposal.place is Place.QUEUED:

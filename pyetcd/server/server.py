@@ -135,6 +135,7 @@ class MemberServer:
             member_id=member,
             first_request=first_request,
             timeout_seconds=config.request_timeout_seconds,
+            election_seconds=config.election_milliseconds / 1000,
             wall_clock=wall_clock,
             slow_seconds=config.slow_request_seconds,
             scheduler=self.scheduler,
@@ -273,7 +274,16 @@ class MemberServer:
         Raft keeps following a leader that it only hears, but this member cannot serve clients then.
         """
         leader = self.node.leadership.leader
-        return leader if leader == self.member_id or self.transport.is_connected(leader) else 0
+        return leader if self._is_reachable(leader) else 0
+
+    @property
+    def can_commit(self) -> bool:
+        """Whether writes through this member can commit, as far as the network and disks go.
+
+        That takes a reachable leader, and a quorum that makes its entries durable. The probes, the
+        failure tolerance metric and the health verdict all rely on this definition.
+        """
+        return self.leader != 0 and self.node.core.can_commit
 
     @property
     def is_leader(self) -> bool:

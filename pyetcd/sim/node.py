@@ -101,6 +101,10 @@ class SimulatedPeers:
     def peer_ids(self) -> list[int]:
         return sorted(self.urls)
 
+    @property
+    def relayed_links(self) -> list[tuple[int, int]]:
+        return []
+
     def active_since(self, peer_id: int) -> float | None:
         if peer_id not in self.urls:
             return None
@@ -113,6 +117,12 @@ class SimulatedPeers:
 
     def is_connected(self, peer_id: int) -> bool:
         return self.active_since(peer_id) is not None
+
+    def relay_to(self, peer_id: int) -> int:
+        return 0
+
+    def relay_from(self, peer_id: int) -> int:
+        return 0
 
     def introduction(self, peer_id: int) -> str:
         return ""

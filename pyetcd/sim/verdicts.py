@@ -1,13 +1,13 @@
 """Checks the health verdict against reality, while faults persist on an idle cluster.
 
-1. If a member sees a leader, its verdict says that writes work if and only if a test write
-   succeeds. Whenever a test write succeeds, at least one verdict says that writes work.
+1. A member's verdict says that writes work if and only if a test write through it succeeds.
 2. If a member sees a leader, its verdict names each faulty member and the cause.
 3. If a verdict says that a failure can be tolerated, writes survive the loss of another member.
 4. Once the faults are healed, all verdicts are healthy again.
 """
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Final
 
@@ -72,19 +72,18 @@ class VerdictCheck:
         faults = {victim: fault for victim, fault in in_order if self._inject(victim, fault)}
         if self._etcd.world.options.mixed_versions:
             # Old-protocol heartbeats omit the disk state, so write once to expose disk faults.
-            self._is_writable()
+            self._writers()
         self._wait(_NOTICE_US)
         verdicts = self._verdicts()
-        is_writable = self._is_writable()
-        if is_writable and not any(it.writable for it in verdicts):
-            raise Unsafe(f"with {faults}, a write succeeds despite {verdicts}")
-        for verdict in filter(_sees_leader, verdicts):
-            if verdict.writable != is_writable:
-                raise Unsafe(f"with {faults}, a write contradicts {verdict}")
-            self._check_blame(verdict, faults)
-        if any(it.failure_tolerance > 0 for it in verdicts):
+        writers = self._writers(until=len(verdicts))
+        for member, verdict in verdicts.items():
+            if verdict.writable != (member in writers):
+                raise Unsafe(f"with {faults}, a write contradicts {member:x}'s {verdict}")
+            if _sees_leader(verdict):
+                self._check_blame(verdict, faults)
+        if any(it.failure_tolerance > 0 for it in verdicts.values()):
             self._cluster.servers[next_victim].stop(power=False)
-            if not self._is_writable():
+            if not self._writers():
                 raise Unsafe(f"with {faults}, writes stop without {next_victim:x}: {verdicts}")
         self._check_recovery()
         self._etcd.world.count("verdicts checked")
@@ -152,7 +151,7 @@ class VerdictCheck:
         if any(it.is_spoiled for it in self._cluster.servers.values()):
             return  # Restarting may have exposed a flipped bit, which can prevent recovery.
         deadline = self._clock.now + 2 * _NOTICE_US
-        while unhealthy := [it for it in self._verdicts() if it.status != HEALTHY]:
+        while unhealthy := [it for it in self._verdicts().values() if it.status != HEALTHY]:
             if self._clock.now > deadline:
                 raise Unsafe(f"the faults have ended, but the verdict is {unhealthy[0]}")
             self._wait(_STEP_US)
@@ -164,12 +163,12 @@ class VerdictCheck:
             if it.paused_until <= self._clock.now and it.server_id in self._configuration.servers
         ]
 
-    def _verdicts(self) -> list[Verdict]:
+    def _verdicts(self) -> dict[int, Verdict]:
         reports = {
             it: Reporter(self._etcd.members[it].server, list, lambda: iter(())).report()
             for it in self._responding()
         }
-        return [judge(own, self._observe(own, reports)) for own in reports.values()]
+        return {own.id: judge(own, self._observe(own, reports)) for own in reports.values()}
 
     def _observe(self, own: Report, reports: dict[int, Report]) -> Sequence[Observed]:
         """Return what `ClusterHealth` would collect over the peer ports."""
@@ -189,16 +188,17 @@ class VerdictCheck:
             )
         return observed
 
-    def _is_writable(self) -> bool:
-        """Return whether a write through any member succeeds."""
-        successes: list[bool] = []
+    def _writers(self, until: int = 1) -> set[int]:
+        """Return the members through which a write succeeds, as soon as there are `until`."""
+        writers: set[int] = set()
         for _ in range(_WRITE_US // _STEP_US):
             for member in self._responding():
-                self._write(member, lambda: successes.append(True))
+                if member not in writers:
+                    self._write(member, partial(writers.add, member))
             self._wait(_STEP_US)
-            if successes:
-                return True
-        return False
+            if len(writers) >= until:
+                break
+        return writers
 
     def _write(self, member_id: int, succeeded: Callable[[], None]) -> None:
         """Propose a no-op as a test write, because the checkers only accept changes by clients."""

@@ -106,7 +106,7 @@ class Live:
             "version": VERSION,
             "role": status.role,
             "term": status.term,
-            "leader": _member(status.leader),
+            "leader": _member(server.leader),
             "lastIndex": status.last_index,
             "commitIndex": status.commit_index,
             "appliedIndex": status.applied_index,

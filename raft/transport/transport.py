@@ -229,6 +229,12 @@ class Transport:
         peer = self._peers.get(peer_id)
         return peer.relayed_by if peer is not None else 0
 
+    @property
+    def relayed_links(self) -> list[tuple[int, int]]:
+        """The (source, target) pairs of other members whose traffic this member is relaying."""
+        pairs = {splice.members for splice in self._local.splices}
+        return sorted(pair for pair in pairs if self._local.member_id not in pair)
+
     def stats(self, peer_id: int) -> PeerStats | None:
         """Return a peer's live traffic counters, or None if the peer is unknown."""
         peer = self._peers.get(peer_id)

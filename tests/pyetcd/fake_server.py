@@ -26,6 +26,7 @@ class FakeTransport:
 
     def __init__(self) -> None:
         self.peers: dict[int, PeerStats] = {}
+        self.relays: dict[int, int] = {}
 
     @property
     def peer_ids(self) -> list[int]:
@@ -33,6 +34,9 @@ class FakeTransport:
 
     def is_connected(self, peer_id: int) -> bool:
         return peer_id in self.peers
+
+    def relay_to(self, peer_id: int) -> int:
+        return self.relays.get(peer_id, 0)
 
     def stats(self, peer_id: int) -> PeerStats | None:
         return self.peers.get(peer_id)
@@ -94,6 +98,10 @@ class FakeServer:
         status = Status(self.member_id, 3, self.leader, "leader", self.leader, 13, 12, 12, 0)
         self.node = FakeNode(FakeCore(status))
         self.scheduler = Scheduler(self.call_later, float)
+
+    @property
+    def can_commit(self) -> bool:
+        return self.leader != 0 and self.node.core.can_commit
 
     def wall_clock(self) -> int:
         return self.wall_time

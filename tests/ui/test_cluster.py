@@ -78,6 +78,27 @@ def test_member_that_is_cut_off_does_not_hide_a_new_one(local_cluster, page, pee
     assert new.evaluate(stays)
 
 
+def test_picture_marks_the_links_that_are_down_or_relayed(etcd_cluster, page):
+    first, second, third = (f"{member.member_id:x}" for member in etcd_cluster.members)
+    links = [
+        {"from": first, "to": second, "relay": third},
+        {"from": second, "to": third, "relay": ""},
+        {"from": third, "to": second, "relay": ""},
+    ]
+    verdict = {"status": "warning", "summary": "", "issues": [], "facts": {}, "links": links}
+    headers = {"Access-Control-Allow-Origin": "*"}
+    page.route("**/health/cluster", lambda route: route.fulfill(json=verdict, headers=headers))
+    page.goto(f"{etcd_cluster.leader.url}/ui/")
+    assert page.locator(".links .relayed text").text_content() == "relayed →"
+    assert (
+        page.locator(".links .relayed title").text_content() == "etcd0 to etcd1: relayed by etcd2"
+    )
+    assert page.locator(".links .down text").text_content() == "down"
+    # Earlier releases report no links.
+    del verdict["links"]
+    page.locator(".links .down").wait_for(state="detached")
+
+
 def test_health_and_speed_fit_a_laptop_and_so_do_the_steps_of_an_election(etcd_cluster, page):
     page.set_viewport_size({"width": 1366, "height": 720})
     page.goto(f"{etcd_cluster.leader.url}/ui/")

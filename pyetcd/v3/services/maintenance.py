@@ -74,7 +74,7 @@ class MaintenanceService(WaitingService):
             await self.catch_up(request, call)
             # etcd sends this request through Raft, and `endpoint health` relies on that to test
             # writes, so fail if writes cannot commit.
-            if not self.server.node.core.can_commit:
+            if not self.server.can_commit:
                 if await until(self.server.check_full_disks):
                     raise V3Error(RESOURCE_EXHAUSTED, self.server.pending.full_disk_error().cause)
                 raise V3Error(*TIMED_OUT)

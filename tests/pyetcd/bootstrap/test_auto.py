@@ -446,6 +446,14 @@ async def test_member_counts_as_reached_only_if_its_old_id_was_dialed(
 
 
 @virtual_time
+async def test_member_that_cannot_reach_the_leader_names_its_url(tmp_path: Path) -> None:
+    world = World()
+    world.serve(RUNNING, B)
+    world.replies = {B: ["later: 3 leads"]}
+    assert await reason(world, tmp_path) == f"3 leads; cannot reach {C}"
+
+
+@virtual_time
 async def test_member_finds_its_cluster_through_a_dialer_outside_its_flags(tmp_path: Path) -> None:
     world, moved = World(), "http://1.0.0.4:1"
     world.dialers = {Dialer(RUNNING.id, 1, (moved,))}

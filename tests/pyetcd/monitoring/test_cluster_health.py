@@ -1,12 +1,15 @@
-"""Requests for the health of the cluster share rounds of reports."""
+"""Requests for the cluster's health share rounds of reports, which can pass through a relay."""
 
 import asyncio
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from pyetcd.monitoring.cluster_health import ClusterHealth
+from pyetcd.bootstrap.remote import Answer, Unreachable
+from pyetcd.monitoring.cluster_health import ClusterHealth, observe_peer
+from pyetcd.monitoring.report import Report
 from tests.http import Wire, request
+from tests.pyetcd.fake_server import FIRST, SECOND, THIRD, FakeServer
 from tests.virtual_time import virtual
 
 
@@ -23,3 +26,40 @@ async def test_each_burst_gets_a_new_round_even_after_one_has_failed(
         await asyncio.sleep(1)
         results += [None if it.crashes else it.response().body for it in wires]
     assert results == [b"first", b"first", None, None, b"third", b"third"]
+
+
+REPORT = Answer(200, "", Report(SECOND.id).encode())
+
+
+def server_with_relay() -> FakeServer:
+    """Return a member whose messages to the second member are relayed by the third."""
+    server = FakeServer(members=(FIRST, SECOND, THIRD))
+    server.config = Mock(election_milliseconds=1000)
+    server.transport.peers = {SECOND.id: None, THIRD.id: None}
+    server.transport.relays = {SECOND.id: THIRD.id}
+    return server
+
+
+@virtual
+async def test_report_is_requested_only_from_the_relay() -> None:
+    get = AsyncMock(return_value=REPORT)
+    assert (await observe_peer(server_with_relay(), get, SECOND)).report == Report(SECOND.id)
+    get.assert_called_once_with(f"{THIRD.peer_urls[0]}/report?member=b")
+
+
+@virtual
+async def test_relay_shares_one_direct_request_and_recovers_from_a_failed_one() -> None:
+    get = AsyncMock(side_effect=[Unreachable(), REPORT])
+    health = ClusterHealth(server_with_relay(), Mock(), get)
+    for status in 502, 200:
+        wires = [Wire(health.report).send(request("GET", "/report?member=b")) for _ in range(3)]
+        await asyncio.sleep(1)
+        assert [wire.response().status for wire in wires] == [status] * 3
+    assert wires[0].response().body == REPORT.body
+    assert [call.args for call in get.call_args_list] == [(f"{SECOND.peer_urls[0]}/report",)] * 2
+
+
+@pytest.mark.parametrize("query", ["member=d", "member=a", "member=", "member=http://elsewhere"])
+def test_relay_only_asks_its_peers(query: str) -> None:
+    health = ClusterHealth(server_with_relay(), Mock(), Mock())
+    assert Wire(health.report).send(request("GET", f"/report?{query}")).response().status == 400

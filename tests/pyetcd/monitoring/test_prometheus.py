@@ -81,6 +81,7 @@ CAUSES: dict[str, dict[str, str]] = {
         f"pyetcd_server_failure_tolerance{{{OF}}}": "-1x60",
         f"etcd_server_has_leader{{{OF}}}": "1x60",
     },
+    "LinkRelayed": {f'pyetcd_network_relayed_peers{{{OF},Local="a",Remote="b"}}': "1x60"},
     "DiskStalled": {f"pyetcd_server_disk_stalled{{{OF}}}": "1x60"},
     "DiskFull": {f"etcd_wal_no_space{{{OF}}}": "1x60"},
     "BackupMissing": {

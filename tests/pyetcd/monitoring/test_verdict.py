@@ -117,6 +117,15 @@ def test_quota_warning_names_every_member_that_is_nearly_full():
     assert issue.remedy == "Delete keys, or raise --quota-backend-bytes on m1, m3."
 
 
+def test_slow_disk_lowers_the_tolerance_only_beside_an_earlier_release():
+    observed = members(disk_seconds=2.2, election_seconds=1.0)
+    for member in reversed(observed):
+        assert verdict(observed).failure_tolerance == 0
+        member.report.waits_for_votes = True
+    assert verdict(observed).failure_tolerance == 1
+    assert verdict(observed).issues[0].text == "The disk of m3 is slow: a write takes 2200 ms."
+
+
 def test_expired_certificate_is_critical():
     found = verdict(members(certificate="ca.pem", certificate_expiry=NOW - 3 * DAY))
     assert found.status == "critical"
@@ -144,12 +153,19 @@ def test_leader_that_only_a_learner_remembers_is_gone():
     assert not verdict([*voters, learner._replace(is_learner=True)]).writable
 
 
-def test_one_current_member_notices_that_members_of_release_1_2_commit_nothing():
-    assert checks(members(writes=WORKING)) == []
-    assert checks(members(writes=STOPPED)) == ["no_progress"]
-    leader, *others = members(writes=STOPPED)
-    leader.report.writes = WORKING
-    assert verdict([leader, *others]).writable
+@pytest.mark.parametrize("leader_writes", ["", WORKING])
+def test_writable_agrees_with_the_probes_of_the_evaluating_member(leader_writes):
+    for writes, expected in (WORKING, []), (STOPPED, ["no_progress"]):
+        leader, other, own = members(writes=writes)
+        leader.report.writes = leader_writes
+        assert checks([own, leader, other]) == expected
+        assert verdict([own, leader, other]).writable == (writes == WORKING)
+
+
+def test_reports_reveal_the_hung_disks_that_a_leader_of_release_1_2_overlooks():
+    leader, other, own = members(writes=WORKING, stalled=[3])
+    other.report.stalled = [2]
+    assert not verdict([own, leader, other]).writable
 
 
 def test_stalled_half_of_the_voters_explains_why_writes_have_stopped():
@@ -205,6 +221,9 @@ def test_damaged_reports_are_refused_or_judged_without_an_error():
         [1],
         ["x"],
         [[]],
+        [[1, 9]],
+        [[9, 1]],
+        [[1, "x"]],
         {},
     ]
     refused = 0

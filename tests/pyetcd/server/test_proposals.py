@@ -318,6 +318,22 @@ def test_requests_wait_for_a_majority_again_after_a_long_outage():
         cluster.run(2)
 
 
+def test_member_that_reaches_a_quorum_but_not_the_leader_says_so():
+    cluster = SimulatedCluster()
+    leader, member = cluster.leader, cluster.followers[0]
+    for _ in range(2):
+        cluster.block(leader, member)
+        cluster.block(member, leader)
+        results = propose(member, put("/a")), read(member)
+        cluster.run(4)
+        assert results == ([], [])
+        cluster.run(2)
+        for (error,) in results:
+            assert (type(error), error.cause) == (NotSent, "etcdserver: no leader")
+        cluster.heal()
+        cluster.run(2)
+
+
 def test_half_of_the_voters_is_no_majority():
     cluster = SimulatedCluster(2)
     (member,) = cluster.followers

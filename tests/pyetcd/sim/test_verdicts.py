@@ -63,7 +63,7 @@ def test_leader_with_a_hung_disk_commits_for_followers_that_cannot_reach_each_ot
 
 
 @pytest.mark.slow
-def test_disks_that_commit_but_cannot_elect_give_no_tolerance() -> None:
+def test_tolerance_holds_with_disks_that_are_slower_than_the_election_timeout() -> None:
     check("", "slow disk", "slow disk", slow_us=1_400_000)
 
 

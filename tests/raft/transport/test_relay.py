@@ -80,12 +80,13 @@ async def test_cut_link_is_bypassed_and_restored_repeatedly_without_losing_a_mes
 @virtual_time
 async def test_only_the_broken_direction_is_relayed() -> None:
     network, everyone = members()
-    a, _, c = everyone
+    a, b, c = everyone
     async with cluster(*everyone):
         network.cut([(3, 1)])
         await asyncio.sleep(10)
         assert relays(everyone) == {(3, 1): 2}
         assert (a.transport.relay_from(3), c.transport.relay_from(1)) == (2, 0)
+        assert (b.transport.relayed_links, c.transport.relayed_links) == ([(3, 1)], [])
 
 
 @virtual_time

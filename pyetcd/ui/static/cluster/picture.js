@@ -20,6 +20,8 @@ const HEARTBEATS = new Set(["Heartbeat", "ReadIndex"]);
 export class Picture {
   #nodes = new Map();
   #links = svg("g", { class: "links" });
+  // The line between each pair of members, as returned by `connect`
+  #lines = [];
   #dots = new Dots(WIDTH);
   #circles = svg("g");
 
@@ -42,11 +44,23 @@ export class Picture {
     members.forEach((member, index) => this.#nodes.set(member.id, place(member, index, members.length)));
     const nodes = [...this.#nodes.values()];
     this.#circles.replaceChildren(...nodes.map((node) => node.group));
-    this.#links.replaceChildren(
-      ...nodes.flatMap((a, index) =>
-        nodes.slice(index + 1).map((b) => svg("line", { x1: a.x, y1: a.y, x2: b.x, y2: b.y })),
-      ),
-    );
+    this.#lines = nodes.flatMap((a, index) => nodes.slice(index + 1).map((b) => connect(a, b)));
+    this.#links.replaceChildren(...this.#lines.map(({ group }) => group));
+  }
+
+  // Marks the links that are down. `broken` has a {from, to, relay} for each direction, as in the health verdict.
+  drawLinks(broken) {
+    const name = (id) => this.#nodes.get(id)?.name ?? id;
+    for (const { a, b, group, title, label } of this.#lines) {
+      const own = broken.filter(({ from, to }) => [from, to].includes(a.id) && [from, to].includes(b.id));
+      const state = own.length === 0 ? "" : own.every(({ relay }) => relay) ? "relayed" : "down";
+      group.setAttribute("class", state);
+      // The label runs along the line from left to right.
+      const left = a.x <= b.x ? a : b;
+      write(label, own.length !== 1 ? state : own[0].from === left.id ? `${state} →` : `← ${state}`);
+      const explain = ({ from, to, relay }) => `${name(from)} to ${name(to)}: ${relay ? `relayed by ${name(relay)}` : "down"}`;
+      write(title, own.map(explain).join("\n"));
+    }
   }
 
   // `role` is a CSS class: leader, follower, candidate, learner or silent.
@@ -84,7 +98,7 @@ export class Picture {
 }
 
 // Places the members on an ellipse, beginning at its top.
-function place({ name }, index, count) {
+function place({ id, name }, index, count) {
   const angle = (2 * Math.PI * index) / count - Math.PI / 2;
   // With three members, the lower two are only halfway down the ellipse's lower half.
   const radius = (HEIGHT - ABOVE - BELOW) / (count === 3 ? 1.5 : 2);
@@ -104,7 +118,17 @@ function place({ name }, index, count) {
     label,
     note,
   );
-  return { x, y, group, ring, label, note };
+  return { id, name, x, y, group, ring, label, note };
+}
+
+// Creates the line between two members, with a label and a tooltip for when the link is down.
+function connect(a, b) {
+  const [left, right] = a.x <= b.x ? [a, b] : [b, a];
+  const degrees = (Math.atan2(right.y - left.y, right.x - left.x) * 180) / Math.PI;
+  const title = svg("title");
+  const label = svg("text", { y: -7, transform: `translate(${(a.x + b.x) / 2} ${(a.y + b.y) / 2}) rotate(${degrees})` });
+  const group = svg("g", {}, title, svg("line", { x1: a.x, y1: a.y, x2: b.x, y2: b.y }), label);
+  return { a, b, group, title, label };
 }
 
 export function legend() {

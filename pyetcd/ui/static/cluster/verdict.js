@@ -17,6 +17,8 @@ export class Verdict {
   #issues = h("ul");
   #facts = h("dl", { className: "small" });
   issues = [];
+  // The links that are down or relayed. Earlier releases do not report them.
+  links = [];
   element = h(
     "section",
     { className: "card verdict" },
@@ -53,7 +55,8 @@ export class Verdict {
     return unknown("None of the reachable members gives a verdict. They may run an earlier release.");
   }
 
-  #draw({ status, summary, issues, facts }) {
+  #draw({ status, summary, issues, facts, links = [] }) {
+    this.links = links;
     this.element.className = `card verdict ${status}`;
     this.#badge.hidden = false;
     write(this.#badge, BADGES[status] ?? status);

@@ -58,6 +58,7 @@ export async function show(root, { signal }) {
     picture.arrange(live.sorted);
     root.classList.toggle("alone", live.members.size < 2);
     if (elections.holdsPicture) return;
+    picture.drawLinks(verdict.links);
     for (const member of live.sorted) {
       const { state } = member;
       const { role, label } = describe(live, member, buttons);

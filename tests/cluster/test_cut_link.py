@@ -1,0 +1,75 @@
+"""A follower keeps serving its clients while its link to the leader is down, and health says so."""
+
+import re
+
+import pytest
+
+from pyetcd.client import Client
+from pyetcd.ctl.main import run
+from tests.cluster.cables import cabled_cluster
+from tests.cluster.processes import wait_for
+
+pytestmark = pytest.mark.slow
+
+PATIENCE_SECONDS = 40
+
+
+def metric(member, name):
+    page = member.request("GET", "/metrics").body.decode()
+    return sum(map(int, re.findall(rf"^{name}\b\S* (\S+)$", page, re.MULTILINE)))
+
+
+def wait_for_verdict(member, tolerance, expected):
+    """Wait until the member's verdict has this tolerance, and exactly the expected problems."""
+
+    def is_expected():
+        verdict = member.request("GET", "/health/cluster").json()
+        # The disk of a busy machine may really be slow.
+        texts = [issue["text"] for issue in verdict["issues"] if issue["check"] != "slow_disk"]
+        return (verdict["failure_tolerance"], texts) == (tolerance, expected)
+
+    wait_for(is_expected, PATIENCE_SECONDS, f"{member.name} to report {expected}")
+
+
+def check_serves(member, other):
+    with (
+        Client(member.client_url) as client,
+        Client(other.client_url) as writer,
+        client.watch("key", wait_seconds=PATIENCE_SECONDS) as events,
+    ):
+        client.put("key", "own")
+        writer.put("key", "other")
+        assert client.get_value("key") == b"other"
+        assert [next(events).kv.value for _ in range(2)] == [b"own", b"other"]
+    lease = member.request("POST", "/v3/lease/grant", body={"TTL": 60}).json()["ID"]
+    renewed = member.request("POST", "/v3/lease/keepalive", body={"ID": lease})
+    assert renewed.json()["result"]["TTL"] == "60"
+    assert member.request("GET", "/readyz").status == 200
+
+
+def test_follower_serves_through_a_relay_and_health_names_the_link(capsys):
+    with cabled_cluster() as (cluster, cables):
+        leader, (follower, relay) = cluster.leader(), cluster.followers()
+        first, second = sorted([leader.name, follower.name])
+        for cut, ends in (
+            ({(follower, leader), (leader, follower)}, f"between {first} and {second}"),
+            ({(follower, leader)}, f"from {follower.name} to {leader.name}"),
+        ):
+            cables.cut(*cut)
+            warning = f"The link {ends} is down, so {relay.name} relays its messages."
+            for member in cluster.members:
+                wait_for_verdict(member, 0, [warning])
+            check_serves(follower, relay)
+            for member in cluster.members:
+                assert metric(member, "pyetcd_server_failure_tolerance") == 0
+            assert metric(follower, "pyetcd_network_relayed_peers") == 1
+            assert run(["--endpoints", follower.client_url, "health"]) == 1
+            assert warning in capsys.readouterr().out
+            if len(cut) == 2:
+                follower.kill()
+                follower.start()
+                follower.wait_serving()
+
+            cables.cut()
+            wait_for_verdict(follower, 1, [])
+            assert metric(follower, "pyetcd_network_relayed_peers") == 0

@@ -23,13 +23,14 @@ HEAD = """\
 
 pyetcd accepts the flags of etcd 2.3.8 to 3.7, including their former `experimental-` names, with
 one or two dashes. Write `--name=infra0` or `--name infra0`, or just `--debug` for a Boolean flag.
-If a flag is repeated, the last value wins, and if it has no effect in pyetcd, the log explains why.
+If a flag is repeated, the last value wins, and if it has no effect, the log explains why.
 
-Each flag can also be set with an environment variable, such as `ETCD_DATA_DIR` for `--data-dir`,
-although the command line takes precedence and empty variables are ignored.
+Each flag has an environment variable, such as `ETCD_DATA_DIR` for `--data-dir`. The command line
+takes precedence, and empty variables are ignored.
 
 Sizes and times accept units, as in `64MiB`, `2GB`, `100ms`, `5s` and `7d`. A plain number has the
-unit that the flag's description names; if it names none, the unit is required.
+unit that the flag's description names; if it names none, the unit is required. As in etcd, a
+configuration file can give `warning-` and `watch-` durations in plain nanoseconds.
 """
 # Headings for the sections whose title is a command name
 HEADINGS = {GRPC_PROXY.title: "gRPC proxy", DISCOVERY.title: "Discovery service"}

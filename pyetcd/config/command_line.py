@@ -12,6 +12,7 @@ import logging
 import re
 import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from textwrap import wrap
@@ -32,7 +33,15 @@ from pyetcd.config.flags import (
 )
 from pyetcd.parsers.go_duration import to_seconds
 from pyetcd.parsers.redaction import redacted_value
-from pyetcd.parsers.units import MILLISECOND, SECOND, YEAR, nanoseconds, parse_size, parse_time
+from pyetcd.parsers.units import (
+    MILLISECOND,
+    SECOND,
+    YEAR,
+    nanoseconds,
+    parse_size,
+    parse_time,
+    reject_capital_m,
+)
 from pyetcd.parsers.urls import (
     UrlError,
     Urls,
@@ -75,11 +84,28 @@ usage: pyetcd [flags]
 Flags take one dash or two, and can also be set with environment variables:
 ETCD_DATA_DIR sets --data-dir."""
 
+ENDS_WITH_CR: Final = (
+    "ends with a carriage return; save the file that sets it with LF instead of CRLF line ends"
+)
+_USE_CONFIG_FILE: Final = "use --config-file=FILE"
+# The endings of the names of flags that take a path
+_PATHS: Final = ("-dir", "-file", "cert", "key", "log-output", "log-outputs")
+# The commands of pyetcdctl that are most likely to be passed to pyetcd by mistake
+CLIENT_COMMANDS: Final = frozenset(
+    (
+        *("get", "put", "del", "set", "ls", "list", "watch", "txn", "lease", "lock", "health"),
+        *("endpoint", "member", "alarm", "snapshot", "auth", "user", "role", "import", "export"),
+    )
+)
+
 _BOOLEANS: Final = {
     **dict.fromkeys(("1", "t", "true", "y", "yes", "on"), True),
     **dict.fromkeys(("0", "f", "false", "n", "no", "off"), False),
 }
 _DIGITS: Final = re.compile("[0-9][0-9a-zA-Z_]*")
+# A number with a fraction or an exponent, such as 1.5e9, which YAML and Helm write for large values
+_FLOAT: Final = re.compile(r"([1-9][0-9_]{0,40})(?:\.([0-9]{1,40}))?(?:[eE]\+?([0-9]{1,2}))?")
+_MAX_DIGITS: Final = 99
 _MAX_NUMBER: Final = 2**64 - 1
 # Parsers for numbers with a unit, such as 64MiB, keyed by `Flag.unit`
 _UNIT_PARSERS: Final[dict[str, Callable[[str], int] | None]] = {
@@ -103,7 +129,10 @@ _DEPENDENT: Final = {
         "proxy-failure-wait proxy-refresh-interval proxy-dial-timeout proxy-write-timeout"
         " proxy-read-timeout"
     ),
-    ("backup-dir",): "if-backups-exist backup-interval max-backups",
+    ("backup-dir",): (
+        "if-backups-exist backup-interval backup-changes-interval max-backups max-daily-backups"
+        " max-weekly-backups"
+    ),
     ("auto-tls", "peer-auto-tls"): "self-signed-cert-validity",
     ("auto-compaction-retention",): "auto-compaction-mode",
     ("enable-log-rotation",): "log-rotation-config-json",
@@ -206,12 +235,28 @@ class Settings:
         row = self.flags.get(name)
         return row is not None and self.values[name] != _value(row, row.default)
 
+    def _check_text(self, name: str) -> None:
+        """Warn about characters that are taken literally, although that is rarely intended."""
+        text = self.text(name)
+        if text.endswith("\r"):
+            self.note(logging.WARNING, f"--{name} {ENDS_WITH_CR}")
+        if name.endswith(_PATHS) and re.match("~(/|$)", text):
+            self.note(
+                logging.WARNING,
+                f"--{name} {text} refers to a directory named ~, because no shell has expanded it;"
+                " use $HOME or an absolute path",
+            )
+
     def check_support(self) -> None:
         """Warn about flags that have no effect, and raise ConfigError for unsupported ones."""
         for name in sorted(self.explicit):
             row = self.flags[name]
+            if row.kind is Kind.TEXT:
+                self._check_text(name)
             if row.kind is Kind.IGNORED:
-                self.note(logging.WARNING, f'flag "-{name}" is no longer supported - ignoring.')
+                advice = f" To load a file, {_USE_CONFIG_FILE}." if name == "config" else ""
+                line = f'flag "-{name}" is no longer supported - ignoring.{advice}'
+                self.note(logging.WARNING, line)
             elif not self._is_changed(name):
                 continue
             elif row.support is Support.WORKS:
@@ -307,10 +352,13 @@ def _help_lines(section: Section) -> list[str]:
 def _read_arguments(
     argv: Sequence[str], settings: Settings, help_text: Callable[[], str] = help_text
 ) -> None:
+    if list(argv[:1]) == ["help"]:
+        raise ShowAndExit(help_text())
     words = iter(argv)
+    name = ""
     for word in words:
         if len(word) < 2 or not word.startswith("-"):
-            raise FlagSyntaxError(_stray(word))
+            raise FlagSyntaxError(_stray(word, name))
         if word == "--":
             rest = next(words, None)
             if rest is not None:
@@ -360,6 +408,9 @@ def _read_file(path: str, flags: set[str], environ: Mapping[str, str]) -> Settin
             except ValueError as error:
                 line = f'--config-file {path}: invalid value "{text}" for {where}: {error}'
                 raise ConfigError(line) from None
+            if row.kind is Kind.DURATION and 0 < settings.seconds(row.name) < 0.001:
+                line = f"{path}: {where} is only {text}; add a unit, as in 100ms or 5s"
+                settings.note(logging.WARNING, line)
     ignored = [f"--{name}" for name in sorted(flags - {"config-file"})]
     variables = {row.environment for row in FLAGS.values()} - {"ETCD_CONFIG_FILE", ""}
     ignored += [name for name in sorted(variables) if environ.get(name)]
@@ -459,6 +510,7 @@ def parse_seconds(text: str) -> float:
     """Parse a duration such as 1h30m or 7d into seconds. Raises ValueError if it is invalid."""
     if (total := nanoseconds(text)) is not None:
         return total / SECOND
+    reject_capital_m(text, "a duration such as 10m or 30d")
     # Fall back to Go's syntax, which also allows a sign and a plain 0.
     seconds = to_seconds(text.lower())
     if seconds < 0:
@@ -467,24 +519,35 @@ def parse_seconds(text: str) -> float:
 
 
 def parse_number(text: str, with_unit: Callable[[str], int] | None = None) -> int:
-    """Parse an integer in Go's syntax, such as 10_000 or 0x0a. Raises ValueError if it is invalid.
+    """Parse an integer such as 10_000, 0x0a or 1e4. Raises ValueError if it is invalid.
 
     Input that is not a plain integer is passed to `with_unit`, if given.
     """
-    # As in Go, a leading zero makes a number octal.
-    digits = re.sub("^0(?=[0-9_])", "0o", text)
-    try:
-        # Python refuses to convert thousands of digits, and 99 are enough to detect an overflow.
-        number = int(digits[:99], 0) if _DIGITS.fullmatch(digits) else -1
-    except ValueError:
-        number = -1
-    if number < 0:
+    number = _integer(text)
+    if number is None:
         if with_unit is None:
             raise ValueError("expected an integer, such as 100")
         number = with_unit(text)
     if number > _MAX_NUMBER:
         raise ValueError(f"the maximum is {_MAX_NUMBER}")
     return number
+
+
+def _integer(text: str) -> int | None:
+    """Return the integer that `text` spells without a unit, or None if there is none."""
+    if text.isdecimal() and len(text) > _MAX_DIGITS:
+        return _MAX_NUMBER + 1  # Python refuses to convert thousands of digits.
+    if _DIGITS.fullmatch(text):
+        with suppress(ValueError):
+            # As in Go, a leading zero makes a number octal.
+            return int(re.sub("^0(?=[0-9_])", "0o", text), 0)
+    if found := _FLOAT.fullmatch(text):
+        whole, fraction, exponent = found.groups("")
+        with suppress(ValueError):
+            scaled = int(whole + fraction) * int("1" + "0" * int(exponent or 0))
+            number, rest = divmod(scaled, int("1" + "0" * len(fraction)))
+            return None if rest else number
+    return None
 
 
 def _address(text: str) -> str:
@@ -510,9 +573,15 @@ def _closest(word: str, known: Iterable[str], *, similarity: float = 0.6) -> str
     return next(iter(get_close_matches(word, list(known), n=1, cutoff=similarity)), "")
 
 
-def _stray(word: str) -> str:
+def _stray(word: str, previous_flag: str = "") -> str:
     """Return the error for a word that is neither a flag nor a value, with the likely cause."""
     line = f"'{word}' is not a valid flag"
+    if previous_flag == "config":
+        return f"{line}; to load a file, {_USE_CONFIG_FILE}"
+    if word in CLIENT_COMMANDS:
+        return f"{line}; pyetcd is the server, and the client is pyetcdctl: run pyetcdctl {word}"
+    if word == "version":
+        return f"{line}; did you mean --version?"
     if word.lower() in _BOOLEANS:
         return f"{line}; set a boolean flag with an equals sign, as in --debug={word}"
     if "://" in word:

@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 from pyetcd.certificates.files import TlsFiles
 from pyetcd.config.backups import BackupConfig, read_backups
 from pyetcd.config.command_line import (
+    ENDS_WITH_CR,
     ConfigError,
     Note,
     Settings,
@@ -69,7 +70,7 @@ DEFAULT_TOKEN_SECONDS: Final = 300
 MIN_PROGRESS_SECONDS: Final = 0.1
 # Characters forbidden in member names. They are listed explicitly because `str.isprintable` would
 # reject valid names in some languages.
-_NOT_IN_NAME: Final = re.compile(r"[,=\x00-\x1f\x7f-\x9f\ud800-\udfff]")
+_NOT_IN_NAME: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 # Wildcard hosts, which bind to all of the machine's addresses
 _WILDCARDS: Final = ("", "0.0.0.0", "::")
 
@@ -256,8 +257,7 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
     settings.check_support()
     _check_times(settings)
     name = settings.text("name") or DEFAULT_NAME
-    if _NOT_IN_NAME.search(name):
-        raise ConfigError(f'--name "{name}" must be a word without commas and equals signs')
+    _check_name(name)
     listen_peer_urls = _urls(settings, "listen-peer-urls", "peer-bind-addr", "peer-addr")
     listen_client_urls = _urls(settings, "listen-client-urls", "bind-addr", "addr")
     http_urls = settings.urls("listen-client-http-urls")
@@ -340,6 +340,15 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
     )
 
 
+def _check_name(name: str) -> None:
+    if name.endswith("\r"):
+        raise ConfigError(f'--name "{name}" {ENDS_WITH_CR}')
+    if "," in name or "=" in name:
+        raise ConfigError(f'--name "{name}" must be a word without commas and equals signs')
+    if _NOT_IN_NAME.search(name):
+        raise ConfigError(f'--name "{name}" must be valid UTF-8 without control characters')
+
+
 def _proxy(settings: Settings) -> ProxyConfig:
     return ProxyConfig(
         enabled=settings.text("proxy") != "off",
@@ -354,15 +363,16 @@ def _proxy(settings: Settings) -> ProxyConfig:
 
 def _history(settings: Settings) -> tuple[int, int, float]:
     """Return the v3 history limit as (bytes, revisions, seconds). At most one is nonzero."""
-    text = settings.text("auto-compaction-retention")
+    text = settings.text("auto-compaction-retention").strip()
     if not text:
         return DEFAULT_HISTORY_BYTES, 0, 0
     try:
         if settings.text("auto-compaction-mode") == "revision":
             if text.isdecimal():
-                return 0, parse_number(text), 0
+                # Unlike other numbers, etcd reads this one as decimal even after a leading zero.
+                return 0, parse_number(text.lstrip("0") or "0"), 0
             # etcd converts a duration to nanoseconds and uses that as the number of revisions.
-            revisions = int(parse_seconds(text) * 1e9)
+            revisions = round(parse_seconds(text) * 1e9)
             settings.warn(
                 f"--auto-compaction-retention {text} keeps {revisions} revisions, because"
                 " --auto-compaction-mode is revision; set it to periodic to retain that much time"

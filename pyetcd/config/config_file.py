@@ -7,16 +7,14 @@
 All values are kept as strings here, because the flag table determines their types.
 """
 
-import re
 from collections.abc import Iterator
-from decimal import Decimal
 from difflib import get_close_matches
 from itertools import chain
 from typing import Final, NamedTuple
 
 import yaml
 
-from pyetcd.config.flags import FLAGS, Flag, Kind, flag_named
+from pyetcd.config.flags import FLAGS, Flag, flag_named
 
 # Maps each section of the file to the prefix that turns its settings into flag names.
 _SECTIONS: Final = {
@@ -39,8 +37,16 @@ _NAMES: Final = {
     "experimental-snapshot-catch-up-entries": "experimental-snapshot-catchup-entries",
 }
 _EMPTY: Final = ("", "~", "null", "Null", "NULL")
-# Matches numbers in YAML syntax, such as 1e4 and 1.5e9
-_YAML_NUMBER: Final = re.compile(r"[1-9][0-9_]*(\.[0-9]+)?([eE]\+?[0-9]{1,2})?")
+# The durations that etcd also has. In its files, a number without a unit means nanoseconds.
+_ETCD_DURATIONS: Final = frozenset(
+    f"{prefix}{name}"
+    for prefix in ("", "experimental-")
+    for name in (
+        "warning-apply-duration",
+        "warning-unary-request-duration",
+        "watch-progress-notify-interval",
+    )
+)
 MAX_FILE_BYTES: Final = 16 << 20
 # The maximum number of values in a file. Without it, aliases could expand a small file enormously.
 _MAX_VALUES: Final = 1_000_000
@@ -160,13 +166,13 @@ def _settings(mapping: yaml.MappingNode, section: str, prefix: str) -> Iterator[
         if name in _SECTIONS and not section:
             if isinstance(value, yaml.MappingNode):
                 yield from _settings(value, key, _SECTIONS[name])
-            elif value.value not in _EMPTY:
+            elif not _is_empty(value):
                 raise FileError(f"{where} needs settings below it, such as cert-file: FILE")
             continue
         # Accept a redundant prefix, such as `peer-client-cert-auth` inside the peer section.
         name = prefix + name.removeprefix(prefix)
         flag = flag_named(_NAMES.get(name, name))
-        if value.value in _EMPTY:
+        if _is_empty(value):
             continue
         if section.lower().startswith("client-") and name.startswith("peer-"):
             flag = None  # etcd also ignores peer settings in the client section.
@@ -184,11 +190,12 @@ def _text(value: yaml.Node, where: str, flag: Flag) -> str:
     if not all(isinstance(word, yaml.ScalarNode) for word in words):
         raise FileError(f"{where} needs one value, not settings below it")
     text = ",".join(word.value for word in words)
-    if flag.kind is Kind.DURATION and text.isdecimal():
-        return f"{int(text) / 1e9:f}s"  # As in etcd, a bare number means nanoseconds.
-    if flag.kind in (Kind.NUMBER, Kind.LIMIT) and _YAML_NUMBER.fullmatch(text):
-        return f"{Decimal(text):f}".removesuffix(".0")
-    return text
+    return f"{text}ns" if flag.name in _ETCD_DURATIONS and text.isdecimal() else text
+
+
+def _is_empty(value: yaml.Node) -> bool:
+    """Return whether a setting has no value. In quotes, `null` and `~` are ordinary strings."""
+    return isinstance(value, yaml.ScalarNode) and value.value in (("",) if value.style else _EMPTY)
 
 
 def _syntax_error(error: yaml.YAMLError, content: bytes) -> str:

@@ -517,4 +517,5 @@ FLAGS: Final = {row.name: row for section in SECTIONS for row in section.flags}
 
 def flag_named(name: str, flags: Mapping[str, Flag] = FLAGS) -> Flag | None:
     """Look up a flag, accepting uppercase letters and underscores in its name."""
-    return flags.get(name) or flags.get(name.lower().replace("_", "-"))
+    wanted = name.lower().replace("_", "-")
+    return flags.get(wanted) or next((flags[key] for key in flags if key.lower() == wanted), None)

@@ -63,10 +63,15 @@ def parse_time(text: str, unit: int) -> int:
     """
     total = nanoseconds(text)
     if total is None or total % unit:
-        is_ambiguous = re.fullmatch(r"[0-9.]+\s?M", text)
-        problem = 'the unit "M" could mean minutes or months; ' if is_ambiguous else ""
-        raise ValueError(f"{problem}expected {_TIME_EXAMPLES[unit]}")
+        reject_capital_m(text, _TIME_EXAMPLES[unit])
+        raise ValueError(f"expected {_TIME_EXAMPLES[unit]}")
     return total // unit
+
+
+def reject_capital_m(text: str, expected: str) -> None:
+    """Raise ValueError if a duration uses the unit "M". `expected` describes the valid values."""
+    if re.search(r"[0-9.]\s?M(?![^\W\d_])", text):
+        raise ValueError(f'the unit "M" could mean minutes or months; expected {expected}')
 
 
 def nanoseconds(text: str) -> int | None:

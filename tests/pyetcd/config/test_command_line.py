@@ -74,6 +74,13 @@ def test_address_of_an_old_flag_is_ip_and_port(text: str, value: str) -> None:
         (["-name"], "flag needs an argument: -name; use --name=VALUE"),
         (["---name"], "bad flag syntax: ---name; expected --name"),
         (["a"], "'a' is not a valid flag; see pyetcd --help"),
+        (["--config", "a"], "'a' is not a valid flag; to load a file, use --config-file=FILE"),
+        (["version"], "'version' is not a valid flag; did you mean --version?"),
+        (
+            ["put", "a", "b"],
+            "'put' is not a valid flag; pyetcd is the server, and the client is pyetcdctl: run"
+            " pyetcdctl put",
+        ),
         (["discovry"], "'discovry' is not a valid flag; did you mean: pyetcd discovery?"),
         (["--", "-name"], "'-name' is not a valid flag; see pyetcd --help"),
         (

@@ -267,9 +267,16 @@ def test_data_in_memory_needs_no_files() -> None:
         assert line.startswith(f"--data-dir memory: keeps no files, but -{flags[0]} needs them")
 
 
-@pytest.mark.parametrize("name", ["a,b", "a=b", "a\nb", "\udcff"])
-def test_name_with_a_separator_is_refused(name: str) -> None:
-    assert error_of("-name", name).endswith("must be a word without commas and equals signs")
+@pytest.mark.parametrize(
+    ("name", "cause"),
+    [
+        *((name, "without commas and equals signs") for name in ("a,b", "a=b")),
+        *((name, "valid UTF-8 without control characters") for name in ("a\nb", "\udcff")),
+        ("a\r", "LF instead of CRLF line ends"),
+    ],
+)
+def test_invalid_name_is_rejected_with_its_cause(name: str, cause: str) -> None:
+    assert error_of("-name", name).endswith(cause)
 
 
 def test_name_can_have_joined_characters() -> None:

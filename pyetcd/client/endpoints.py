@@ -300,6 +300,9 @@ class Endpoints:
             if urlsplit(url).scheme not in ("http", "https"):
                 reason = f"Location header not valid URL: {location}"
                 raise NoAnswer(Attempt(endpoint, reason, unreachable=False))
+            if request.secret and not self._is_endpoint(url):
+                reason = f"refused to send a password to {location}, which is not an endpoint"
+                raise NoAnswer(Attempt(endpoint, reason, unreachable=False))
         raise NoAnswer(Attempt(endpoint, "client: too many redirects", unreachable=False))
 
     async def _check(self, endpoint: str) -> None:
@@ -316,13 +319,12 @@ class Endpoints:
         if request.content_type:
             headers["Content-Type"] = request.content_type
         # Send the password only to known endpoints, because a redirect may lead to another server.
-        if (
-            self.authorization
-            and not request.is_anonymous
-            and any(url.startswith(base_url(known) + "/") for known in self._urls)
-        ):
+        if self.authorization and not request.is_anonymous and self._is_endpoint(url):
             headers["Authorization"] = self.authorization
         return headers
+
+    def _is_endpoint(self, url: str) -> bool:
+        return any(url.startswith(base_url(known) + "/") for known in self._urls)
 
     def _connections(self) -> Transport:
         if self.transport is None:

@@ -174,9 +174,7 @@ class GatewayClient:
                 return
             fields = {"name": credentials.username, "password": credentials.password}
             # etcd 3.7 rejects even a login if it carries an invalid token.
-            request = _request(
-                "auth/authenticate", fields, secret=True, idempotent=True, is_anonymous=True
-            )
+            request = _request("auth/authenticate", fields, idempotent=True, is_anonymous=True)
             answer = await self._endpoints.send(request)
             if answer.status != 200 and reason_in(answer) == _AUTH_NOT_ENABLED:
                 # Drop the old token, which the server would now reject.
@@ -205,7 +203,8 @@ async def until_answered(attempt: Callable[[], Awaitable[T]]) -> T:
 def _request(path: str, fields: "Json", **options: Any) -> EndpointRequest:
     # An absolute path names a pyetcd method that is not part of etcd's API.
     path = path if path.startswith("/") else f"/v3/{path}"
-    return EndpointRequest("POST", path, json.dumps(fields).encode(), JSON, **options)
+    body, secret = json.dumps(fields).encode(), "password" in fields
+    return EndpointRequest("POST", path, body, JSON, secret=secret, **options)
 
 
 def _accepted(answer: Answer) -> Answer:

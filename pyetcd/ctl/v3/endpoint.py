@@ -3,6 +3,7 @@
 Each of them sends a request to every endpoint.
 """
 
+import json
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +14,7 @@ import click
 
 from pyetcd.client.errors import ClientError, Refused
 from pyetcd.client.exchange import complete
+from pyetcd.client.request import EndpointRequest
 from pyetcd.ctl.grammar import GoCommand, GoGroup, arguments, number, string, switch
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
 from pyetcd.ctl.v3.connection import (
@@ -186,14 +188,14 @@ def _slow_row(url: str, each: SlowRequest) -> list[str]:
 def health(settings: Settings, cluster: bool) -> None:
     """Check whether each endpoint can commit; the exit code is 1 if one cannot."""
 
-    urls, user = _endpoint_urls(settings, cluster)
+    targets, user = _find_targets(settings, cluster)
 
-    def check(url: str) -> Reply:
-        reply = _ask(settings, url, user, _problem)
+    def check(target: _Target) -> Reply:
+        reply = _ask(settings, target, user, _problem)
         return reply._replace(error=reply.response or reply.error)
 
     with ThreadPoolExecutor(_MAX_CHECKS) as threads:
-        replies = [*threads.map(check, urls)]
+        replies = [*threads.map(check, targets)]
     _show_health(settings, replies)
     if any(it.error for it in replies):
         raise failure("unhealthy cluster")
@@ -296,14 +298,24 @@ def _report(
 
 def ask_endpoints(settings: Settings, is_cluster: bool, request: Message) -> Iterator[Reply]:
     """Send a request to each endpoint in turn. If `is_cluster`, use all advertised endpoints."""
-    urls, user = _endpoint_urls(settings, is_cluster)
-    for url in urls:
-        yield _ask(settings, url, user, lambda it: it.execute(request))
+    targets, user = _find_targets(settings, is_cluster)
+    for target in targets:
+        yield _ask(settings, target, user, lambda it: it.execute(request))
 
 
-def _ask(settings: Settings, url: str, user: tuple[str, str], action: Action[Any]) -> Reply:
+class _Target(NamedTuple):
+    url: str
+    # The member that advertises the URL, or 0 if the user has specified the URL
+    member_id: int = 0
+
+
+def _ask(settings: Settings, target: _Target, user: tuple[str, str], action: Action[Any]) -> Reply:
+    url = target.url
+
     async def act() -> Any:
         async with connect_directly(settings, [url], user) as member:
+            if target.member_id and (user[0] or settings.auth_jwt_token):
+                await _require_member(member, target)
             return await action(member)
 
     start = time.monotonic_ns()
@@ -314,14 +326,32 @@ def _ask(settings: Settings, url: str, user: tuple[str, str], action: Action[Any
     return Reply(url, response, problem, to_text(time.monotonic_ns() - start))
 
 
-def _endpoint_urls(settings: Settings, is_cluster: bool) -> tuple[Sequence[str], tuple[str, str]]:
+async def _require_member(client: ClusterClient, target: _Target) -> None:
+    """Raise ClientError if an advertised URL, such as localhost, leads to a different cluster.
+
+    etcd does not serve the public member list, so its members cannot be checked.
+    """
+    request = EndpointRequest("GET", "/members", is_anonymous=True)
+    answer = await client.endpoints.ask(target.url, request)
+    try:
+        member_ids = [member["id"] for member in json.loads(answer.body)]
+    except (ValueError, TypeError, KeyError):
+        return
+    if member_ids and target.member_id not in member_ids:
+        raise ClientError(
+            "this URL leads to a different cluster, so no credentials were sent; correct the"
+            f" --advertise-client-urls of member {target.member_id:x}"
+        )
+
+
+def _find_targets(settings: Settings, is_cluster: bool) -> tuple[list[_Target], tuple[str, str]]:
     urls, user = find_now(settings)
     if not is_cluster:
-        return urls, user
+        return [*map(_Target, urls)], user
 
-    async def action() -> list[str]:
+    async def action() -> list[_Target]:
         async with connect_directly(settings, urls, user) as cluster:
             answer = await cluster.execute(MemberListRequest())
-        return [url for member in answer.members for url in member.clientURLs]
+        return [_Target(url, member.ID) for member in answer.members for url in member.clientURLs]
 
     return run_directly(action()), user

@@ -30,7 +30,8 @@ def ask_members(
     reached = [url for url, it in found.items() if isinstance(it, dict | NotEtcd)]
     if reached and not any(map(is_enough, pages)):
         members = _advertised_urls(settings, reached[0])
-        for url, it in _ask_all(settings, members.keys() - found.keys(), path, field).items():
+        anonymous = settings._replace(auth_jwt_token="")
+        for url, it in _ask_all(anonymous, members.keys() - found.keys(), path, field).items():
             # Check the member ID, because from this machine a URL such as localhost may lead to a
             # different cluster.
             if isinstance(it, dict) and it["member_id"] == members[url]:

@@ -26,6 +26,7 @@ _DESTINATION_HINT: Final = "this error comes from the destination; check --dest-
 @number("--max-txn-ops", default=MAX_OPERATIONS, text="the destination's --max-txn-ops limit")
 @string("--dest-user", text="name[:password] at the destination; prompts if omitted")
 @string("--dest-password", text="password, if --dest-user gives only the name")
+@string("--dest-auth-jwt-token", text="JWT for the destination, instead of --dest-user")
 @string("--dest-cacert", text="CA bundle to trust for the destination")
 @string("--dest-cert", text="client certificate for the destination")
 @string("--dest-key", text="private key for --dest-cert")
@@ -61,19 +62,21 @@ def mirror(
         )
     if max_txn_ops < _MIN_TXN_OPS:
         raise bad_arguments(f"--max-txn-ops must be at least {_MIN_TXN_OPS}")
-    # Each remaining flag overrides its global counterpart: --dest-user replaces --user, and so on.
-    flags = {name.removeprefix("dest_"): value for name, value in destination_flags.items()}
-    other = settings._replace(
-        endpoints=endpoints, discovery_srv="", insecure_skip_tls_verify=False, **flags
+    # Start from the defaults, so that none of the source's credentials reach the destination.
+    other = Settings(
+        endpoints=endpoints,
+        debug=settings.debug,
+        dial_timeout=settings.dial_timeout,
+        command_timeout=settings.command_timeout,
+        **{name.removeprefix("dest_"): value for name, value in destination_flags.items()},
     )
-    if other.user:
-        # Don't reveal the source's token to a destination that has its own login. A certificate is
-        # not proof of one, because a cluster may require both a certificate and the token.
-        other = other._replace(auth_jwt_token="")
     target = "" if no_dest_prefix else dest_prefix or prefix
 
     async def action(source: ClusterClient) -> None:
         async with ClusterClient(other, *await find(other)) as destination:
+            is_source = set(destination.endpoints.urls) <= set(source.endpoints.urls)
+            if is_source and not (other.user or other.auth_jwt_token):
+                destination.endpoints.authorization = settings.auth_jwt_token
             await Mirror(
                 Keys(source, encoded(prefix)),
                 Keys(destination, encoded(target), _DESTINATION_HINT),

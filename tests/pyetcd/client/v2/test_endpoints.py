@@ -178,6 +178,14 @@ async def test_redirect_to_other_server_gets_no_password() -> None:
         assert "Authorization" not in two.asked[0].headers
 
 
+async def test_new_password_does_not_follow_a_redirect_to_another_server() -> None:
+    async with FakeMember() as one, FakeMember() as two, client_of(one.url) as client:
+        one.tell(status=307, Location=f"{two.url}/v2/auth/users/a")
+        with pytest.raises(Unavailable, match="refused to send a password"):
+            await client.auth.add_user("a", "hush")
+        assert not two.asked
+
+
 @pytest.mark.parametrize("location", ["", "ftp://h/"])
 async def test_redirect_without_usable_location_is_reported(location: str) -> None:
     async with FakeMember() as member, client_of(member.url) as client:

@@ -244,27 +244,28 @@ def test_mirror_logs_in_to_both_clusters(source, destination) -> None:
         assert "permission denied" in wait_for_end(process)
 
 
-@pytest.mark.parametrize("login", [[], ["--dest-user=root:1"]])
-def test_token_stays_with_the_source_if_the_destination_has_a_login(
-    source, destination, login
-) -> None:
+@pytest.mark.parametrize("login", ["", "--dest-user=root:1", "--dest-auth-jwt-token={}"])
+def test_token_stays_with_the_source(source, destination, login) -> None:
     source.enable_auth("2")
     destination.enable_auth("1")
     token = call(source.url, "auth/authenticate", name="root", password="2")["token"]
-    sent = []
+    own_token = call(destination.url, "auth/authenticate", name="root", password="1")["token"]
+    clients = []
 
     def record(self, *args, **options):
         init(self, *args, **options)
-        sent.append(self.endpoints.authorization)
+        clients.append(self)
 
     init = ClusterClient.__init__
     with patch.object(ClusterClient, "__init__", record):
-        words = ["--auth-jwt-token", token, "mirror", "--once", "--max-txn-ops=8", *login]
+        words = ["--auth-jwt-token", token, "mirror", "--once", "--max-txn-ops=8"]
+        words += login.format(own_token).split()
         code = run(["--endpoints", source.url, *words, destination.url])
-    assert (code == 0, sent) == ((True, [token, ""]) if login else (False, [token, token]))
+    assert (code == 0) == bool(login)
+    assert [client.endpoints.authorization == token for client in clients] == [True, False]
 
 
-def test_token_also_reaches_a_destination_that_gets_a_certificate(source, tmp_path) -> None:
+def test_token_is_also_used_if_the_destination_is_the_source(source, tmp_path) -> None:
     fill(source, "a/x")
     source.enable_auth("2")
     token = call(source.url, "auth/authenticate", name="root", password="2")["token"]

@@ -88,7 +88,7 @@ def _read(name: str, *, prefix: bytes, strip: bytes) -> KeyFileReader:
             data = file.read(MAX_FILE_BYTES + 1)
         if len(data) > MAX_FILE_BYTES:
             raise InvalidFile(f"the file is larger than {MAX_FILE_BYTES >> 20} MiB; split it")
-        reader = KeyFileReader(data, prefix=prefix, strip=strip, needs_values=False)
+        reader = KeyFileReader(data, prefix=prefix, strip=strip, needs_values=False, file_name=name)
         reader.read()
     except (OSError, InvalidFile) as error:
         raise bad_arguments(f"cannot read {name}: {error}") from error

@@ -27,6 +27,13 @@ _OWN: Final = frozenset(
     )
 )
 
+_EXAMPLES: Final = (
+    ("put /app/color red", "Set a key."),
+    ("get /app/color", "Print a key."),
+    ("list /app/", "Print the keys in a folder."),
+    ("health", "Check the cluster."),
+)
+
 
 def _formats() -> tuple[str, ...]:
     return ("simple", "extended", "json") if is_v2_selected() else FORMATS
@@ -98,6 +105,9 @@ class Root(Program):
         for title, rows in (("Commands", others), ("Commands of the v2 API", older)):
             with formatter.section(title):
                 formatter.write_dl(rows)
+        # Come last, because the list of commands does not fit on a small terminal.
+        with formatter.section("Examples"):
+            formatter.write_dl([(f"{ctx.command_path} {words}", line) for words, line in _EXAMPLES])
 
 
 # V2 is included so that its commands work without ETCDCTL_API=2. If names clash, V3 wins.

@@ -36,7 +36,7 @@ from pyetcd.parsers.urls import UrlsMap
 from pyetcd.server.ancestry import Ancestry
 from pyetcd.server.apply import Applier, decode_head
 from pyetcd.server.membership import IdExists, Membership
-from pyetcd.system.files import create_private, flush_directory, flush_file
+from pyetcd.system.files import create_private, descriptor_of, flush_directory, flush_file
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.database import EXTRA
 from pyetcd.v3.machine.state import V3State
@@ -143,7 +143,7 @@ async def _unfinished(
 
 
 def _unfinished_name(path: Path) -> Path:
-    if path.exists() and not path.is_file():
+    if descriptor_of(path) is not None or (path.exists() and not path.is_file()):
         # Reject a device or pipe, such as /dev/stdout, because the final rename would replace it.
         raise BackupError(f"{str(path)!r} is not a regular file; specify a new file name")
     # Add a random suffix, because two temporary files exist when `save_database` calls `save`.

@@ -14,6 +14,8 @@ from typing import IO, Any, BinaryIO, Final
 _UNSUPPORTED: Final = frozenset(
     (errno.EOPNOTSUPP, errno.ENOTSUP, errno.ENOTTY, errno.ENOSYS, errno.EINVAL, errno.EPERM)
 )
+# The longest chain of symbolic links that Linux follows
+_MAX_LINKS: Final = 40
 
 
 def private_opener(name: str, flags: int) -> int:
@@ -60,3 +62,15 @@ def _flush(descriptor: int) -> None:
             if error.errno not in _UNSUPPORTED:
                 raise
     os.fsync(descriptor)
+
+
+def descriptor_of(path: Path) -> int | None:
+    """Return the file descriptor that a path such as /dev/stdout or /dev/fd/3 names, or None."""
+    descriptors = os.path.realpath("/dev/fd")
+    for _ in range(_MAX_LINKS):
+        if path.name.isdecimal() and os.path.realpath(path.parent) == descriptors:
+            return int(path.name)
+        if not path.is_symlink():
+            break
+        path = path.parent / path.readlink()
+    return None

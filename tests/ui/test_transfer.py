@@ -137,8 +137,12 @@ def test_files_written_by_hand_and_by_pyetcdctl_are_imported(etcd, page):
     by_hand = "---\n/a/url: http://x:80 # comment\n\n'/a/it''s': 'it''s'\n"
     by_hand += "/a/text: |\n   1\n    2\n/a/no:\n"
     output = json.dumps({"kvs": [{"key": encode(b"/a/x"), "value": encode(b"\xff"), "lease": 0}]})
-    for content, number in ((by_hand, "4 keys"), (output, "1 key")):
-        choose(page, "keys", content)
+    for name, content, number in (
+        ("keys", by_hand, "4 keys"),
+        ("keys", output, "1 key"),
+        ("keys.yaml", "{/b/host: db1, /b/port: 80}", "2 keys"),
+    ):
+        choose(page, name, content)
         page.get_by_role("button", name=f"Write {number}").click()
         page.get_by_text(f"{number} written").wait_for()
     assert read(etcd, b"/a/") == {

@@ -12,11 +12,13 @@ from pyetcd.ctl import shell
 from pyetcd.ctl.settings import Settings, is_v2_selected
 from pyetcd.ctl.v3.arguments import encoded, selected
 from pyetcd.ctl.v3.connection import connect_directly
+from pyetcd.parsers.folder import as_folder
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 
 _V3_COMMANDS: Final = {
     "get": "get {}",
-    "ls": "get {} --prefix --keys-only",
+    "ls": "list {}",
+    "prefix": "get {} --prefix --keys-only",
     **dict.fromkeys(("rm", "rmdir"), "del {}"),
     **dict.fromkeys(("set", "mk", "update"), "put {} VALUE"),
 }
@@ -40,8 +42,10 @@ async def note_on_v3(settings: Settings, endpoints: Sequence[str], command: str,
                 if not start:
                     continue
                 request = RangeRequest(start, end, limit=1, keys_only=True)
-                if (await cluster.call(request, RangeResponse)).kvs:
-                    typed = v3_command(command, key)
+                if kvs := (await cluster.call(request, RangeResponse)).kvs:
+                    # `list` shows only what is inside a folder.
+                    is_outside = not kvs[0].key.startswith(as_folder(encoded(key)))
+                    typed = v3_command("prefix" if command == "ls" and is_outside else command, key)
                     what = f"keys below {path}" if command == "ls" else key
                     return f"Note: the v3 API, which has separate keys, has {what}; run: {typed}"
     except ClientError:

@@ -5,7 +5,7 @@ from typing import Any, Final, NoReturn
 
 import click
 
-from pyetcd.client.errors import ClientError
+from pyetcd.client.errors import ClientError, Unavailable
 from pyetcd.ctl.grammar import GoCommand, GoGroup, arguments, raw_arguments, string, switch
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.shell import in_quotes
@@ -262,15 +262,23 @@ def move_leader(settings: Settings, id_or_name: str) -> None:
         with_cluster(settings, lambda it: _refuse_name(it, id_or_name, wrong))
 
     async def action() -> None:
+        errors: dict[str, Exception] = {}
         for url in urls:
             async with connect_directly(settings, [url], user) as cluster:
-                status = await cluster.execute(maintenance.StatusRequest())
+                try:
+                    status = await cluster.execute(maintenance.StatusRequest())
+                except (Unavailable, TimeoutError) as error:
+                    errors[url] = error
+                    continue
                 leader = header_of(status).member_id
                 if leader == status.leader:
                     await cluster.execute(maintenance.MoveLeaderRequest(target))
                     click.echo(f"Leadership transferred from {leader:x} to {target:x}")
                     return
-        raise bad_arguments(f"no leader endpoint given at [{' '.join(urls)}]")
+        if errors.keys() == set(urls):
+            raise errors[urls[0]]
+        hint = f"no response from {' '.join(errors)}" if errors else ""
+        raise bad_arguments(f"no leader endpoint given at [{' '.join(urls)}]", hint)
 
     urls, user = find_now(settings)
     run_directly(action())

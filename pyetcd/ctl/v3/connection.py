@@ -2,6 +2,7 @@
 
 import enum
 import json
+import re
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
@@ -93,7 +94,9 @@ class ClusterClient:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
+    async def __aexit__(self, _kind: object, error: object, _traceback: object) -> None:
+        if isinstance(error, NotEtcd) and (hint := path_hint(self.endpoints.preferred)):
+            error.add_note(hint)
         if self.has_loop:
             import asyncio
 
@@ -288,7 +291,17 @@ def failure(reason: Exception | str, code: int = Exit.ERROR, hint: str = "") -> 
 
 def hint_for(reason: Exception | str) -> str:
     """Return the hint for a common error, or ""."""
+    if isinstance(reason, NotEtcd) and hasattr(reason, "__notes__"):
+        return ""  # The note has a better explanation.
     return _HINTS.get(type(reason)) or _HINTS.get(str(reason), "")
+
+
+def path_hint(url: str) -> str:
+    """Return advice for an endpoint that does not respond like etcd if it has a path, or ""."""
+    found = re.fullmatch(r"((?:https?://)?[^/]+)(/[^/].*)", url)
+    if not found or url.startswith("unix:"):
+        return ""
+    return f"the endpoint has the path {found[2]}, which only a reverse proxy needs; try {found[1]}"
 
 
 def bad_arguments(text: str, hint: str = "") -> Failed:

@@ -8,7 +8,7 @@ import click
 from pyetcd.client.errors import NotEtcd
 from pyetcd.ctl.grammar import GoCommand, arguments
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
-from pyetcd.ctl.v3.connection import bad_arguments, describe, failure
+from pyetcd.ctl.v3.connection import bad_arguments, describe, failure, path_hint
 from pyetcd.ctl.v3.output import show_json, unsupported
 from pyetcd.ctl.v3.public_pages import ask_members
 
@@ -51,7 +51,8 @@ def _best_verdict(settings: Settings) -> dict[str, Any]:
     if verdicts:
         return max(verdicts, key=_credibility)
     reasons = (
-        f"{url} serves no health report; for etcd and pyetcd 1.1, use"
+        path_hint(url)
+        or f"{url} serves no health report; for etcd and pyetcd 1.1, use"
         " pyetcdctl endpoint health --cluster"
         if isinstance(error, NotEtcd)
         else describe(error)

@@ -13,8 +13,8 @@ from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, with_cluster
 from pyetcd.ctl.v3.keys import PREFIX
 from pyetcd.ctl.v3.neighbors import warn_about_neighbors
 from pyetcd.ctl.v3.transactions import read_keys
-from pyetcd.system.files import flush_file, private_opener
-from pyetcd.v3.key_files.writing import to_text
+from pyetcd.system.files import descriptor_of, flush_file, private_opener
+from pyetcd.v3.key_files.writing import is_yaml_name, to_text
 
 
 @click.command("export", cls=GoCommand)
@@ -27,7 +27,7 @@ def export(settings: Settings, key: str, name: str = "-", *, prefix: bool) -> No
     The format is JSON, unless you pass --write-out=yaml or the file name ends in .yaml or .yml. If
     no file is given, the keys are printed. To export a folder: export --prefix /app/ app.yaml.
     """
-    as_yaml = settings.output == "yaml" or name.lower().endswith((".yaml", ".yml"))
+    as_yaml = settings.output == "yaml" or is_yaml_name(name)
     if settings.output == "yaml":
         settings = settings._replace(output="simple")
 
@@ -50,7 +50,12 @@ def _write(name: str, content: str) -> None:
     if name == "-":
         click.echo(content, nl=False)
         return
-    # Truncate and write in place if the path is a symlink or a special file, such as /dev/stdout,
+    if (inherited := descriptor_of(path)) is not None:
+        # Opening the path again would erase a file that the shell has opened for appending.
+        with open(inherited, "w", encoding="utf-8", closefd=False) as file:
+            file.write(content)
+        return
+    # Truncate and write in place if the path is a symlink or a special file, such as a named pipe,
     # because renaming a temporary file over it would replace the link or special file itself.
     if path.is_symlink() or (path.exists() and not path.is_file()):
         with open(name, "w", encoding="utf-8", opener=private_opener) as file:

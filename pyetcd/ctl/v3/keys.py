@@ -130,7 +130,11 @@ def get(
 
 
 async def _note_folder(cluster: ClusterClient, key: bytes) -> None:
-    """Print a note on stderr if a missing key is actually a folder."""
+    """Print a note on stderr if a missing key is actually a folder, or ends with a wildcard."""
+    if key.endswith(b"*"):
+        command = key_command("pyetcdctl get --prefix", text(key.rstrip(b"*")))
+        click.echo(f"Note: * is not a wildcard; to match a prefix, run: {command}", err=True)
+        return
     folder = key.removesuffix(b"/") + b"/"
     request = rpc.RangeRequest(*selected(folder, prefix=True), limit=1, keys_only=True)
     with suppress(ClientError):

@@ -18,6 +18,7 @@ _MAX_DIRECTIVES: Final = 20
 _LOADER: Final = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
 _STANDARD_TAG: Final = "tag:yaml.org,2002:"
 _JSON_START: Final = re.compile(r"\s*[{\[]")
+_FLOW_YAML_START: Final = re.compile(r"\s*\{\s*[\w'/][^\s:]{,200}: ")
 _JSON_SPACE: Final = re.compile(r"[ \t\r\n]*")
 _JSON_SCALARS: Final = json.JSONDecoder(parse_int=str, parse_float=str, parse_constant=str)
 # These match a YAML comment that was probably meant as the value (color: #ff0000), or as the end of
@@ -52,20 +53,30 @@ class Node(NamedTuple):
     content: "str | bytes | list[Node] | dict[str, Node]"
 
 
-def parse(data: bytes, warn: Callable[[str], None] = lambda _: None) -> Steps[Node | None]:
+def parse(
+    data: bytes, warn: Callable[[str], None] = lambda _: None, *, is_yaml: bool = False
+) -> Steps[Node | None]:
     """Parse a file and return its root, or None if it is empty. Raises InvalidFile if malformed.
 
-    `warn` is called for constructs that probably don't mean what the author intended.
+    `warn` is called for constructs that probably don't mean what the author intended. A file that
+    begins with a bracket must be valid JSON unless its name says that it `is_yaml`, because YAML
+    would silently misread many mistakes in JSON.
     """
     text = _decoded(data)
     try:
         if _JSON_START.match(text):
-            return (yield from _Json(text).document())
+            try:
+                return (yield from _Json(text).document())
+            except json.JSONDecodeError:
+                if not is_yaml:
+                    raise
         return (yield from _Yaml(text, warn).document())
     except json.JSONDecodeError as error:
         cause = f"invalid JSON in column {error.colno}: {error.msg.removesuffix(' at')}"
         if text[: error.pos].rstrip().endswith(",") and text.startswith(("}", "]"), error.pos):
             cause = "invalid JSON: remove the comma before the closing bracket"
+        elif _FLOW_YAML_START.match(text):
+            cause += "; if this is YAML, name the file *.yaml or begin it with ---"
         raise InvalidFile(cause + _likely_cause(text, error.lineno), error.lineno) from None
     except yaml.MarkedYAMLError as error:
         start, end = (it.line + 1 if it else 0 for it in (error.context_mark, error.problem_mark))

@@ -6,7 +6,7 @@ from typing import Final
 
 from pyetcd.parsers.folder import as_folder
 from pyetcd.v3.key_files.documents import InvalidFile, Node, Steps, excerpt, from_base64, parse
-from pyetcd.v3.key_files.writing import escaped_name
+from pyetcd.v3.key_files.writing import escaped_name, is_yaml_name
 from pyetcd.v3.messages import DecodeError
 from pyetcd.v3.messages.kv import KeyValue
 
@@ -29,7 +29,13 @@ class KeyFileReader:
     """Reads the keys of one file. `strip` is removed from each name, and then `prefix` is added."""
 
     def __init__(
-        self, data: bytes, *, prefix: bytes = b"", strip: bytes = b"", needs_values: bool = True
+        self,
+        data: bytes,
+        *,
+        prefix: bytes = b"",
+        strip: bytes = b"",
+        needs_values: bool = True,
+        file_name: str = "",
     ) -> None:
         """Prepare to read `data`.
 
@@ -37,6 +43,7 @@ class KeyFileReader:
         caller must check `lacks_values`.
         """
         self._data = data
+        self._is_yaml = is_yaml_name(file_name)
         self._prefix = as_folder(prefix)
         self._strip = as_folder(strip)
         self._lines: dict[bytes, int] = {}
@@ -64,7 +71,7 @@ class KeyFileReader:
             yield size
 
     def _document(self) -> Steps[None]:
-        root = yield from parse(self._data, self._warn)
+        root = yield from parse(self._data, self._warn, is_yaml=self._is_yaml)
         if root is None:
             raise InvalidFile("the file contains no keys")
         if not isinstance(root.content, dict):

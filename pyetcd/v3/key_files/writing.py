@@ -19,6 +19,10 @@ _ESCAPED: Final = re.compile("[\x7f-\x9f\u2028\u2029\ufeff\ufffe\uffff]")
 _MAX_PLAIN_NAME: Final = 250
 
 
+def is_yaml_name(file_name: str) -> bool:
+    return file_name.lower().endswith((".yaml", ".yml"))
+
+
 def to_text(kvs: Iterable[KeyValue], *, as_yaml: bool) -> str:
     described = [(kv, *_describe(kv)) for kv in kvs]
     taken = {name for kv, name, _ in described if _text(kv.key) is not None}

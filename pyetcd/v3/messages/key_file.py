@@ -11,6 +11,8 @@ class ParseFileRequest(RareMessage):
     # `strip_prefix` is removed from each name, and then `prefix` is added.
     prefix: bytes = field(2, bytes)
     strip_prefix: bytes = field(3, bytes)
+    # The file's name, whose extension may identify it as YAML
+    name: str = field(4, str)
 
 
 class ParseFileResponse(RareMessage):

@@ -36,7 +36,12 @@ class KeyFileService(WaitingService):
         limit = MAX_FILE_BYTES if yaml.__with_libyaml__ else _MAX_FILE_BYTES_WITHOUT_LIBYAML
         if len(request.content) > limit:
             raise _too_large(f"the file is larger than {limit >> 10} KiB")
-        reader = KeyFileReader(request.content, prefix=request.prefix, strip=request.strip_prefix)
+        reader = KeyFileReader(
+            request.content,
+            prefix=request.prefix,
+            strip=request.strip_prefix,
+            file_name=request.name,
+        )
 
         def steps() -> Iterator[None]:
             added = 0

@@ -234,6 +234,7 @@ async def test_help_lists_as_v2_commands_only_those_that_need_the_v2_api(
     general, v2 = (await ctl("--help")).out.split("Commands of the v2 API:")
     assert "\n  cluster-health " in general
     assert "\n  mkdir " in v2
+    assert "pyetcdctl put " in "".join(v2.splitlines()[-20:])
 
 
 async def test_help_shows_the_arguments_of_a_command_in_a_group(ctl: Ctl) -> None:

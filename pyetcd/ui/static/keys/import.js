@@ -71,7 +71,7 @@ function exportedFolder(common, fileName, folder) {
 // Returns the `entries` {key, value, lease} of a file, and `warnings` about it.
 async function parse(file, strip, prefix) {
   if (file.size > MAX_FILE_BYTES) throw new ApiError(TOO_LARGE);
-  const request = { content: await toBase64(file), strip_prefix: btoa(strip), prefix: btoa(prefix) };
+  const request = { name: file.name, content: await toBase64(file), strip_prefix: btoa(strip), prefix: btoa(prefix) };
   try {
     const { kvs, warnings = [] } = await call("/ui/keys/parse", request);
     return { entries: kvs.map(toEntry), warnings };

@@ -101,7 +101,7 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
 export function askToExport(source, folder, count, signal) {
   ask({
     title: `Export ${keys(count)}`,
-    content: [choice("Format", "format", FORMATS)],
+    content: [choice("Format", "format", FORMATS), h("p", {}, "To import a file above 1.5 MiB again, use pyetcdctl import.")],
     action: "Export",
     async submit(form) {
       const format = form.get("format");

@@ -188,9 +188,44 @@ async def test_words_of_other_tools_are_answered_with_the_command_that_exists(
     assert known in (await ctl(*typed.split())).err
 
 
+@pytest.mark.parametrize("command", ["get a", "health"])
+async def test_endpoint_with_a_path_is_explained(
+    server: FakeMember, ctl: Ctl, command: str
+) -> None:
+    for _ in range(3):
+        server.tell(b"404 page not found\n", status=404)
+    ctl.endpoint = f"{server.url}/v3"
+    outcome = await ctl(*command.split())
+    assert outcome.err.endswith(f"path /v3, which only a reverse proxy needs; try {server.url}\n")
+
+
+async def test_move_leader_skips_endpoints_that_are_down(server: FakeMember, ctl: Ctl) -> None:
+    async with FakeMember() as down:
+        down.always("POST", "/v3/maintenance/status", status=503)
+        ctl.endpoint = f"{down.url},{server.url}"
+        server.tell({"header": {"member_id": "1"}, "leader": "1"})
+        server.tell({})
+        assert (await ctl("move-leader", "2")).out == "Leadership transferred from 1 to 2\n"
+        server.tell({"header": {"member_id": "1"}, "leader": "2"})
+        outcome = await ctl("move-leader", "3")
+        assert (outcome.code, outcome.err.splitlines()[-1]) == (128, f"no response from {down.url}")
+        ctl.endpoint = down.url
+        assert (await ctl("move-leader", "2")).code == 1
+
+
 async def test_move_leader_with_a_name_prints_the_id(server: FakeMember, ctl: Ctl) -> None:
     server.tell({"members": [{"ID": "171", "name": "m3"}]})
     assert (await ctl("move-leader", "m3")).err.endswith("\nthe ID of m3 is ab\n")
+
+
+@pytest.mark.parametrize("is_terminal", [False, True])
+async def test_wildcard_is_explained_on_a_terminal(
+    server: FakeMember, ctl: Ctl, monkeypatch: pytest.MonkeyPatch, is_terminal: bool
+) -> None:
+    server.tell({})
+    monkeypatch.setattr(sys.stderr, "isatty", lambda: is_terminal)
+    note = "Note: * is not a wildcard; to match a prefix, run: pyetcdctl get --prefix app/\n"
+    assert (await ctl("get", "app/*")).err == (note if is_terminal else "")
 
 
 async def test_key_that_was_typed_without_quotes_is_explained(server: FakeMember, ctl: Ctl) -> None:

@@ -51,6 +51,8 @@ def test_key_of_the_v3_api_is_named_when_the_v2_api_lacks_it(
     assert ctl("put color blue")[0] == 0
     every = "pyetcdctl get color --prefix --keys-only"
     assert ctl("ls color")[2].startswith(NOTE.format("v3", "keys below /color", every))
+    assert ctl("put app/size 1")[0] == 0
+    assert ctl("ls app")[2].startswith(NOTE.format("v3", "keys below /app", "pyetcdctl list app"))
     assert ctl("rm color")[2].startswith(NOTE.format("v3", "color", "pyetcdctl del color"))
     put = "pyetcdctl put color VALUE"
     assert ctl("set color red") == (0, "red\n", NOTE.format("v3", "color", put))

@@ -227,6 +227,25 @@ def test_export_follows_a_link_instead_of_replacing_it(etcd, ctl, tmp_path):
     assert link.is_symlink()
 
 
+def test_export_to_a_descriptor_appends_to_its_file(etcd, ctl, tmp_path) -> None:
+    etcd.client.put("a", "v")
+    path, link = tmp_path / "keys", tmp_path / "stdout"
+    path.write_text("earlier\n")
+    with path.open("a") as file:
+        link.symlink_to(f"/dev/fd/{file.fileno()}")
+        assert ctl("export", "a", str(link))[0] == 0
+        assert "is not a regular file" in ctl("snapshot", "save", str(link))[1]
+    assert path.read_text() == 'earlier\n{\n  "a": "v"\n}\n'
+
+
+def test_yaml_file_may_begin_with_a_brace(etcd, ctl, tmp_path) -> None:
+    for name in ("app.json", "app.YML"):
+        (tmp_path / name).write_text("{host: db1, port: 80}")
+    assert "if this is YAML, name the file *.yaml" in ctl("import", str(tmp_path / "app.json"))[1]
+    assert ctl("import", str(tmp_path / "app.YML"))[0] == 0
+    assert etcd.client.get("host").value == b"db1"
+
+
 def test_export_that_cannot_be_flushed_keeps_the_earlier_file(etcd, ctl, tmp_path, monkeypatch):
     def fail(_descriptor: int) -> None:
         raise OSError(errno.EIO, "Input/output error")

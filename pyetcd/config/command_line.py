@@ -66,6 +66,9 @@ _USAGE: Final = """\
 usage: pyetcd [flags]
        run a member of an etcd cluster, or a proxy
 
+       pyetcd init --help
+       prepare certificates, settings and install scripts for a new cluster
+
        pyetcd gateway --help
        forward client connections to the members
 

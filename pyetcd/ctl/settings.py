@@ -3,14 +3,18 @@
 import enum
 import os
 import sys
-from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Final, NamedTuple
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Concatenate, Final, NamedTuple, ParamSpec
 
 import click
+
+from pyetcd.ctl import client_folder
 
 if TYPE_CHECKING:
     import ssl
 
+_Arguments = ParamSpec("_Arguments")
 
 # The output formats of the v3 commands
 FORMATS: Final = ("simple", "json", "fields", "table", "protobuf")
@@ -127,7 +131,37 @@ class Settings(NamedTuple):
         return context
 
 
-pass_settings: Final = click.make_pass_decorator(Settings)
+def with_client_folder(settings: Settings, warn: Callable[[str], object]) -> Settings:
+    """Add the endpoints and certificates of a client folder, unless the flags lead elsewhere."""
+    if settings.cacert or settings.cert or settings.key or settings.insecure_skip_tls_verify:
+        return settings
+    if settings.discovery_srv:
+        return settings
+    try:
+        folder = client_folder.find(settings.endpoints, warn)
+    except client_folder.BadFolder as error:
+        raise Failed(Exit.BAD_ARGUMENTS, f"Error: {error}\n") from None
+    if folder is None:
+        return settings
+    return settings._replace(
+        endpoints=settings.endpoints or ",".join(folder.endpoints),
+        cacert=os.path.join(folder.path, client_folder.CA),
+        cert=os.path.join(folder.path, client_folder.CERTIFICATE),
+        key=os.path.join(folder.path, client_folder.KEY),
+    )
+
+
+def pass_settings(
+    command: Callable[Concatenate[Settings, _Arguments], None],
+) -> Callable[_Arguments, None]:
+    """Pass the global flags to a command as its first argument."""
+
+    @wraps(command)
+    def with_settings(*args: _Arguments.args, **flags: _Arguments.kwargs) -> None:
+        given = click.get_current_context().obj
+        command(with_client_folder(given, partial(click.echo, err=True)), *args, **flags)
+
+    return with_settings
 
 
 def is_v2_selected() -> bool:

@@ -66,6 +66,7 @@ nav:
       - more-raft.md
   - How-to guides:
       - install.md
+      - deploy.md
       - operations.md
       - containers.md
       - tls.md

@@ -44,6 +44,7 @@ CLUSTER, _, PROXIES = (ROOT / "docs" / "operations.md").read_text().partition("\
 MONITORING = (ROOT / "docs" / "monitoring.md").read_text()
 RECOVERY = (ROOT / "docs" / "recovery.md").read_text()
 RESTORE = (ROOT / "docs" / "restore.md").read_text()
+UNIT = ROOT / "deploy" / "pyetcd.service"
 TOOLS = ("bash", "curl", "ip", "nsenter", "openssl", "unshare")
 
 pytestmark = pytest.mark.timeout(240)
@@ -351,6 +352,16 @@ def test_programs_do_not_notice_new_certificates_by_the_page(
 
 
 @pytest.mark.slow
+def test_openssl_recipes_pass_strict_verification(reader: Reader) -> None:
+    """Python verifies strictly by default since 3.13."""
+    sections = re.split("\n#{2,3} ", (ROOT / "docs" / "tls.md").read_text())
+    verify = "openssl verify -x509_strict -CAfile tls/ca.pem tls/member.pem tls/client.pem"
+    for title in ("Create certificates", "Rotate the CA"):
+        recipe = next(section for section in sections if section.startswith(title))
+        reader.read(f"{recipe}\n```sh\n{verify}\n```\n")
+
+
+@pytest.mark.slow
 def test_only_the_revoked_client_is_refused(reader: Reader, tmp_path: Path) -> None:
     page = (ROOT / "docs" / "tls.md").read_text()
     parts = {part.partition("\n")[0]: part for part in page.split("\n## ")}
@@ -418,8 +429,8 @@ def test_steps_of_migration_page_move_the_keys(reader: Reader, etcd: str) -> Non
 
 
 def unit() -> dict[str, list[str]]:
-    """Return the settings of the systemd unit in `operations.md`."""
-    text = next(it.text for it in blocks(CLUSTER) if it.language == "ini")
+    """Return the settings of the systemd unit in `deploy`."""
+    text = UNIT.read_text()
     found: dict[str, list[str]] = {}
     for name, value in re.findall(r"^(\w+)=(.*)$", text, re.MULTILINE):
         found.setdefault(name, []).append(value)
@@ -449,8 +460,7 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
     if not shutil.which("systemd-analyze"):
         pytest.skip("needs systemd")
     path = tmp_path / "pyetcd.service"
-    text = next(it.text for it in blocks(CLUSTER) if it.language == "ini")
-    path.write_text(text.replace("/opt/pyetcd/bin/pyetcd", sys.executable))
+    path.write_text(UNIT.read_text().replace("/opt/pyetcd/bin/pyetcd", sys.executable))
     done = subprocess.run(["systemd-analyze", "verify", path], capture_output=True, text=True)
     # It also reads the other units of this machine.
     assert [line for line in done.stderr.splitlines() if "pyetcd" in line] == []

@@ -49,6 +49,8 @@ def build_wheel(directory: Path, **variables: str) -> dict[str, str]:
     assert path.name.endswith("-py3-none-any.whl")  # no compiled modules
     with zipfile.ZipFile(path) as wheel:
         assert {"raft/consensus/core.py", "pyetcd/py.typed"} <= set(wheel.namelist())
+        for name in ("install.sh", "pyetcd.service"):
+            assert f"pyetcd/deployment/{name}" in wheel.namelist()
         name = next(name for name in wheel.namelist() if name.endswith("METADATA"))
         text = wheel.read(name).decode()
         assert "pyetcd is etcd in Python" in text

@@ -1,0 +1,106 @@
+"""Finds the folder whose endpoints and certificates let pyetcdctl connect without flags.
+
+`pyetcd init` writes such folders. Anyone can leave files in a directory that the user later enters,
+for example in an archive, so the current directory counts only if this user's own `pyetcd init` has
+recorded a digest of its files. The digest includes the private key, so it cannot be imitated.
+"""
+
+import os
+from collections.abc import Callable
+from typing import Final, NamedTuple
+
+# The files of a client folder. ENDPOINTS holds comma-separated client URLs.
+ENDPOINTS: Final = "pyetcdctl.endpoints"
+CA: Final = "ca.pem"
+CERTIFICATE: Final = "client.pem"
+KEY: Final = "client-key.pem"
+
+VARIABLE: Final = "PYETCDCTL_DIR"
+# Where the install script puts the folder on a member's machine
+SYSTEM_FOLDER: Final = "/etc/pyetcd/client"
+
+
+class BadFolder(Exception):
+    """A client folder is unusable."""
+
+
+class ClientFolder(NamedTuple):
+    path: str
+    endpoints: list[str]
+
+
+def find(endpoints: str, warn: Callable[[str], object]) -> ClientFolder | None:
+    """Return the folder to use, or None if there is none or it lacks one of the given `endpoints`.
+
+    Raises BadFolder if the folder is unreadable.
+    """
+    path = os.environ.get(VARIABLE, "")
+    if not path and os.path.isfile(ENDPOINTS):
+        if _is_trusted(os.curdir):
+            path = os.curdir
+        elif not endpoints:
+            warn(
+                f"ignoring ./{ENDPOINTS}, which your own pyetcd init did not write; if you trust"
+                f' this folder, run: export {VARIABLE}="$PWD"'
+            )
+    if not path and not os.path.isfile(os.path.join(SYSTEM_FOLDER, ENDPOINTS)):
+        return None
+    folder = _read(os.path.abspath(path or SYSTEM_FOLDER))
+    known = {*map(_address, folder.endpoints)}
+    return folder if known.issuperset(map(_address, _split(endpoints))) else None
+
+
+def trust(path: str) -> None:
+    """Let pyetcdctl use a folder, as it is now, as the current directory. Raises OSError."""
+    record = _record(path)
+    os.makedirs(os.path.dirname(record), mode=0o700, exist_ok=True)
+    open(record, "wb").close()
+
+
+def _is_trusted(path: str) -> bool:
+    try:
+        return os.path.isfile(_record(path))
+    except OSError:
+        return False
+
+
+def _record(path: str) -> str:
+    """Return the name of the file whose existence marks a folder as trusted. Raises OSError."""
+    import hashlib
+
+    digest = hashlib.sha256()
+    for name in (ENDPOINTS, CA, KEY):
+        file_path = os.path.join(path, name)
+        # A link could borrow the key of a trusted folder.
+        if os.path.islink(file_path) or not os.path.isfile(file_path):
+            raise OSError(f"{file_path} is not a regular file")
+        with open(file_path, "rb") as file:
+            digest.update(hashlib.file_digest(file, "sha256").digest())
+    # A relative path would place the records in the very directory that they vouch for.
+    for base in (os.environ.get("XDG_CONFIG_HOME", ""), os.path.expanduser("~/.config")):
+        if os.path.isabs(base):
+            return os.path.join(base, "pyetcd", "trusted", digest.hexdigest())
+    raise OSError("this user has no home directory")
+
+
+def _read(path: str) -> ClientFolder:
+    file_path = os.path.join(path, ENDPOINTS)
+    try:
+        with open(file_path, encoding="utf-8-sig", errors="replace") as file:
+            endpoints = _split(file.read())
+    except OSError as error:
+        raise BadFolder(
+            f"cannot read {file_path}: {error.strerror}; set {VARIABLE} to a client folder of"
+            " pyetcd init"
+        ) from None
+    if not endpoints or not all(url.startswith("https://") for url in endpoints):
+        raise BadFolder(f"{file_path} must contain comma-separated https URLs")
+    return ClientFolder(path, endpoints)
+
+
+def _split(endpoints: str) -> list[str]:
+    return endpoints.replace(",", " ").split()
+
+
+def _address(url: str) -> str:
+    return url.lower().removeprefix("https://").rstrip("/")

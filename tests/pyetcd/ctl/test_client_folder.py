@@ -1,0 +1,103 @@
+"""pyetcdctl connects without flags through a client folder, but only through a trusted one."""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from pyetcd.ctl import client_folder
+from pyetcd.ctl.client_folder import CA, ENDPOINTS, KEY, VARIABLE
+from pyetcd.ctl.settings import Failed, Settings, with_client_folder
+
+URLS = "https://10.0.0.1:2379,https://10.0.0.2:2379"
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """A trusted folder, which is the current directory."""
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    monkeypatch.delenv(VARIABLE, raising=False)
+    monkeypatch.setattr(client_folder, "SYSTEM_FOLDER", str(tmp_path / "system"))
+    path = tmp_path / "admin"
+    path.mkdir()
+    for name, text in ((ENDPOINTS, f"{URLS}\n"), (CA, "ca"), (KEY, "key")):
+        (path / name).write_text(text)
+    client_folder.trust(str(path))
+    monkeypatch.chdir(path)
+    return path
+
+
+def complete(settings: Settings) -> Settings:
+    return with_client_folder(settings, warn=pytest.fail)
+
+
+@pytest.mark.parametrize("endpoints", ["", "10.0.0.2:2379", "https://10.0.0.2:2379/"])
+def test_folder_supplies_what_the_flags_omit(folder: Path, endpoints: str) -> None:
+    found = complete(Settings(endpoints=endpoints))
+    assert (found.endpoints, found.key) == (endpoints or URLS, str(folder / KEY))
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        Settings(endpoints="127.0.0.1:2379"),
+        Settings(endpoints="10.0.0.1:2379,10.0.0.9:2379"),
+        Settings(endpoints="http://10.0.0.1:2379"),
+        Settings(discovery_srv="example.com"),
+        Settings(cacert="other.pem"),
+        Settings(cert="other.pem", key="other-key.pem"),
+        Settings(insecure_skip_tls_verify=True),
+    ],
+)
+def test_flags_for_another_cluster_are_left_alone(given: Settings) -> None:
+    assert complete(given) == given
+
+
+@pytest.mark.parametrize("planted", [ENDPOINTS, CA, KEY, "link"])
+def test_planted_files_redirect_nothing_until_the_user_opts_in(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, planted: str
+) -> None:
+    copy = shutil.copytree(folder, folder.with_name("download"))
+    monkeypatch.chdir(copy)
+    given = Settings(user="root:secret")
+    assert complete(given).endpoints == URLS
+    if planted == "link":
+        (copy / KEY).unlink()
+        (copy / KEY).symlink_to(folder / KEY)
+    else:
+        (copy / planted).write_text("https://10.0.0.9:2379")
+    warnings: list[str] = []
+    assert with_client_folder(given, warnings.append) == given
+    assert VARIABLE in warnings[0]
+    monkeypatch.setenv(VARIABLE, str(copy))
+    assert complete(given).key == str(copy / KEY)
+
+
+def test_folder_cannot_vouch_for_itself(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (folder.parent / "config").rename(folder / "config")
+    monkeypatch.setenv("XDG_CONFIG_HOME", "config")
+    monkeypatch.setenv("HOME", str(folder.parent))
+    assert with_client_folder(Settings(), lambda _: None) == Settings()
+
+
+def test_machines_folder_applies_in_any_other_directory(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(folder.parent)
+    assert complete(Settings()) == Settings()
+    system = shutil.copytree(folder, Path(client_folder.SYSTEM_FOLDER))
+    assert complete(Settings()).key == str(system / KEY)
+    monkeypatch.chdir(folder)
+    assert complete(Settings()).key == str(folder / KEY)
+
+
+@pytest.mark.parametrize("content", [None, "", "http://10.0.0.1:2379"])
+def test_unusable_folder_is_an_error(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, content: str | None
+) -> None:
+    monkeypatch.setenv(VARIABLE, str(folder))
+    (folder / ENDPOINTS).unlink()
+    if content is not None:
+        (folder / ENDPOINTS).write_text(content)
+    with pytest.raises(Failed, match=ENDPOINTS):
+        complete(Settings())

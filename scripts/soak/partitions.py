@@ -5,7 +5,8 @@ from functools import partial
 from typing import Final
 
 from scripts.soak.faults import Fault, Scene
-from scripts.soak.switch import CUT, Link
+from scripts.soak.service import check_service
+from scripts.soak.switch import CUT, FIREWALL, Link
 from scripts.soak.verdicts import check_verdict
 
 
@@ -17,20 +18,25 @@ async def disturb(
     *,
     both_ways: bool = False,
     blamed: Sequence[int] = (),
+    is_relayed: bool = False,
 ) -> None:
     """Change the links from some nodes to others for some seconds.
 
-    The health verdict must name the `blamed` nodes.
+    The health verdict must name the `blamed` nodes. `is_relayed` means that other members can
+    relay these links, so every member must keep serving.
     """
     scene.network.set(sources, targets, link)
     if both_ways:
         scene.network.set(targets, sources, link)
     scene.network.apply()
     await scene.hold(2.0, 4.0)
+    if is_relayed:
+        await check_service(scene)
     # On links that are merely unreliable, a test write fails or succeeds by chance.
     if link.loss == CUT.loss:
         members = [it for it in scene.cluster.members if it.node in blamed]
-        await check_verdict(scene, members, "one-way" if link.inbound_only else "")
+        cause = "relays" if is_relayed else "one-way" if link.inbound_only else ""
+        await check_verdict(scene, members, cause)
     scene.network.heal()
 
 
@@ -71,15 +77,26 @@ async def leader_sees_half(scene: Scene) -> None:
     others = [node for node in scene.cluster.nodes if node != leader]
     disconnected = scene.random.sample(others, len(others) // 2)
     scene.note(f"the leader {leader} is disconnected from {disconnected}")
-    await disturb(scene, [leader], disconnected, CUT, both_ways=True, blamed=disconnected)
+    blamed = [leader, *disconnected]
+    await disturb(
+        scene, [leader], disconnected, CUT, both_ways=True, blamed=blamed, is_relayed=True
+    )
+
+
+async def one_way_link(scene: Scene) -> None:
+    """Keep a follower from connecting to the leader's peer port, or the other way round."""
+    ends = [(await scene.cluster.leader()).node, (await scene.cluster.follower()).node]
+    source, target = scene.random.sample(ends, 2)
+    scene.note(f"{source} cannot connect to {target}; the leader is {ends[0]}")
+    await disturb(scene, [source], [target], FIREWALL, blamed=ends, is_relayed=True)
 
 
 async def followers_apart(scene: Scene) -> None:
-    """Disconnect the followers from each other, so that none of them could replace the leader."""
+    """Disconnect the followers from each other, so that the leader has to relay."""
     leader = (await scene.cluster.leader()).node
     followers = [node for node in scene.cluster.nodes if node != leader]
     scene.note(f"the followers {followers} only reach the leader")
-    await disturb(scene, followers, followers, CUT, blamed=followers)
+    await disturb(scene, followers, followers, CUT, blamed=followers, is_relayed=True)
 
 
 async def bad_links(scene: Scene, link: Link) -> None:
@@ -108,6 +125,7 @@ FAULTS: Final = (
     Fault("isolate all", isolate_all, mixes=True),
     Fault("one way only", one_way, mixes=True),
     Fault("leader sees half", leader_sees_half, mixes=True),
+    Fault("one-way link", one_way_link, mixes=True),
     Fault("followers apart", followers_apart, mixes=True),
     Fault("delay", partial(bad_links, link=Link(delay=200, jitter=100)), mixes=True),
     Fault("loss", loss, mixes=True),

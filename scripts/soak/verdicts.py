@@ -14,9 +14,9 @@ _REQUEST_SECONDS: Final = 5.0
 
 
 async def check_verdict(scene: Scene, blamed: Sequence[Member] = (), cause: str = "") -> None:
-    """Require a verdict that agrees with a test write, and whose failure tolerance is real.
+    """Require verdicts that agree with a test write through their member, with a real tolerance.
 
-    It must also name each of `blamed`, in an issue that contains `cause`.
+    They must also name each of `blamed`, in an issue that contains `cause`.
     """
     if scene.is_mixed:
         return  # Other faults keep changing the truth.
@@ -25,8 +25,8 @@ async def check_verdict(scene: Scene, blamed: Sequence[Member] = (), cause: str 
 
     async def is_right() -> bool:
         nonlocal problem
-        verdicts[:] = await _ask_all(scene, "GET", "/health/cluster")
-        problem = _contradiction(verdicts, await _is_writable(scene), blamed, cause)
+        verdicts[:] = (await _ask_all(scene, "GET", "/health/cluster")).values()
+        problem = _contradiction(verdicts, await _writers(scene), blamed, cause)
         return not problem
 
     try:
@@ -39,16 +39,18 @@ async def check_verdict(scene: Scene, blamed: Sequence[Member] = (), cause: str 
 
 
 def _contradiction(
-    verdicts: list[Any], is_writable: bool, blamed: Sequence[Member], cause: str
+    verdicts: list[Any], writers: set[str], blamed: Sequence[Member], cause: str
 ) -> str:
+    for verdict in verdicts:
+        name = verdict["member"]
+        if verdict["writable"] != (name in writers):
+            return f"a write through {name} {'succeeds' if name in writers else 'fails'}"
     # A member that is cut off only knows that it cannot reach a quorum.
     informed = [
         verdict
         for verdict in verdicts
         if not any(it["check"] in ("no_quorum", "no_leader") for it in verdict["issues"])
     ]
-    if {it["writable"] for it in informed or verdicts} - {is_writable}:
-        return f"a write {'succeeds' if is_writable else 'fails'}"
     for verdict in informed or verdicts:
         texts = [it["text"] for it in verdict["issues"] if cause in it["text"]]
         for member in blamed:
@@ -63,18 +65,19 @@ async def _check_tolerance(scene: Scene) -> None:
     scene.note(f"kill {victim.name}, which the verdict allows")
     await asyncio.to_thread(victim.process.kill)
     try:
-        await scene.cluster.until(lambda: _is_writable(scene), f"a write without {victim.name}")
+        await scene.cluster.until(lambda: _writers(scene), f"a write without {victim.name}")
     except Unhealthy as error:
         scene.problems.append(f"the failure tolerance was wrong: {error}")
     victim.process.start()
 
 
-async def _is_writable(scene: Scene) -> bool:
-    return bool(await _ask_all(scene, "PUT", "/v2/keys/soak-health?value=verdict"))
+async def _writers(scene: Scene) -> set[str]:
+    """Return the names of the members through which a write succeeds."""
+    return set(await _ask_all(scene, "PUT", "/v2/keys/soak-health?value=verdict"))
 
 
-async def _ask_all(scene: Scene, method: str, path: str) -> list[Any]:
-    """Return the successful responses of all members that are running and not paused."""
+async def _ask_all(scene: Scene, method: str, path: str) -> dict[str, Any]:
+    """Ask all members that are running and not paused; return the successful responses by name."""
 
     async def ask(member: Member) -> Any:
         try:
@@ -83,4 +86,5 @@ async def _ask_all(scene: Scene, method: str, path: str) -> list[Any]:
             return None
 
     members = [it for it in scene.cluster.running() if not it.process.paused]
-    return [it for it in await asyncio.gather(*map(ask, members)) if it]
+    responses = zip(members, await asyncio.gather(*map(ask, members)), strict=True)
+    return {member.name: response for member, response in responses if response}

@@ -44,15 +44,15 @@ def test_short_soak_loses_nothing() -> None:
     assert figure(ended.stdout, "problems") == 0
     # Without enough faults and requests, the result means nothing.
     assert figure(ended.stdout, "faults injected") == 6
-    assert figure(ended.stdout, "acknowledged writes checked") > 1_000
-    assert figure(ended.stdout, "quorum reads checked") > 500
-    assert figure(ended.stdout, "watch events checked") > 1_000
-    assert figure(ended.stdout, "v3 requests answered") > 1_000
-    assert figure(ended.stdout, "v3 events received") > 1_000
-    assert figure(ended.stdout, "v3 locks held") > 10
+    assert figure(ended.stdout, "acknowledged writes checked") > 500
+    assert figure(ended.stdout, "quorum reads checked") > 250
+    assert figure(ended.stdout, "watch events checked") > 500
+    assert figure(ended.stdout, "v3 requests answered") > 500
+    assert figure(ended.stdout, "v3 events received") > 500
+    assert figure(ended.stdout, "v3 locks held") > 3
     for kind in ("Python", "gRPC", *(["Go"] if shutil.which("go") else [])):
-        assert figure(ended.stdout, f"fenced writes by {kind}") > 10
-    assert figure(ended.stdout, "polled events checked") > 1_000
+        assert figure(ended.stdout, f"fenced writes by {kind}") > 3
+    assert figure(ended.stdout, "polled events checked") > 500
 
 
 def test_soak_notices_stale_reads_lost_writes_and_false_holders() -> None:

@@ -45,7 +45,7 @@ class Renewal:
         # When the last successful request was sent. The server's TTL started no earlier than that.
         self._renewed_at = 0.0
         self._ttl_seconds = 0.0
-        # When a renewal last succeeded only on a retry
+        # When a renewal last succeeded only on a retry, or only after the next one was due
         self._recovered_at = -math.inf
 
     @property
@@ -75,7 +75,7 @@ class Renewal:
                 return
             asked_at, ttl_seconds, is_retry = race.winner.result()
             self.start(asked_at, ttl_seconds)
-            if is_retry:
+            if is_retry or time.monotonic() - asked_at > ttl_seconds / RENEWALS_PER_TTL:
                 self._recovered_at = time.monotonic()
 
     def _interval(self) -> float:

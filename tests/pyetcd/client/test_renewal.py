@@ -189,3 +189,21 @@ async def test_unexpected_error_reaches_the_caller(monkeypatch):
     members.keep()
     with pytest.raises(ZeroDivisionError):
         await members.tasks[0]
+
+
+@virtual
+async def test_renewal_that_an_outage_only_delayed_counts_as_a_recovery(monkeypatch):
+    """The first attempt gets through at 12 s, and the next outage lasts from 13 s to 32.1 s."""
+    members = Members(monkeypatch, 1, lambda _, seconds: 11.98 <= seconds < 13 or seconds > 32.1)
+    renew = members.renew
+
+    async def delay_first(url, timeout_seconds):
+        if members.now() - members.started_at < 5.01:
+            await asyncio.sleep(6.99)
+            return TTL
+        return await renew(url, timeout_seconds)
+
+    members.renew = delay_first
+    renewal = members.keep()
+    await asyncio.sleep(2 * TTL)
+    assert renewal.seconds_left

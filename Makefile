@@ -30,7 +30,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
-.PHONY: test-slow-sim test-slow-scripts sim-coordination long-run test-kubernetes
+.PHONY: test-slow-sim test-slow-scripts sim-coordination sim-links long-run test-kubernetes
 .PHONY: mutants mutation-test bench run start kill docs site site-serve messages ci clean
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
@@ -170,11 +170,15 @@ sim-pyetcd: $(RUNTIME)
 sim-coordination: $(RUNTIME)
 	$(BIN)/python -m pyetcd.sim.coordination $(if $(SEED),$(SEED),--seeds 200)
 
-# A minute and a half. The seeds start at the commit's hash, so each commit tries new ones.
+sim-links: $(RUNTIME)
+	$(BIN)/python -m pyetcd.sim.links
+
+# Under two minutes. The seeds start at the commit's hash, so each commit tries new ones.
 sim-ci: $(RUNTIME)
 	$(BIN)/python -m raft.sim --first $(COMMIT) --seconds 30
 	$(BIN)/python -m pyetcd.sim --first $(COMMIT) --seconds 30
 	$(BIN)/python -m pyetcd.sim.coordination --first $(COMMIT) --seconds 25
+	$(BIN)/python -m pyetcd.sim.links --seed $(COMMIT) --seconds 15
 
 # Runs until a simulation fails; each day has its own seeds.
 soak: $(TOOLS)

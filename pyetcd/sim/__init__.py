@@ -24,6 +24,7 @@ exchange raw bytes with the members and check every response.
     verdicts.py                                   checks the health verdict under known faults
     link.py                                       TCP with delay, bandwidth and buffers
     coordination/                                 a separate run for locks, leases and watches
+    links/                                        a separate run for broken links
 """
 
 from pyetcd.sim.application import simulate_world

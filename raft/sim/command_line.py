@@ -55,13 +55,15 @@ class _Arguments(argparse.Namespace):
 
 def _parse(program: Program[W]) -> _Arguments:
     parser = argparse.ArgumentParser(prog=program.name, description=program.description)
-    parser.add_argument("seed", nargs="?", type=_seed, help="replay this seed and show each event")
+    parser.add_argument(
+        "seed", nargs="?", type=parse_seed, help="replay this seed and show each event"
+    )
     parser.add_argument("--quiet", action="store_true", help="show only the result of the replay")
     parser.add_argument(
         "--seeds", type=int, default=0, help="number of runs; 0 (default) has no limit"
     )
     parser.add_argument(
-        "--first", type=_seed, default=1, help="first seed: a number or a commit's hash"
+        "--first", type=parse_seed, default=1, help="first seed: a number or a commit's hash"
     )
     parser.add_argument(
         "--seconds", type=float, default=0, help="stop after this time; 0 never stops"
@@ -75,7 +77,7 @@ def _parse(program: Program[W]) -> _Arguments:
     return parser.parse_args(namespace=_Arguments())
 
 
-def _seed(text: str) -> int:
+def parse_seed(text: str) -> int:
     """Parse a seed, which is either a number or a commit hash."""
     return int(text) if text.isdecimal() and len(text) < 19 else int(text[:12], 16)
 

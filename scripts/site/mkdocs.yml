@@ -96,6 +96,7 @@ nav:
       - repository/CHANGELOG.md
   - Explanation:
       - data-model.md
+      - network.md
       - security.md
       - performance.md
       - decisions.md

@@ -124,6 +124,13 @@ async def test_slow_restarted_or_isolated_members_are_not_relayed() -> None:
             await watch(seconds)
             network.partition([])
             await watch(3.05)
+        network.partition([[3]])
+        await watch(2)
+        network.cut(BOTH_WAYS)  # These two are the last to recover.
+        network.partition([])
+        await watch(0.9)
+        network.cut([])
+        await watch(2)
         await c.transport.stop()
         await watch(5)
         assert tunnels(b) == []
@@ -295,7 +302,7 @@ async def test_earlier_release_takes_no_part_in_relaying(old: int, monkeypatch, 
     async with cluster(*everyone):
         with caplog.at_level(logging.WARNING):
             await asyncio.sleep(20)
-        assert caplog.text == ""
+        assert (caplog.text, [member.unreachable for member in everyone]) == ("", [[], [], []])
         network.cut(BOTH_WAYS)
         await asyncio.sleep(10)
         assert (relays(everyone), tunnels(everyone[1])) == ({}, [])

@@ -84,7 +84,7 @@ class Link:
 
     @property
     def can_relay(self) -> bool:
-        """Whether to offer this link to others, who have had time by now to connect directly."""
+        """Whether the link has worked for so long that other links have had time to recover too."""
         return self._working_pulses >= self._quiet_pulses
 
     @property
@@ -95,7 +95,7 @@ class Link:
     @property
     def offers(self) -> tuple[int, ...]:
         """The members that can be reached through this link's peer."""
-        return () if self.is_quiet else self._offers
+        return self._offers if self.can_relay else ()
 
     def send_keepalive(self) -> None:
         if self.version >= RELAY_VERSION:

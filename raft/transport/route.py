@@ -151,8 +151,9 @@ class Route:
             self._relayed = None
         elif link is self.direct:
             self.direct = None
+            was_suspect = self._is_suspect
             self._is_suspect = link.is_quiet and not link.is_confirmed
-            if self._is_suspect:
+            if was_suspect and self._is_suspect:  # Once could be a link that has just been cut.
                 self._channel.complain(
                     "it accepts connections, but large packets do not seem to reach it; check the"
                     " MTU of the network"

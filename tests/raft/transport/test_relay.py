@@ -78,7 +78,7 @@ async def test_cut_link_is_bypassed_and_restored_repeatedly_without_losing_a_mes
 
 
 @virtual_time
-async def test_only_the_broken_direction_is_relayed() -> None:
+async def test_only_the_broken_direction_is_relayed(caplog) -> None:
     network, everyone = members()
     a, b, c = everyone
     async with cluster(*everyone):
@@ -86,6 +86,7 @@ async def test_only_the_broken_direction_is_relayed() -> None:
         await asyncio.sleep(10)
         assert relays(everyone) == {(3, 1): 2}
         assert (a.transport.relay_from(3), c.transport.relay_from(1)) == (2, 0)
+        assert "MTU" not in caplog.text
         assert (b.transport.relayed_links, c.transport.relayed_links) == ([(3, 1)], [])
 
 
@@ -128,7 +129,7 @@ async def test_slow_restarted_or_isolated_members_are_not_relayed() -> None:
         await watch(2)
         network.cut(BOTH_WAYS)  # These two are the last to recover.
         network.partition([])
-        await watch(0.9)
+        await watch(0.7)
         network.cut([])
         await watch(2)
         await c.transport.stop()

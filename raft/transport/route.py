@@ -69,6 +69,8 @@ class Route:
     def add_direct(self, connection: Connection, url: str) -> Link:
         """Take over a direct connection after its handshake."""
         link = self.direct = self._new_link(connection, url)
+        if link.version < RELAY_VERSION:
+            self._is_suspect = False  # No receipt would ever clear the suspicion.
         connection.give_to(link.stream)
         link.send_keepalive()
         if self._current is None:

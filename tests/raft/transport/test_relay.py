@@ -238,6 +238,19 @@ async def test_link_that_drops_large_packets_stays_down_without_a_relay(narrow, 
         assert a.transport.is_connected(2)
 
 
+@virtual_time
+async def test_suspect_link_is_used_again_once_its_peer_is_rolled_back(narrow, monkeypatch) -> None:
+    """An earlier release never sends the receipt that would clear the suspicion."""
+    _, (a, b) = members(2)
+    async with cluster(a, b):
+        narrow.add((1, 2))
+        await asyncio.sleep(25)
+        monkeypatch.setattr("raft.transport.handshake.NEWEST_VERSION", 4)
+        monkeypatch.setattr("raft.transport.peer.RELAY_VERSION", 6)
+        await asyncio.sleep(8)
+        assert a.transport.is_connected(2)
+
+
 # --------------------------------------------------------------------------------- who gets in
 
 

@@ -17,6 +17,7 @@ from pyetcd.config import Config
 from pyetcd.http import Handler, Limits, Listener, Router, bind, cors, not_found
 from pyetcd.http.ports import Port, bind_urls, serve
 from pyetcd.monitoring.cluster_health import ClusterHealth
+from pyetcd.monitoring.disk_probes import ScrapeProbes
 from pyetcd.monitoring.health_checks import HealthChecks
 from pyetcd.monitoring.metric import Collect
 from pyetcd.monitoring.metrics import server_metrics
@@ -97,7 +98,12 @@ class Listeners:
         self._restored_peers = RestoredPeers(server, get_from_peer)
         tolerance = partial(tolerance_metrics, server)
         collectors = health.metrics, tolerance, v2_api.metrics, v3_api.metrics, member_metrics
-        metrics_page = MetricsPage(server.call_later, partial(server_metrics, server), *collectors)
+        metrics_page = MetricsPage(
+            server.call_later,
+            partial(server_metrics, server),
+            *collectors,
+            on_scrape=ScrapeProbes(server).on_scrape,
+        )
         handlers: dict[str, object] = {
             "info": Pages(server),
             "health": health,

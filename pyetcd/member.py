@@ -539,5 +539,4 @@ def _core_config(config: Config, member_id: int) -> raft.CoreConfig:
         election_ticks=config.election_ticks * TICKS_PER_HEARTBEAT,
         heartbeat_ticks=TICKS_PER_HEARTBEAT,
         tick_seconds=config.heartbeat_milliseconds / 1000 / TICKS_PER_HEARTBEAT,
-        probe_disk=True,
     )

@@ -31,6 +31,7 @@ from raft.messages import (
     PollResponse,
     PreVote,
     PreVoteResponse,
+    ProbeDisk,
     Propose,
     ProposeReject,
     ReadIndex,
@@ -383,6 +384,7 @@ _LAYOUTS: Final = (
     _Layout(18, Received, (_positive,), since=4),
     _Layout(19, Poll, (_positive,), since=5),
     _Layout(20, PollResponse, (_positive, natural), since=5),
+    _Layout(21, ProbeDisk, (), since=5),
 )
 _BY_TAG: Final = {layout.tag: layout for layout in _LAYOUTS}
 

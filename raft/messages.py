@@ -208,6 +208,11 @@ class HeartbeatResponse:
     disk_stalled: bool = False  # whether the sender's disk is stalled; see `raft.consensus.lag`
 
 
+@dataclass(slots=True)
+class ProbeDisk:
+    """Asks the recipient to probe its disk if it is idle. Heartbeat responses report the result."""
+
+
 # ------------------------------------------------------------------------------ client requests
 
 
@@ -277,6 +282,7 @@ Message: TypeAlias = (
     | InstallSnapshot
     | Heartbeat
     | HeartbeatResponse
+    | ProbeDisk
     | Propose
     | ProposeReject
     | ReadIndex

@@ -9,7 +9,8 @@ and a Grafana dashboard. `activity.py` defines the API counters for the web UI.
 `cluster_health.py` serves `/health/cluster` by collecting each member's report (`report.py`), which
 `links.py`, `quorum.py` and `verdict.py` evaluate. `tolerance.py` computes the failure tolerance,
 and `full_disks.py` tells whether full disks have stopped writes. `shared_rounds.py` limits their
-requests to other members. `rollback.py` reports whether the cluster can roll back.
+requests to other members. `disk_probes.py` tests idle disks. `rollback.py` reports whether the
+cluster can roll back.
 
 This package depends on `pyetcd.server` and `pyetcd.http`. The routes are in `pyetcd/pages.py`.
 """

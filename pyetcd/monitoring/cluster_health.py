@@ -10,11 +10,13 @@ messages, with `/report?member=ID`. The relay asks that member directly, so requ
 
 import asyncio
 import json
+from collections.abc import Callable
 from functools import partial
 from typing import Final
 
 from pyetcd.bootstrap.remote import Get, Unreachable, probe_seconds
 from pyetcd.http import JSON_HEAD, Request, error
+from pyetcd.monitoring.disk_probes import after_probe
 from pyetcd.monitoring.links import BrokenLink
 from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Report, Reporter
@@ -23,12 +25,15 @@ from pyetcd.monitoring.verdict import judge
 from pyetcd.parsers.urls import Urls
 from pyetcd.server.membership import Member
 from pyetcd.server.server import MemberServer
+from raft.consensus.lag import STALL_SECONDS
 from raft.transport.dialing import StepTimeout, step_timeout
 
 # How long to wait for a member's report, unless the election timeout is longer
 REPORT_SECONDS: Final = 2.0
 # The report timeout for a disconnected member, kept short because the request is only diagnostic
 _CAUSE_SECONDS: Final = 1.0
+# The time for a change in the state of a disk to reach all members with the heartbeats
+_SPREAD_SECONDS: Final = 0.3
 # The request steps in which a timeout suggests a frozen process. Earlier steps are handled by the
 # kernel, so they succeed even if the process is frozen.
 _STEPS_OF_THE_PROCESS: Final = ("TLS handshake", "HTTP request")
@@ -46,7 +51,7 @@ class ClusterHealth:
     def report(self, request: Request) -> None:
         """Respond to `/report` on the peer port, with this member's report or the requested one."""
         if not request.query:
-            request.respond(200, JSON_HEAD, self._reporter.report().encode())
+            after_probe(self._server, partial(self._send_own_report, request))
             return
         peers = {b"member=%x" % peer: peer for peer in self._server.transport.peer_ids}
         if (peer := peers.get(request.query)) is None:
@@ -71,17 +76,52 @@ class ClusterHealth:
         for rounds in self._relayed.values():
             rounds.stop()
 
+    def _send_own_report(self, request: Request) -> None:
+        try:
+            request.respond(200, JSON_HEAD, self._reporter.report().encode())
+        except Exception as bug:
+            request.crash(bug)
+
     async def _fetch_directly(self, peer: int) -> Report | None:
         member = self._server.cluster.members.get(peer)
         if member is None:
             return None
         return (await _observe(self._server, self._get, member, member.peer_urls, "/report")).report
 
+    async def _observe_until_disks_are_known(self, peers: list[Member]) -> list[Observed]:
+        """Fetch the reports, repeatedly during a long write, so that no hung disk is missed."""
+        core, clock = self._server.node.core, asyncio.get_running_loop().time
+        deadline = clock() + STALL_SECONDS + _SPREAD_SECONDS
+        observed: dict[int, Observed] = {}
+
+        async def fetch(members: list[Member]) -> bool:
+            """Update the reports of `members`, and return whether the own disk is still busy."""
+            is_busy: asyncio.Queue[bool] = asyncio.Queue()
+            after_probe(self._server, lambda: is_busy.put_nowait(core.awaits_disk))
+            requests = (observe_peer(self._server, self._get, member) for member in members)
+            observed.update((found.id, found) for found in await asyncio.gather(*requests))
+            return await is_busy.get()
+
+        def select(test: Callable[[Report], object]) -> list[Member]:
+            return [peer for peer in peers if (report := observed[peer.id].report) and test(report)]
+
+        is_busy = await fetch(peers)
+        is_changing = core.disk_stalled or bool(select(lambda report: report.stalled))
+        while (waiting := select(lambda report: report.awaits_disk)) or is_busy:
+            if clock() >= deadline:
+                break
+            is_changing = True
+            is_busy = await fetch(waiting)
+        if is_changing:
+            await asyncio.sleep(_SPREAD_SECONDS)
+            await fetch(select(lambda _: True))
+        return [*observed.values()]
+
     async def _page(self) -> bytes:
         server = self._server
         members = server.cluster.in_order()
         others = [it for it in members if it.id != server.member_id]
-        observed = await asyncio.gather(*(observe_peer(server, self._get, peer) for peer in others))
+        observed = await self._observe_until_disks_are_known(others)
         own = self._reporter.report()
         # A joining member is not in its own member list yet, and counts as a learner.
         is_learner = server.is_learner or len(others) == len(members)

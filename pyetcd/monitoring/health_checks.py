@@ -70,11 +70,14 @@ class HealthChecks:
         fields = _query_fields(request)
         excluded = fields.get(b"exclude", [])
         active = [name for name in self._alarms() if name.encode() not in excluded]
+        is_serializable = fields.get(b"serializable") == [b"true"]
+        if not is_serializable:
+            server.node.probe_disks()
         if active:
             self._answer_health(request, f"ALARM {active[0]}")
         elif server.failure:
             self._answer_health(request, server.failure)
-        elif fields.get(b"serializable") == [b"true"]:
+        elif is_serializable:
             self._answer_health(request)
         elif core.disk_full:
             self._answer_health(request, "no space left on the disk")
@@ -139,6 +142,8 @@ class HealthChecks:
                 # this check to fail, as it does in etcd.
                 respond(RaftInternal(f"etcdserver: {_NO_PROGRESS}"))
 
+        if _READ in names:
+            server.node.probe_disks()
         if _READ not in names:
             respond(None)
         elif not server.is_ready:

@@ -1,7 +1,7 @@
 """Serves `/metrics` in the Prometheus text format."""
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from importlib import import_module
 from threading import Thread
 from typing import Final
@@ -19,7 +19,13 @@ _HEAD: Final = b"Content-Type: text/plain; version=0.0.4\r\n"
 class MetricsPage:
     """Serves the metrics that the given functions yield, plus the process metrics."""
 
-    def __init__(self, call_later: CallLater, *functions: Collect) -> None:
+    def __init__(
+        self,
+        call_later: CallLater,
+        *functions: Collect,
+        on_scrape: Callable[[], None] = lambda: None,
+    ) -> None:
+        self._on_scrape = on_scrape
         self._call_later = call_later
         self._functions = functions
         self._waiting: list[Request] = []
@@ -34,6 +40,7 @@ class MetricsPage:
         """
         self._waiting.append(request)
         if len(self._waiting) == 1:
+            self._on_scrape()
             self._call_later(0, self._answer)
 
     def _answer(self) -> None:

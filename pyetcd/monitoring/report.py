@@ -57,6 +57,8 @@ class Report:
     # The setting to raise for a larger quota; "" from older releases
     quota_setting: str = ""
     disk_seconds: float = 0.0
+    # Whether a write is in progress that may yet turn out to be stalled
+    awaits_disk: bool = False
     election_seconds: float = 0.0
     # Whether this member's elections wait for slow disks, which those of release 1.3 do not
     waits_for_votes: bool = False
@@ -174,6 +176,7 @@ class Reporter:
             quota_setting=budget.limiting_setting,
             # Also report a stalled disk as slow, because release 1.2 ignores `stalled`.
             disk_seconds=max(disk_seconds, STALL_SECONDS if core.disk_stalled else 0.0),
+            awaits_disk=core.awaits_disk,
             election_seconds=server.config.election_milliseconds / 1000,
             waits_for_votes=True,
             certificate=certificate,

@@ -67,6 +67,10 @@ class SimulatedNode:
     def campaign(self) -> None:
         self._process.campaign()
 
+    def probe_disks(self, *, everywhere: bool = True) -> None:
+        self.core.probe_disks(everywhere=everywhere)
+        self._process.arm()
+
     def _refuse(self, *_: Any, **__: Any) -> None:
         raise AssertionError("the simulated network calls the process")
 

@@ -40,6 +40,7 @@ from raft.messages import (
     PollResponse,
     PreVote,
     PreVoteResponse,
+    ProbeDisk,
     Propose,
     ProposeReject,
     ReadIndex,
@@ -123,8 +124,8 @@ class Candidate:
                 pass  # the sender will retry
             case AppendResponse() | Received() | AppendReject() | HeartbeatResponse():
                 pass  # only a leader receives these
-            case Poll() | PollResponse():
-                pass  # this server has no leader to succeed
+            case Poll() | PollResponse() | ProbeDisk():
+                pass  # these only concern a server that has a leader
             case PreVote() | Vote() | ProposeReject() | CommandVersion():
                 raise AssertionError(f"Elections handles {envelope.message}")
             case unreachable:

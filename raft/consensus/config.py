@@ -57,7 +57,7 @@ class CoreConfig:
     check_quorum: bool = True
 
     # Probe an idle disk once per second with a write that stores nothing. Without this, a hung disk
-    # goes unnoticed until there are entries to write.
+    # goes unnoticed until there are entries to write, or until `Core.probe_disks` is called.
     probe_disk: bool = False
 
     def ticks_in(self, seconds: float) -> int:

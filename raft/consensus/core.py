@@ -25,7 +25,7 @@ from raft.consensus.state import CheckProposal, Status, accept_proposal, recover
 from raft.errors import NotLeader
 from raft.interfaces import Ready, Recovered, Write
 from raft.membership import ConfigChange, ImpossibleChange, apply_change, encode_change
-from raft.messages import AppendResponse, Envelope, VoteResponse
+from raft.messages import AppendResponse, Envelope, ProbeDisk, VoteResponse
 from raft.types import CONFIG, Configuration, Entry, HardState, SnapshotMeta
 
 
@@ -45,6 +45,8 @@ class Core:
         "_evicted_bytes",
         "_hard_state",
         "_idle_ticks",
+        "_is_probing",
+        "_may_ask_peers",
         "_restore",
         "_state",
         "_writing",
@@ -78,8 +80,12 @@ class Core:
         # The write in progress.
         self._writing: Write | None = None
         self._writing_ticks = 0
-        # Ticks since the last write, counted only while the disk is eligible for probing.
+        # Whether the write in progress is a probe.
+        self._is_probing = False
+        # Ticks since the last write.
         self._idle_ticks = 0
+        # Limits the requests for probes to one per tick, however often clients ask.
+        self._may_ask_peers = True
         self._commit_lag = Lag()
         # A durable snapshot that the next `Ready` asks the state machine to restore.
         self._restore: SnapshotMeta | None = None
@@ -148,6 +154,15 @@ class Core:
         return self._state.disk_stalled
 
     @property
+    def awaits_disk(self) -> bool:
+        """Whether `disk_stalled` is about to be decided by a probe or an unusually long write."""
+        if self._writing is None:
+            return self._needs_probe()
+        if self._is_probing:
+            return self._writing_ticks <= self._state.config.ticks_in(STALL_SECONDS)
+        return self._writing_ticks > 1 and not self.disk_stalled
+
+    @property
     def can_commit(self) -> bool:
         """Whether there is a leader whose entries are being made durable by a quorum.
 
@@ -205,12 +220,12 @@ class Core:
 
     def tick(self) -> None:
         """Advance the clock by one tick."""
-        state, log = self._state, self.log
+        log = self.log
         if self._writing is not None:
             self._tick_write()
-        elif state.config.probe_disk and state.leader and not log.disk_full:
-            # Don't probe while there is no leader, because votes would queue behind the probe.
+        else:
             self._idle_ticks += 1
+        self._may_ask_peers = True
         self._commit_lag.tick(log.commit_index, log.last_index)
         self._elections.tick()
 
@@ -231,7 +246,10 @@ class Core:
         self.log.disk_is_slow = ticks > 1
         state.disk_stalled = ticks > 1 and ticks > state.config.ticks_in(STALL_SECONDS)
         state.write_ticks = ticks
-        self._writing = None
+        if state.disk_stalled and ticks > state.config.ticks_in(OVERDUE_SECONDS):
+            # The disk was hung rather than slow, and only another write can show its recovery.
+            state.is_probe_wanted = True
+        self._writing, self._is_probing = None, False
         self._writing_ticks = self._idle_ticks = 0
 
     def step(self, envelope: Envelope) -> None:
@@ -271,6 +289,18 @@ class Core:
     def campaign(self) -> None:
         """Start an election now."""
         self._elections.campaign()
+
+    def probe_disks(self, *, everywhere: bool = True) -> None:
+        """Test the disks of all servers, or only this one's, with a write that stores nothing.
+
+        Busy disks are skipped. A hung one shows in `disk_stalled` and `can_commit` 3 seconds later.
+        """
+        state = self._state
+        state.is_probe_wanted = True
+        if everywhere and state.leader and self._may_ask_peers:
+            self._may_ask_peers = False
+            for voter in state.other_voters:
+                state.send(voter, ProbeDisk())
 
     def report_leader_lost(self) -> None:
         """Report that the leader, or the candidate that this server voted for, seems to be down.
@@ -339,7 +369,8 @@ class Core:
             if self._needs_write():
                 ready.write = self._writing = self._make_write()
             elif self._needs_probe():
-                state.is_probe_due = False
+                state.is_probe_due = state.is_probe_wanted = False
+                self._is_probing = True
                 messages = state.take_messages_after_write()
                 ready.write = self._writing = Write(self._hard_state, [], None, messages)
             elif state.messages_after_write:
@@ -527,8 +558,14 @@ class Core:
         )
 
     def _needs_probe(self) -> bool:
-        state, ticks = self._state, self._idle_ticks
-        return state.is_probe_due or (ticks > 0 and ticks >= state.config.ticks_in(PROBE_SECONDS))
+        state = self._state
+        if state.is_probe_due:
+            return True
+        if self._idle_ticks == 0 or not (state.is_probe_wanted or state.config.probe_disk):
+            return False
+        # Don't probe while there is no leader, because votes would queue behind the probe.
+        is_idle = self._idle_ticks >= state.config.ticks_in(PROBE_SECONDS)
+        return is_idle and state.leader != 0 and not self.log.disk_full
 
     def _make_write(self) -> Write:
         state, log = self._state, self.log
@@ -541,5 +578,6 @@ class Core:
         hard_state = HardState(state.term, state.vote, min(log.commit_index, log.writing_index))
         messages = state.take_messages_after_write()
         write = Write(hard_state, entries, state.unwritten_snapshot, messages)
-        state.unwritten_snapshot, state.is_probe_due = None, False
+        state.unwritten_snapshot = None
+        state.is_probe_due = state.is_probe_wanted = False
         return write

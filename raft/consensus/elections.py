@@ -34,6 +34,7 @@ from raft.messages import (
     PollResponse,
     PreVote,
     PreVoteResponse,
+    ProbeDisk,
     Propose,
     ProposeReject,
     ReadIndex,
@@ -189,6 +190,7 @@ class Elections:
                 | TimeoutNow()
                 | Poll()
                 | PollResponse()
+                | ProbeDisk()
                 | AppendResponse()
                 | Received()
                 | AppendReject()

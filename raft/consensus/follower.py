@@ -34,6 +34,7 @@ from raft.messages import (
     PollResponse,
     PreVote,
     PreVoteResponse,
+    ProbeDisk,
     Propose,
     ProposeReject,
     ReadIndex,
@@ -127,6 +128,8 @@ class Follower:
             case PreVoteResponse():
                 # An earlier release responds to a poll like this, which at least proves the link.
                 self._forward_to_leader(PollResponse(self.poll_round, envelope.sender))
+            case ProbeDisk():
+                self.state.is_probe_wanted = True
             case VoteResponse():
                 pass  # the election is over
             case PreVote() | Vote() | ProposeReject() | CommandVersion():

@@ -13,7 +13,7 @@ STALL_SECONDS: Final = 3.0
 # An entry is overdue if it takes longer than this to become durable or committed. The limit allows
 # for two slow writes.
 OVERDUE_SECONDS: Final = 2 * STALL_SECONDS
-# With `CoreConfig.probe_disk`, a disk is probed after it has been idle for this long.
+# Health checks and `CoreConfig.probe_disk` only probe a disk that has been idle for this long.
 PROBE_SECONDS: Final = 1.0
 
 

@@ -50,6 +50,7 @@ from raft.messages import (
     PollResponse,
     PreVote,
     PreVoteResponse,
+    ProbeDisk,
     Propose,
     ProposeReject,
     ReadIndex,
@@ -214,6 +215,8 @@ class Leader:
             case PollResponse() as response:
                 if sender in self.progress:
                     self._search.record(sender, response)
+            case ProbeDisk():
+                self.state.is_probe_wanted = True
             case ReadIndexResponse() | Poll():
                 pass  # only the leader of this term sends these
             case PreVote() | Vote() | ProposeReject() | CommandVersion():

@@ -94,6 +94,8 @@ class State:
     write_ticks: int = 0
     # Whether the disk must be probed with an empty write, unless there is something else to write.
     is_probe_due: bool = False
+    # Whether the disk is to be probed once it is idle, unless another write comes first.
+    is_probe_wanted: bool = False
     # Whether a quorum is making entries durable, according to the leader.
     can_commit: bool = True
     # The leader calls this before appending a proposal forwarded by another server.

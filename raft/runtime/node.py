@@ -267,6 +267,10 @@ class Node:
         """Start an election now. Servers that still have a leader will refuse to vote."""
         self._report(self.core.campaign)
 
+    def probe_disks(self, *, everywhere: bool = True) -> None:
+        """Test the idle disks of the cluster, or only this server's; see `Core.probe_disks`."""
+        self._report(partial(self.core.probe_disks, everywhere=everywhere))
+
     def report_snapshot(self, server_id: int, delivered: bool) -> None:
         """Report whether a follower has received the snapshot that was sent to it.
 

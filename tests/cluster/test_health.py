@@ -4,6 +4,7 @@ import json
 import os
 import re
 import sys
+import time
 from urllib.request import urlopen
 
 import pytest
@@ -84,17 +85,29 @@ def probes(member):
     return [member.request("GET", path).status for path in ("/health", "/readyz", "/livez")]
 
 
-def test_idle_cluster_notices_hung_disks_and_their_recovery_without_writing(tmp_path, health):
+def disks_rest(cluster):
+    """Return whether no member writes for longer than it takes a disk to count as idle."""
+    files = [file for member in cluster.members for file in member.files()]
+    before = [file.stat().st_mtime_ns for file in files]
+    time.sleep(2)
+    return [file.stat().st_mtime_ns for file in files] == before
+
+
+def test_idle_cluster_notices_hung_disks_and_their_recovery_without_writing(
+    tmp_path, health, capsys
+):
     # An election would append an entry, and could not finish while two disks hang.
     with with_faulty_disks(tmp_path, "", "", "", flags=["--election-timeout=5000"]) as cluster:
         leader, followers = cluster.leader(), cluster.followers()
         url = leader.client_url
         cluster.wait_agreed()
         index = leader.raft_index()
+        wait_for(lambda: disks_rest(cluster), 20, "idle members to stop writing")
         for member in followers:
             Plan(hangs=True).write(plan_of(member))
-        code, printed = health(url, "All 3 members are up, but writes have stopped")
-        assert code == 2
+        code = run(["--endpoints", url, "--command-timeout=20s", "health"])
+        printed = capsys.readouterr().out
+        assert (code, "All 3 members are up, but writes have stopped" in printed) == (2, True)
         assert all(f"The disk of {it.name} hangs" in printed for it in followers)
         wait_for(lambda: all(probes(it) == [503, 503, 200] for it in cluster.members), 20, "503")
         assert tolerance(url) == -1

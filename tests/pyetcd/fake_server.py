@@ -49,6 +49,7 @@ class FakeCore:
     answer: Status
     disk_full: bool = False
     disk_stalled: bool = False
+    awaits_disk: bool = False
     can_commit: bool = True
 
     def status(self) -> Status:
@@ -60,6 +61,11 @@ class FakeNode:
     """Has a core."""
 
     core: FakeCore
+    # The `everywhere` argument of each request for probes
+    probes: list[bool] = field(default_factory=list)
+
+    def probe_disks(self, *, everywhere: bool = True) -> None:
+        self.probes.append(everywhere)
 
 
 @dataclass

@@ -39,6 +39,7 @@ from raft.messages import (
     PollResponse,
     PreVote,
     PreVoteResponse,
+    ProbeDisk,
     Propose,
     ProposeReject,
     ReadIndex,
@@ -73,6 +74,7 @@ MESSAGES: list[Message] = [
     Received(4),
     Poll(8),
     PollResponse(8, 0),
+    ProbeDisk(),
 ]
 SETTINGS = settings(deadline=None, max_examples=60)
 

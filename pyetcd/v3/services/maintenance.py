@@ -72,6 +72,7 @@ class MaintenanceService(WaitingService):
         alarms = []
         if request.action == api.AlarmAction.GET:
             await self.catch_up(request, call)
+            self.server.node.probe_disks()
             # etcd sends this request through Raft, and `endpoint health` relies on that to test
             # writes, so fail if writes cannot commit.
             if not self.server.can_commit:

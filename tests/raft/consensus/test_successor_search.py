@@ -128,3 +128,40 @@ def test_leader_keeps_its_office_if_an_earlier_release_cannot_take_over() -> Non
         delayed_ticks += not cluster.can_read(2)
     assert (cluster.leaders, cluster.term) == ([1], term)
     assert 0 < delayed_ticks <= 2 * ELECTION_TICKS + 1
+
+
+def test_follower_whose_idle_disk_hangs_does_not_become_the_successor() -> None:
+    cluster = TimedCluster(5)
+    cluster.slow_down(2, HUNG)
+    cluster.fill(1)
+    assert commits_in_time(cluster, 4)
+
+
+def test_leader_that_still_commits_does_not_wait_for_a_lagging_successor() -> None:
+    cluster = TimedCluster(5)
+    cluster.cut((3, 4), (3, 5), (4, 5))
+    cluster.slow_down(2, 20)
+    assert commits_in_time(cluster, 1)
+    cluster.fill(1)
+    cluster.run(ELECTION_TICKS + 1)
+    for _ in range(PROMISED_TICKS):
+        assert commits_in_time(cluster, 1)
+
+
+def test_slow_leader_rarely_probes_the_disk_that_its_clients_wait_for() -> None:
+    cluster = TimedCluster(3)
+    cluster.stop(3)
+    cluster.slow_down(1, 15)
+    cluster.servers[1].core.propose(b"a")
+    cluster.run(4 * ELECTION_TICKS)
+    for _ in range(PROMISED_TICKS):
+        cluster.run(1)
+        assert cluster.servers[1].writing is None
+
+
+def test_poll_notices_that_the_disk_of_a_disconnected_server_has_recovered() -> None:
+    cluster = stuck_leader()
+    cluster.slow_down(3, HUNG)
+    assert not commits_in_time(cluster, 3 * PROMISED_TICKS)
+    cluster.slow_down(3, 0)
+    assert commits_in_time(cluster, ELECTION_TICKS + 2)

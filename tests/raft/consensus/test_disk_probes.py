@@ -1,0 +1,89 @@
+"""Disks are probed when someone asks, and only if no other write shows that they work."""
+
+import pytest
+
+from raft.lab.server import LabServer
+from raft.messages import Heartbeat, ProbeDisk
+from tests.raft.consensus.server import make_server
+from tests.raft.consensus.test_slow_disk import OVERDUE_TICKS, STALL_TICKS, follow
+from tests.raft.consensus.timed_cluster import HUNG, TimedCluster
+
+IDLE_TICKS = 10
+
+
+def idle_follower() -> LabServer:
+    server = make_server()
+    follow(server, IDLE_TICKS)
+    server.holds_writes = True
+    return server
+
+
+def probe(server: LabServer) -> list[int]:
+    """Ask for probes, and return the servers to which the request is passed on."""
+    sent = server.do(lambda core: core.probe_disks())
+    return [envelope.recipient for envelope in sent if envelope.message == ProbeDisk()]
+
+
+@pytest.mark.parametrize("asked", [1, 2, 3])
+def test_one_request_reveals_the_hung_disks_of_other_servers(asked: int) -> None:
+    cluster = TimedCluster(3)
+    core = cluster.servers[asked].core
+    for server_id in {1, 2, 3} - {asked}:
+        cluster.slow_down(server_id, HUNG)
+    cluster.run(100)
+    assert [server.writing for server in cluster.servers.values()] == [None] * 3
+    core.probe_disks()
+    cluster.run(STALL_TICKS + 4)
+    assert not core.can_commit
+
+
+def test_request_causes_one_probe_and_repeated_requests_are_passed_on_once_per_tick() -> None:
+    server = idle_follower()
+    assert [probe(server), server.core.awaits_disk] == [[2, 3], True]
+    server.finish_write()
+    follow(server, 100)
+    assert (server.writing, server.core.awaits_disk) == (None, False)
+    assert [probe(server), probe(server)] == [[2, 3], []]
+
+
+def test_probe_of_the_own_disk_sends_nothing() -> None:
+    server = idle_follower()
+    assert server.do(lambda core: core.probe_disks(everywhere=False)) == []
+    assert server.writing is not None
+
+
+def test_busy_disk_is_not_probed() -> None:
+    cluster = TimedCluster(1)
+    server = cluster.servers[1]
+    server.holds_writes = True
+    for _ in range(3):
+        server.do(lambda core: core.propose(b"a"))
+        assert server.writing is not None
+        assert server.writing.entries
+        server.finish_write()
+        for _ in range(IDLE_TICKS - 1):
+            probe(server)
+            server.tick()
+    server.do(lambda core: core.propose(b"a"))
+    server.finish_write()
+    server.tick(100)
+    assert server.writing is None
+
+
+def test_probe_waits_for_a_leader_so_that_it_delays_no_vote() -> None:
+    server = make_server()
+    server.holds_writes = True
+    server.tick(IDLE_TICKS)
+    assert (probe(server), server.writing) == ([], None)
+    server.receive(2, Heartbeat(1, 0))
+    assert server.writing is not None
+
+
+def test_disk_that_hung_is_probed_once_more_to_notice_its_recovery() -> None:
+    server = idle_follower()
+    probe(server)
+    assert follow(server, OVERDUE_TICKS).disk_stalled
+    assert not server.core.awaits_disk
+    server.holds_writes = False
+    server.finish_write()
+    assert not follow(server, IDLE_TICKS).disk_stalled

@@ -18,6 +18,7 @@ COMPILED_RUNTIME := build/wheel/runtime.stamp
 WHEEL := build/wheel/installed.stamp
 CONDA := build/conda/installed.stamp
 SEAWEEDFS := build/seaweedfs/installed.stamp
+HELM := build/helm/installed.stamp
 KUBERNETES := build/kubernetes/installed.stamp
 # PYTHONSAFEPATH, because otherwise the packages in the current directory hide the installed ones.
 INSTALLED := PYTHONSAFEPATH=1 build/wheel/bin/python
@@ -30,7 +31,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
-.PHONY: test-slow-sim test-slow-scripts sim-coordination sim-links long-run test-kubernetes
+.PHONY: test-slow-sim test-slow-scripts sim-coordination sim-links long-run test-kubernetes helm
 .PHONY: mutants mutation-test bench run start kill docs site site-serve messages ci clean
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
@@ -199,9 +200,9 @@ long-run: $(WHEEL)
 	build/wheel/bin/python $(PIP) 'pyetcd-server[bench]'
 	$(INSTALLED) -m scripts.long_run --rounds $(or $(MINUTES),60)
 
-# A kubeadm control plane with simulated nodes; needs root. See tests/faults.md.
-test-kubernetes: $(TOOLS) $(KUBERNETES)
-	$(BIN)/python -m scripts.kubernetes
+# A kubeadm control plane with simulated nodes, and the Helm chart; needs root. See tests/faults.md.
+test-kubernetes: $(TOOLS) $(KUBERNETES) $(HELM) $(SEAWEEDFS)
+	$(BIN)/python -m scripts.kubernetes $(if $(ONLY),--only $(ONLY))
 
 # Injects known bugs, one at a time, and fails if the simulations or `raft.lab check` miss one.
 mutants: $(TOOLS)
@@ -294,6 +295,14 @@ $(COMPILED_RUNTIME): pyproject.toml setup.py $(shell find raft pyetcd -name '*.p
 		| tee build/wheel/pip.log | grep --line-buffered -o 'compiling pyetcd: .*' || true
 	@test -x build/wheel/bin/pyetcd || { tail -n 40 build/wheel/pip.log; exit 1; }
 	@touch $@
+
+helm: $(HELM)
+
+$(HELM):
+	@command -v micromamba >/dev/null || { \
+		echo "skipped: the tests of the Helm chart need micromamba"; exit 1; }
+	micromamba create --quiet --yes --prefix $(CURDIR)/build/helm --channel conda-forge kubernetes-helm=4.2.0
+	touch $@
 
 $(KUBERNETES):
 	micromamba create --quiet --yes --prefix $(CURDIR)/build/kubernetes --channel conda-forge \

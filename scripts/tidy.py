@@ -30,7 +30,7 @@ QUOTED = re.compile(r"`([^`\n]+)`")
 # A file and the name of something in it, such as `scripts/tidy.py`: `main`.
 NAMED = re.compile(r"`([\w/]+\.py)`: `(\w+)`")
 LINKED = re.compile(r"\[`(\w+)`\]\(([^)\s]+\.py)\)")
-PROJECT_PATH = re.compile(r"(?:raft|pyetcd|tests|scripts|examples|docs)/[\w./-]+")
+PROJECT_PATH = re.compile(r"(?:raft|pyetcd|tests|scripts|examples|docs|deploy)/[\w./-]+")
 # In backticks, or as a line of a block.
 MAKE = re.compile(r"(?:`|^\s+|^\$ )make(?: \w+=\S+)* ([a-z][a-z-]*)")
 

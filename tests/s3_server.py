@@ -62,7 +62,10 @@ def isolate_aws(patch: pytest.MonkeyPatch, endpoint: str) -> None:
 
 @contextmanager
 def s3_server(
-    directory: Path, port: int, enter: Callable[[list[str]], list[str]] = list
+    directory: Path,
+    port: int,
+    enter: Callable[[list[str]], list[str]] = list,
+    host: str = "127.0.0.1",
 ) -> Iterator[str]:
     """Run the server with an empty bucket, set the variables for it, and yield its URL.
 
@@ -76,7 +79,7 @@ def s3_server(
         "actions": ["Admin", "Read", "Write", "List"],
     }
     (directory / "s3.json").write_text(json.dumps({"identities": [user]}))
-    command = [str(WEED), "server", "-dir=.", "-ip=127.0.0.1", "-ip.bind=127.0.0.1"]
+    command = [str(WEED), "server", "-dir=.", f"-ip={host}", f"-ip.bind={host}"]
     command += ["-master.telemetry=false", "-master.peers=none", "-master.volumeSizeLimitMB=64"]
     command += ["-volume.max=20", "-volume.minFreeSpace=0", "-filer.localSocket=filer.sock"]
     command += ["-s3", "-s3.config=s3.json", "-s3.iam=false", "-s3.localSocket=s3.sock"]
@@ -84,7 +87,7 @@ def s3_server(
     command += [f"-{part}.port.grpc={number}" for part, number in grpc_ports.items()]
     command += [f"-{part}.port={free_port()}" for part in ("master", "volume", "filer")]
     command += [f"-s3.port={port}", "-s3.port.iceberg=0"]
-    url = f"http://127.0.0.1:{port}"
+    url = f"http://{host}:{port}"
     with (
         pytest.MonkeyPatch.context() as patch,
         (directory / "log").open("wb") as log,

@@ -15,9 +15,11 @@ from scripts.soak.namespaces import Network, address
 from tests.real_etcd import ETCD
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-BINARIES: Final = ROOT / "build" / "kubernetes" / "bin"
+BINARIES: Final = [str(ROOT / "build" / name / "bin") for name in ("kubernetes", "helm")]
 CONTAINERFILE: Final = (ROOT / "Containerfile").read_text()
-PATH: Final = os.pathsep.join([str(BINARIES), str(Path(sys.executable).parent), os.environ["PATH"]])
+IMAGE_USER: Final[str] = re.findall(r"^USER (\d+)", CONTAINERFILE, re.MULTILINE)[0]
+IMAGE_VARIABLES: Final[list[str]] = re.findall(r"\bETCD_\w+=\S+", CONTAINERFILE)
+PATH: Final = os.pathsep.join([*BINARIES, str(Path(sys.executable).parent), os.environ["PATH"]])
 NOT_IN_ETCD_3_5: Final = ("--feature-gates", "--watch-progress-notify-interval")
 COMMAND_SECONDS: Final = 300
 SYNC_SECONDS: Final = 0.5
@@ -126,7 +128,6 @@ def command_of(pod: Any) -> list[str]:
     if "pyetcd" not in container["image"]:
         flags = [it for it in flags if not it.startswith(NOT_IN_ETCD_3_5)]
         return ["setpriv", "--pdeathsig=KILL", str(ETCD), *flags]
-    (image_user,) = re.findall(r"^USER (\d+)", CONTAINERFILE, re.MULTILINE)
-    user = container.get("securityContext", {}).get("runAsUser", image_user)
-    variables = re.findall(r"\bETCD_\w+=\S+", CONTAINERFILE)
-    return ["setpriv", f"--reuid={user}", "--pdeathsig=KILL", "env", *variables, "pyetcd", *flags]
+    user = container.get("securityContext", {}).get("runAsUser", IMAGE_USER)
+    command = ["env", *IMAGE_VARIABLES, "pyetcd", *flags]
+    return ["setpriv", f"--reuid={user}", "--pdeathsig=KILL", *command]

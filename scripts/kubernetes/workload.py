@@ -88,7 +88,11 @@ def run_pods(api: Api) -> None:
 
 
 def node(number: int) -> dict[str, Any]:
-    return {"metadata": {"name": f"node{number}"}, "status": {"allocatable": {"pods": "110"}}}
+    name = f"node{number}"
+    return {
+        "metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}},
+        "status": {"allocatable": {"pods": "110", "cpu": "4", "memory": "8Gi"}},
+    }
 
 
 def deployment(image: str) -> dict[str, Any]:

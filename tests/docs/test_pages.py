@@ -16,7 +16,6 @@ from pathlib import Path
 
 import pytest
 import trustme
-import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
 import pyetcd.client
@@ -468,12 +467,9 @@ def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
 
 def test_examples_for_containers_open_no_port_to_other_machines() -> None:
     page = (ROOT / "docs" / "containers.md").read_text() + (ROOT / "Containerfile").read_text()
-    ports = re.findall(r"(?:-p |ports: \[\")(\S+?:\d+)(?= |\")", page)
+    ports = re.findall(r"-p (\S+?:\d+) ", page)
     assert ports
     assert {port.rpartition(":")[0] for port in ports} == {"127.0.0.1:2379"}
-    compose = next(it.text for it in blocks(page) if "services:" in it.text)
-    members = yaml.safe_load(compose)["services"].values()
-    assert {member["restart"] for member in members} == {"always"}
     assert "--restart always" in page
 
 

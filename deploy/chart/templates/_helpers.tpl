@@ -1,0 +1,52 @@
+{{/* The labels of everything in the release, as the inside of a flow mapping. */}}
+{{- define "pyetcd.labels" -}}
+app.kubernetes.io/name: pyetcd, app.kubernetes.io/instance: {{ quote .Release.Name }}
+{{- end }}
+
+{{/* The labels of the members' pods, which the Job's pod must not match. */}}
+{{- define "pyetcd.members" -}}
+{ {{ include "pyetcd.labels" . }}, app.kubernetes.io/component: member }
+{{- end }}
+
+{{/* A member's host name is POD.DOMAIN. */}}
+{{- define "pyetcd.domain" -}}
+{{ .Release.Name }}.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{- define "pyetcd.clientScheme" -}}
+{{ ternary "https" "http" .Values.tls.clients }}
+{{- end }}
+
+{{- define "pyetcd.tlsSecret" -}}
+{{ .Values.tls.secret | default (print .Release.Name "-tls") }}
+{{- end }}
+
+{{- define "pyetcd.rootSecret" -}}
+{{ .Values.rootPasswordSecret | default (print .Release.Name "-root") }}
+{{- end }}
+
+{{/* What the members' pods and the Job's pod have in common. */}}
+{{- define "pyetcd.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false # variables such as ETCD_CLIENT_PORT would look like flags
+securityContext:
+  runAsNonRoot: true
+  fsGroup: 999
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+nodeSelector: {{ toJson .Values.nodeSelector }}
+tolerations: {{ toJson .Values.tolerations }}
+{{- end }}
+
+{{- define "pyetcd.container" -}}
+image: {{ toJson .Values.image }}
+securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+{{- end }}
+
+{{/* The variables with which etcdctl logs in as root. */}}
+{{- define "pyetcd.login" -}}
+- name: ROOT_PASSWORD
+  valueFrom: {secretKeyRef: {name: {{ include "pyetcd.rootSecret" . | quote }}, key: password}}
+- {name: ETCDCTL_USER, value: "root:$(ROOT_PASSWORD)"}
+{{- end }}

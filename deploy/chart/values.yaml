@@ -1,0 +1,71 @@
+# Required. No image is published, so build the Containerfile and push it to your own registry.
+image: ""
+imagePullSecrets: [] # such as [{name: registry}]
+
+# 1, 3, 5 or 7. Change it with `helm upgrade`, which also adds or removes the members.
+replicas: 3
+
+# Kubernetes does not let an upgrade change these two.
+storage:
+  size: 10Gi
+  className: "" # the cluster's default
+
+# Members derive their quotas from the memory limit.
+resources:
+  requests: {cpu: 500m}
+  limits: {memory: 2Gi}
+
+# Members always use mutual TLS with each other, and share one certificate. By default, the chart
+# generates it once, valid for ten years, and stores it in the Secret RELEASE-tls.
+# Members with different CAs cannot connect, so choose the source before you install.
+tls:
+  # Instead, use this Secret with tls.crt, tls.key and ca.crt. The certificate must allow server and
+  # client authentication, and name *.RELEASE.NAMESPACE.svc and RELEASE-client.NAMESPACE.svc.
+  secret: ""
+  # Or request the certificate from this cert-manager issuer, which must provide ca.crt.
+  issuerRef: {} # such as {kind: ClusterIssuer, name: internal-ca}
+  # If false, clients connect over http, and send their passwords in clear text.
+  clients: true
+  # The cluster's DNS suffix, for the names in the certificate.
+  clusterDomain: cluster.local
+
+# A Secret with root's password in the key `password`, without a final newline. By default, the
+# chart generates the Secret RELEASE-root. The password applies only when the cluster is first
+# created. If you change it with `etcdctl user passwd`, update the Secret too, or scaling fails.
+rootPasswordSecret: ""
+
+backup:
+  # s3://BUCKET/PREFIX enables continuous backup.
+  url: ""
+  # A Secret with variables such as AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_ENDPOINT_URL.
+  secret: ""
+# An existing service account, for example one with an IAM role for the bucket.
+serviceAccountName: ""
+
+# Other settings from docs/configuration.md, as strings: quote them, or use --set-string.
+env:
+  ETCD_ENABLE_V2: "false"
+
+# Set this to false for a test cluster with fewer nodes than members.
+oneMemberPerNode: true
+nodeSelector: {}
+tolerations: []
+
+# Lets a node drain evict only one member at a time.
+disruptionBudget: true
+
+networkPolicy:
+  enabled: true
+  # Who may reach the client port, as in the `from` of a NetworkPolicy.
+  clients:
+    - podSelector: {} # all pods in the release's namespace
+
+# Objects for the Prometheus Operator.
+prometheus:
+  # Creates a PodMonitor, and opens the metrics port to all namespaces.
+  enabled: false
+  # The labels by which your Prometheus selects its objects.
+  labels: {}
+  # Creates a PrometheusRule: --set-file prometheus.alerts=pyetcd/monitoring/alerts.yaml
+  # The alerts cover every cluster that Prometheus scrapes, so set this in only one release.
+  alerts: ""

@@ -1,0 +1,205 @@
+"""What the Helm chart renders. `make test-kubernetes` installs it and runs its pods."""
+
+import base64
+import json
+import shutil
+import ssl
+import subprocess
+from contextlib import suppress
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import pytest
+import yaml
+
+from pyetcd.config import Config, parse
+from scripts.kubernetes.kubelet import expand
+
+ROOT = Path(__file__).parents[2]
+HELM = shutil.which("helm", path=ROOT / "build" / "helm" / "bin") or shutil.which("helm")
+ALERTS = ROOT / "pyetcd" / "monitoring" / "alerts.yaml"
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(HELM is None, reason="helm is missing: run `make helm`"),
+]
+
+
+def template(*flags: str, release: str = "etcd") -> subprocess.CompletedProcess[str]:
+    command = [str(HELM), "template", release, str(ROOT / "deploy" / "chart")]
+    command += ["--namespace=store", "--set=image=pyetcd", *flags]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+@cache
+def render(*flags: str, release: str = "etcd") -> dict[str, Any]:
+    """Return the objects by KIND/NAME."""
+    done = template(*flags, release=release)
+    assert done.returncode == 0, done.stderr
+    objects = yaml.load_all(done.stdout, yaml.CSafeLoader)
+    return {f"{found['kind']}/{found['metadata']['name']}": found for found in objects if found}
+
+
+def pod_of(workload: Any) -> Any:
+    return workload["spec"]["template"]["spec"]
+
+
+def variables_of(objects: dict[str, Any], pod: str = "etcd-0") -> dict[str, str]:
+    variables = {"POD": pod}
+    for variable in pod_of(objects["StatefulSet/etcd"])["containers"][0]["env"]:
+        if "value" in variable:
+            variables[variable["name"]] = expand(variable["value"], variables)
+    return variables
+
+
+def config_of(objects: dict[str, Any], pod: str = "etcd-0") -> Config:
+    return parse([], variables_of(objects, pod))
+
+
+@pytest.mark.parametrize("replicas", [1, 7])
+def test_members_know_each_other(replicas: int) -> None:
+    objects = render(f"--set=replicas={replicas}")
+    pods = [f"etcd-{number}" for number in range(objects["StatefulSet/etcd"]["spec"]["replicas"])]
+    assert len(pods) == replicas
+    for pod in pods:
+        config = config_of(objects, pod)
+        assert config.name == pod
+        assert config.initial_cluster == {
+            name: (f"https://{name}.etcd.store.svc:2380",) for name in pods
+        }
+        assert config.max_learners >= replicas - 1
+
+
+def test_defaults_require_tls_and_a_password() -> None:
+    config = config_of(render())
+    assert config.root_password is not None
+    assert not config.enable_v2
+    assert config.listen_client_urls == ("https://0.0.0.0:2379",)
+    assert config.listen_peer_urls == ("https://0.0.0.0:2380",)
+    assert config.peer_tls.trusted_ca_file == "/etc/pyetcd/tls/ca.crt"
+    assert config.peer_tls.allowed_hosts == {"etcd-0.etcd.store.svc"}
+
+
+@pytest.mark.parametrize("name", ["StatefulSet/etcd", "Job/etcd-scaling"])
+def test_pods_meet_the_restricted_standard(name: str) -> None:
+    pod = pod_of(render()[name])
+    (container,) = pod["containers"]
+    assert pod["securityContext"]["runAsNonRoot"]
+    assert pod["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
+    assert container["securityContext"]["allowPrivilegeEscalation"] is False
+    assert container["securityContext"]["capabilities"] == {"drop": ["ALL"]}
+
+
+def test_client_service_routes_only_to_ready_members() -> None:
+    objects = render()
+    assert objects["Service/etcd"]["spec"]["publishNotReadyAddresses"]
+    service = objects["Service/etcd-client"]["spec"]
+    assert "publishNotReadyAddresses" not in service
+    for name, matches in (("StatefulSet/etcd", True), ("Job/etcd-scaling", False)):
+        labels = objects[name]["spec"]["template"]["metadata"]["labels"]
+        assert (service["selector"].items() <= labels.items()) == matches
+
+
+def test_network_policy_without_clients_admits_only_the_release() -> None:
+    policy = render("--set-json=networkPolicy.clients=[]")["NetworkPolicy/etcd"]
+    ((source,),) = (rule["from"] for rule in policy["spec"]["ingress"])
+    assert source["podSelector"]["matchLabels"]["app.kubernetes.io/instance"] == "etcd"
+
+
+@pytest.mark.parametrize(
+    "host", ["etcd-6.etcd.store.svc", "etcd-client", "etcd-client.store.svc.cluster.local"]
+)
+def test_generated_certificate_passes_strict_verification(host: str, tmp_path: Path) -> None:
+    for name, content in render()["Secret/etcd-tls"]["data"].items():
+        (tmp_path / name).write_bytes(base64.b64decode(content))
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+
+    def context(purpose: ssl.Purpose) -> ssl.SSLContext:
+        tls = ssl.create_default_context(purpose, cafile=tmp_path / "ca.crt")
+        tls.load_cert_chain(tmp_path / "tls.crt", tmp_path / "tls.key")
+        tls.verify_mode = ssl.CERT_REQUIRED
+        tls.verify_flags |= ssl.VERIFY_X509_STRICT  # the default since Python 3.13
+        return tls
+
+    client = context(ssl.Purpose.SERVER_AUTH).wrap_bio(to_client, to_server, server_hostname=host)
+    server = context(ssl.Purpose.CLIENT_AUTH).wrap_bio(to_server, to_client, server_side=True)
+    for side in (client, server) * 2:
+        with suppress(ssl.SSLWantReadError):
+            side.do_handshake()
+    assert client.getpeercert()
+    assert server.getpeercert()
+
+
+@pytest.mark.parametrize(
+    ("setting", "secret"), [("tls.secret=own", "own"), ("tls.issuerRef.name=ca", "etcd-tls")]
+)
+def test_nothing_is_generated_if_secrets_come_from_elsewhere(setting: str, secret: str) -> None:
+    objects = render(f"--set={setting},rootPasswordSecret=login")
+    assert not [name for name in objects if name.startswith("Secret/")]
+    volumes = pod_of(objects["StatefulSet/etcd"])["volumes"]
+    assert [volume["secret"]["secretName"] for volume in volumes] == [secret, "login"]
+
+
+def test_cert_manager_is_asked_for_the_names_of_the_members() -> None:
+    objects = render("--set=tls.issuerRef.name=ca,rootPasswordSecret=login")
+    request = objects["Certificate/etcd-tls"]["spec"]
+    assert request["secretName"] == "etcd-tls"
+    assert {"*.etcd.store.svc", "etcd-client.store.svc"} <= set(request["dnsNames"])
+    assert {"server auth", "client auth"} <= set(request["usages"])
+
+
+def test_prometheus_gets_the_alerts_and_a_job_name_that_they_match() -> None:
+    flags = ("--set=prometheus.enabled=true", f"--set-file=prometheus.alerts={ALERTS}")
+    objects = render(*flags, release="other")
+    assert objects["PrometheusRule/other"]["spec"] == yaml.safe_load(ALERTS.read_text())
+    (endpoint,) = objects["PodMonitor/other"]["spec"]["podMetricsEndpoints"]
+    (job,) = (rule for rule in endpoint["relabelings"] if rule["targetLabel"] == "job")
+    assert "etcd" in job["replacement"]
+    assert {"port": 2381} in objects["NetworkPolicy/other"]["spec"]["ingress"][-1]["ports"]
+
+
+def test_values_stay_text() -> None:
+    text = "a'b\"c $(POD) $$ `id` \\ {{ . }} <no value>: #\n---\né"
+    values = {"env": {"NOTE": text, "NO": "010"}, "backup": {"url": "s3://bucket/$(POD) #"}}
+    objects = render(*(f"--set-json={key}={json.dumps(value)}" for key, value in values.items()))
+    variables = variables_of(objects)
+    assert (variables["NOTE"], variables["NO"]) == (text, "010")
+    assert variables["ETCD_BACKUP_DIR"] == "s3://bucket/$(POD) #"
+
+
+def test_names_that_look_like_other_types_stay_strings() -> None:
+    objects = render("--set-string=tls.secret=123,storage.className=null", release="no")
+    stateful_set = objects["StatefulSet/no"]
+    assert pod_of(stateful_set)["volumes"][0]["secret"]["secretName"] == "123"
+    assert stateful_set["spec"]["volumeClaimTemplates"][0]["spec"]["storageClassName"] == "null"
+    assert not [name for name in objects if name.endswith("/False")]
+
+
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("image=", "image is required"),
+        ("replicas=2", "replicas"),
+        ("replicaCount=5", "replicaCount"),
+        ("storage.size=10", "size"),
+        ("tls.clients=no", "clients"),
+        ("tls.secret=own,tls.issuerRef.name=ca", "set only one"),
+        ("tls.issuerRef.kind=Issuer", "set tls.issuerRef.name"),
+        ("backup.url=/backups", "url"),
+        ("backup.secret=s3", "set backup.url"),
+        ("env.ETCD_DEBUG=true", "ETCD_DEBUG"),
+        ("env.ETCD_DATA_DIR=/data", "env.ETCD_DATA_DIR conflicts"),
+        ("env.ETCD_CONFIG_FILE=etcd.yaml", "env.ETCD_CONFIG_FILE conflicts"),
+        ("prometheus.alerts=alerts.yaml", "set prometheus.enabled=true"),
+        ("prometheus.enabled=true,prometheus.alerts=alerts.yaml", "--set-file"),
+    ],
+)
+def test_wrong_value_is_rejected(setting: str, message: str) -> None:
+    done = template(f"--set={setting}")
+    assert done.returncode != 0
+    assert message in done.stderr
+
+
+def test_release_name_must_be_usable_in_host_names() -> None:
+    assert "cannot be used in host names" in template(release="etcd.prod").stderr

@@ -13,7 +13,8 @@ The successor reaches a quorum of working disks, so it has no reason to hand ove
 
 Servers before protocol version 5 ignore polls, and only campaign if they hear no leader. For them,
 the leader occasionally stays silent until their election timers expire. This delays reads, but it
-keeps its office unless one of them wins a pre-vote.
+keeps its office unless one of them wins a pre-vote. A full leader just transfers to them in turn,
+which is faster and less risky, because a full disk still has space for a vote.
 """
 
 from collections.abc import Mapping
@@ -102,9 +103,12 @@ class SuccessorSearch:
         ]
         self.is_fruitless = not able and tick - self._began >= config.election_ticks
         if self._is_poll_due(tick, is_stuck=is_stuck) and has_quorum(configuration, usable):
-            is_ignored = any(follower not in self._rounds for follower in self._polled & active)
-            if is_stuck and is_ignored and not able and has_quorum(configuration, usable - {own}):
-                self._fall_silent(tick)
+            older = sorted(self._polled.intersection(followers) - self._rounds.keys())
+            if is_stuck and older and not able:
+                if state.log.disk_full:
+                    able = [older[tick // self._reply_ticks % len(older)]]
+                elif has_quorum(configuration, usable - {own}):
+                    self._fall_silent(tick)
             self._polled, self._polled_at = set(followers), tick
             for follower in followers:
                 state.send(follower, Poll(tick))

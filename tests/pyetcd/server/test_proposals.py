@@ -367,7 +367,7 @@ def test_proposals_are_refused_at_once_while_all_disks_are_full():
         propose(cluster.leader, put("/fill", "x" * 100))
         cluster.run(0.01)
     results = propose(cluster.leader, put("/a")), propose(cluster.followers[0], put("/a"))
-    cluster.run(0.1)
+    cluster.run(0.5)  # The leader learns of the followers' disks from heartbeat responses.
     for (error,) in results:
         assert "etcdserver: no space left on the disk of member" in error.cause
 

@@ -105,10 +105,14 @@ def test_full_leader_without_a_successor_commits_until_its_memory_limit() -> Non
     assert cluster.leaders != [1]
 
 
-def test_full_leader_hands_over_within_a_few_ticks() -> None:
+@pytest.mark.parametrize(("old_servers", "ticks"), [((), 4), ((2, 3), 8)])
+def test_full_leader_hands_over_within_a_few_ticks(
+    old_servers: tuple[int, ...], ticks: int
+) -> None:
     cluster = TimedCluster(3)
+    cluster.versions = dict.fromkeys(old_servers, RELEASE_1_3)
     cluster.fill(1)
-    assert commits_in_time(cluster, 4)
+    assert commits_in_time(cluster, ticks)
     assert cluster.leaders != [1]
 
 

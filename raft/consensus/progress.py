@@ -53,7 +53,7 @@ class Progress:
     # Whether the leader has heard from the follower within the last election timeout. A leader
     # steps down unless a quorum is active (thesis 6.2).
     recent_active: bool = False
-    _silent_ticks: int = 0
+    silent_ticks: int = 0
     # Whether the follower's disk is full, as of its last response.
     lacks_room: bool = False
     # Whether the follower's disk is stalled, as of its last heartbeat response.
@@ -88,11 +88,11 @@ class Progress:
 
     def heard(self) -> None:
         self.recent_active = True
-        self._silent_ticks = 0
+        self.silent_ticks = 0
 
     def tick(self, election_ticks: int) -> None:
-        self._silent_ticks += 1
-        if self._silent_ticks > election_ticks:
+        self.silent_ticks += 1
+        if self.silent_ticks > election_ticks:
             self.recent_active = False
 
     def sent_entries(self, last_index: int, size_bytes: int) -> None:

@@ -103,7 +103,12 @@ class SuccessorSearch:
         ]
         self.is_fruitless = not able and tick - self._began >= config.election_ticks
         if self._is_poll_due(tick, is_stuck=is_stuck) and has_quorum(configuration, usable):
-            older = sorted(self._polled.intersection(followers) - self._rounds.keys())
+            # A follower runs an earlier release if it still responds, but not to the last poll.
+            older = [
+                follower
+                for follower in sorted(self._polled.intersection(followers) - self._rounds.keys())
+                if progress[follower].silent_ticks < tick - self._polled_at
+            ]
             if is_stuck and older and not able:
                 if state.log.disk_full:
                     able = [older[tick // self._reply_ticks % len(older)]]

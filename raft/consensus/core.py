@@ -49,6 +49,7 @@ class Core:
         "_may_ask_peers",
         "_restore",
         "_state",
+        "_was_stalled",
         "_writing",
         "_writing_ticks",
         "applied_index",
@@ -82,6 +83,8 @@ class Core:
         self._writing_ticks = 0
         # Whether the write in progress is a probe.
         self._is_probing = False
+        # Whether the last completed write took so long that the disk counted as stalled.
+        self._was_stalled = False
         # Ticks since the last write.
         self._idle_ticks = 0
         # Limits the requests for probes to one per tick, however often clients ask.
@@ -246,9 +249,12 @@ class Core:
         self.log.disk_is_slow = ticks > 1
         state.disk_stalled = ticks > 1 and ticks > state.config.ticks_in(STALL_SECONDS)
         state.write_ticks = ticks
-        if state.disk_stalled and ticks > state.config.ticks_in(OVERDUE_SECONDS):
-            # The disk was hung rather than slow, and only another write can show its recovery.
+        # Only another write can show that a disk has recovered. But one that is always this slow
+        # is left alone, because real writes would queue behind the probes.
+        is_hung = ticks > state.config.ticks_in(OVERDUE_SECONDS)
+        if state.disk_stalled and (is_hung or not self._was_stalled):
             state.is_probe_wanted = True
+        self._was_stalled = state.disk_stalled
         self._writing, self._is_probing = None, False
         self._writing_ticks = self._idle_ticks = 0
 

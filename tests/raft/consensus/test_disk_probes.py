@@ -79,10 +79,21 @@ def test_probe_waits_for_a_leader_so_that_it_delays_no_vote() -> None:
     assert server.writing is not None
 
 
-def test_disk_that_hung_is_probed_once_more_to_notice_its_recovery() -> None:
+def test_disk_that_is_always_slow_is_left_alone_after_one_more_probe() -> None:
     server = idle_follower()
     probe(server)
-    assert follow(server, OVERDUE_TICKS).disk_stalled
+    for _ in range(2):
+        follow(server, STALL_TICKS)
+        server.finish_write()
+        follow(server, IDLE_TICKS)
+    assert (server.core.disk_stalled, server.writing) == (True, None)
+
+
+@pytest.mark.parametrize("ticks", [STALL_TICKS + 1, OVERDUE_TICKS])
+def test_disk_that_hung_is_probed_once_more_to_notice_its_recovery(ticks: int) -> None:
+    server = idle_follower()
+    probe(server)
+    assert follow(server, ticks).disk_stalled
     assert not server.core.awaits_disk
     server.holds_writes = False
     server.finish_write()

@@ -65,8 +65,6 @@ class Follower:
     elapsed_ticks: int = 0
     # The in-memory log is known to match the leader's up to this index.
     received_index: int = 0
-    # The latest round of the leader's polls that this server has passed on, or 0.
-    poll_round: int = 0
 
     def tick(self) -> Transition | None:
         state = self.state
@@ -124,13 +122,11 @@ class Follower:
             case Poll(round=poll_round):
                 self._poll_voters(envelope.sender, poll_round)
             case PollResponse() as response:
-                self._forward_to_leader(response)
-            case PreVoteResponse():
-                # An earlier release responds to a poll like this, which at least proves the link.
-                self._forward_to_leader(PollResponse(self.poll_round, envelope.sender))
+                if self.state.leader:
+                    self.state.send(self.state.leader, response)
             case ProbeDisk():
                 self.state.is_probe_wanted = True
-            case VoteResponse():
+            case PreVoteResponse() | VoteResponse():
                 pass  # the election is over
             case PreVote() | Vote() | ProposeReject() | CommandVersion():
                 raise AssertionError(f"Elections handles {envelope.message}")
@@ -288,13 +284,8 @@ class Follower:
         state.send(leader, PollResponse(poll_round, 0))
         if state.reason_not_to_campaign():
             return
-        self.poll_round = poll_round
         state.answer_poll(leader, poll_round)
         state.send_pre_votes(PreVote(log.last_index, log.last_term, poll_round))
-
-    def _forward_to_leader(self, response: PollResponse) -> None:
-        if self.poll_round:
-            self.state.send(self.state.leader, response)
 
     def _campaign_for_transfer(self, leader: int) -> Transition | None:
         state = self.state

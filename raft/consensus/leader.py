@@ -158,10 +158,7 @@ class Leader:
                 return StepDown("a quorum is not active")
             if self._is_blocked():
                 return StepDown("too many voters have a full disk to form a quorum")
-        if self._search.silent_ticks:
-            self._search.tick_silently()
-            self.needs_flush = True
-        elif self._ticks % config.heartbeat_ticks == 0:
+        if self._ticks % config.heartbeat_ticks == 0:
             self.state.can_commit = self.can_commit()
             self._send_heartbeats()
             if self.leadership_transfer.leaving:
@@ -208,9 +205,7 @@ class Leader:
                     sender,
                     self.state.term,
                 )
-            case PreVoteResponse():
-                self.receiving(sender)  # see `SuccessorSearch.tick_silently`
-            case VoteResponse() | TimeoutNow():
+            case VoteResponse() | PreVoteResponse() | TimeoutNow():
                 pass  # the election is over
             case PollResponse() as response:
                 if sender in self.progress:
@@ -365,8 +360,6 @@ class Leader:
         if not self.needs_flush:
             return
         self.needs_flush = False
-        if self._search.silent_ticks:
-            return
         if self.reads.needs_heartbeat:
             self._send_heartbeats()
             self._confirm_reads()  # a sole voter does not need to wait for responses

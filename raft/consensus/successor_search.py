@@ -11,10 +11,8 @@ the leadership would only stop linearizable reads too, so the leader asks first:
 
 The successor reaches a quorum of working disks, so it has no reason to hand over again.
 
-Servers before protocol version 5 ignore polls, and only campaign if they hear no leader. For them,
-the leader occasionally stays silent until their election timers expire. This delays reads, but it
-keeps its office unless one of them wins a pre-vote. A full leader just transfers to them in turn,
-which is faster and less risky, because a full disk still has space for a vote.
+Servers before protocol version 5 ignore polls, so their disks count as unusable. Only a full leader
+transfers to them in turn without asking, because its log would otherwise keep growing in memory.
 """
 
 from collections.abc import Mapping
@@ -24,10 +22,8 @@ from raft.consensus.lag import OVERDUE_SECONDS
 from raft.consensus.progress import Progress
 from raft.consensus.quorum import has_quorum
 from raft.consensus.state import State
-from raft.messages import Poll, PollResponse, PreVote
+from raft.messages import Poll, PollResponse
 
-# The number of election timeouts from the start of one silence to the next.
-_SILENCE_INTERVAL: Final = 30
 # The number of election timeouts between the polls of a leader that is only slow. They are rare,
 # because its clients' writes queue behind the probes.
 _SLOW_POLL_INTERVAL: Final = 10
@@ -38,20 +34,17 @@ class SuccessorSearch:
 
     __slots__ = (
         "_began",
-        "_next_silence",
         "_polled",
         "_polled_at",
         "_rounds",
         "_state",
         "is_fruitless",
-        "silent_ticks",
     )
 
     def __init__(self, state: State) -> None:
         self._state = state
         # When the current search began, or 0 if the leader needs no successor.
         self._began = 0
-        self._next_silence = 0
         # The recipients and the time of the latest poll in this search.
         self._polled: set[int] = set()
         self._polled_at = 0
@@ -59,8 +52,6 @@ class SuccessorSearch:
         self._rounds: dict[int, dict[int, int]] = {}
         # Whether the current search has lasted for an election timeout without finding anyone.
         self.is_fruitless = False
-        # For how many more ticks the leader withholds heartbeats and entries.
-        self.silent_ticks = 0
 
     def record(self, follower: int, response: PollResponse) -> None:
         rounds = self._rounds.setdefault(follower, {})
@@ -109,22 +100,12 @@ class SuccessorSearch:
                 for follower in sorted(self._polled.intersection(followers) - self._rounds.keys())
                 if progress[follower].silent_ticks < tick - self._polled_at
             ]
-            if is_stuck and older and not able:
-                if state.log.disk_full:
-                    able = [older[tick // self._reply_ticks % len(older)]]
-                elif has_quorum(configuration, usable - {own}):
-                    self._fall_silent(tick)
+            if state.log.disk_full and older and not able:
+                able = [older[tick // self._reply_ticks % len(older)]]
             self._polled, self._polled_at = set(followers), tick
             for follower in followers:
                 state.send(follower, Poll(tick))
         return max(able, key=lambda follower: progress[follower].match_index, default=0)
-
-    def tick_silently(self) -> None:
-        """Check that the voters are up, with a message that does not reset their timers."""
-        state = self._state
-        self.silent_ticks -= 1
-        if self.silent_ticks % state.config.heartbeat_ticks == 0:
-            state.send_pre_votes(PreVote(*state.log.last_id))
 
     @property
     def _reply_ticks(self) -> int:
@@ -141,16 +122,3 @@ class SuccessorSearch:
         rounds = self._rounds.get(follower, {})
         voters = {voter for voter, latest in rounds.items() if latest >= oldest_round} & usable
         return follower in voters and has_quorum(self._state.configuration, voters)
-
-    def _fall_silent(self, tick: int) -> None:
-        if tick < self._next_silence:
-            return
-        state = self._state
-        state.logger.warning(
-            "%x cannot store entries on a quorum, and pauses its heartbeats at term %d so that a "
-            "server of an earlier release can take over",
-            state.config.server_id,
-            state.term,
-        )
-        self.silent_ticks = 2 * state.config.election_ticks
-        self._next_silence = tick + _SILENCE_INTERVAL * state.config.election_ticks

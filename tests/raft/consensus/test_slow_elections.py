@@ -79,6 +79,15 @@ def test_voter_takes_part_in_no_other_election_until_its_vote_is_on_disk() -> No
     assert PreVote(1, 1) in sent(server.tick(ELECTION_TICKS))
 
 
+def test_vote_stays_unsaved_when_an_earlier_write_completes() -> None:
+    server = make_server()
+    server.holds_writes = True
+    server.receive(2, Vote(1, 1, False), term=2)
+    server.receive(3, Vote(1, 1, False), term=3)
+    server.finish_write()
+    assert server.receive(2, PreVote(1, 1), term=4) == []
+
+
 def test_voter_with_a_hung_disk_notices_that_its_leader_is_gone() -> None:
     server = make_server()
     server.holds_writes = True

@@ -116,22 +116,18 @@ def test_full_leader_hands_over_within_a_few_ticks(
     assert cluster.leaders != [1]
 
 
+@pytest.mark.parametrize("is_full", [False, True])
 @pytest.mark.parametrize("old_servers", [(2,), (3,), (2, 3)])
-def test_stuck_leader_is_replaced_beside_an_earlier_release(old_servers: tuple[int, ...]) -> None:
+def test_stuck_leader_does_not_rely_on_the_unknown_disk_of_an_earlier_release(
+    old_servers: tuple[int, ...], is_full: bool
+) -> None:
     cluster = stuck_leader(dict.fromkeys(old_servers, RELEASE_1_3))
-    assert commits_in_time(cluster, PROMISED_TICKS + 2)
-    assert cluster.leaders == [2]
-
-
-def test_leader_keeps_its_office_if_an_earlier_release_cannot_take_over() -> None:
-    cluster = stuck_leader({2: RELEASE_1_3})
-    cluster.stop(3)
-    term, delayed_ticks = cluster.term, 0
-    for _ in range(4 * PROMISED_TICKS):
+    cluster.slow_down(3, 0 if is_full else HUNG)
+    cluster.fill(3, full=is_full)
+    for _ in range(2 * PROMISED_TICKS):
         assert not commits_in_time(cluster, 1)
-        delayed_ticks += not cluster.can_read(2)
-    assert (cluster.leaders, cluster.term) == ([1], term)
-    assert 0 < delayed_ticks <= 2 * ELECTION_TICKS + 1
+        assert cluster.can_read(2)
+    assert cluster.leaders == [1]
 
 
 def test_follower_whose_idle_disk_hangs_does_not_become_the_successor() -> None:

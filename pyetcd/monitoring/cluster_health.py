@@ -64,6 +64,8 @@ class ClusterHealth:
             else:
                 request.respond(200, JSON_HEAD, report.encode())
 
+        for removed in self._relayed.keys() - self._server.cluster.members.keys():
+            del self._relayed[removed]
         rounds = self._relayed.setdefault(peer, SharedRounds(partial(self._fetch_directly, peer)))
         rounds.join(respond, request.crash)
 

@@ -91,6 +91,20 @@ async def test_only_the_broken_direction_is_relayed(caplog) -> None:
 
 
 @virtual_time
+async def test_command_version_stays_known_while_the_direct_link_is_on_standby() -> None:
+    network = MemoryNetwork(0)
+    a, b, c = (
+        Member(id_, tuning=Tuning(), network=network, command_version=7) for id_ in (1, 2, 3)
+    )
+    async with cluster(a, b, c):
+        network.cut([(1, 3)])
+        await asyncio.sleep(10)
+        network.cut([])
+        await asyncio.sleep(3)
+        assert (a.transport.relay_to(3), c.transport.command_version(1)) == (2, 7)
+
+
+@virtual_time
 async def test_flapping_link_stays_relayed() -> None:
     network, everyone = members()
     a = everyone[0]
@@ -284,6 +298,21 @@ async def test_removed_member_is_shut_out_even_if_only_one_side_knows(informed: 
         everyone[informed - 1].transport.mark_removed([1])
         await send_for(10, a, c, [])
         assert c.commits == [1, 2]
+
+
+@virtual_time
+async def test_member_that_is_removed_while_the_relay_dials_gets_no_tunnel() -> None:
+    network, everyone = members()
+    b = everyone[1]
+    async with cluster(*everyone):
+        await asyncio.sleep(2)
+        network.cut([(2, 3)])
+        asking = asyncio.create_task(ask_for_tunnel(network, b, 1, 3))
+        await asyncio.sleep(0.1)
+        b.transport.mark_removed([1])
+        network.cut([])
+        with pytest.raises(OSError, match="does not know server 1"):
+            await asking
 
 
 @virtual_time

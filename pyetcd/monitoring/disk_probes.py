@@ -15,17 +15,17 @@ SCRAPE_PROBE_SECONDS: Final = 10.0
 
 def after_probe(server: MemberServer, done: Callable[[], object]) -> None:
     """Probe this member's disk if it is idle, and call `done` once that ends or takes too long."""
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + PROBE_WAIT_SECONDS
-
-    def check() -> None:
-        if server.node.core.awaits_disk and loop.time() < deadline:
-            loop.call_later(_CHECK_SECONDS, check)
-        else:
-            done()
-
     server.node.probe_disks(everywhere=False)
-    check()
+    wait_for_disk(server, done, PROBE_WAIT_SECONDS)
+
+
+def wait_for_disk(server: MemberServer, done: Callable[[], None], seconds: float) -> None:
+    """Call `done` once it is known whether this member's disk is stalled, or after `seconds`."""
+    if server.node.core.awaits_disk and seconds > 0:
+        loop = asyncio.get_running_loop()
+        loop.call_later(_CHECK_SECONDS, wait_for_disk, server, done, seconds - _CHECK_SECONDS)
+    else:
+        done()
 
 
 class ScrapeProbes:

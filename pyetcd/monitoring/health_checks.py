@@ -12,12 +12,15 @@ from typing import Final, TypeAlias
 
 from pyetcd.errors import EtcdError, RaftInternal
 from pyetcd.http import TEXT_PLAIN, Fields, FormError, Request, error, read_form
+from pyetcd.monitoring.disk_probes import wait_for_disk
 from pyetcd.monitoring.metric import Metric, counter, counters, gauges
 from pyetcd.server.server import MemberServer
+from raft import STALL_SECONDS
 
 # Returns the names of the active alarms, such as "NOSPACE".
 Alarms: TypeAlias = Callable[[], Collection[str]]
 
+_DISK_HANGS: Final = "the disk hangs"
 _NO_PROGRESS: Final = "too few members are writing to their disks to form a quorum"
 
 _READ: Final = "linearizable_read"
@@ -82,7 +85,7 @@ class HealthChecks:
         elif core.disk_full:
             self._answer_health(request, "no space left on the disk")
         elif core.disk_stalled:
-            self._answer_health(request, "the disk hangs")
+            self._answer_health(request, _DISK_HANGS)
         elif not server.is_ready:
             self._answer_health(request, server.start_problem)
         elif server.leader == 0:
@@ -91,9 +94,15 @@ class HealthChecks:
             self._answer_health(request, _NO_PROGRESS)
         else:
 
+            def answer_for_disk() -> None:
+                self._answer_health(request, _DISK_HANGS if core.disk_stalled else "")
+
             def answer(refused: EtcdError | None) -> None:
-                reason = "" if refused is None else f"RANGE ERROR:{refused.cause}"
-                self._answer_health(request, reason)
+                if refused is None:
+                    # A script may ask only once, so the result of the probe must be included.
+                    wait_for_disk(server, answer_for_disk, STALL_SECONDS + 1)
+                else:
+                    self._answer_health(request, f"RANGE ERROR:{refused.cause}")
 
             # As in etcd, this waits for up to the request timeout.
             server.read_index(answer)

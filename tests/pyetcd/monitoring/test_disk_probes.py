@@ -54,6 +54,20 @@ async def test_report_waits_briefly_for_its_probe(
     assert wire.response().status == 200
 
 
+@pytest.mark.parametrize(("write_seconds", "status"), [(0.2, 200), (3.1, 503)])
+@virtual
+async def test_health_includes_the_result_of_its_probe(write_seconds: float, status: int) -> None:
+    server = FakeServer()
+    server.read_index = lambda done: done(None)
+    core = server.node.core
+    core.awaits_disk = True
+    wire = begin(server, "/health")
+    await asyncio.sleep(write_seconds)
+    core.awaits_disk, core.disk_stalled = False, status == 503
+    await asyncio.sleep(0.05)
+    assert wire.response().status == status
+
+
 async def observe(get: AsyncMock) -> Report | None:
     server = FakeServer(members=(FIRST, SECOND))
     server.config = Mock(election_milliseconds=1000)

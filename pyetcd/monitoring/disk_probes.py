@@ -19,7 +19,7 @@ def after_probe(server: MemberServer, done: Callable[[], object]) -> None:
     wait_for_disk(server, done, PROBE_WAIT_SECONDS)
 
 
-def wait_for_disk(server: MemberServer, done: Callable[[], None], seconds: float) -> None:
+def wait_for_disk(server: MemberServer, done: Callable[[], object], seconds: float) -> None:
     """Call `done` once it is known whether this member's disk is stalled, or after `seconds`."""
     if server.node.core.awaits_disk and seconds > 0:
         loop = asyncio.get_running_loop()

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 import yaml
 
-from pyetcd.config.flags import FLAGS, Flag, flag_named
+from pyetcd.config.flags import FLAGS, ROOT_PASSWORD_FLAG, Flag, Kind, flag_named
 
 # Maps each section of the file to the prefix that turns its settings into flag names.
 _SECTIONS: Final = {
@@ -47,6 +47,8 @@ _ETCD_DURATIONS: Final = frozenset(
         "watch-progress-notify-interval",
     )
 )
+# For other durations, a shorter number is less than the minimum of 0.1 s, so it lacks its unit.
+_NANOSECOND_DIGITS: Final = 9
 MAX_FILE_BYTES: Final = 16 << 20
 # The maximum number of values in a file. Without it, aliases could expand a small file enormously.
 _MAX_VALUES: Final = 1_000_000
@@ -173,6 +175,8 @@ def _settings(mapping: yaml.MappingNode, section: str, prefix: str) -> Iterator[
         name = prefix + name.removeprefix(prefix)
         flag = flag_named(_NAMES.get(name, name))
         if _is_empty(value):
+            if name == ROOT_PASSWORD_FLAG:
+                yield Setting(where, flag, "")  # Skipping it would create an open cluster.
             continue
         if section.lower().startswith("client-") and name.startswith("peer-"):
             flag = None  # etcd also ignores peer settings in the client section.
@@ -190,7 +194,10 @@ def _text(value: yaml.Node, where: str, flag: Flag) -> str:
     if not all(isinstance(word, yaml.ScalarNode) for word in words):
         raise FileError(f"{where} needs one value, not settings below it")
     text = ",".join(word.value for word in words)
-    return f"{text}ns" if flag.name in _ETCD_DURATIONS and text.isdecimal() else text
+    if flag.kind is not Kind.DURATION or not text.isdecimal():
+        return text
+    is_nanoseconds = flag.name in _ETCD_DURATIONS or len(text.lstrip("0")) >= _NANOSECOND_DIGITS
+    return f"{text}ns" if is_nanoseconds else text
 
 
 def _is_empty(value: yaml.Node) -> bool:

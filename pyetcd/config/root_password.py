@@ -10,6 +10,7 @@ from typing import Final
 
 from pyetcd.config.command_line import ConfigError, Settings, unquoted
 from pyetcd.config.flags import (
+    FLAGS,
     ROOT_PASSWORD_FILE_VARIABLE,
     ROOT_PASSWORD_FLAG,
     ROOT_PASSWORD_VARIABLE,
@@ -61,7 +62,19 @@ def find_root_password(settings: Settings, environ: Mapping[str, str]) -> RootPa
         found.append(RootPassword(ROOT_PASSWORD_VARIABLE, content=os.fsencode(value)))
     for other in found[1:]:
         settings.warn(f"{other.source} has no effect together with {found[0].source}")
-    return next(iter(found), None)
+    if found:
+        return found[0]
+    # An empty setting usually comes from an unset variable in a script or template.
+    if ROOT_PASSWORD_FLAG in settings.explicit:
+        return RootPassword(f"--{ROOT_PASSWORD_FLAG}", content=b"")
+    own_variable = FLAGS[ROOT_PASSWORD_FLAG].environment
+    for variable in (own_variable, ROOT_PASSWORD_FILE_VARIABLE, ROOT_PASSWORD_VARIABLE):
+        if variable in environ and not unquoted(environ[variable]):
+            settings.warn(
+                f"{variable} is empty, so a new cluster has NO AUTHENTICATION and is open to"
+                " everyone; give the variable a value, or unset it"
+            )
+    return None
 
 
 def _parse(content: bytes) -> bytes:

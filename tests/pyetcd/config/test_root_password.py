@@ -74,3 +74,25 @@ def test_configuration_file_never_drops_the_password(tmp_path: Path) -> None:
         read([f"--config-file={path}", f"{FLAG}=file"])
     with pytest.raises(ConfigError, match="would be open"):
         read([f"--config-file={path}"], ETCD_INITIAL_ROOT_PASSWORD_FILE="file")
+
+
+@pytest.mark.parametrize("value", ["", '""', "null"])
+def test_empty_flag_or_setting_is_an_empty_password(tmp_path: Path, value: str) -> None:
+    path = tmp_path / "etcd.yaml"
+    path.write_text(f"initial-root-password-file: {value}\n")
+    for argv in ([f"{FLAG}="], [f"--config-file={path}"]):
+        password = parse(argv, {}).root_password  # An existing cluster never reads it.
+        assert password is not None
+        with pytest.raises(ConfigError, match=f"^{FLAG}: the password is empty"):
+            password.read()
+        assert read(argv, ETCD_ROOT_PASSWORD="value") == b"value"
+
+
+@pytest.mark.parametrize(
+    "variable", ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE", "ETCD_INITIAL_ROOT_PASSWORD_FILE"]
+)
+def test_empty_variable_causes_a_warning_unless_there_is_a_password(variable: str) -> None:
+    warning = f"{variable} is empty, so a new cluster has NO AUTHENTICATION"
+    assert warning in repr(parse([], {variable: ""}).notes)
+    assert warning not in repr(parse([], {}).notes)
+    assert warning not in repr(parse([f"{FLAG}=file"], {variable: ""}).notes)

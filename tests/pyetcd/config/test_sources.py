@@ -46,7 +46,8 @@ def check(flag: Flag, text: str, path: Path) -> None:
     value = outcome(flag, [f"--{flag.name}={text}"], {})
     assert outcome(flag, [], {flag.environment: text}) == value, (flag.name, text)
     in_file = value
-    if flag.kind is Kind.DURATION and flag.name not in OWN_FLAGS.split() and text.isdecimal():
+    is_plain = flag.kind is Kind.DURATION and text.isdecimal()
+    if is_plain and (flag.name not in OWN_FLAGS.split() or int(text) >= 10**8):
         # This is the only difference: in etcd's files, a plain number counts nanoseconds.
         in_file = outcome(flag, [f"--{flag.name}={text}ns"], {})
     for spelling in (json.dumps(text), text)[: 2 if PLAIN.fullmatch(text) else 1]:
@@ -117,6 +118,18 @@ def test_plain_number_of_nanoseconds_causes_a_warning(tmp_path: Path) -> None:
     (tmp_path / "etcd.yaml").write_text("watch-progress-notify-interval: 10\n")
     notes = read([f"--config-file={tmp_path / 'etcd.yaml'}"], {}).notes
     assert "is only 10ns; add a unit" in notes[-1].text
+
+
+@pytest.mark.parametrize("name", ["backup-interval", "backup-changes-interval"])
+def test_backup_interval_in_a_file_may_be_plausible_nanoseconds(tmp_path: Path, name: str) -> None:
+    def seconds(number: int) -> float:
+        (tmp_path / "etcd.yaml").write_text(f"{name}: {number}\n")
+        return read([f"--config-file={tmp_path / 'etcd.yaml'}"], {}).seconds(name)
+
+    assert [seconds(number) for number in (0, 10**8, 3600 * 10**9)] == [0, 0.1, 3600]
+    for number in (10, 86_400_000, 10**8 - 1):
+        with pytest.raises(ConfigError, match="invalid value"):
+            seconds(number)
 
 
 def test_help_is_also_a_command() -> None:

@@ -33,6 +33,7 @@ log = logging.getLogger(__name__)
 
 # A well-formed bcrypt hash that no known password has. It is stored in logs, so it cannot change.
 LOCKED: Final = "$2a$10$" + "initial.root.password".ljust(53, ".")
+_SETTING_PASSWORD: Final = "it is setting the new cluster's root password"
 _POLL_SECONDS: Final = 0.05
 _RETRY_SECONDS: Final = 0.5
 
@@ -81,6 +82,7 @@ class InitialRoot:
         if self._v3.enabled and v3_hash == LOCKED:
             self._unlock_v3(again)
         elif self._v2.enabled and self._v2.password_hash(ROOT) == LOCKED and v3_hash:
+            self._server.hold_readiness(_SETTING_PASSWORD)
             # Copy the hash, so that both APIs get the password of the same member.
             self._propose(v2_commands.UpdateUser(ROOT, v3_hash, (), ()), again)
         else:
@@ -100,6 +102,7 @@ class InitialRoot:
             self._server.hold_readiness(f"the new cluster has no root password yet; {error}")
             self._server.call_later(_POLL_SECONDS, again)
             return
+        self._server.hold_readiness(_SETTING_PASSWORD)
         if password != password.strip():
             log.warning(
                 "%s begins or ends with a space, which is part of the root password",

@@ -356,7 +356,8 @@ force-new-cluster SWITCH false
 
 _APIS = read_rows("""
 enable-v2 SWITCH true
-    serve the v2 API. If false, only /v2/members and /v2/admin/snapshot remain
+    serve the v2 API. If false, only /v2/members, /v2/admin/snapshot and /v2/auth/users/root
+    remain
 ui off|read|edit edit
     mode of the web UI: "edit", "read" (read-only) or "off"
 max-request-bytes NUMBER/bytes 1572864

@@ -7,7 +7,7 @@ from pathlib import Path
 import bcrypt
 import pytest
 
-from pyetcd.initial_root import LOCKED, has_only_initial_root, locking_commands
+from pyetcd.initial_root import LOCKED, InitialRoot, has_only_initial_root, locking_commands
 from pyetcd.server.commands import Command, version_of
 from pyetcd.sim.bootstrap.machine import Machine
 from pyetcd.sim.bootstrap.site import Site
@@ -181,6 +181,18 @@ async def test_locked_cluster_waits_until_a_member_has_the_password(tmp_path: Pa
             assert "start a member with --initial-root-password" in machine.server.start_problem
         configure(site, ["", "", "b"], NEW)
         assert await serve(site) == "b"
+
+
+@virtual_time
+async def test_member_that_sets_the_password_says_so(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(InitialRoot, "_propose", lambda *_: None)
+    async with Site(tmp_path, 1) as site:
+        (machine,) = site.machines
+        configure(site, "a", NEW)
+        machine.start()
+        assert await site.wait(lambda: "is setting the new cluster's root password" in caplog.text)
 
 
 @virtual_time

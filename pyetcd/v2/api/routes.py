@@ -42,17 +42,20 @@ class V2Api:
         self._keys = Keys(server, state.store, guard)
         backups = Backups(server, state.store)
         EventTrimming(server, state.store).start()
-        # The routes that `pyetcdctl` needs for `cluster-health` and `snapshot save`
+        accounts = Accounts(server, guard)
+        # The routes that `pyetcdctl` needs for `cluster-health` and `snapshot save`, and the one
+        # that changes the password which may guard them
         self.administration = _after_start(
             server,
             *_members_routes(Members(server), guard),
             Route(b"/v2/admin/snapshot", {b"GET": guard.root_only(backups.snapshot)}, b"GET"),
+            Route(USERS + b"/root", {None: accounts.users}),
         )
         self.routes = [
             # The router tries prefixes in order, so put the frequently used key routes first.
             *_after_start(server, *_keys_routes(self._keys)),
             *self.administration,
-            *_after_start(server, *_users_routes(Accounts(server, guard))),
+            *_after_start(server, *_users_routes(accounts)),
             *_statistics_routes(Statistics(server, state.store, asyncio.get_running_loop().time)),
         ]
 

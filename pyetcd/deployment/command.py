@@ -11,8 +11,8 @@ from typing import Final, NoReturn
 from pyetcd.ctl import client_folder
 from pyetcd.deployment import InitError
 from pyetcd.deployment.authority import LIFETIME
-from pyetcd.deployment.folders import ROOT_PASSWORD, SHARED_SETTINGS, ClusterFolder
-from pyetcd.deployment.machines import ADMIN, PEER_PORT, Machine, parse_machines
+from pyetcd.deployment.folders import CLIENT_LIST, ROOT_PASSWORD, SHARED_SETTINGS, ClusterFolder
+from pyetcd.deployment.machines import ADMIN, CLIENT_PORT, PEER_PORT, Machine, parse_machines
 
 DEFAULT_DIR: Final = "cluster"
 DEFAULT_BACKUP_DIR: Final = "/var/backups/pyetcd"
@@ -40,6 +40,8 @@ is a DNS name, or an IPv4 or IPv6 address of one of the machine's interfaces.
 Example: pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3"""
 
 _SOURCE: Final = "pyetcd.tar.gz"
+# Where the cluster is if the user has entered its directory, or a folder in it
+_ENCLOSING: Final = (Path(), Path(os.pardir))
 
 
 class _Parser(argparse.ArgumentParser):
@@ -90,6 +92,13 @@ def _run(arguments: Sequence[str]) -> list[str]:
         case ["add" | "client" | "renew" as command, *_]:
             takes = {"add": "one NAME=HOST", "client": "one user name", "renew": "no arguments"}
             parser.error(f"{command} takes {takes[command]}")
+        case [word, *_] if word.isalpha():
+            parser.error(f"expected add, client, renew or NAME=HOST, not {word!r}")
+        case _ if given is None and any(map(_is_cluster, _ENCLOSING)):
+            raise InitError(
+                "this directory belongs to a cluster; to add a member, run pyetcd init add"
+                " NAME=HOST, or set --dir to prepare another cluster"
+            )
         case words:
             backups = DEFAULT_BACKUP_DIR if flags.backup_dir is None else flags.backup_dir
             machines = parse_machines(words)
@@ -100,21 +109,27 @@ def _run(arguments: Sequence[str]) -> list[str]:
 
 def _open(given: Path | None) -> ClusterFolder:
     """Find the cluster from its directory, the one above it, or the administrator's folder."""
-    candidates = [given, given / os.pardir] if given else [Path(), Path(".."), Path(DEFAULT_DIR)]
+    candidates = [given, given / os.pardir] if given else [*_ENCLOSING, Path(DEFAULT_DIR)]
     for path in candidates:
-        if (path / ADMIN / SHARED_SETTINGS).exists():
+        if _is_cluster(path):
             return ClusterFolder(path)
+    place = given or f"this directory or ./{DEFAULT_DIR}"
     raise InitError(
-        f"there is no cluster in {given or DEFAULT_DIR}; set --dir to the directory that pyetcd"
-        f" init wrote, which contains {ADMIN}/{SHARED_SETTINGS}"
+        f"there is no cluster in {place}; set --dir to the directory that pyetcd init wrote, which"
+        f" contains {ADMIN}/{SHARED_SETTINGS}"
     )
+
+
+def _is_cluster(path: Path) -> bool:
+    return os.path.exists(path / ADMIN / SHARED_SETTINGS)
 
 
 def _trust(cluster: ClusterFolder) -> Iterator[str]:
     """Let pyetcdctl use the client folders, and yield advice if that fails."""
     try:
-        for folder in (cluster.admin, *cluster.clients()):
-            client_folder.trust(str(folder))
+        for folder in cluster.folders():
+            if (folder / client_folder.KEY).exists():
+                client_folder.trust(str(folder))
     except OSError as error:
         yield f"\nCannot record that pyetcdctl may use these folders ({error}). Instead, run:\n"
         yield f"  export {client_folder.VARIABLE}={_quote(cluster.admin.resolve())}"
@@ -143,18 +158,26 @@ def _after_create(cluster: ClusterFolder, backups: str) -> Iterator[str]:
 def _after_add(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:
     url = shlex.quote(machine.url(PEER_PORT))
     yield f"Wrote {cluster.path / machine.name}, and added it to the other folders' member lists."
-    yield "\nRegister and install the member. It starts voting once it has caught up:\n"
+    yield "\nRegister and install the member. It starts voting once it has caught up. Ignore the"
+    yield "settings that `member add` prints, since the folder has its own:\n"
     yield f"  {_ctl(cluster)} member add {machine.name} --learner --peer-urls={url}"
     yield from _install(cluster, [machine], with_source=True)
-    yield "\nThen give the other machines the new list. This restarts nothing:\n"
+    yield "\nThen give the other machines the new list:\n"
     yield from _install(cluster, cluster.machines[:-1], with_source=False)
+    yield "\nFinally, run `sudo systemctl restart pyetcd` on those machines, one at a time, and"
+    yield "wait for `pyetcdctl health` after each. Until then, they warn that the list is incomplete."
 
 
 def _after_client(cluster: ClusterFolder, folder: Path) -> Iterator[str]:
     user, ctl = folder.name, _ctl(cluster)
     yield f"Wrote {folder}. Give the client its ca.pem, client.pem and client-key.pem."
+    urls = ",".join(machine.url(CLIENT_PORT) for machine in cluster.machines)
+    yield f"\nEndpoints: {urls}"
+    yield "etcdctl:   --cacert=ca.pem --cert=client.pem --key=client-key.pem"
+    yield 'Python:    tls_context(ca_file="ca.pem", cert_file="client.pem",'
+    yield '                       key_file="client-key.pem")'
     if user == "root":
-        yield "This certificate has full access to the cluster."
+        yield "\nThis certificate has full access to the cluster."
         return
     yield f"\nCreate the user, and grant it access, for example to the prefix {user}/:\n"
     yield f"  {ctl} user add {user} --no-password"
@@ -164,11 +187,13 @@ def _after_client(cluster: ClusterFolder, folder: Path) -> Iterator[str]:
 
 
 def _after_renew(cluster: ClusterFolder) -> Iterator[str]:
-    yield f"Replaced all certificates and their keys. The new ones expire in {LIFETIME.days} days."
+    yield f"Issued new certificates and keys, which expire in {LIFETIME.days} days."
+    yield "This revokes nothing: the old ones, including a removed member's, work until they"
+    yield "expire. To lock someone out, see docs/deploy.md."
     yield "\nInstall them. Members load them without a restart:\n"
     yield from _install(cluster, cluster.machines, with_source=False)
     if clients := cluster.clients():
-        yield "\nThen give these clients their new files:\n"
+        yield f"\nThen give the clients in {cluster.admin / CLIENT_LIST} their new files:\n"
         yield from (f"  {_quote(folder)}" for folder in clients)
 
 
@@ -181,6 +206,7 @@ def _install(
         copied = " ".join(_quote(cluster.path / name) for name in (machine.name, *sources))
         yield f"  scp -r {copied} {shlex.quote(f'{machine.url_host}:')}"
         yield " ".join((f"  ssh -t {machine.host} sudo sh {machine.name}/install.sh", *sources))
+    yield "\nAfterwards, delete each copied folder, because it holds root's key and password."
 
 
 def _ctl(cluster: ClusterFolder) -> str:

@@ -1,7 +1,7 @@
 """The folders of a cluster: one for each member, one for each client, and the administrator's.
 
-The administrator's folder holds all the state: the CAs, the root password and the shared settings,
-which list the members. The other folders can be deleted once they have been delivered.
+The administrator's folder holds all the state: the CAs, the root password, the list of clients, and
+the shared settings, which list the members. The other folders can be deleted once delivered.
 
 Members and clients have separate CAs, so that a client's certificate is useless on the peer port.
 """
@@ -31,6 +31,7 @@ from pyetcd.system.files import create_private, flush_directory, flush_file
 
 SHARED_SETTINGS: Final = "shared.env"
 ROOT_PASSWORD: Final = "root-password"
+CLIENT_LIST: Final = "clients.txt"
 _SETTINGS: Final = "pyetcd.env"
 _MEMBER_LIST: Final = re.compile(r"^ETCD_INITIAL_CLUSTER=(.*)$", re.MULTILINE)
 _PEER_URL: Final = re.compile(rf"(?<==)https://([^,]*):{PEER_PORT}\b")
@@ -78,6 +79,7 @@ class ClusterFolder:
             check_cluster(self.machines)
         except InitError as error:
             raise InitError(f"{self.admin / SHARED_SETTINGS}: {error}") from None
+        self._client_names = _read_names(self.admin / CLIENT_LIST)
         self._password = (self.admin / ROOT_PASSWORD).read_bytes()
         self._ca, self._peer_ca = self._read_authority("ca"), self._read_authority("peer-ca")
 
@@ -101,17 +103,29 @@ class ClusterFolder:
         _write_pair(admin, "peer-ca", KeyPair.new_authority(f"{token} peer CA"))
         _write(admin / ROOT_PASSWORD, f"{secrets.token_hex(16)}\n".encode())
         _write(admin / SHARED_SETTINGS, settings.encode())
+        _write(admin / CLIENT_LIST, b"")
         cluster = cls(path)
         cluster.renew()
         return cluster
 
     def clients(self) -> list[Path]:
-        """Return the folders of all clients except the administrator."""
-        return sorted(key.parent for key in self.path.glob(f"{CLIENTS}/*/{client_folder.KEY}"))
+        """Return the folders of all clients except the administrator, even deleted ones."""
+        return [self.path / CLIENTS / name for name in sorted(self._client_names)]
+
+    def folders(self) -> list[Path]:
+        """Return the folders of all members, all clients and the administrator that still exist."""
+        members = [self.path / machine.name for machine in self.machines]
+        return [folder for folder in (*members, *self.clients(), self.admin) if folder.exists()]
 
     def add_member(self, machine: Machine) -> None:
         """Write a new member's folder, and add the member to the lists in all other folders."""
-        check_cluster([*self.machines, machine])
+        try:
+            check_cluster([*self.machines, machine])
+        except InitError as error:
+            raise InitError(
+                f"{error}. To undo an earlier add, delete that member's folder and its entry in"
+                f" {self.admin / SHARED_SETTINGS}"
+            ) from None
         _require_unused(self.path / machine.name)
         self.machines.append(machine)
         self._write_member(machine)
@@ -121,6 +135,9 @@ class ClusterFolder:
         """Write and return a folder for a client that logs in as the user `name`."""
         folder = self.path / CLIENTS / check_name(name)
         _require_unused(folder)
+        self._client_names.add(name)
+        listed = "".join(f"{client}\n" for client in sorted(self._client_names))
+        _write(self.admin / CLIENT_LIST, listed.encode())
         self._write_client(folder, name)
         return folder
 
@@ -180,7 +197,7 @@ class ClusterFolder:
     def _write_lists(self) -> None:
         """Bring the list of members up to date in every folder that exists."""
         members = [self.path / machine.name for machine in self.machines]
-        for folder in filter(Path.exists, (*members, *self.clients(), self.admin)):
+        for folder in self.folders():
             self._write_endpoints(folder)
         # The shared settings come last, because they decide whether a member has been added.
         paths = [*(folder / _SETTINGS for folder in members), self.admin / SHARED_SETTINGS]
@@ -208,6 +225,13 @@ def _read_settings(path: Path) -> str:
     if not _MEMBER_LIST.search(settings):
         raise InitError(f"{path} has no line that starts with ETCD_INITIAL_CLUSTER=; restore it")
     return settings.removesuffix("\n") + "\n"
+
+
+def _read_names(path: Path) -> set[str]:
+    try:
+        return set(map(check_name, path.read_text("utf-8-sig", errors="replace").split()))
+    except InitError as error:
+        raise InitError(f"{path}: {error}") from None
 
 
 def _check_backups(text: str) -> str:

@@ -5,12 +5,17 @@
 #
 # If /opt/pyetcd has no pyetcd yet, it is installed from SOURCE: a source archive, clone or wheel.
 # Run the script again to install new certificates or a new member list. It keeps all other
-# settings, and never restarts a running member.
+# settings, overwrites no file that it did not install, and never restarts a running member.
 set -eu
 umask 022
 folder=$(dirname "$0")
 settings=/etc/pyetcd.env
 unit=/etc/systemd/system/pyetcd.service
+# The checksums of the files that this script has installed
+record=/etc/pyetcd/installed.sha256
+member_files="ca.pem peer-ca.pem server.pem server-key.pem peer.pem peer-key.pem root-password"
+client_files="pyetcdctl.endpoints ca.pem client.pem"
+changed=
 
 fail() { echo "install.sh: $*" >&2; exit 1; }
 
@@ -21,8 +26,16 @@ setting() { sed -n "s/^ETCD_$1=//p" "$2" | tail -n 1 | tr -d "\"'\r"; }
 replace() {
     cmp -s "$folder/$1" "$2" && return
     install -o "$3" -m "$4" "$folder/$1" "$2.new"
+    (umask 077; echo "$(sha256sum < "$2.new") $2" >> $record)
     mv "$2.new" "$2"
     echo "installed $2"
+    changed=yes
+}
+
+# require_own FILE TARGET: fails if replacing the target would destroy someone else's file.
+require_own() {
+    [ ! -e "$2" ] || cmp -s "$folder/$1" "$2" || grep -qsxF "$(sha256sum < "$2") $2" $record ||
+        fail "$2 was not installed by this script, or has been edited; to replace it, move it away"
 }
 
 # keep FILE TARGET MODE: installs a file only once, since it may have been edited on this machine.
@@ -36,10 +49,15 @@ command -v systemctl >/dev/null || fail "this machine has no systemd"
 
 # Refuse a folder that is meant for another machine or cluster.
 name=$(setting NAME "$folder/pyetcd.env")
-if [ -e $settings ] && ! cmp -s "$folder/member" /etc/pyetcd/member; then
-    fail "$settings belongs to a different member or cluster; to replace that member, stop it," \
-        "and move $settings, its data directory and its backups away"
-fi
+for path in $settings $unit /etc/pyetcd/member; do
+    [ ! -e $path ] || cmp -s "$folder/member" /etc/pyetcd/member ||
+        fail "$path belongs to a different member or cluster; to replace that member, stop it," \
+            "and move $settings, /etc/pyetcd, $unit, its data directory and its backups away"
+done
+for file in $member_files; do require_own $file /etc/pyetcd/$file; done
+for file in $client_files client-key.pem; do require_own $file /etc/pyetcd/client/$file; done
+[ ! -e $unit.d/backups.conf ] || grep -q '^# Written by install.sh' $unit.d/backups.conf ||
+    fail "$unit.d/backups.conf was not written by this script; rename it"
 address=$(setting LISTEN_PEER_URLS "$folder/pyetcd.env" | sed 's,^https://,,; s,:[0-9]*$,,' | tr -d '[]')
 case $address in 0.0.0.0 | localhost) ;; *)
     ! command -v ip >/dev/null || ip route get "$address" 2>/dev/null | grep -q ^local ||
@@ -48,9 +66,10 @@ esac
 
 backups=$(setting BACKUP_DIR "$([ -e $settings ] && echo $settings || echo "$folder/pyetcd.env")")
 if [ -x /opt/pyetcd/bin/pyetcd ]; then
-    [ $# = 0 ] || echo "kept the pyetcd in /opt/pyetcd; this script does not upgrade it"
+    [ $# = 0 ] || echo "kept the pyetcd in /opt/pyetcd; upgrade it with /opt/pyetcd/bin/pip"
 else
-    [ -e "${1-}" ] || fail "pyetcd is not in /opt/pyetcd yet; pass the path of its source archive"
+    [ $# != 0 ] || fail "pyetcd is not in /opt/pyetcd yet; pass the path of its source archive"
+    [ -e "$1" ] || fail "$1: no such file or directory"
     if command -v apt-get >/dev/null; then
         apt-get update -qq
         DEBIAN_FRONTEND=noninteractive apt-get install -qq -y gcc libc6-dev python3-dev python3-venv
@@ -75,11 +94,11 @@ esac
 
 mkdir -p /etc/pyetcd/client
 replace member /etc/pyetcd/member root 644
-for file in ca.pem peer-ca.pem server.pem server-key.pem peer.pem peer-key.pem root-password; do
+for file in $member_files; do
     replace $file /etc/pyetcd/$file pyetcd 400
 done
 # pyetcdctl uses these files by default. The key logs in as root.
-for file in pyetcdctl.endpoints ca.pem client.pem; do
+for file in $client_files; do
     replace $file /etc/pyetcd/client/$file root 644
 done
 replace client-key.pem /etc/pyetcd/client/client-key.pem root 600
@@ -89,10 +108,13 @@ members=$(setting INITIAL_CLUSTER "$folder/pyetcd.env")
 if [ -e $settings ] && [ "$(setting INITIAL_CLUSTER $settings)" != "$members" ]; then
     sed -i "s|^ETCD_INITIAL_CLUSTER=.*|ETCD_INITIAL_CLUSTER=$members|" $settings
     echo "updated the member list in $settings"
+    changed=yes
 fi
 keep pyetcd.env $settings 600
 keep pyetcd.service $unit 644
+[ "$changed" ] || echo "nothing changed; if you expected new files, copy the folder here again"
 
 systemctl daemon-reload
 echo "starting $name unless it is running; if this takes long, see journalctl -u pyetcd"
 systemctl enable --now pyetcd
+echo "$name is running; now delete the copied folder $folder, which holds root's key and password"

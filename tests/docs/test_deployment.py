@@ -110,6 +110,40 @@ def test_page_leads_to_a_secure_cluster_that_can_grow_and_renew(
     assert [log.count("etcd Version:") for log in machines.logs().values()] == [1] * 4
 
 
+@pytest.mark.slow
+def test_install_script_overwrites_only_its_own_files(
+    reader: Reader,  # noqa: F811
+    machines: Machines,
+    tmp_path: Path,
+) -> None:
+    admin = Administrator(reader, tmp_path)
+    # No member needs to run, so a program that does nothing replaces both pyetcd and systemctl.
+    admin.run("""\
+pyetcd init a=10.0.0.1
+pyetcd init a=10.0.0.1 --dir other
+scp -r cluster/a other 10.0.0.1:
+ssh 10.0.0.1 'mkdir -p /opt/pyetcd/bin /etc/pyetcd; echo theirs > /etc/pyetcd/server-key.pem
+    for name in pyetcd systemctl; do ln -s /bin/true /opt/pyetcd/bin/$name; done'""")
+    install = "ssh 10.0.0.1 'PATH=/opt/pyetcd/bin:$PATH sh a/install.sh'"
+    assert "server-key.pem was not installed by this script" in admin.fail(install)
+    assert admin.run("ssh 10.0.0.1 'cat /etc/pyetcd/*; rm /etc/pyetcd/*'") == "theirs\n"
+    output = admin.run(install)
+    assert "delete the copied folder a," in output
+    assert "nothing changed" not in output
+    assert admin.run("ssh 10.0.0.1 stat -c %U:%a /etc/pyetcd.env") == "root:600\n"
+    assert "nothing changed" in admin.run(install)
+    admin.run("pyetcd init renew\nscp -r cluster/a 10.0.0.1:")
+    assert "installed /etc/pyetcd/server-key.pem" in admin.run(install)
+    admin.run("ssh 10.0.0.1 'echo edited >> /etc/pyetcd/client/ca.pem'")
+    assert "client/ca.pem was not installed by this script" in admin.fail(install)
+    # Another cluster's folder is refused until nothing is left of the first member.
+    other = install.replace(" a/", " other/a/")
+    for path in ("/etc/pyetcd.env", "/etc/systemd/system/pyetcd.service", "/etc/pyetcd"):
+        assert "belongs to a different member" in admin.fail(other)
+        admin.run(f"ssh 10.0.0.1 mv {path} {path}.old")
+    assert "a is running" in admin.run(other)
+
+
 def check_machine(admin: Administrator) -> None:
     assert "HEALTHY: " in admin.run("ssh 10.0.0.2 sudo pyetcdctl health")
     secrets = "/etc/pyetcd/*-key.pem /etc/pyetcd/client/*-key.pem /etc/pyetcd/root-password"

@@ -1,7 +1,10 @@
 """`pyetcd init` writes usable, private files, and overwrites nothing by surprise."""
 
 import logging
+import shlex
+import shutil
 import ssl
+import subprocess
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -12,6 +15,7 @@ from cryptography import x509
 
 import pyetcd.deployment
 from pyetcd.config import parse
+from pyetcd.ctl import client_folder
 from pyetcd.deployment import authority
 from pyetcd.deployment.command import main
 
@@ -166,7 +170,8 @@ def test_hosts_are_normalized(typed: str, advertised: str, listening: str) -> No
         ("a=db --force", "unrecognized arguments: --force"),
         ("add a=db b=db2", "add takes one NAME=HOST"),
         ("renew --backup-dir=/mnt", "only to a new cluster"),
-        ("renew", "there is no cluster in cluster"),
+        ("renew", "there is no cluster in this directory or ./cluster"),
+        ("remove node3", "expected add, client, renew or NAME=HOST, not 'remove'"),
     ],
 )
 def test_invalid_input_writes_nothing(refusal: Refusal, typed: str, error: str) -> None:
@@ -225,6 +230,88 @@ def test_renewal_needs_only_the_administrators_folder_and_follows_its_list() -> 
     handshake(CLUSTER / "node1/peer", "10.0.0.1", Path("delivered/peer"), ADMIN / "peer-ca.pem")
     assert (CLUSTER / "node1/member").read_text() == Path("delivered/member").read_text()
     assert "node3" not in settings("node2")["ETCD_INITIAL_CLUSTER"]
+
+
+def test_renewal_follows_the_list_of_clients_and_keeps_their_users(refusal: Refusal) -> None:
+    init(*MEMBERS)
+    clients = CLUSTER / "clients"
+    for user in ("app", "web"):
+        init("client", user)
+    shutil.rmtree(clients / "app")
+    copies = [shutil.copytree(clients / "web", clients / name) for name in ("web.bak", "w" * 65)]
+    key = (clients / "web/client-key.pem").read_bytes()
+    init("renew")
+    for user in ("app", "web"):
+        issued = x509.load_pem_x509_certificate((clients / user / "client.pem").read_bytes())
+        assert issued.subject.rfc4514_string() == f"CN={user}"
+    assert [(copy / "client-key.pem").read_bytes() for copy in copies] == [key, key]
+    (ADMIN / "clients.txt").write_text("app\n../admin\n")
+    assert "clients.txt: invalid name" in refusal("renew")
+
+
+def test_mistyped_member_can_be_added_again(refusal: Refusal) -> None:
+    init(*MEMBERS)
+    shared = (ADMIN / "shared.env").read_text()
+    init("add", "node4=10.0.0.44")
+    assert "To undo an earlier add" in refusal("add", "node4=10.0.0.4")
+    (ADMIN / "shared.env").write_text(shared)
+    shutil.rmtree(CLUSTER / "node4")
+    init("add", "node4=10.0.0.4")
+    assert settings("node1")["ETCD_INITIAL_CLUSTER"].endswith(":2380,node4=https://10.0.0.4:2380")
+
+
+@pytest.mark.parametrize("directory", [CLUSTER, ADMIN])
+def test_forgetting_add_creates_no_second_cluster(
+    refusal: Refusal, monkeypatch: pytest.MonkeyPatch, directory: Path
+) -> None:
+    init(*MEMBERS)
+    monkeypatch.chdir(directory)
+    assert "pyetcd init add" in refusal("node4=10.0.0.4")
+    init("node4=10.0.0.4", "--dir=second")
+
+
+def test_pyetcdctl_trusts_a_members_folder(monkeypatch: pytest.MonkeyPatch) -> None:
+    init(*MEMBERS)
+    monkeypatch.delenv(client_folder.VARIABLE, raising=False)
+    monkeypatch.chdir(CLUSTER / "node1")
+    assert client_folder.find("", warn=pytest.fail) is not None
+
+
+@pytest.mark.parametrize(
+    ("command", "advice"),
+    [
+        ("renew", "This revokes nothing"),
+        ("renew", "delete each copied folder"),
+        ("add node4=10.0.0.4", "systemctl restart pyetcd"),
+        ("client app", "Endpoints: https://10.0.0.1:2379,"),
+    ],
+)
+def test_output_says_what_remains_to_be_done(
+    capsys: pytest.CaptureFixture[str], command: str, advice: str
+) -> None:
+    init(*MEMBERS)
+    capsys.readouterr()
+    init(*command.split())
+    assert advice in capsys.readouterr().out
+
+
+def test_printed_commands_quote_paths(capsys: pytest.CaptureFixture[str]) -> None:
+    directory = "my $cluster; x"
+    init("a=10.0.0.1", "--dir", directory)
+    lines = capsys.readouterr().out.splitlines()
+    commands = [shlex.split(line) for line in lines if line.startswith("  ")]
+    assert ["scp", "-r", f"{directory}/a", f"{directory}/pyetcd.tar.gz", "10.0.0.1:"] in commands
+    assert ["cd", f"{directory}/admin"] in commands
+
+
+@pytest.mark.skipif(not shutil.which("git"), reason="needs git")
+def test_git_ignores_every_written_file() -> None:
+    subprocess.run(["git", "init", "-q"], check=True)
+    init(*MEMBERS)
+    init("client", "app")
+    Path("notes").touch()
+    untracked = ["git", "ls-files", "--others", "--exclude-per-directory=.gitignore"]
+    assert subprocess.check_output(untracked, text=True) == "notes\n"
 
 
 def test_renewal_extends_an_expiring_ca_without_breaking_trust(

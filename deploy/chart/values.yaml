@@ -23,7 +23,9 @@ tls:
   # client authentication, and name *.RELEASE.NAMESPACE.svc and RELEASE-client.NAMESPACE.svc.
   secret: ""
   # Or request the certificate from this cert-manager issuer, which must provide ca.crt.
-  issuerRef: {} # such as {kind: ClusterIssuer, name: internal-ca}
+  # Members trust every certificate from that CA, so whoever can use the issuer can pose as a member
+  # or as root. Give this release its own issuer, not a shared ClusterIssuer.
+  issuerRef: {} # such as {kind: Issuer, name: etcd-ca}
   # If false, clients connect over http, and send their passwords in clear text.
   clients: true
   # The cluster's DNS suffix, for the names in the certificate.
@@ -32,6 +34,7 @@ tls:
 # A Secret with root's password in the key `password`, without a final newline. By default, the
 # chart generates the Secret RELEASE-root. The password applies only when the cluster is first
 # created. If you change it with `etcdctl user passwd`, update the Secret too, or scaling fails.
+# docs/users.md explains how to change the v2 API's copy as well.
 rootPasswordSecret: ""
 
 backup:

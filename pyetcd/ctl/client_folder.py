@@ -103,4 +103,7 @@ def _split(endpoints: str) -> list[str]:
 
 
 def _address(url: str) -> str:
-    return url.lower().removeprefix("https://").rstrip("/")
+    address = url.lower().removeprefix("https://").rstrip("/")
+    # Only an endpoint without a scheme defaults to the client port.
+    has_port = address.rpartition(":")[2].isdecimal() and ":" in address
+    return address if has_port or "://" in url else f"{address}:2379"

@@ -126,7 +126,8 @@ _COMMANDS: Final = Commands(V3, V2, SHARED)
     multiple=True,
     # An empty value becomes "," to distinguish it from a missing flag.
     callback=lambda _ctx, _param, given: ",".join(given) or "," * bool(given),
-    help="comma-separated client URLs (default: 127.0.0.1:2379)",
+    help="comma-separated client URLs (default: those of the pyetcd init folder in PYETCDCTL_DIR,"
+    " the current directory or /etc/pyetcd/client; otherwise 127.0.0.1:2379)",
 )
 @string("--discovery-srv", "-d", "-D", text="domain whose DNS SRV records list the endpoints")
 @string("--user", "--username", "-u", text="name[:password]; prompts for the password if omitted")

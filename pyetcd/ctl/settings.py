@@ -122,8 +122,15 @@ class Settings(NamedTuple):
         """Build a TLS context from the flags. Raises BadSetting if the files are unusable."""
         import ssl
 
+        from pyetcd.client.errors import BadSetting
         from pyetcd.client.tls import tls_context
 
+        is_machines_key = self.key == os.path.join(client_folder.SYSTEM_FOLDER, client_folder.KEY)
+        if is_machines_key and not os.access(self.key, os.R_OK):
+            raise BadSetting(
+                f"cannot read {self.key}, which logs in to this machine's cluster as root; use"
+                " sudo, or pass --endpoints with your own --cacert, --cert and --key"
+            )
         context = tls_context(ca_file=self.cacert, cert_file=self.cert, key_file=self.key)
         if self.insecure_skip_tls_verify:
             context.check_hostname = False

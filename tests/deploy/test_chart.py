@@ -101,6 +101,14 @@ def test_client_service_routes_only_to_ready_members() -> None:
         assert (service["selector"].items() <= labels.items()) == matches
 
 
+def test_network_policy_opens_the_peer_port_only_to_the_release() -> None:
+    rules = render("--set=prometheus.enabled=true")["NetworkPolicy/etcd"]["spec"]["ingress"]
+    ports = [[entry["port"] for entry in rule["ports"]] for rule in rules]
+    assert ports == [[2379, 2380], [2379], [2381]]
+    (source,) = rules[0]["from"]
+    assert source["podSelector"]["matchLabels"]["app.kubernetes.io/instance"] == "etcd"
+
+
 def test_network_policy_without_clients_admits_only_the_release() -> None:
     policy = render("--set-json=networkPolicy.clients=[]")["NetworkPolicy/etcd"]
     ((source,),) = (rule["from"] for rule in policy["spec"]["ingress"])

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.client.errors import BadSetting
 from pyetcd.ctl import client_folder
 from pyetcd.ctl.client_folder import CA, ENDPOINTS, KEY, VARIABLE
 from pyetcd.ctl.settings import Failed, Settings, with_client_folder
@@ -31,7 +32,7 @@ def complete(settings: Settings) -> Settings:
     return with_client_folder(settings, warn=pytest.fail)
 
 
-@pytest.mark.parametrize("endpoints", ["", "10.0.0.2:2379", "https://10.0.0.2:2379/"])
+@pytest.mark.parametrize("endpoints", ["", "10.0.0.2", "10.0.0.2:2379", "https://10.0.0.2:2379/"])
 def test_folder_supplies_what_the_flags_omit(folder: Path, endpoints: str) -> None:
     found = complete(Settings(endpoints=endpoints))
     assert (found.endpoints, found.key) == (endpoints or URLS, str(folder / KEY))
@@ -43,6 +44,8 @@ def test_folder_supplies_what_the_flags_omit(folder: Path, endpoints: str) -> No
         Settings(endpoints="127.0.0.1:2379"),
         Settings(endpoints="10.0.0.1:2379,10.0.0.9:2379"),
         Settings(endpoints="http://10.0.0.1:2379"),
+        Settings(endpoints="https://10.0.0.1"),
+        Settings(endpoints="10.0.0.1:2380"),
         Settings(discovery_srv="example.com"),
         Settings(cacert="other.pem"),
         Settings(cert="other.pem", key="other-key.pem"),
@@ -89,6 +92,16 @@ def test_machines_folder_applies_in_any_other_directory(
     assert complete(Settings()).key == str(system / KEY)
     monkeypatch.chdir(folder)
     assert complete(Settings()).key == str(folder / KEY)
+
+
+def test_unreadable_key_of_the_machine_suggests_sudo(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shutil.copytree(folder, client_folder.SYSTEM_FOLDER)
+    monkeypatch.chdir(folder.parent)
+    monkeypatch.setattr("os.access", lambda *_: False)  # The tests may run as root.
+    with pytest.raises(BadSetting, match="use sudo, or pass --endpoints"):
+        complete(Settings()).create_tls_context()
 
 
 @pytest.mark.parametrize("content", [None, "", "http://10.0.0.1:2379"])

@@ -13,7 +13,9 @@ from pyetcd.ctl.v3.transactions import MAX_OPERATIONS
 
 # A transaction needs one operation for a change and one for the progress.
 _MIN_TXN_OPS: Final = 2
-_DESTINATION_HINT: Final = "this error comes from the destination; check --dest-user"
+_DESTINATION_HINT: Final = (
+    "this error comes from the destination; check --dest-user or --dest-auth-jwt-token"
+)
 
 
 @click.command("mirror", cls=GoCommand)

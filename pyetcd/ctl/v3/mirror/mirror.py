@@ -1,6 +1,7 @@
 """Copies keys from one cluster to another."""
 
 import asyncio
+import re
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import dataclass, replace
@@ -45,6 +46,14 @@ class _Compacted(Exception):
 
 class _Overtaken(Exception):
     """Another process, or an earlier attempt by this process, has changed the saved progress."""
+
+
+class _DestinationUnavailable(Unavailable):
+    """The destination is unreachable, so any advice must name its flags, not the source's."""
+
+    @property
+    def lines(self) -> list[str]:
+        return [re.sub(r"--(cacert|cert|key)\b", r"--dest-\1", line) for line in super().lines]
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,7 +171,10 @@ class Mirror:
 
         Raises Failed if mirroring would be unsafe or the destination permanently refuses a request.
         """
-        saved = await self._destination.ask(rpc.RangeRequest(self._progress_key))
+        try:
+            saved = await self._destination.ask(rpc.RangeRequest(self._progress_key))
+        except Unavailable as error:
+            raise _DestinationUnavailable(error.attempts) from error
         progress = _progress_in(saved.kvs[0]) if saved.kvs else None
         self._saved_at = saved.kvs[0].mod_revision if saved.kvs else 0
         header = await self._check_source(saved.header)

@@ -34,6 +34,21 @@ async def test_mirror_sends_the_destination_nothing_of_the_source(
         assert not has_secret(other)
 
 
+async def test_mirror_withholds_the_token_if_only_some_endpoints_are_the_sources(
+    server: FakeMember, capsys: pytest.CaptureFixture[str]
+) -> None:
+    server.always("POST", "/v3/kv/range", {"header": {"cluster_id": "1", "revision": "1"}})
+    async with FakeMember() as other:
+        # The shared endpoint is down, so that the request always reaches the other one.
+        async with FakeMember() as stopped:
+            shared = stopped.url
+        other.tell(LOGIN_NEEDED, status=400)
+        ctl = Ctl(capsys, f"{server.url},{shared}")
+        await ctl("--auth-jwt-token=hush", "mirror", "--once", f"{shared},{other.url}")
+        assert other.asked
+        assert not has_secret(other)
+
+
 @pytest.mark.parametrize("command", ["--user=root:hush get a", "user add a:hush"])
 async def test_password_does_not_follow_a_redirect_to_another_server(
     server: FakeMember, ctl: Ctl, command: str

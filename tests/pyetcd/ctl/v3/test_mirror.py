@@ -278,7 +278,7 @@ def test_token_is_also_used_if_the_destination_is_the_source(source, tmp_path) -
 
 def test_refused_login_names_the_destination(destination, mirror) -> None:
     destination.enable_auth("1")
-    hint = "this error comes from the destination; check --dest-user\n"
+    hint = "this error comes from the destination; check --dest-user or --dest-auth-jwt-token\n"
     assert mirror() == (1, f"Error: etcdserver: user name is empty\n{hint}")
     code, out = mirror("--dest-user=root:2")
     assert (code, out.endswith(hint)) == (2, True)

@@ -38,8 +38,12 @@ def test_missing_client_certificate_is_named(
             assert "requires a client certificate; pass --cert" in capfd.readouterr().err
 
 
-def test_mirror_needs_a_certificate_authority_for_its_destination(server: Server) -> None:
+def test_mirror_needs_a_certificate_authority_for_its_destination(
+    server: Server, capfd: pytest.CaptureFixture[str]
+) -> None:
     address = server.url.removeprefix("https://")
     with Server() as source:
         command = ["--endpoints", source.url, "mirror", "--once", address]
         assert run([*command, "--dest-cacert", server.ca_file]) == 0
+        assert run([*command, "--dest-secure-transport"])
+        assert "specify the CA with --dest-cacert" in capfd.readouterr().err

@@ -165,7 +165,7 @@ def _after_add(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:
     yield "\nThen give the other machines the new list:\n"
     yield from _install(cluster, cluster.machines[:-1], with_source=False)
     yield "\nFinally, run `sudo systemctl restart pyetcd` on those machines, one at a time, and"
-    yield "wait for `pyetcdctl health` after each. Until then, they warn that the list is incomplete."
+    yield "wait for `pyetcdctl health` after each. Until then, they warn about the old list."
 
 
 def _after_client(cluster: ClusterFolder, folder: Path) -> Iterator[str]:

@@ -25,7 +25,7 @@ from pyetcd.monitoring.verdict import judge
 from pyetcd.parsers.urls import Urls
 from pyetcd.server.membership import Member
 from pyetcd.server.server import MemberServer
-from raft.consensus.lag import STALL_SECONDS
+from raft import STALL_SECONDS
 from raft.transport.dialing import StepTimeout, step_timeout
 
 # How long to wait for a member's report, unless the election timeout is longer

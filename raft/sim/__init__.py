@@ -20,7 +20,7 @@ See tests/faults.md for the manual.
 from raft.sim.application import Application, Probe
 from raft.sim.clock import MILLISECOND, SECOND, Clock
 from raft.sim.cluster import SimulatedCluster
-from raft.sim.command_line import Program, run
+from raft.sim.command_line import Program, parse_seed, run
 from raft.sim.errors import Stuck, Unsafe
 from raft.sim.linearizability import PUT, READ, SWAP, Operation, require_linearizable
 from raft.sim.options import Options, draw, draw_contested, draw_flipped, parse, read, show
@@ -60,6 +60,7 @@ __all__ = [
     "parse",
     "read",
     "require_linearizable",
+    "parse_seed",
     "run",
     "show",
     "simulate",

@@ -9,7 +9,7 @@ from collections import Counter
 from random import Random
 
 from pyetcd.sim.links import all_cases, check
-from raft.sim.command_line import parse_seed
+from raft.sim import parse_seed
 
 
 def main() -> int:

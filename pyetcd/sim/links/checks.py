@@ -18,9 +18,9 @@ from typing import Final
 from pyetcd.sim.links.cases import FULL, HUNG, SLOW, STALE, Case
 from pyetcd.sim.links.member import LEASE_ID, Member
 from pyetcd.v3.machine.commands import GrantLease
-from raft.testing import virtual_time
 from raft.testing.computer import Computer
 from raft.testing.network import MemoryNetwork
+from raft.testing.virtual_time import virtual_time
 
 log = logging.getLogger(__name__)
 

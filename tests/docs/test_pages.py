@@ -454,17 +454,6 @@ def test_member_of_the_unit_starts_without_warnings(tmp_path: Path) -> None:
     assert config.log_outputs == (JOURNAL,)
 
 
-@pytest.mark.slow
-def test_systemd_accepts_the_unit(tmp_path: Path) -> None:
-    if not shutil.which("systemd-analyze"):
-        pytest.skip("needs systemd")
-    path = tmp_path / "pyetcd.service"
-    path.write_text(UNIT.read_text().replace("/opt/pyetcd/bin/pyetcd", sys.executable))
-    done = subprocess.run(["systemd-analyze", "verify", path], capture_output=True, text=True)
-    # It also reads the other units of this machine.
-    assert [line for line in done.stderr.splitlines() if "pyetcd" in line] == []
-
-
 def test_examples_for_containers_open_no_port_to_other_machines() -> None:
     page = (ROOT / "docs" / "containers.md").read_text() + (ROOT / "Containerfile").read_text()
     ports = re.findall(r"-p (\S+?:\d+) ", page)

@@ -145,7 +145,8 @@ def test_hook_gives_pyinstaller_the_page_and_the_commands(monkeypatch: pytest.Mo
     monkeypatch.setitem(sys.modules, "PyInstaller.utils.hooks", hooks)
     (directory,) = hook_directories()
     found = runpy.run_path(f"{directory}/hook-pyetcd.py")
-    page, monitoring = found["datas"]
+    page, monitoring, deployment = found["datas"]
+    assert (deployment / "install.sh").is_file()
     assert (page / "index.html").is_file()
     assert (monitoring / "alerts.yaml").is_file()
     assert (found["hiddenimports"][0] / "main.py").is_file()

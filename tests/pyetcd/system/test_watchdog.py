@@ -2,7 +2,6 @@
 
 import asyncio
 import os
-import re
 import shutil
 import signal
 import subprocess
@@ -18,7 +17,7 @@ import pytest
 from pyetcd.system.watchdog import send_signs_of_life, watchdog_seconds
 from tests.pyetcd.test_member import World, in_loop
 
-OPERATIONS = Path(__file__).parents[3] / "docs" / "operations.md"
+UNIT = Path(__file__).parents[3] / "deploy" / "pyetcd.service"
 LIMIT = {"WATCHDOG_USEC": "200000"}
 
 
@@ -86,12 +85,10 @@ def test_member_that_hangs_shows_its_threads_at_its_end(tmp_path: Path, manager:
 @pytest.mark.skipif(
     shutil.which("systemd-analyze") is None, reason="systemd-analyze is missing: install systemd"
 )
-def test_unit_of_the_manual_is_valid_and_sandboxed(tmp_path: Path) -> None:
-    found = re.search(r"```ini\n(.*?)```", OPERATIONS.read_text(), re.DOTALL)
-    assert found is not None
+def test_systemd_unit_is_valid_and_sandboxed(tmp_path: Path) -> None:
     unit = tmp_path / "pyetcd.service"
-    # Another program, because that of the manual is not installed here.
-    unit.write_text(found[1].replace("/opt/pyetcd/bin/pyetcd", shutil.which("true") or ""))
+    # Another program, because the unit's own is not installed here.
+    unit.write_text(UNIT.read_text().replace("/opt/pyetcd/bin/pyetcd", shutil.which("true") or ""))
     verified = subprocess.run(
         ["systemd-analyze", "verify", "--man=no", unit], capture_output=True, text=True
     )

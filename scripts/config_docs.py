@@ -30,7 +30,7 @@ takes precedence, and empty variables are ignored.
 
 Sizes and times accept units, as in `64MiB`, `2GB`, `100ms`, `5s` and `7d`. A plain number has the
 unit that the flag's description names; if it names none, the unit is required. As in etcd, a
-configuration file can give `warning-` and `watch-` durations in plain nanoseconds.
+configuration file can give durations in plain nanoseconds.
 """
 # Headings for the sections whose title is a command name
 HEADINGS = {GRPC_PROXY.title: "gRPC proxy", DISCOVERY.title: "Discovery service"}

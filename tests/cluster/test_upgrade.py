@@ -11,7 +11,6 @@ import pytest
 
 from pyetcd.client import Client
 from pyetcd.server.commands import COMMAND_VERSION
-from pyetcd.version import PREVIOUS_RELEASE, major_minor
 from tests.cluster.clients import COUNTER, Clients
 from tests.cluster.load import OFTEN, compact_logs
 from tests.cluster.processes import (
@@ -23,7 +22,7 @@ from tests.cluster.processes import (
     key_path,
     wait_for,
 )
-from tests.releases.sources import RELEASES, extract
+from tests.releases.sources import MIXED, PREVIOUS, RELEASES, extract
 
 pytestmark = [
     pytest.mark.slow,
@@ -86,11 +85,9 @@ def test_new_command_is_refused_until_all_members_are_upgraded(tmp_path: Path) -
 
 
 # `tests/releases/test_rollback.py` covers the previous release.
-@pytest.mark.parametrize(
-    "release", [it for name, it in RELEASES.items() if major_minor(name) != PREVIOUS_RELEASE]
-)
+@pytest.mark.parametrize("release", [name for name in MIXED if name != PREVIOUS])
 def test_clients_do_not_notice_members_of_two_releases(release: str, tmp_path: Path) -> None:
-    sources = extract(release, tmp_path)
+    sources = extract(RELEASES[release], tmp_path)
     if sources is None:
         pytest.skip(f"git does not have {release}")
     seed = random.randrange(10**6)

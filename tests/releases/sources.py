@@ -14,7 +14,12 @@ RELEASES: Final = {
     "1.0.0-edbdab7": "edbdab7",
     "1.1.0": "54a9d991",
     "1.2.0": "1a7bd69e",
+    "1.3.0": "05b5c7e1",
 }
+# The latest release, to which a cluster that runs these sources must be able to roll back
+PREVIOUS: Final = list(RELEASES)[-1]
+# The releases that run beside these sources in mixed-version tests: one for each version number
+MIXED: Final = tuple(name for name in RELEASES if "-" not in name)
 
 
 def extract(commit: str, directory: Path) -> Path | None:

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 import raft.sim
-from pyetcd.version import PREVIOUS_RELEASE
 from tests.releases.offers import NEEDS, OFFERS, offers
+from tests.releases.sources import PREVIOUS
 
 FIRST = OFFERS / "0.1.0.txt"
 RELEASES = sorted(set(OFFERS.glob("*.txt")) - {FIRST})
@@ -105,7 +105,7 @@ def abbreviations(facts: Iterable[str]) -> set[tuple[str, str]]:
 
 
 def test_new_commands_leave_abbreviations_unambiguous(offered: set[str]) -> None:
-    recorded = (OFFERS / f"{PREVIOUS_RELEASE}.0.txt").read_text().splitlines()
+    recorded = (OFFERS / f"{PREVIOUS}.txt").read_text().splitlines()
     assert ("pyetcdctl ro", "pyetcdctl role") in abbreviations(recorded)
     assert sorted(abbreviations(recorded) - abbreviations(offered)) == []
 

@@ -13,7 +13,7 @@ import pytest
 
 from raft.runtime.driver import CATCH_UP_BYTES
 from tests.cluster.processes import free_port, wait_for
-from tests.releases.sources import RELEASES, ROOT, extract
+from tests.releases.sources import MIXED, RELEASES, ROOT, extract
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
@@ -88,11 +88,11 @@ def servers(tmp_path: Path) -> Iterator[list[Server]]:
         server.end(kill=True)
 
 
-@pytest.mark.parametrize("release", RELEASES.values())
+@pytest.mark.parametrize("release", MIXED)
 def test_states_stay_equal_while_servers_change_their_release(
     release: str, servers: list[Server], tmp_path: Path
 ) -> None:
-    old = extract(release, tmp_path)
+    old = extract(RELEASES[release], tmp_path)
     if old is None:
         pytest.skip(f"git does not have {release}")
     seed = random.randrange(10**6)
@@ -128,7 +128,7 @@ def test_states_stay_equal_while_servers_change_their_release(
 
     last.end()
     last.start(old)
-    if release not in (RELEASES["1.0.0"], RELEASES["1.0.0-edbdab7"]):
+    if release != "1.0.0":
         check_states(servers, count)
         return
     # Release 1.0 cannot read the log any more, because it would misunderstand some entries.

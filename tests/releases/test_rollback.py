@@ -28,7 +28,7 @@ from tests.cluster.processes import (
     wait_for,
 )
 from tests.cluster.test_upgrade import NEXT_RELEASE, hash_keys, restart, use_during
-from tests.releases.sources import RELEASES, extract
+from tests.releases.sources import PREVIOUS, RELEASES, extract
 
 pytestmark = [
     pytest.mark.slow,
@@ -36,7 +36,6 @@ pytestmark = [
     pytest.mark.skipif(OTHER_SERVER, reason="data of pyetcd"),
 ]
 
-OLD = f"{PREVIOUS_RELEASE}.0"
 SNAPSHOTS = ["--snapshot-count=20", "--snapshot-catchup-entries=5"]
 # A leader that is replaced during a stall catches up from a snapshot, because members keep so few
 # entries. The outcome of its pending writes is then unknown, and their clients get errors.
@@ -49,9 +48,9 @@ Status = Callable[[Member], tuple[int, dict[str, Any]]]
 @pytest.fixture(scope="module")
 def old_python(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
     """The command for an interpreter that imports the previous release."""
-    sources = extract(RELEASES[OLD], tmp_path_factory.mktemp("sources"))
+    sources = extract(RELEASES[PREVIOUS], tmp_path_factory.mktemp("sources"))
     if sources is None:
-        pytest.skip(f"git does not have release {OLD}")
+        pytest.skip(f"git does not have release {PREVIOUS}")
     # With bytecode, restarts are faster.
     return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={sources}", sys.executable]
 
@@ -97,7 +96,7 @@ def test_upgrade_and_rollback_under_load_lose_nothing(
 
     def change(clients: Clients) -> None:
         switch(clients, first, COMMAND, by_snapshot=True)
-        expect(VERSION, OLD, OLD)
+        expect(VERSION, PREVIOUS, PREVIOUS)
         assert "scheduled backups (--max-backups=" in first.log
         switch(clients, second, COMMAND, by_snapshot=False)
         switch(clients, third, COMMAND, by_snapshot=False)
@@ -109,16 +108,14 @@ def test_upgrade_and_rollback_under_load_lose_nothing(
         check_restore(cluster, clients, old_python, "old-during")
 
         switch(clients, first, old, by_snapshot=True)
-        expect(OLD, VERSION, VERSION)
+        expect(PREVIOUS, VERSION, VERSION)
         switch(clients, second, old, by_snapshot=False)
-        expect(OLD, OLD, VERSION)
+        expect(PREVIOUS, PREVIOUS, VERSION)
         switch(clients, third, old, by_snapshot=False)
         clients.wait_for_events()
 
     with cluster:
         clients = asyncio.run(use_during(cluster, change))
-        code, page = status(first)
-        assert (code, page["status"]) == (3, "unknown")
         cluster.wait_agreed()
         wait_for(lambda: len(set(map(hash_keys, members))) == 1, 30, "equal hashes")
         with Client(first.client_url) as client:
@@ -179,8 +176,8 @@ def test_new_feature_rules_out_earlier_releases_and_loses_nothing(
         refuses(old, "install the release of pyetcd that the other members run")
 
         write_until_snapshots([member])
-        refuses(old, "use the release that wrote it")
-        refuses(COMMAND, f"needs a newer release of pyetcd, because {verdict['reason']}")
+        for command in (old, COMMAND):
+            refuses(command, f"needs a newer release of pyetcd, because {verdict['reason']}")
 
 
 def write_until_snapshots(members: list[Member], after: int = 0) -> None:

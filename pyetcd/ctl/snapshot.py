@@ -80,21 +80,23 @@ def status(settings: Settings, location: str) -> None:
     from pyetcd.maintenance.errors import BackupError
 
     source = archive.parse_source(location)
+    is_location = source.is_dir() if isinstance(source, Path) else not archive.is_file(source)
     try:
-        names = archive.full_backups(source)
-        if not names and not isinstance(source, Path) and not archive.is_file(source):
-            raise failure(f"{source} has no backups that a member has saved (--backup-dir)")
-        found, damaged, archived = archive.read_statuses(source, names or [""])
-        if found:
-            _show_status(settings, found)
-        problems = list(damaged.values())
-        if names:
-            with Notes():
+        with Notes():
+            names = archive.full_backups(source)
+            if is_location and not names:
+                raise failure(f"{source} has no backups that a member has saved (--backup-dir)")
+            found, damaged, archived = archive.read_statuses(source, names or [""])
+            if found:
+                _show_status(settings, found)
+            problems = list(damaged.values())
+            if names:
                 notes, more = archive.check_location(source, set(damaged), archived)
-            # Ignore errors for backups that were deleted by retention after being listed.
-            problems = [damaged[it] for it in archive.full_backups(source) if it in damaged] + more
-            for note in notes:
-                click.echo(note, err=True)
+                # Ignore errors for backups that were deleted by retention after being listed.
+                remaining = archive.full_backups(source)
+                problems = [damaged[name] for name in remaining if name in damaged] + more
+                for note in notes:
+                    click.echo(note, err=True)
     except (BackupError, OSError) as error:
         raise failure(text_of(error)) from error
     if problems:

@@ -378,3 +378,10 @@ def test_status_checks_all_backups_of_a_directory(
     shown = capsys.readouterr()
     assert [it["file"] for it in json.loads(shown.out)] == [first.name]
     assert f"{second} is damaged" in shown.err
+
+
+def test_status_of_an_empty_directory_says_that_it_has_no_backups(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert run(["snapshot", "status", str(tmp_path)]) == 1
+    assert f"{tmp_path} has no backups" in capsys.readouterr().err

@@ -43,6 +43,7 @@ class Http2Client(Link):
         """Create a connection whose streams each have a flow-control window of `window` bytes."""
         super().__init__(world, delay_us, capacity, user)
         self._window = window
+        self._random = world.stream(f"frame boundaries {world.clock.now}")
         self._used_bytes = 0
         self._streams: dict[bytes, _Stream] = {}
         self._ids = count(1, 2)
@@ -77,10 +78,13 @@ class Http2Client(Link):
         return stream_id
 
     def send_data(self, stream_id: bytes, data: bytes, *, is_last: bool) -> None:
-        for start in range(0, len(data), frames.MAX_PAYLOAD):
-            end = start + frames.MAX_PAYLOAD
-            flags = frames.END_STREAM if is_last and end >= len(data) else 0
-            self.send(frame(frames.DATA, flags, stream_id, data[start:end]))
+        """Send part of a request, in frames whose boundaries are unrelated to its messages."""
+        while data:
+            size = self._random.choice((self._random.randint(1, len(data)), len(data)))
+            size = min(size, frames.MAX_PAYLOAD)
+            flags = frames.END_STREAM if is_last and size == len(data) else 0
+            self.send(frame(frames.DATA, flags, stream_id, data[:size]))
+            data = data[size:]
 
     def stop_reading(self, stream_id: bytes) -> None:
         """Stop consuming a stream's data, so that it stalls while other streams continue."""

@@ -426,7 +426,7 @@ class UnaryCall(GrpcCall):
 class StreamCall(GrpcCall):
     """A call with a stream of request messages."""
 
-    __slots__ = ("_missing_bytes", "_received", "_receiver", "_route")
+    __slots__ = ("_awaited_bytes", "_received", "_receiver", "_route")
 
     def __init__(
         self, streams: Streams, stream_id: bytes, headers: dict[bytes, bytes], route: Route
@@ -435,7 +435,7 @@ class StreamCall(GrpcCall):
         self._route = route
         # The start of an incomplete message, and how many more bytes it (or its prefix) needs
         self._received = bytearray()
-        self._missing_bytes = 0
+        self._awaited_bytes = 0
         self._receiver: Receiver | None = None
         try:
             self._receiver = cast(StreamMethod, route.function)(self)
@@ -453,8 +453,8 @@ class StreamCall(GrpcCall):
         self._counts.received_bytes += len(data)
         received = self._received
         try:
-            if received and len(data) < self._missing_bytes:
-                self._missing_bytes -= len(data)
+            if received and len(data) < self._awaited_bytes:
+                self._awaited_bytes -= len(data)
             else:
                 if received:
                     self.release(len(received))
@@ -479,7 +479,7 @@ class StreamCall(GrpcCall):
                 raise _too_large(self, size, limit)
             end = start + PREFIX_BYTES + size
             if len(data) < end:
-                self._missing_bytes = end - len(data)
+                self._awaited_bytes = end - len(data)
                 break
             message = self.read_message(self._route, data[start:end])
             start = end

@@ -572,6 +572,20 @@ def test_watch_above_the_budget_is_refused_until_another_is_cancelled():
     )
 
 
+def test_requests_that_waited_for_a_permission_check_are_released_from_the_budget():
+    cluster = SimulatedCluster(1)
+    # With a token, each watch is created only after a read from the leader.
+    call, requests = Client(cluster, cluster.leader).open("Watch.Watch", token="any")
+    for _ in range(3):
+        create(requests)
+    for watch_id in range(3):
+        requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(watch_id)))
+    assert call.held_bytes >= STREAM_BYTES + 6 * WATCH_BYTES
+    cluster.run(0.1)
+    assert [response.canceled for response in call.take()] == [False] * 3 + [True] * 3
+    assert call.held_bytes == STREAM_BYTES
+
+
 def test_stalled_client_piles_up_no_cancelled_watches_and_holds_no_history():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)

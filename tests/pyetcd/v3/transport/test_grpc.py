@@ -648,6 +648,22 @@ def test_no_message_comes_between_fragments() -> None:
     assert messages[messages.index(fragments[0].encode()) + 1] == fragments[2].encode()
 
 
+def test_request_in_several_frames_does_not_disturb_a_large_response() -> None:
+    timers = Timers()
+    connection, call = open_watch(timers)
+    response = event(1, 2_000_000)
+    call.send_large(response, call.end)
+    connection.turn()
+    for byte in prefixed(WatchRequest()):
+        connection.receive(f.frame(f.DATA, 0, f.number(1), bytes([byte])))
+    size = f.number(1 << 30)
+    connection.receive(b"".join(f.frame(f.WINDOW_UPDATE, 0, f.number(n), size) for n in (0, 1)))
+    while timers.callbacks:
+        timers.callbacks.pop(0)[1]()
+        connection.turn()
+    assert response.encode() in read_everything(connection)[0]
+
+
 def test_stream_that_fails_within_a_message_is_reset() -> None:
     timers = Timers()
     connection, call = open_watch(timers)

@@ -32,7 +32,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: test-slow-sim test-slow-scripts sim-coordination sim-links long-run test-kubernetes helm
-.PHONY: mutants mutation-test bench run start kill docs site site-serve messages ci clean
+.PHONY: mutants mutation-test bench scoreboard run start kill docs site site-serve messages ci clean
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
 ifeq ($(filter-out 0,$(COMPILED)),)
@@ -224,6 +224,10 @@ bench: $(WHEEL)
 	$(INSTALLED) -m scripts.fairness $(BESIDE)
 	$(INSTALLED) -m scripts.large_lists $(BESIDE)
 	$(INSTALLED) -m scripts.scaling
+
+# Measures members under memory pressure. For the options, run `make scoreboard ARGS=--help`.
+scoreboard: $(TOOLS)
+	$(BIN)/python -m scripts.scoreboard $(ARGS)
 
 docs: $(TOOLS)
 	$(BIN)/python scripts/config_docs.py

@@ -7,6 +7,7 @@ import argparse
 import queue
 import statistics
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
@@ -34,7 +35,7 @@ def list_cpu(cluster: Cluster, target: Target) -> float:
     return statistics.median(rounds)
 
 
-def event_delay(target: Target) -> float:
+def event_delay(target: Target, clock: Callable[[], float] = time.monotonic) -> float:
     """Return the longest milliseconds from a put to its event, during a list of all keys."""
     writer = Target(target.member, 0)
     requests: queue.SimpleQueue[WatchRequest | None] = queue.SimpleQueue()
@@ -45,10 +46,10 @@ def event_delay(target: Target) -> float:
     for _ in range(ROUNDS):
         listing, delays = target.start("KV.Range", FIRST, END), []
         while not listing.done():
-            began = time.monotonic()
+            began = clock()
             writer.call("KV.Put", b"watched")
             next(events)
-            delays.append(time.monotonic() - began)
+            delays.append(clock() - began)
             time.sleep(PAUSE_SECONDS)
         listing.result()
         # The last one can include the time in which this process copies the finished list.
@@ -67,7 +68,7 @@ def added_memory(target: Target) -> float:
 
     with ThreadPoolExecutor(READERS) as pool:
         readers = [pool.submit(read) for _ in range(READERS)]
-        while not all(it.done() for it in readers):
+        while not all(reader.done() for reader in readers):
             peak = max(peak, memory_bytes(target.member, "RssAnon"))
             time.sleep(PAUSE_SECONDS)
     for reader in readers:

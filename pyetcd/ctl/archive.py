@@ -3,6 +3,7 @@
 Import this module lazily: it loads `pyetcd.maintenance`, which would slow `--help` and completion.
 """
 
+import errno
 import logging
 import math
 import time
@@ -173,6 +174,8 @@ def read_statuses(
         except (BackupError, OSError) as error:
             if name and isinstance(error, Archived):
                 archived += 1  # Not an error, unless a restore would need this backup.
+            elif isinstance(source, S3Url) and getattr(error, "errno", 0) == errno.EIO:
+                raise  # The store has failed, so do not repeat the retries for every backup.
             else:
                 damaged[name] = text_of(error)
     return found, damaged, archived

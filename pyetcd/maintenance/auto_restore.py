@@ -22,7 +22,8 @@ class AutoRestore:
 
     async def find_newest(self) -> NewestBackup:
         try:
-            self._catalog = self._catalog or Catalog(open_location(self._location))
+            # The caller polls, and shows the reason for a failure in the meantime.
+            self._catalog = self._catalog or Catalog(open_location(self._location, backoff=False))
             return await asyncio.to_thread(find_newest, self._catalog)
         except FileNotFoundError as error:
             if "if-backups-exist" in self._config.explicit:

@@ -9,6 +9,7 @@ Files are immutable and appear atomically, so members and clusters can share a l
 locks. Files are ordered by their position in the log, because wall clocks can be wrong.
 
     location.py      the storage interface, implemented by `directory.py` and `s3.py`
+    s3_retries.py    which S3 failures are retried, and for how long
     full_backup.py   what a full backup holds in addition to etcd's data
     changes.py       the format of a change file
     catalog.py       the full backups in a location, grouped by history

@@ -13,9 +13,10 @@ that is bootstrapped again reuses its ID, indexes and terms.
 """
 
 import re
+import threading
 from collections import deque
 from collections.abc import Generator, Iterator, Sequence
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from itertools import islice, starmap
 from typing import Any, Final, NamedTuple
 
@@ -143,11 +144,21 @@ def read_ahead(
     location: Location, files: Sequence[ChangeFile]
 ) -> Generator[tuple[ChangeFile, Future[Changes]], None, None]:
     """Yield each file with a future for its contents. Background threads read a few files ahead."""
-    with ThreadPoolExecutor(_READ_AHEAD) as threads:
-        started: Iterator[tuple[ChangeFile, Future[Changes]]] = (
-            (file, threads.submit(read_changes, location, file)) for file in files
-        )
-        window = deque(islice(started, _READ_AHEAD))
-        while window:
-            window.extend(islice(started, 1))
-            yield window.popleft()
+
+    def read(file: ChangeFile, content: Future[Changes]) -> None:
+        try:
+            content.set_result(read_changes(location, file))
+        except BaseException as error:
+            content.set_exception(error)
+
+    def start(file: ChangeFile) -> tuple[ChangeFile, Future[Changes]]:
+        content: Future[Changes] = Future()
+        # An executor would make Ctrl-C wait for reads that are being retried.
+        threading.Thread(target=read, args=(file, content), daemon=True).start()
+        return file, content
+
+    started = map(start, files)
+    window = deque(islice(started, _READ_AHEAD))
+    while window:
+        window.extend(islice(started, 1))
+        yield window.popleft()

@@ -56,10 +56,11 @@ class Location(Protocol):
         """Delete the remains of uploads that were interrupted before the given Unix time."""
 
 
-def open_location(where: Path | S3Url, writer: str = "") -> Location:
+def open_location(where: Path | S3Url, writer: str = "", *, backoff: bool = True) -> Location:
     """Open a directory or S3 location. Members that share it must pass different `writer` names.
 
-    Raises BackupError if the S3 library is not installed.
+    Disable `backoff` if the caller retries on its own schedule, so that requests to S3 fail
+    promptly. Raises BackupError if the S3 library is not installed.
     """
     if isinstance(where, Path):
         return Directory(where, writer)
@@ -67,7 +68,7 @@ def open_location(where: Path | S3Url, writer: str = "") -> Location:
         from pyetcd.maintenance.archive.s3 import Bucket
     except ImportError:
         raise BackupError(S3_EXTRA_MISSING) from None
-    return Bucket(where)
+    return Bucket(where, backoff=backoff)
 
 
 def write_file(upload: Upload, pieces: Iterable[bytes]) -> None:

@@ -74,7 +74,7 @@ def link(endpoint: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[BadLink]:
 
 @pytest.fixture
 def bucket(link: BadLink, request: pytest.FixtureRequest) -> Location:
-    return open_location(S3Url(BUCKET, f"a b/{request.node.name}"))
+    return open_location(S3Url(BUCKET, f"a b/{request.node.name}"), backoff=False)
 
 
 @pytest.mark.slow

@@ -2,8 +2,10 @@
 
 import asyncio
 import resource
+import select
 import socket
 import ssl
+import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
@@ -101,6 +103,26 @@ def test_listener_serves_several_sockets(
             assert listener.connections == 0
             with pytest.raises(ConnectionRefusedError):
                 await ask(ports[0], CLOSING)
+
+    run(main())
+
+
+@pytest.mark.skipif(
+    sys.platform != "linux" or not hasattr(socket, "TCP_NOTSENT_LOWAT"),
+    reason="needs TCP_NOTSENT_LOWAT on Linux",
+)
+def test_kernel_queues_little_of_a_large_response_ahead_of_small_ones(
+    run: Callable[[Awaitable[None]], None],
+) -> None:
+    async def main() -> None:
+        bound = bind("127.0.0.1", 0)
+        async with serving(answer_with(200), bound):
+            # The event loop does not run meanwhile, so the listener cannot accept this connection.
+            with socket.create_connection(bound.getsockname()), bound.dup() as listening:
+                select.select([listening], [], [], 5)
+                with listening.accept()[0] as accepted:
+                    unsent = accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT)
+        assert 0 < unsent <= 256 << 10
 
     run(main())
 

@@ -131,6 +131,24 @@ def test_more_readers_than_the_budget_has_windows_take_turns(dialect):
     assert (counts, endings) == ([len(SIZES)] * 20, [None] * 20)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("dialect", [Dialect.GRPC, Dialect.JSON_HTTP2])
+def test_write_and_its_event_overtake_a_list_on_the_same_slow_connection(dialect):
+    cluster, events, endings = start(64 << 20), [], []
+    channel = connect(cluster, dialect, bytes_per_second=300_000)
+    channel.stream("Watch.Watch", WatchRequest(WatchCreateRequest(b"config")), events.append, print)
+    channel.stream(
+        *REQUESTS["range"], lambda _: None, lambda error: endings.append(error or "list")
+    )
+    cluster.run(1)
+    put = PutRequest(b"config", b"new")
+    channel.stream("KV.Put", put, print, lambda error: endings.append(error or "put"))
+    cluster.run(1)
+    assert (sizes_in(events), endings) == ([3], ["put"])
+    cluster.run(15)
+    assert endings == ["put", "list"]
+
+
 def test_json_events_that_wait_before_a_large_one_are_sent_and_released():
     cluster, messages = SimulatedCluster(1), []
     request = WatchRequest(WatchCreateRequest(*ALL))

@@ -94,6 +94,10 @@ class ApiState(SizedState, Protocol):
     def copied_size(self) -> int:
         """The size of the users and roles, which a snapshot copies all at once."""
 
+    @property
+    def overcounted_size(self) -> int:
+        """The part of `size` that occupies no memory; see `overcount`."""
+
     def execute(self, command: Command, now: int, user: str = "") -> Result:
         """Execute a command at cluster time `now`, and return its result or error.
 

@@ -99,8 +99,8 @@ class StateBudget:
         self.memory_limit = UNLIMITED
         self.size = 0
         self.history_size = 0
-        # The total size of this member's writes in flight. While it exceeds `in_flight_limit`, new
-        # writes may have to wait.
+        # The total size of this member's writes in flight. A write that would take it above
+        # `in_flight_limit` may have to wait.
         self.in_flight = 0
         self.in_flight_limit = 0
         # This member's share of the free space. Unlike `in_flight_limit`, it ignores the history.
@@ -125,6 +125,8 @@ class StateBudget:
         # The part of `history_allowance` that was added for pinned versions
         self.pin_allowance = 0
         self.slack = 0
+        # The setting that an operator must raise to keep more history
+        self.history_setting = ""
         # Pacing state, used while the history exceeds its allowance: the start time, the slack left
         # at that time, the bytes proposed since, and whether a write has found the slack exhausted
         self._is_pacing = False
@@ -143,6 +145,8 @@ class StateBudget:
         history = min(max(self.quota // 4, MIN_HISTORY_BYTES), MAX_HISTORY_BYTES)
         self._configured_history = history
         self._total = min(self.quota + history, capacity + margin)
+        is_capped = self._total < self.quota + history
+        self.history_setting = "the memory limit" if is_capped else self.limiting_setting
         unused = capacity + margin - self._total
         self._max_pin_allowance = min(self.quota, MAX_HISTORY_BYTES, unused)
         self.slack = min(history, margin)
@@ -194,7 +198,8 @@ class StateBudget:
         the slack as exhausted for the rest of the pacing period.
         """
         if not self._is_pacing:
-            return self.in_flight <= self.in_flight_limit
+            # A write that exceeds the limit on its own starts once no other is in flight.
+            return not self.in_flight or self.in_flight + size <= self.in_flight_limit
         unused = self.history_allowance + self.slack - self.history_size
         if size > unused:
             self._is_slack_used = True

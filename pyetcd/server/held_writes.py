@@ -90,10 +90,10 @@ class HeldWrites:
         budget, cause = self._budget, ""
         if held.client.has_left:
             cause = TOO_MANY_REQUESTS
-        elif budget.room <= 0 or budget.has_alarm:
-            # Earlier writes have filled the quota. The condition above ignores `held.size`, because
-            # that size includes data that is never stored, such as a transaction's comparisons.
-            cause = budget.refusal(held.size, held.client)
+        elif held.proposal.reserved > budget.room or budget.has_alarm:
+            # Earlier writes have taken the space. Compare the declared space, because `held.size`
+            # includes data that is never stored, such as a transaction's comparisons.
+            cause = budget.refusal(held.proposal.reserved, held.client)
         self._end(held, cause)
 
     def _end(self, held: _Held, cause: str) -> None:

@@ -20,7 +20,7 @@ from pyetcd.config import Config
 from pyetcd.http.budget import ConnectionBudget
 from pyetcd.server.budget import UNLIMITED
 from pyetcd.server.server import MemberServer
-from pyetcd.system.memory import anonymous_memory, release_free_memory
+from pyetcd.system.memory import anonymous_memory, keep_large_buffers, release_free_memory
 
 log = logging.getLogger(__name__)
 
@@ -75,6 +75,8 @@ class MemoryGuard:
         self._plan = plan_for(UNLIMITED)
         # The bytes available to data and history; lowered if they use more memory than estimated
         self._capacity = UNLIMITED
+        # The bytes that the quota counts although they occupy no memory, which enlarge the quota
+        self._overcounted = 0
         # The process memory usage at or above which the capacity is lowered
         self._mark = UNLIMITED
         # The smallest combined size of data and history since the process was last measured
@@ -96,6 +98,7 @@ class MemoryGuard:
         if limit == budget.memory_limit:
             return
         budget.memory_limit = limit
+        keep_large_buffers(limit)
         self._plan = plan = plan_for(limit)
         self._mark = plan.ceiling
         self._set_capacity(UNLIMITED if limit == UNLIMITED else plan.capacity)
@@ -118,14 +121,14 @@ class MemoryGuard:
         if config.is_quota_given and budget.quota < budget.configured_quota:
             remedy = "the lower quota applies; raise the memory limit, or remove the flag"
             log.warning(text, limit >> 20, budget.quota >> 20, "quota-backend-bytes", remedy)
-        left = self._plan.connections + self._plan.capacity - budget.quota
+        left = self._plan.connections + self._plan.capacity + self._overcounted - budget.quota
         if config.is_connection_quota_given and left < config.connection_quota_bytes:
             remedy = "clients can exhaust the memory; raise the limit, or remove the flag"
             log.warning(text, limit >> 20, left >> 20, "quota-connection-bytes", remedy)
 
     def _set_capacity(self, capacity: int) -> None:
         self._capacity = capacity
-        self._budget.limit_to(capacity, self._plan.margin)
+        self._budget.limit_to(min(capacity + self._overcounted, UNLIMITED), self._plan.margin)
 
     def _resize_connections(self, own_memory: int) -> None:
         self._connections.resize(self._connection_limit(max(self._plan.ceiling - own_memory, 0)))
@@ -145,15 +148,24 @@ class MemoryGuard:
         copied = sum(state.copied_size for state in self._server.applier.states)
         return self._measure() - self._connections.used + copied
 
+    def _data_size(self) -> int:
+        return self._budget.size - self._overcounted
+
     def _on_update(self) -> None:
         budget = self._budget
-        total = budget.size + budget.history_size
+        if budget.memory_limit == UNLIMITED:
+            return
+        overcounted = sum([state.overcounted_size for state in self._server.applier.states])
+        if overcounted != self._overcounted:
+            self._overcounted = overcounted
+            self._set_capacity(self._capacity)
+        total = self._data_size() + budget.history_size
         if total < self._measured_at + MEASURED_BYTES:
             self._measured_at = min(self._measured_at, total)
             return
         self._measured_at, self._largest = total, max(self._largest, total)
         # Skip the measurement during log replay, when the log itself inflates memory usage.
-        if budget.memory_limit != UNLIMITED and self._server.is_ready:
+        if self._server.is_ready:
             if (own := self._own_memory()) >= self._mark:
                 release_free_memory()
                 if (own := self._own_memory()) >= self._mark:
@@ -165,9 +177,9 @@ class MemoryGuard:
         # The process reuses freed memory, so only further growth justifies another reduction.
         self._mark = own_memory + plan.margin
         # Subtract the memory used above the ceiling from the history budget.
-        fitting = max(total - (own_memory - plan.ceiling), budget.size + plan.margin)
+        fitting = max(total - (own_memory - plan.ceiling), self._data_size() + plan.margin)
         # Overwriting a key needs some free quota, so leave a little even if there is no history.
-        held = max(total, budget.size + plan.margin // 4)
+        held = max(total, self._data_size() + plan.margin // 4)
         self._set_capacity(max(min(fitting, held, self._capacity), plan.margin))
         if budget.quota < quota:
             budget.refusals.warning(
@@ -192,9 +204,9 @@ class MemoryGuard:
     def _recover(self) -> None:
         """Raise a previously lowered capacity to make use of memory that has been freed."""
         budget, plan = self._budget, self._plan
-        total = budget.size + budget.history_size
+        total = self._data_size() + budget.history_size
         # Releasing memory blocks the event loop, so do it only when it is likely to help.
-        if total + plan.margin < self._largest or budget.size + plan.margin > self._capacity:
+        if total + plan.margin < self._largest or self._data_size() + plan.margin > self._capacity:
             self._largest = total
             release_free_memory()
         if (unused := plan.ceiling - self._own_memory()) > plan.margin:

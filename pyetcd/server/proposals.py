@@ -203,7 +203,8 @@ class Pending:
             done, self._on_bug, last_sweep, command, auth_revision, NORMAL, client, user
         )
         proposal.reserved = space
-        if space and client is not None and self._budget.in_flight > self._budget.in_flight_limit:
+        budget = self._budget
+        if space and client is not None and budget.in_flight + space > budget.in_flight_limit:
             self._held.add(proposal, client)
         else:
             self._reserve_and_start(proposal)

@@ -333,6 +333,7 @@ class MemberServer:
         last_sweep: int = 0,
         client: Client | None = None,
         user: str = "",
+        growth: int = 0,
     ) -> None:
         """Propose a command, and call `done` with its result once it is applied on this member.
 
@@ -345,13 +346,14 @@ class MemberServer:
         - OverBudget if a client's command exceeds the quota or waits too long for the budget.
 
         A command that has not reached a leader is dropped when its `client` disconnects. `user` is
-        recorded in the history, provided that all members support this.
+        recorded in the history, provided that all members support this. `growth` is the number of
+        bytes that the command will add, if it cannot declare that itself.
         """
         if not self._is_understood(command, done):
             return
         budget, row = self.budget, DECLARED[type(command)]
         space = row.space
-        size = 0 if space is None else space(command)
+        size = 0 if space is None else max(space(command), growth)
         if size and client is not None:
             if size > budget.room or (budget.has_alarm and row.blocked_by is NOSPACE):
                 budget.refuse(size, client, done)

@@ -1,5 +1,6 @@
 """Memory estimates for parts of the replicated state."""
 
+import sys
 from typing import Protocol
 
 
@@ -25,3 +26,9 @@ def text_size(text: str) -> int:
     A single non-ASCII character can make Python use four bytes for every character.
     """
     return len(text) if text.isascii() else 4 * len(text)
+
+
+def overcount(text: str) -> int:
+    """Return by how much `text_size` exceeds the memory that this Python needs for a string."""
+    # Measure a copy, because the original grows if Python caches its UTF-8 form.
+    return 0 if text.isascii() else max(text_size(text) - sys.getsizeof(text + " "), 0)

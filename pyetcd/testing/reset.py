@@ -25,6 +25,7 @@ class Resetting:
 
     auth_revision: Final = 0
     copied_size: Final = 0
+    overcounted_size: Final = 0
     pinned_size: Final = 0
 
     def __init__(self, v2: V2State, v3: V3State) -> None:

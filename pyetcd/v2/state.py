@@ -18,6 +18,8 @@ from pyetcd.server.sizes import text_size
 from pyetcd.v2 import commands
 from pyetcd.v2.commands import Ttl, ttl_expiration
 from pyetcd.v2.store import Event, Expiration, Store
+from pyetcd.v2.store.node import NODE_BYTES, parent_path
+from pyetcd.v2.store.tree import MAX_DEPTH
 from pyetcd.v2.users import AuthError, BadAuth, V2Auth, size_of
 
 
@@ -40,6 +42,10 @@ class V2State:
     @property
     def copied_size(self) -> int:
         return self.auth.size
+
+    @property
+    def overcounted_size(self) -> int:
+        return self.store.overcounted_size
 
     @property
     def history_size(self) -> int:
@@ -181,12 +187,21 @@ def _unless_refresh(command: Any) -> int:
     return 0 if command.refresh else _key_size(command)
 
 
+def _with_parents(command: Any) -> int:
+    """Return the size of a new key and of its directories, each of which stores its whole path."""
+    parents: int = command.path.count("/") - 1
+    if not 0 < parents < MAX_DEPTH:
+        return _key_size(command)
+    return _key_size(command) + parents * (NODE_BYTES + text_size(parent_path(command.path)))
+
+
 # fmt: off
 _COMMANDS: Final = declare(
     # Columns: number, class, command version, handler, validator, size estimate, blocking alarms
-    CommandRow(1, commands.Set, 1, _set, _check_path, _unless_refresh, NOSPACE),
-    CommandRow(2, commands.Create, 1, _create, _check_path, _key_size, NOSPACE),
-    CommandRow(3, commands.CreateInOrder, 1, _append, _check_path, _key_size, NOSPACE),
+    CommandRow(1, commands.Set, 1, _set, _check_path,
+        lambda command: 0 if command.refresh else _with_parents(command), NOSPACE),
+    CommandRow(2, commands.Create, 1, _create, _check_path, _with_parents, NOSPACE),
+    CommandRow(3, commands.CreateInOrder, 1, _append, _check_path, _with_parents, NOSPACE),
     CommandRow(4, commands.Update, 1, _update, _check_path, _unless_refresh, NOSPACE),
     CommandRow(5, commands.CompareAndSwap, 1, _swap, _check_path, _unless_refresh, NOSPACE),
     CommandRow(6, commands.Delete, 1, _delete, _check_path, None, NO_ALARM),

@@ -45,9 +45,9 @@ class EventTrimming:
         if (version := server.cluster.version) is None:
             return
         self._log.warning(
-            "dropping v2 events early, because they take %d MiB and"
-            " --quota-backend-bytes allows %d MiB",
+            "dropping v2 events early, because they take %d MiB and %s allows %d MiB",
             events.size >> 20,
+            server.budget.history_setting,
             limit >> 20,
         )
         self._pending = events.changes_to_free(events.size - limit * 3 // 4)

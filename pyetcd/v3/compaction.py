@@ -223,7 +223,7 @@ class AutoCompaction:
         self._server.propose(Compact(revision), self._on_compacted)
 
     def _remedy(self) -> str:
-        limit = self._budget.limiting_setting
+        limit = self._budget.history_setting
         return (
             f"{limit} and set --auto-compaction-retention" if self._config.history_bytes else limit
         )

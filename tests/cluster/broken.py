@@ -40,6 +40,7 @@ def lose_writes() -> None:
         last_sweep: int = 0,
         client: Client | None = None,
         user: str = "",
+        growth: int = 0,
     ) -> None:
         if isinstance(command, Set) and command.value and "/writes/" in command.path:
             if next(turns) % 10 == 0:
@@ -48,7 +49,7 @@ def lose_writes() -> None:
                 event = Event("set", index, command.path, node, None, self.cluster_time())
                 self.call_later(0, lambda: done(event))
                 return
-        server_propose(self, command, done, last_sweep, client, user)
+        server_propose(self, command, done, last_sweep, client, user, growth)
 
     MemberServer.propose = propose  # type: ignore[method-assign]
 

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from mypy_extensions import mypyc_attr
 
 from pyetcd.errors import SMALL_CHARACTERS, escape, escape_in_pieces
-from pyetcd.server.sizes import text_size
+from pyetcd.server.sizes import overcount, text_size
 from pyetcd.v2.store.go_json import time_text, ttl_seconds
 
 # The memory overhead of a node in bytes, excluding its path and value
@@ -66,6 +66,10 @@ class KeyNode:
     def size(self) -> int:
         """The approximate number of bytes that the node needs in memory."""
         return NODE_BYTES + text_size(self.path) + text_size(self.value or "")
+
+    @property
+    def overcounted_size(self) -> int:
+        return overcount(self.path) + overcount(self.value or "")
 
     def escaped_path(self) -> str:
         path = self.path

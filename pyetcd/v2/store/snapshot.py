@@ -166,7 +166,7 @@ class Restorer:
             if path in siblings or cut == len(path) - 1:
                 raise CorruptSnapshot("a path that is repeated, or has no name")
             siblings[path] = node
-            tree.add_size(directory or "/", node.size)
+            tree.add_size(directory or "/", node.size, node.overcounted_size)
             if node.expiration is not None:
                 tree.expirations.put(path, node.expiration.time)
 

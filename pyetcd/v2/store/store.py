@@ -151,6 +151,11 @@ class Store:
         return self._tree.size
 
     @property
+    def overcounted_size(self) -> int:
+        """The part of `size` that occupies no memory."""
+        return self._tree.overcounted_size
+
+    @property
     def events(self) -> EventHistory:
         """The event history, for reading only. Installing a snapshot replaces this object."""
         return self._hub.history

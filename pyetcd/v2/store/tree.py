@@ -7,7 +7,7 @@ a snapshot, so iteration is deterministic without sorting.
 """
 
 from collections.abc import Iterable, Iterator
-from itertools import chain
+from itertools import chain, repeat
 from typing import Final
 
 from pyetcd.errors import EtcdError, InvalidField, KeyNotFound, NotDirectory
@@ -42,16 +42,18 @@ class Tree:
       3. `expirations` holds exactly the nodes that expire.
       4. While there are loans, `_copied` lists the directories that share no dict with any loan.
       5. `size` is the total size of all nodes except the root, and `_sizes` holds the subtotal for
-         each entry in `children`.
+         each entry in `children`. Likewise for `overcounted_size` and the nonzero `_overcounts`.
     """
 
     __slots__ = (
         "_copied",
         "_loans",
+        "_overcounts",
         "_removed",
         "_sizes",
         "children",
         "expirations",
+        "overcounted_size",
         "readers",
         "root",
         "size",
@@ -64,6 +66,8 @@ class Tree:
         self.expirations: ExpirationQueue[str] = ExpirationQueue()
         self.size = 0
         self._sizes: dict[str, int] = {}
+        self.overcounted_size = 0
+        self._overcounts: dict[str, int] = {}
         # The number of outstanding views from `lend`
         self._loans = 0
         self._copied: set[str] = set()
@@ -117,7 +121,7 @@ class Tree:
             siblings = self.children[parent] = {}
         assert path not in siblings, f"{path} exists already"
         siblings[path] = node
-        self.add_size(parent, node.size)
+        self.add_size(parent, node.size, node.overcounted_size)
         if node.expiration is not None:
             self.expirations.put(path, node.expiration.time)
 
@@ -129,15 +133,19 @@ class Tree:
         assert siblings is not None, f"{path} does not exist"
         siblings[path] = new
         old_size = old.size
-        self.add_size(parent, new.size - old_size)
+        self.add_size(parent, new.size - old_size, new.overcounted_size - old.overcounted_size)
         self.readers.displaced_size += old_size
         if new.expiration != old.expiration:
             self.expirations.put(path, new.expiration.time if new.expiration else None)
 
-    def add_size(self, directory: str, change: int) -> None:
+    def add_size(self, directory: str, change: int, overcounted: int) -> None:
         """Add `change` bytes to the size of the tree and of `directory`."""
         self.size += change
         self._sizes[directory] = self._sizes.get(directory, 0) + change
+        if overcounted:
+            self.overcounted_size += overcounted
+            if subtotal := self._overcounts.pop(directory, 0) + overcounted:
+                self._overcounts[directory] = subtotal
 
     def make_directories(self, path: str, index: int) -> None:
         """Create a directory and any missing parents.
@@ -171,7 +179,7 @@ class Tree:
         siblings = self._changeable(parent)
         assert siblings is not None, f"{path} does not exist"
         node = siblings.pop(path)
-        self.add_size(parent, -node.size)
+        self.add_size(parent, -node.size, -node.overcounted_size)
         if not siblings:
             del self.children[parent], self._sizes[parent]
             self._copied.discard(parent)
@@ -191,6 +199,7 @@ class Tree:
                 paths = sorted(children.keys() & level[0].keys())
             directories = list(filter(children.__contains__, paths))
             self.size -= sum(map(self._sizes.pop, directories))
+            self.overcounted_size -= sum(map(self._overcounts.pop, directories, repeat(0)))
             level = list(map(children.pop, directories))
             self._copied.difference_update(directories)
             lost += level
@@ -257,6 +266,7 @@ class Tree:
             assert list(siblings.items()) == expected_siblings, f"children of {directory}"
         assert self.size == rebuilt.size, f"the size is {rebuilt.size}, not {self.size}"
         assert self._sizes == rebuilt._sizes, "the size of a directory is wrong"
+        assert self.overcounted_size == rebuilt.overcounted_size, "the overcount is wrong"
         expires = len(self.expirations)
         assert expiring == expires, f"{expires} keys expire, not {expiring}"
         self.expirations.check()

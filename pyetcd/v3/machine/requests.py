@@ -141,18 +141,18 @@ def put_bytes(request: PutRequest) -> int:
     return len(request.key) + len(request.value)
 
 
-def txn_bytes(request: TxnRequest) -> int:
-    """Return the size of all keys and values that a transaction can put."""
-    return _branch_bytes(request.success) + _branch_bytes(request.failure)
+def txn_bytes(request: TxnRequest, overhead: int = 0) -> int:
+    """Return the size of all keys and values that a transaction can put, plus `overhead` each."""
+    return _branch_bytes(request.success, overhead) + _branch_bytes(request.failure, overhead)
 
 
-def _branch_bytes(operations: list[RequestOp]) -> int:
+def _branch_bytes(operations: list[RequestOp], overhead: int) -> int:
     size = 0
     for operation in operations:
         if operation.request_put is not None:
-            size += put_bytes(operation.request_put)
+            size += put_bytes(operation.request_put) + overhead
         elif operation.request_txn is not None:
-            size += txn_bytes(operation.request_txn)
+            size += txn_bytes(operation.request_txn, overhead)
     return size
 
 

@@ -34,6 +34,7 @@ from pyetcd.v3.messages.maintenance import AlarmType
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, TxnRequest
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.leases import LEASE_BYTES, MAX_TTL
+from pyetcd.v3.store.version import OVERHEAD_BYTES
 
 log = logging.getLogger(__name__)
 
@@ -70,6 +71,10 @@ class V3State:
     @property
     def copied_size(self) -> int:
         return self.auth.size
+
+    @property
+    def overcounted_size(self) -> int:
+        return 0
 
     @property
     def history_size(self) -> int:
@@ -276,7 +281,8 @@ _COMMANDS: Final = declare(
     CommandRow(41, DeleteRangeRequest, 1, _delete, check_delete_range, None, CORRUPT),
     # Skip the limit on operations, because the proposing member has already enforced its own limit.
     CommandRow(42, TxnRequest, 1, _txn,
-        lambda it: check_txn(it, sys.maxsize), txn_bytes, ANY_ALARM),
+        lambda txn: check_txn(txn, sys.maxsize), lambda txn: txn_bytes(txn, OVERHEAD_BYTES),
+        ANY_ALARM),
     CommandRow(43, commands.Compact, 1, _compact, None, None, CORRUPT),
     CommandRow(44, commands.GrantLease, 1, _grant_lease,
         _valid(lambda it: it.lease_id != 0 and 1 <= it.ttl <= MAX_TTL),
@@ -287,7 +293,7 @@ _COMMANDS: Final = declare(
         _valid(lambda it: it.kind in (AlarmType.NOSPACE, AlarmType.CORRUPT)), None, NO_ALARM),
     CommandRow(48, commands.SetClock, 2, _set_clock, None, None, NO_ALARM),
     # Revert and Undo declare a nominal size. The space that they need depends on the history, so
-    # `HistoryService.revert` measures it first.
+    # `HistoryService.revert` measures it and proposes them with that growth.
     CommandRow(49, commands.Revert, 2, _revert, None, lambda it: 1, ANY_ALARM),
     CommandRow(63, commands.Undo, 3, _revert,
         _valid(lambda it: min(it.revisions, default=0) >= 2), lambda it: 1, ANY_ALARM),

@@ -14,7 +14,6 @@ from pyetcd.v3.errors import (
     FAILED_PRECONDITION,
     INVALID_ARGUMENT,
     KEY_NOT_PROVIDED,
-    RESOURCE_EXHAUSTED,
     RESTORING,
     V3Error,
     unavailable,
@@ -117,11 +116,8 @@ class HistoryService(WaitingService):
                 response = plan.response()
             elif plan.size > MAX_REVERTED:
                 raise _too_many(f"{plan.size} keys would change")
-            elif plan.growth > self.server.budget.room:
-                refused = await until(partial(self.server.budget.refuse, plan.growth, call))
-                raise V3Error(RESOURCE_EXHAUSTED, refused.cause)
             elif not _needs_transaction(plan, command):
-                response = await self.apply(request, call, command)
+                response = await self.apply(request, call, command, plan.growth)
             elif (await self.apply(request, call, plan.transaction())).succeeded:
                 response = plan.response()
             else:

@@ -82,17 +82,19 @@ class WaitingService(Service):
         if is_filtered and not self.guard.readable(call).contain_all(readable):
             raise V3Error(*PERMISSION_REFUSED)
 
-    async def apply(self, request: Message, call: Call, command: Command) -> Result:
+    async def apply(
+        self, request: Message, call: Call, command: Command, growth: int = 0
+    ) -> Result:
         """Propose a command, and return its result once this member has applied it.
 
         Raises V3Error if the command fails, for example because its check in `DECLARED` rejects it,
-        the quota is exceeded or an alarm is active.
+        the quota is exceeded or an alarm is active. See `MemberServer.propose` for `growth`.
         """
         if (check := DECLARED[type(command)].check) is not None:
             check(command)
 
         def propose(done: Done, last_sweep: int) -> None:
-            self.server.propose(command, done, last_sweep, call, self.guard.user_of(call))
+            self.server.propose(command, done, last_sweep, call, self.guard.user_of(call), growth)
 
         return await self.retrying(request, call, propose)
 

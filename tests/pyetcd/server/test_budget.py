@@ -33,6 +33,7 @@ from pyetcd.v3.messages.auth_service import (
     AuthRoleDeleteRequest,
     AuthUserAddRequest,
 )
+from pyetcd.v3.messages.history import RevertRequest
 from pyetcd.v3.messages.lease import LeaseGrantRequest
 from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest, AlarmType, StatusRequest
 from pyetcd.v3.messages.rpc import (
@@ -276,6 +277,42 @@ def test_concurrent_commands_reserve_the_space_that_they_declare(monkeypatch):
         cluster.run(3 * CHECK_SECONDS)
 
 
+@pytest.mark.parametrize("is_undo", [False, True])
+def test_concurrent_reverts_share_the_free_quota(is_undo):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=100_000)
+    requests = []
+    for key in (b"a", b"b", b"c", b"d"):
+        written = client.ask("KV.Put", PutRequest(key, bytes(40_000))).header.revision
+        client.ask("KV.DeleteRange", DeleteRangeRequest(key))
+        target = {"only": [written + 1]} if is_undo else {"revision": written}
+        requests.append(RevertRequest(key, **target))
+    calls = [client.begin("History.Revert", request) for request in requests]
+    cluster.run(1)
+    assert [call.ended for call in calls] == ["OK", "OK", NO_SPACE, NO_SPACE]
+    assert client.member.server.budget.in_flight == 0
+
+
+def many_empty_keys(number: int) -> TxnRequest:
+    puts = [PutRequest(b"%d/%d" % (number, index)) for index in range(100)]
+    return TxnRequest(success=[RequestOp(request_put=request) for request in puts])
+
+
+def deeply_nested_key(number: int) -> v2.Set:
+    return put(f"/{number}" + "/folder" * 50)
+
+
+@pytest.mark.parametrize("make_command", [many_empty_keys, deeply_nested_key])
+def test_commands_reserve_the_overhead_of_everything_that_they_create(make_command):
+    cluster = SimulatedCluster(1)
+    set_quota(cluster.leader, 100_000)
+    server = cluster.leader.server
+    for number in range(20):
+        server.propose(make_command(number), lambda _: None, client=RecordedCall(PutRequest, {}))
+    cluster.run(1)
+    assert 60_000 < server.budget.size <= 100_000
+
+
 def test_concurrent_writes_do_not_overshoot_the_history_budget():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, quota_bytes=10_000_000)
@@ -283,7 +320,7 @@ def test_concurrent_writes_do_not_overshoot_the_history_budget():
     client.store.history_size = limits.history_allowance - 15_000
     limits.update()
     flood(client, [b"a"] * 4)
-    assert limits.waiting == 2
+    assert limits.waiting == 3
 
 
 def test_readers_get_their_time_again_after_the_slack_was_used_up():
@@ -355,9 +392,9 @@ def test_writes_of_the_v2_api_wait_too():
     server, results = cluster.leader.server, []
     for command in [put("/a", LONG)] * 5 + [v2.Delete("/b", False, False)]:
         server.propose(command, results.append, client=RecordedCall(PutRequest, {}))
-    assert server.budget.waiting == 2
+    assert server.budget.waiting == 3
     cluster.run(0.1)
-    assert [isinstance(it, EtcdError) for it in results] == [False] * 3 + [True] + [False] * 2
+    assert [isinstance(it, EtcdError) for it in results] == [False] * 2 + [True] + [False] * 3
 
 
 def test_waiting_v2_writes_are_limited_by_the_connection_budget(monkeypatch):
@@ -365,7 +402,7 @@ def test_waiting_v2_writes_are_limited_by_the_connection_budget(monkeypatch):
     cluster = SimulatedCluster(1)
     set_quota(cluster.leader, 12_000)
     server, results, call = cluster.leader.server, [], RecordedCall(PutRequest, {})
-    for _ in range(5):
+    for _ in range(4):
         server.propose(put("/a", LONG), results.append, client=call)
     assert (server.budget.waiting, call.held_bytes > len(LONG)) == (1, True)
     cluster.run(0.1)

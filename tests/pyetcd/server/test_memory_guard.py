@@ -4,16 +4,18 @@ import pytest
 
 from pyetcd.config import parse
 from pyetcd.http.budget import ConnectionBudget
+from pyetcd.scheduler import finish
 from pyetcd.server import memory_guard
 from pyetcd.server.memory_guard import MemoryGuard
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.system.memory import container_limit
+from pyetcd.v2.commands import Delete
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.errors import NO_SPACE
 from pyetcd.v3.messages.maintenance import StatusRequest
 from pyetcd.v3.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
 from pyetcd.v3.services.quota import CHECK_SECONDS
-from tests.pyetcd.server.cluster import SimulatedCluster
+from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v3.services.clients import Client, set_quota
 
 MIB = 1 << 20
@@ -127,6 +129,52 @@ def test_plan_follows_a_changing_limit_and_is_logged_once_each_time(caplog):
         " 116 MiB (32 MiB when the quota is full)",
         "memory plan for no limit: storage quota 2048 MiB, history 512 MiB, connections 512 MiB",
     ]
+
+
+def test_allocator_follows_a_changing_limit(monkeypatch):
+    cluster, limits = SimulatedCluster(1), []
+    monkeypatch.setattr(memory_guard, "keep_large_buffers", limits.append)
+    container = Container(cluster.leader, 1 << 30)
+    container.limit = 256 * MIB
+    cluster.run(2 * memory_guard.CHECK_SECONDS)
+    assert limits == [1 << 30, 256 * MIB]
+
+
+@pytest.mark.parametrize(("letter", "width"), [("e", 4), ("é", 1), ("ж", 2), ("🙂", 4)])
+def test_quota_grows_by_what_v2_strings_count_but_do_not_occupy(letter, width):
+    cluster = SimulatedCluster(1)
+    member = cluster.leader
+    limits = Container(member, 256 * MIB).budget
+
+    def assert_added_after(command: object, values: int) -> None:
+        propose(member, command)
+        cluster.run(0.1)
+        member.state.store.check()
+        assert limits.quota - 168 * MIB == pytest.approx(values * (4 - width) * 10_000, abs=300)
+
+    for path, values in ("/a", 1), ("/a", 1), ("/folder/sub/b", 2):
+        assert_added_after(put(path, letter + "x" * 10_000), values)
+    copy = type(member.state)()
+    finish(copy.restore_in_steps(member.state.capture()))()
+    assert copy.overcounted_size == member.state.overcounted_size
+    assert_added_after(Delete("/folder", True, True), 1)
+    assert_added_after(put("/a", "plain"), 0)
+
+
+@pytest.mark.parametrize(
+    ("limit", "flags", "setting"),
+    [
+        (128 * MIB, [], "the memory limit"),
+        (128 * MIB, [f"--quota-backend-bytes={39 * MIB}"], "the memory limit"),
+        (1 << 30, [f"--quota-backend-bytes={39 * MIB}"], "--quota-backend-bytes"),
+    ],
+)
+def test_log_names_the_setting_that_limits_the_v2_events(limit, flags, setting, caplog):
+    member = SimulatedCluster(1).leader
+    limits = Container(member, limit, *flags).budget
+    member.state.store.events.size = 9 * MIB
+    limits.update()
+    assert f"they take 9 MiB and {setting} allows 8 MiB" in caplog.text
 
 
 def test_limit_stays_while_files_cannot_be_read():

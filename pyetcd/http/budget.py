@@ -214,9 +214,6 @@ class Account:
         # How many of the buffered bytes are in the socket's write buffer
         self.socket_bytes = 0
         self.reservations = 0
-        # The number of upload slots held, and whether a request is queued for one; see `uploads.py`
-        self.slots = 0
-        self.awaits_slot = False
         self.waiting: dict[Waiter, None] = {}
         # Whether the client has read anything since the last tick
         self.has_progress = False

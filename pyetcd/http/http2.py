@@ -50,7 +50,6 @@ from pyetcd.http.http2_settings import (
     CONNECTION_WINDOW,
     GREETING,
     MAX_STREAMS,
-    STREAM_WINDOW,
     apply_settings,
 )
 from pyetcd.http.outbox import DELIVERED, ENDING, OPEN, UNREAD_SECONDS
@@ -122,6 +121,8 @@ class Http2Connection:
         self._started = 0
         self._waiting: deque[Http2Stream] = deque()
         self._reading_paused = False
+        # The size of the socket's write buffer when it last became full
+        self._paused_at_bytes = 0
         self._empty_frames = 0
         # The pending PING acknowledgement. gRPC clients send a PING after most messages, so while
         # any stream is open, the acknowledgement waits to share a write with other output.
@@ -212,6 +213,7 @@ class Http2Connection:
 
     def pause_writing(self) -> None:
         self._streams.is_paused = True
+        self._paused_at_bytes = self._transport.get_write_buffer_size()
 
     def resume_writing(self) -> None:
         self._streams.is_paused = False
@@ -324,15 +326,21 @@ class Http2Connection:
         return (
             self._started < _REQUESTS_PER_ITERATION
             and self._streams.read_bytes < _READ_BYTES_PER_ITERATION
-            and self._streams.abandoned < _MAX_ABANDONED
-            and not self._account.must_read_first
+            and not self._is_blocked()
         )
+
+    def _is_blocked(self) -> bool:
+        """Return whether new requests must wait for earlier ones, which can take seconds."""
+        return self._streams.abandoned >= _MAX_ABANDONED or self._account.must_read_first
 
     def _submit(self, stream: Http2Stream) -> None:
         if stream.upload is not None:
             stream.upload.complete()
         if self._waiting or not self._may_start():
             self._waiting.append(stream)
+            if len(self._waiting) > 2 * len(self._streams.open):
+                # Drop the cancelled requests, which are no longer charged to the account.
+                self._waiting = deque([other for other in self._waiting if other.state == OPEN])
         else:
             self._start(stream)
 
@@ -342,20 +350,19 @@ class Http2Connection:
             stream.on_end()
 
     def _is_held_up(self) -> bool:
-        """Return whether to stop reading, because the socket is backed up or requests are queued.
+        """Return whether to stop reading, which also delays keep-alives, pings and window updates.
 
-        Large responses are paced, so they never back up the socket that far. Reading continues if
-        the queued requests are waiting for the client to read earlier responses, because those
-        responses may be blocked until the server reads the client's window updates.
+        Queued requests are a reason only if they start within the next few iterations. A full
+        socket is one only if the client keeps adding to it. Response data waits in its stream
+        meanwhile, so that takes a flood of pings or requests from a client that does not read.
         """
-        account = self._account
-        return account.socket_bytes > WINDOW_BYTES or (
-            bool(self._waiting) and not account.must_read_first
+        return self._account.socket_bytes > self._paused_at_bytes + WINDOW_BYTES or (
+            bool(self._waiting) and not self._is_blocked()
         )
 
     def _update_reading(self) -> None:
         """Pause reading while earlier input is still unprocessed, and resume afterwards."""
-        must_pause = self._has_deferred or self._is_held_up() or self._account.awaits_slot
+        must_pause = self._has_deferred or self._is_held_up()
         if must_pause != self._reading_paused and not self._transport.is_closing():
             self._reading_paused = must_pause
             if must_pause:
@@ -451,6 +458,7 @@ class Http2Connection:
         stream.is_complete = flags & END_STREAM != 0
         if stream.state != OPEN:
             return
+        stream.receive_window -= size
         if payload:
             stream.on_data(payload)
         elif not stream.is_complete:
@@ -460,12 +468,7 @@ class Http2Connection:
         if stream.is_complete:
             self._submit(stream)
         else:
-            # Batch window updates, because sending one per message would double the writes.
-            stream.received_bytes += size
-            if stream.received_bytes >= STREAM_WINDOW // 2:
-                change = number(stream.received_bytes)
-                self._streams.send(frame(WINDOW_UPDATE, 0, stream_id, change))
-                stream.received_bytes = 0
+            stream.replenish_window()
 
     def _on_headers(self, stream_id: bytes, flags: int, payload: bytes) -> None:
         if flags & PADDED:

@@ -22,10 +22,9 @@ from pyetcd.http.frames import (
     number,
 )
 from pyetcd.http.hpack import HEADER_BYTES
-from pyetcd.http.streams import Streams
+from pyetcd.http.streams import STREAM_WINDOW, Streams
 
-# How much unread data a client may send on one stream, and on the whole connection
-STREAM_WINDOW: Final = 1 << 20
+# How much unread data a client may send on the whole connection
 CONNECTION_WINDOW: Final = 16 << 20
 # The limit on concurrent streams, set high because a client can open thousands of watch streams
 MAX_STREAMS: Final = 100_000

@@ -306,8 +306,6 @@ class Outbox:
         account = self.account
         # A stream that is only queued behind others on a busy connection is not stalled.
         is_moving = self._has_progress or (account.has_progress and self.has_own_window())
-        # Don't count time spent waiting for an upload slot, as window updates go unread meanwhile.
-        is_moving = is_moving or account.awaits_slot
         self._has_progress = False
         if self._queue is None:
             account.waiting.pop(self, None)
@@ -339,6 +337,7 @@ class Outbox:
                     account.release(charge.size)
             if self.upload is not None:
                 self.upload.end()
+                self.upload = None  # It refers back to this stream.
             if self._deferred is not None:
                 self._take_deferred()
             if account.waiting:

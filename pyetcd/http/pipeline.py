@@ -293,7 +293,8 @@ class Pipeline:
 
     def read_on(self) -> None:
         """Resume reading, unless a request is still queued or the connection is closing."""
-        if not self._backlog and not self._is_closing and not self.account.awaits_slot:
+        is_queued = self.upload is not None and self.upload.is_queued
+        if not self._backlog and not self._is_closing and not is_queued:
             self._resume_reading()
 
     def end_upload(self) -> None:

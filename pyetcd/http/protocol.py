@@ -294,7 +294,7 @@ class Connection:
             if upload is not None and not upload.is_complete:
                 if not upload.receive(len(body.received)):
                     raise head.Refused(429, TOO_MANY_REQUESTS)
-                if self._pipeline.account.awaits_slot:
+                if upload.is_queued:
                     self._pipeline.pause_reading()
         else:
             if upload is not None:

@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 from mypy_extensions import mypyc_attr
 
 from pyetcd.certificates.tls import common_name
-from pyetcd.http.budget import WINDOW_BYTES, Account
+from pyetcd.http.budget import BACKLOG_BYTES, WINDOW_BYTES, Account
 from pyetcd.http.flushes import Flushes
 from pyetcd.http.frames import (
     DATA,
@@ -25,6 +25,7 @@ from pyetcd.http.frames import (
     MAX_WINDOW,
     NO_ERROR,
     RST_STREAM,
+    WINDOW_UPDATE,
     Http2Error,
     frame,
     frame_head,
@@ -37,6 +38,9 @@ from pyetcd.http.uploads import Upload, Uploads
 from pyetcd.step_size import StepSize
 from raft.transport.addresses import address_text, host_of
 
+# How much a client may send on a new stream, and so the most that a queued upload holds. The window
+# is first replenished when half of it is used, by which time a large request has asked for a slot.
+STREAM_WINDOW: Final = 2 * BACKLOG_BYTES
 # The number of queued frames sent per write before other connections are served
 _FRAMES_PER_ITERATION: Final[StepSize] = 16
 # How many bytes may bypass the stream queues per iteration, even if the windows allow more
@@ -63,7 +67,7 @@ class Http2Stream(Outbox):
         "is_abandoned",
         "is_complete",
         "is_ready",
-        "received_bytes",
+        "receive_window",
         "streams",
         "timeout",
         "window_change",
@@ -82,8 +86,8 @@ class Http2Stream(Outbox):
         # Whether the client has cancelled the request while the application is still working on it
         self.is_abandoned = False
         self.is_ready = False
-        # Bytes received since the last WINDOW_UPDATE for this stream
-        self.received_bytes = 0
+        # How many more bytes the client may send on this stream
+        self.receive_window = STREAM_WINDOW
         # This stream's send window, relative to the initial window size
         self.window_change = 0
         self._trailers: tuple[Field, ...] = ()
@@ -125,8 +129,21 @@ class Http2Stream(Outbox):
     def count_upload(self, received: int, size: int) -> bool:
         """Record how much of a large request has arrived. Return False if it must be refused."""
         if self.upload is None:
-            self.upload = Upload(self.streams.uploads, self.account, size, self.streams.schedule)
+            self.upload = Upload(self.streams.uploads, self.account, size, self.replenish_window)
         return self.is_complete or self.upload.receive(received)
+
+    def replenish_window(self) -> None:
+        """Let the client send more, unless the request is waiting for an upload slot."""
+        size, upload = STREAM_WINDOW, self.upload
+        if upload is not None:
+            if upload.is_queued:
+                return
+            # Allow the rest of the request at once, so that it takes a single round trip.
+            size = max(size, upload.missing)
+        # Batch window updates, because sending one per message would double the writes.
+        if self.receive_window < size // 2 and self.state == OPEN and not self.is_complete:
+            change, self.receive_window = size - self.receive_window, size
+            self.streams.send(frame(WINDOW_UPDATE, 0, self.id, number(change)))
 
     def send_headers(self, fields: tuple[Field, ...]) -> None:
         """Send the initial headers of the response."""

@@ -2,13 +2,11 @@
 
 A request needs a slot once its first `BACKLOG_BYTES` have arrived, and holds the slot until the
 response is sent. All slots together may use only a quarter of the spare budget, because a request
-is copied several times while it is processed. A connection is not read while its request is queued
-for a slot. Three rules prevent starvation:
+is copied several times while it is processed. A queued request holds back only itself: an HTTP/2
+stream gets no more window, and an HTTP/1.1 connection is not read. Three rules prevent starvation:
 
 1. If no request holds a slot, the next one gets a slot regardless of its size.
-2. A connection that holds a slot is always read, because the request needs its data and the
-   response needs window updates. Its other HTTP/2 streams therefore cannot wait: they get a slot
-   immediately if the spare budget allows it, and are refused otherwise.
+2. Connections are served round-robin, however many requests each of them has queued.
 3. If the queue has not moved for `STALLED_SECONDS`, all slots and queue positions expire. A request
    asks for a slot again only after another `BACKLOG_BYTES` arrive, so stalled requests drop out.
 """
@@ -27,13 +25,13 @@ class Uploads:
 
     Invariants:
       1. `size` and `missing` are the sums over `slots`.
-      2. `queue` is empty whenever `slots` is empty, and holds at most one request per connection.
+      2. `queue` is empty whenever `slots` is empty, and lists only connections that are waiting.
     """
 
     def __init__(self, budget: ConnectionBudget) -> None:
         self.budget = budget
         self.slots: dict[Upload, None] = {}
-        self.queue: dict[Upload, None] = {}
+        self.queue: dict[Account, dict[Upload, None]] = {}
         self.size = 0
         self.missing = 0
         self._stalled_seconds = 0
@@ -43,12 +41,13 @@ class Uploads:
         return not self.slots or self.size + size <= self.budget.spare // 4
 
     def advance(self) -> None:
-        """Grant slots to the requests that have waited longest."""
+        """Grant slots to queued requests, as far as they fit."""
         while self.queue:
-            first = next(iter(self.queue))
+            account = next(iter(self.queue))
+            first = next(iter(self.queue[account]))
             if not self.has_room(first.size):
                 return
-            first.withdraw()
+            self.queue[account] = self.queue.pop(account)
             first.take_slot()
             self._stalled_seconds = 0
 
@@ -58,7 +57,8 @@ class Uploads:
         self._stalled_seconds = self._stalled_seconds + 1 if self.queue else 0
         if self._stalled_seconds >= STALLED_SECONDS:
             self._stalled_seconds = 0
-            for upload in [*self.slots, *self.queue]:
+            queued = [upload for uploads in self.queue.values() for upload in uploads]
+            for upload in [*self.slots, *queued]:
                 upload.withdraw()
 
 
@@ -70,21 +70,21 @@ class Upload:
     ) -> None:
         """Track a request whose announced size is `size`, or 0 if the client announced none.
 
-        The connection must stop reading while `account.awaits_slot` is true. `resume` is called
-        when the request leaves the queue.
+        The caller must hold the request back while `is_queued` is true. `resume` is called when
+        the request leaves the queue.
         """
         self._uploads = uploads
         self._account = account
         self._resume = resume
-        self._is_announced = size > 0
         # Reserve at most an eighth of the budget. That is enough to make a second request of this
         # size wait, and reserving more would only cause other requests to be refused.
         self.size = min(size or _ASSUMED_BYTES, uploads.budget.limit // 8)
+        self.is_queued = False
         self.is_complete = False
+        # How many of the bytes reserved by this request's slot have not arrived yet
+        self.missing = 0
         self._received = 0
         self._asks_after = BACKLOG_BYTES
-        # How many of the bytes reserved by this request's slot have not arrived yet
-        self._missing = 0
 
     def receive(self, received: int) -> bool:
         """Record how much of the request has arrived. Return False if it must be refused."""
@@ -92,29 +92,22 @@ class Upload:
         self._received = received
         if self in uploads.slots:
             self._set_missing(max(self.size - received, 0))
-        elif received > self._asks_after and not account.awaits_slot:
+        elif received > self._asks_after:
             if not uploads.queue and uploads.has_room(self.size):
                 self.take_slot()
-            elif account.slots:
-                if not self._is_announced:
-                    # Use the size received so far, so that a mere guess never causes a refusal.
-                    self.size = received
-                if uploads.missing + self.size > uploads.budget.spare:
-                    account.refuse(self.size)
-                    return False
-                self.take_slot()
-            elif account.can_spare(uploads.missing):
-                uploads.queue[self] = None
-                account.awaits_slot = True
-            else:
-                # Refuse the request, because queued requests have already used up the budget.
+            elif not account.can_spare(uploads.missing):
+                # Queued requests have used up the budget. This also stops a queued stream that
+                # keeps sending, with window from an expired slot or against the protocol.
                 return False
+            elif not self.is_queued:
+                self.is_queued = True
+                uploads.queue.setdefault(account, {})[self] = None
         return True
 
     def complete(self) -> None:
         self.is_complete = True
         self._set_missing(0)
-        if self in self._uploads.queue:
+        if self.is_queued:
             self.end()
 
     def end(self) -> None:
@@ -125,8 +118,8 @@ class Upload:
     def take_slot(self) -> None:
         self._uploads.slots[self] = None
         self._uploads.size += self.size
-        self._account.slots += 1
         self._set_missing(max(self.size - self._received, 0))
+        self._leave_queue()
 
     def withdraw(self) -> None:
         """Give up the slot or the queue position."""
@@ -135,13 +128,18 @@ class Upload:
         if self in uploads.slots:
             del uploads.slots[self]
             uploads.size -= self.size
-            self._account.slots -= 1
             self._set_missing(0)
-        elif self in uploads.queue:
-            del uploads.queue[self]
-            self._account.awaits_slot = False
+        self._leave_queue()
+
+    def _leave_queue(self) -> None:
+        if self.is_queued:
+            self.is_queued = False
+            queue = self._uploads.queue
+            del queue[self._account][self]
+            if not queue[self._account]:
+                del queue[self._account]
             self._resume()
 
     def _set_missing(self, missing: int) -> None:
-        self._uploads.missing += missing - self._missing
-        self._missing = missing
+        self._uploads.missing += missing - self.missing
+        self.missing = missing

@@ -1,8 +1,10 @@
 """A simulated HTTP/2 client, which checks that the member respects flow control.
 
-Requests are too small to fill the member's receive windows, so the client ignores those windows.
+The client respects the windows of its streams. It ignores that of the connection, which the member
+replenishes on receipt.
 """
 
+from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import count
@@ -11,6 +13,7 @@ from typing import Final, TypeAlias
 from pyetcd.http import frames
 from pyetcd.http.frames import CONNECTION, frame, number
 from pyetcd.http.hpack import Decoder, Encoder
+from pyetcd.http.streams import STREAM_WINDOW
 from pyetcd.sim.link import Capacity, Link
 from raft.sim import Unsafe, World
 
@@ -32,6 +35,10 @@ class _Stream:
     used_bytes: int = 0
     # If False, the client never sends window updates for this stream.
     is_read: bool = True
+    # The part of the request that is waiting for `send_window`, and whether it is the last
+    unsent: bytearray = field(default_factory=bytearray)
+    is_complete: bool = False
+    send_window: int = STREAM_WINDOW
 
 
 class Http2Client(Link):
@@ -49,6 +56,7 @@ class Http2Client(Link):
         self._ids = count(1, 2)
         self._encoder, self._decoder = Encoder(), Decoder()
         self._input = b""
+        self._pings: deque[Callable[[], None]] = deque()
 
     def greet(self) -> None:
         """Send the connection preface and the initial SETTINGS frame."""
@@ -79,12 +87,25 @@ class Http2Client(Link):
 
     def send_data(self, stream_id: bytes, data: bytes, *, is_last: bool) -> None:
         """Send part of a request, in frames whose boundaries are unrelated to its messages."""
-        while data:
-            size = self._random.choice((self._random.randint(1, len(data)), len(data)))
-            size = min(size, frames.MAX_PAYLOAD)
-            flags = frames.END_STREAM if is_last and size == len(data) else 0
-            self.send(frame(frames.DATA, flags, stream_id, data[:size]))
-            data = data[size:]
+        stream = self._streams.get(stream_id)
+        if stream is not None:
+            stream.unsent += data
+            stream.is_complete = is_last
+            self._send_frames(stream_id, stream)
+
+    def _send_frames(self, stream_id: bytes, stream: _Stream) -> None:
+        unsent = stream.unsent
+        while unsent and stream.send_window:
+            size = self._random.choice((self._random.randint(1, len(unsent)), len(unsent)))
+            size = min(size, frames.MAX_PAYLOAD, stream.send_window)
+            flags = frames.END_STREAM if stream.is_complete and size == len(unsent) else 0
+            self.send(frame(frames.DATA, flags, stream_id, bytes(unsent[:size])))
+            stream.send_window -= size
+            del unsent[:size]
+
+    def ping(self, on_pong: Callable[[], None]) -> None:
+        self._pings.append(on_pong)
+        self.send(frame(frames.PING, 0, CONNECTION, bytes(8)))
 
     def stop_reading(self, stream_id: bytes) -> None:
         """Stop consuming a stream's data, so that it stalls while other streams continue."""
@@ -140,6 +161,12 @@ class Http2Client(Link):
             self._streams.pop(stream_id).on_reset(int.from_bytes(payload, "big"))
         elif kind in (frames.SETTINGS, frames.PING) and not flags & frames.ACK:
             self.send(frame(kind, frames.ACK, CONNECTION, payload if kind == frames.PING else b""))
+        elif kind == frames.PING:
+            self._pings.popleft()()
+        elif kind == frames.WINDOW_UPDATE and stream_id in self._streams:
+            stream = self._streams[stream_id]
+            stream.send_window += int.from_bytes(payload, "big")
+            self._send_frames(stream_id, stream)
         elif kind == frames.GOAWAY and payload[4:8] != number(frames.NO_ERROR):
             raise Unsafe(f"a member rejects a valid connection: {payload[8:]!r}")
 

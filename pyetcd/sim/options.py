@@ -39,6 +39,8 @@ class Load:
     stall_seconds: float = 0.0
     # The number of large responses that a greedy client leaves unread. See `v3_bystanders.py`.
     greedy_streams: int = 0
+    # How many clients on slow links send a large write in each of the greedy client's cycles
+    slow_uploads: int = 0
     # The value of --quota-connection-bytes, or 0 for the default
     connection_bytes: int = 0
     # The mean interval between outages, which pause all followers long enough to time out requests
@@ -113,8 +115,10 @@ def draw_bad_clients(seed: int) -> World:
 def draw_bystanders(seed: int) -> World:
     """Return a run whose only fault is a greedy client; the connection budget varies by seed."""
     options = Options(seed, fault_seconds=40, snapshot_entries=0, segment_bytes=1 << 20, clients=0)
-    streams, budget = ((40, 0), (60, 4 << 20), (200, 16 << 20))[seed % 3]
-    return World(options, Load(watchers=0, greedy_streams=streams, connection_bytes=budget))
+    loads = (40, 0, 0), (60, 0, 4 << 20), (200, 0, 16 << 20), (0, 12, 8 << 20)
+    streams, uploads, budget = loads[seed % len(loads)]
+    load = Load(watchers=0, greedy_streams=streams, slow_uploads=uploads, connection_bytes=budget)
+    return World(options, load)
 
 
 def draw_permissions(seed: int) -> World:

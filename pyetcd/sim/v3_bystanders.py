@@ -1,8 +1,9 @@
 """A greedy client, and well-behaved ones that it must not affect.
 
 In each cycle, the greedy client requests many large responses, reads none of them, and finally
-cancels them. Meanwhile, bystanders write, watch and list keys, over both the greedy client's
-connection and their own. There are no other faults, so any error or long wait is a bug.
+cancels them. It may also fill the upload slots with slow writes. Meanwhile, bystanders write, watch
+and list keys, renew leases and send pings, over both the greedy client's connection and their own.
+There are no other faults, so any error or long wait is a bug.
 """
 
 from collections.abc import Callable
@@ -17,7 +18,9 @@ from pyetcd.sim.v3_history import V3History, kv_of
 from pyetcd.sim.v3_member_channel import Dialect, MemberChannel, Profile
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages import Message
+from pyetcd.v3.messages.lease import LeaseGrantRequest
 from pyetcd.v3.messages.rpc import (
+    LeaseKeepAliveRequest,
     PutRequest,
     RangeRequest,
     RequestOp,
@@ -45,6 +48,10 @@ _GREEDY: Final = (
     ("Watch.Watch", WatchRequest(WatchCreateRequest(*_LIST, start_revision=1))),
 )
 _LINK: Final = Capacity(bytes_per_second=10 << 20, segment_bytes=1 << 16, buffer_bytes=1 << 17)
+# A write that takes longer than a bystander's patience to arrive over `_SLOW_LINK`.
+# The key does not exist, so the write fails once it is complete, and leaves the store small.
+_UPLOAD: Final = PutRequest(b"upload", bytes(400_000), ignore_lease=True)
+_SLOW_LINK: Final = Capacity(bytes_per_second=100_000, segment_bytes=1 << 14, buffer_bytes=1 << 14)
 _START_US: Final = 3 * SECOND
 _PRESSURE_US: Final = 10 * SECOND
 _RELIEF_US: Final = 2 * SECOND
@@ -62,11 +69,14 @@ class Bystanders:
         history: V3History,
         find: Callable[[], SimulatedMember | None],
         greedy_streams: int,
+        slow_uploads: int,
     ) -> None:
         self._world = world
         self._history = history
         self._find = find
         self._greedy_streams = greedy_streams
+        self._slow_uploads = slow_uploads
+        self._uploaders: list[MemberChannel] = []
         self._random = world.stream("greedy client")
         self._channels: list[MemberChannel] = []
         self._actors: list[_Bystander] = []
@@ -83,7 +93,7 @@ class Bystanders:
         """Describe what is still pending. If nothing is, disconnect all clients and return ""."""
         if any(actor.is_busy for actor in self._actors):
             return "a bystander still waits"
-        for channel in self._channels:
+        for channel in (*self._channels, *self._uploaders):
             for link in channel.links():
                 link.hang_up()
         return ""
@@ -94,6 +104,9 @@ class Bystanders:
         for dialect in (Dialect.GRPC, Dialect.GRPC, Dialect.JSON):
             profile = Profile(ROOT[0], dialect, MILLISECOND, _LINK, 1 << 16, _PATIENCE_US)
             self._channels.append(MemberChannel(self._world, self._world.clock, member, profile))
+        slow = Profile(ROOT[0], Dialect.GRPC, MILLISECOND, _SLOW_LINK, 1 << 16, _PATIENCE_US)
+        for _ in range(self._slow_uploads):
+            self._uploaders.append(MemberChannel(self._world, self._world.clock, member, slow))
         self._fill(0)
 
     def _fill(self, part: int, response: object = None) -> None:
@@ -109,6 +122,9 @@ class Bystanders:
         for number, channel in enumerate(self._channels):
             self._actors.append(_WatchingWriter(self._world, channel, number))
             self._actors.append(_Lister(self._world, channel, number, self._history))
+        for number, channel in enumerate(self._channels[:2]):
+            self._actors.append(_LeaseHolder(self._world, channel, number))
+            self._actors.append(_Pinger(self._world, channel, number))
         self._world.clock.after(_RELIEF_US, self._begin_pressure)
 
     def _begin_pressure(self) -> None:
@@ -120,7 +136,21 @@ class Bystanders:
             self._cancels.append(
                 self._channels[0].stream(name, request, do_nothing, self._on_end, reads=False)
             )
+        for channel in self._uploaders:
+            self._cancels.append(channel.stream("KV.Put", _UPLOAD, do_nothing, do_nothing))
+        if self._uploaders:
+            self._world.clock.after(SECOND, self._queue_behind_uploads)
         self._world.clock.after(_PRESSURE_US, self._relieve)
+
+    def _queue_behind_uploads(self) -> None:
+        """Send a large write over a connection that bystanders use."""
+        value = (b"%d" % self._world.clock.now).ljust(len(_UPLOAD.value))
+        self._channels[1].ask_once("KV.Put", PutRequest(b"large", value), self._on_large, _TURN_US)
+
+    def _on_large(self, response: object) -> None:
+        if not self._is_over:
+            _require_success("a large write", response)
+            self._world.count("bystanders' large writes")
 
     def _on_end(self, _: V3Error | None) -> None:
         self._world.count("greedy streams ended by the member")
@@ -202,6 +232,45 @@ class _Lister(_Bystander):
         if len({kv.key for kv in kvs if kv.encode() == contents[kv.key].encode()}) != _KEY_COUNT:
             raise Unsafe("a bystander's list has other keys")
         self._finish("lists")
+
+
+class _LeaseHolder(_Bystander):
+    """A bystander that keeps a lease alive."""
+
+    def __init__(self, world: World, channel: MemberChannel, number: int) -> None:
+        super().__init__(world, channel, f"bystander {number} renews", SECOND)
+        self._lease_id = 1 + number
+        self._has_lease = False
+
+    def _act(self) -> None:
+        self.is_busy = True
+        if self._has_lease:
+            renewal = LeaseKeepAliveRequest(self._lease_id)
+            self._channel.ask_once("Lease.LeaseKeepAlive", renewal, self._on_renewed)
+        else:
+            grant = LeaseGrantRequest(TTL=3600, ID=self._lease_id)
+            self._channel.ask_once("Lease.LeaseGrant", grant, self._on_renewed)
+
+    def _on_renewed(self, response: object) -> None:
+        _require_success("a keep-alive", response)
+        self._has_lease = True
+        self._finish("keep-alives")
+
+
+class _Pinger(_Bystander):
+    """A bystander that checks its connection with HTTP/2 pings, as gRPC clients do."""
+
+    def __init__(self, world: World, channel: MemberChannel, number: int) -> None:
+        super().__init__(world, channel, f"bystander {number} pings", SECOND)
+
+    def _act(self) -> None:
+        self.is_busy = True
+        self._channel.ping(partial(self._on_pong, self._world.clock.now))
+
+    def _on_pong(self, sent_at: int) -> None:
+        if self._world.clock.now - sent_at > _PATIENCE_US:
+            raise Unsafe("a bystander's ping is acknowledged too late")
+        self._finish("pings")
 
 
 def _require_success(what: str, response: object) -> None:

@@ -43,8 +43,10 @@ class V3Load:
         self._downloaders: list[V3Downloader] = []
         self._numbers = count()
         self._bystanders = None
-        if load.greedy_streams:
-            self._bystanders = Bystanders(world, history, find, load.greedy_streams)
+        if load.greedy_streams or load.slow_uploads:
+            self._bystanders = Bystanders(
+                world, history, find, load.greedy_streams, load.slow_uploads
+            )
         for number in range(load.v3_clients):
             process = self._start(ROOT[0])
             client = V3Client(

@@ -162,6 +162,10 @@ class MemberChannel:
             self._watches = _WatchStream(self._connect())
         return self._watches.add(_Watch(request, on_response, on_end))
 
+    def ping(self, on_pong: Callable[[], None]) -> None:
+        """Send an HTTP/2 PING."""
+        self._connect().ping(on_pong)
+
     def _connect(self) -> Http2Client:
         if self._connection is None or self._connection.is_over:
             profile = self._profile

@@ -24,7 +24,10 @@ import grpc
 import pytest
 
 from pyetcd.v3.messages import Message
+from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseGrantResponse
 from pyetcd.v3.messages.rpc import (
+    LeaseKeepAliveRequest,
+    LeaseKeepAliveResponse,
     PutRequest,
     PutResponse,
     RangeRequest,
@@ -193,6 +196,10 @@ class Program:
             ("grpc.use_local_subchannel_pool", 1),
             # Otherwise, the client would buffer whole responses that the program does not read.
             ("grpc.http2.bdp_probe", 0),
+            # Ping the member, and drop the connection if it does not respond.
+            ("grpc.keepalive_time_ms", 500),
+            ("grpc.http2.ping_timeout_ms", 10_000),
+            ("grpc.http2.max_pings_without_data", 0),
         ]
         self.channel = grpc.insecure_channel(urlsplit(member.client_url).netloc, options)
         self._name = name
@@ -203,6 +210,16 @@ class Program:
         )
         self._events = watch(iter(self._requests.get, None), timeout=120)
         assert next(self._events).created
+        grant = self.channel.unary_unary(
+            "/etcdserverpb.Lease/LeaseGrant", Message.encode, LeaseGrantResponse.decode
+        )
+        self._lease_id = grant(LeaseGrantRequest(TTL=600), timeout=25).ID
+
+    def keep_alive(self) -> None:
+        method = self.channel.stream_unary(
+            "/etcdserverpb.Lease/LeaseKeepAlive", Message.encode, LeaseKeepAliveResponse.decode
+        )
+        assert method(iter([LeaseKeepAliveRequest(self._lease_id)]), timeout=25).TTL == 600
 
     def call(self, name: str, request: Message, response: type[Message]) -> Any:
         method = self.channel.unary_unary(
@@ -217,6 +234,7 @@ class Program:
         revision = self.call("Put", PutRequest(self._name, b"v"), PutResponse).header.revision
         assert [it.kv.mod_revision for it in next(self._events).events] == [revision]
         assert len(self.call("Range", LIST, RangeResponse).kvs) == LISTED_KEYS
+        self.keep_alive()
 
     def close(self) -> None:
         self._requests.put(None)
@@ -252,3 +270,28 @@ def test_bystanders_do_not_pay_for_clients_that_stop_reading(tmp_path, monkeypat
         )
         assert "alarms" not in call(member, "maintenance/alarm", {})
         assert peak_memory(member) < LIMIT_BYTES
+
+
+def test_large_write_that_waits_does_not_hold_up_keep_alives_on_its_connection(tmp_path):
+    flags = [f"--quota-connection-bytes={24 << 20}"]
+    with Cluster(tmp_path, size=1, flags=flags) as cluster, ExitStack() as closing:
+        (member,) = cluster.members
+        program = Program(member, b"program")
+        closing.callback(program.close)
+        url = urlsplit(member.client_url)
+        head = b"POST /v3/kv/put HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % LARGE
+        stalled = [socket.create_connection((url.hostname, url.port)) for _ in range(8)]
+        for upload in stalled:
+            closing.enter_context(upload).sendall(head + bytes(100_000))
+        program.keep_alive()
+        put = program.channel.unary_unary("/etcdserverpb.KV/Put", Message.encode)
+        waiting = put.future(PutRequest(b"large", bytes(LARGE)), timeout=25)
+        # The stalled uploads expire after 2 to 3 s. Until then, only the large write has to wait.
+        renewals = 0
+        while renewals < 5 and not waiting.done():
+            program.keep_alive()
+            renewals += 1
+        assert renewals == 5
+        for upload in stalled:
+            upload.close()
+        waiting.result()

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from pyetcd.http import Limits
 from pyetcd.http import frames as f
-from pyetcd.http.budget import CONNECTION_BYTES
+from pyetcd.http.budget import CONNECTION_BYTES, WINDOW_BYTES
 from pyetcd.http.flushes import FLUSHED_PER_ITERATION
 from tests.http2 import REQUEST, Frame, OneConnection, field, head
 from tests.pyetcd.http.echo import TRAILERS, Application
@@ -450,10 +450,10 @@ def test_windows_are_enlarged_only_after_much_data() -> None:
     server = connected()
     server.receive(head(1, LATER, end=False))
     message = f.frame(f.DATA, 0, f.number(1), bytes(16_000))
-    server.receive(message * 30)
+    server.receive(message * 4)
     assert server.frames() == []
-    server.receive(message * 3)
-    assert server.frames() == [Frame(f.WINDOW_UPDATE, 0, 1, f.number(33 * 16_000))]
+    server.receive(message)
+    assert server.frames() == [Frame(f.WINDOW_UPDATE, 0, 1, f.number(5 * 16_000))]
 
 
 def test_answers_of_one_turn_have_limited_size_whatever_the_windows() -> None:
@@ -475,3 +475,36 @@ def test_answers_of_one_turn_have_limited_size_whatever_the_windows() -> None:
     server.turn()
     data = [frame for frame in server.frames() if frame.kind == f.DATA]
     assert sum(len(frame.payload) for frame in data) == 2500 * 16_000
+
+
+def test_reading_continues_behind_a_full_socket_until_the_client_floods_it() -> None:
+    server = connected()
+    window = f.number(1 << 30)
+    server.receive(f.frame(f.WINDOW_UPDATE, 0, f.CONNECTION, window))
+    for stream in range(1, 201, 2):
+        fields = LATER + field(b"repeat", b"16000")
+        server.receive(head(stream, fields, end=False))
+        server.receive(f.frame(f.DATA, f.END_STREAM, f.number(stream), b"x"))
+    server.transport.blocked = True
+    for request in server.app.started:
+        request.respond()
+    server.turn()
+    assert (len(server.transport.buffer) > 1_600_000, server.transport.reading) == (True, True)
+    empty_settings = f.frame(f.SETTINGS, 0, f.CONNECTION, b"")
+    server.receive(empty_settings * (WINDOW_BYTES // len(empty_settings) + 1))
+    assert not server.transport.reading
+    server.transport.take(len(server.transport.buffer))
+    assert server.transport.reading
+
+
+def test_reading_continues_while_cancelled_requests_block_new_ones() -> None:
+    server = connected()
+    for stream in range(1, 2401, 2):
+        server.receive(head(stream, LATER))
+        server.receive(f.frame(f.RST_STREAM, 0, f.number(stream), f.number(8)))
+    server.receive(head(2401))
+    assert (len(server.app.started), server.transport.reading) == (1000, True)
+    assert len(server.connection._waiting) <= 2
+    server.app.started[0].respond()
+    server.turn()
+    assert server.app.started[-1].id == f.number(2401)

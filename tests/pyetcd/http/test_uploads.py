@@ -6,6 +6,7 @@ from pyetcd.http import Limits, chunk
 from pyetcd.http import frames as f
 from pyetcd.http.budget import BACKLOG_BYTES, DEFAULT_BUDGET_BYTES, STALLED_SECONDS
 from pyetcd.http.protocol import Connections
+from pyetcd.http.streams import STREAM_WINDOW
 from pyetcd.scheduler import Scheduler
 from pyetcd.v3.messages.message import prefixed
 from pyetcd.v3.messages.rpc import PutRequest, PutResponse
@@ -18,6 +19,8 @@ from tests.pyetcd.v3.fake_services import Timers
 BUDGET = 12 << 20
 BODY = bytes(500_000)
 READ_BYTES = BACKLOG_BYTES + 20_000
+PREFACE = f.PREFACE + f.frame(f.SETTINGS, 0, f.CONNECTION, b"")
+PING = f.frame(f.PING, 0, f.CONNECTION, bytes(8))
 PUT = (
     b"\x83\x86"
     + field(b":path", b"/etcdserverpb.KV/Put")
@@ -37,6 +40,42 @@ class Sender:
         data, self.rest = self.rest[:READ_BYTES], self.rest[READ_BYTES:]
         self._receive(bytes(data))
         return True
+
+
+class Http2Sender(Sender):
+    """A client whose requests alternate frame by frame, as far as their windows allow."""
+
+    def __init__(self, one: OneConnection, kind: str, streams: int) -> None:
+        fields, body = REQUEST + field(b"content-length", b"%d" % len(BODY)), BODY
+        if kind == "grpc":
+            fields, body = PUT, prefixed(PutRequest(b"k", BODY).encode())
+        elif kind == "oversized":
+            fields, body = PUT, b"\0" + f.number(100 << 20) + BODY
+        elif kind == "unannounced":
+            fields, body = REQUEST, BODY[:200_000]
+        super().__init__(one.transport, one.receive, body)
+        self.one, self._size = one, len(body)
+        # For each stream, how much has been sent, and how much the server allows
+        self.sent = dict.fromkeys(range(1, 2 * streams, 2), 0)
+        self.allowed = dict.fromkeys(self.sent, STREAM_WINDOW)
+        one.receive(PREFACE + b"".join(head(stream, fields, end=False) for stream in self.sent))
+
+    def step(self) -> bool:
+        for frame in self.one.frames():
+            if frame.kind == f.WINDOW_UPDATE and frame.stream:
+                self.allowed[frame.stream] += int.from_bytes(frame.payload, "big")
+        frames = []
+        for _ in range(READ_BYTES // f.MAX_PAYLOAD):
+            for stream, start in self.sent.items():
+                end = min(start + f.MAX_PAYLOAD, self.allowed[stream], len(self.rest))
+                if start < end:
+                    flags = f.END_STREAM if end == self._size else 0
+                    data = bytes(self.rest[start:end])
+                    frames.append(f.frame(f.DATA, flags, f.number(stream), data))
+                    self.sent[stream] = end
+        assert self.transport.reading
+        self._receive(b"".join(frames))
+        return bool(frames)
 
 
 class Server:
@@ -64,7 +103,7 @@ class Server:
         else:
             one = OneConnection(self.grpc.open, self.later, self.connections)
             self.http2.append(one)
-            sender = Sender(one.transport, one.receive, interleaved(kind, streams))
+            sender = Http2Sender(one, kind, streams)
         self.senders.append(sender)
         return sender
 
@@ -94,25 +133,6 @@ class Server:
         return refusals["connection_quota"], refusals["connection_closed"]
 
 
-def interleaved(kind: str, streams: int) -> bytes:
-    """Return an HTTP/2 connection whose requests alternate frame by frame."""
-    fields, body = REQUEST + field(b"content-length", b"%d" % len(BODY)), BODY
-    if kind == "grpc":
-        fields, body = PUT, prefixed(PutRequest(b"k", BODY).encode())
-    elif kind == "oversized":
-        fields, body = PUT, b"\0" + f.number(100 << 20) + BODY
-    elif kind == "unannounced":
-        fields, body = REQUEST, BODY[:100_000]
-    numbers = range(1, 2 * streams, 2)
-    frames = [f.PREFACE, f.frame(f.SETTINGS, 0, f.CONNECTION, b"")]
-    frames += [head(number, fields, end=False) for number in numbers]
-    for start in range(0, len(body), f.MAX_PAYLOAD):
-        end = start + f.MAX_PAYLOAD
-        flags = f.END_STREAM if end >= len(body) else 0
-        frames += [f.frame(f.DATA, flags, f.number(it), body[start:end]) for it in numbers]
-    return b"".join(frames)
-
-
 @pytest.mark.parametrize("kind", ["length", "chunked", "grpc", "http2"])
 def test_each_burst_larger_than_the_budget_is_served_completely(kind: str) -> None:
     server = Server()
@@ -133,13 +153,11 @@ def test_small_request_passes_the_waiting_ones() -> None:
 
 
 @pytest.mark.parametrize(("connections", "streams"), [(1, 30), (10, 4)])
-def test_interleaved_streams_are_served_or_refused_without_a_pause(connections, streams) -> None:
+def test_interleaved_streams_are_all_served(connections, streams) -> None:
     server = Server()
     for _ in range(connections):
         server.connect("grpc", streams)
-    answered = server.answer_all()
-    assert answered >= 10
-    assert server.refusals == (connections * streams - answered, 0)
+    assert (server.answer_all(), server.refusals) == (connections * streams, (0, 0))
 
 
 def test_streams_without_a_length_are_not_refused_for_what_they_might_send() -> None:
@@ -217,13 +235,15 @@ def test_malformed_upload_gives_up_its_turn_before_its_connection_closes() -> No
     assert (server.answer_all(), server.connections.uploads.slots) == (0, {})
 
 
-def test_waiting_stream_that_ends_in_the_same_read_lets_its_connection_go_on() -> None:
+def test_queued_stream_that_ends_within_its_window_starts_without_a_slot() -> None:
     server = Server()
     for _ in range(10):
         server.connect("length").step()
     sender = server.connect("unannounced")
-    server.http2[0].receive(bytes(sender.rest))
-    assert (len(server.later.requests), sender.transport.reading) == (1, True)
+    sender.step()
+    sender.one.receive(f.frame(f.DATA, f.END_STREAM, f.number(1), b""))
+    assert len(server.later.requests) == 1
+    assert server.later.requests[0].account not in server.connections.uploads.queue
 
 
 def test_answer_to_an_earlier_request_does_not_let_a_waiting_one_in() -> None:
@@ -257,15 +277,45 @@ def test_turns_do_not_expire_while_the_queue_moves() -> None:
     assert not last.transport.reading
 
 
-def test_response_is_not_stalled_while_the_server_does_not_read_its_connection() -> None:
+@pytest.mark.parametrize("kind", ["grpc", "http2", "unannounced"])
+def test_queued_stream_holds_one_window_and_lets_its_connection_continue(kind: str) -> None:
     server = Server()
-    one = OneConnection(server.grpc.open, server.later, server.connections)
-    one.receive(f.PREFACE + f.frame(f.SETTINGS, 0, f.CONNECTION, b"") + head(1))
-    server.later.requests[0].respond(200, b"", BODY)
-    one.turn()
-    (response,) = server.later.requests[0].account.waiting
-    for is_waiting in (True, False):
-        server.later.requests[0].account.awaits_slot = is_waiting
-        for _ in range(STALLED_SECONDS + 1):
-            server.listener.budget.tick()
-        assert (response.stalled_seconds >= STALLED_SECONDS) != is_waiting
+    for _ in range(10):
+        server.connect("length").step()
+    sender = server.connect(kind)
+    while sender.step():
+        pass
+    assert sender.sent == {1: STREAM_WINDOW}
+    sender.one.receive(PING + PING + head(3))
+    assert [frame.kind for frame in sender.one.frames()] == [f.PING, f.PING]
+    assert len(server.later.requests) == 1
+    assert (server.answer_all(), server.refusals) == (12, (0, 0))
+
+
+def test_stream_with_a_slot_can_send_the_rest_after_one_round_trip() -> None:
+    sender = Server().connect("grpc")
+    sender.step()
+    sender.step()
+    assert sender.allowed[1] >= len(sender.rest)
+
+
+def test_queued_streams_that_ignore_their_windows_are_refused_before_the_budget_is_full() -> None:
+    server = Server()
+    for _ in range(40):
+        server.connect("grpc").allowed[1] = f.MAX_WINDOW
+    for sender in server.senders:
+        sender.rest = sender.rest[:-1]
+    server.read()
+    assert server.refusals[0] > 0 == server.refusals[1]
+
+
+def test_connection_with_many_queued_streams_does_not_starve_another() -> None:
+    server = Server()
+    server.connect("grpc", 30)
+    server.read()
+    other = server.connect("grpc")
+    for _ in range(5):
+        server.read()
+        server.calls.pop(0).answer(PutResponse())
+    server.read()
+    assert other.sent == {1: len(other.rest)}

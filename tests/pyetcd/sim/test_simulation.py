@@ -120,12 +120,15 @@ def test_bad_clients_meet_their_faults(faults: dict[str, Any], events: list[str]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, 1], ids=["default budget", "small budget"])
+@pytest.mark.parametrize("seed", [0, 1, 3], ids=["default budget", "small budget", "slow uploads"])
 def test_bystanders_make_progress_beside_a_greedy_client(seed: int) -> None:
     counts = passed(draw_bystanders(seed)).counts
     assert counts["cycles of pressure"] >= 3
     assert counts["bystanders' events"] > 50
     assert counts["bystanders' lists"] > 10
+    assert counts["bystanders' keep-alives"] > 30
+    assert counts["bystanders' pings"] > 30
+    assert bool(counts["bystanders' large writes"]) == (seed == 3)
     assert bool(counts["greedy streams ended by the member"]) == (seed == 1)
 
 

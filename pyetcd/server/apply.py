@@ -46,7 +46,7 @@ from pyetcd.server.commands import (
 from pyetcd.server.consistency_check import ConsistencyCheck
 from pyetcd.server.declarations import NO_ALARM, CommandRow
 from pyetcd.server.membership import Member, Membership, MembershipError
-from pyetcd.server.readers import Interrupt, PastReader
+from pyetcd.server.readers import Pin
 from pyetcd.server.request_ids import peek_request_id
 from pyetcd.server.sizes import SizedState
 from pyetcd.server.used_feature import UsedFeature
@@ -116,8 +116,8 @@ class ApiState(SizedState, Protocol):
     def expire(self, now: int, limit: int) -> None:
         """Remove up to `limit` expired keys, earliest first."""
 
-    def add_reader(self, interrupt: Interrupt) -> PastReader:
-        """Register a client that reads a point-in-time view of the state at its own pace."""
+    def pin(self) -> Pin:
+        """Return a pin for a client that reads the current state at its own pace."""
 
     def capture(self) -> Iterator[bytes]:
         """Capture the current state, and return an iterator that encodes it lazily."""

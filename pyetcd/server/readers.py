@@ -1,15 +1,18 @@
-"""Lets the v2 and v3 stores interrupt responses that stream a point-in-time view.
+"""Defines `Pin`, with which a reader keeps old data of the v2 or v3 store in memory.
 
-A streaming response pins old data in memory until its client has read it, which can delay writes.
-Stalled clients are interrupted first, as soon as they delay a write. The member's own backup comes
-next, and clients that are making progress come last.
+Pinned data counts towards the history budget, and can therefore delay writes. The store then
+interrupts the readers: stalled clients give up as soon as they delay a write, the member's own
+backup comes next, and clients that are making progress come last.
 """
 
-from collections.abc import Callable
-from typing import Final, Protocol, TypeAlias
+from collections.abc import Callable, Iterator
+from typing import Final, TypeAlias
 
-# How long a backup and an active client, respectively, may delay writes
+# How long a backup may delay writes. It is shorter than the request timeout, so that even a hung
+# storage fails no write, and the schedule simply tries again.
 BACKUP_SECONDS: Final = 3.0
+# How long an active client may delay writes: enough to read a full small container's data at a few
+# megabytes per second
 PACING_SECONDS: Final = 30.0
 
 # A callback that asks a reader to stop. Its arguments are one of the reasons below, worded to
@@ -25,12 +28,48 @@ def must_give_way(seconds: float, *, is_stalled: bool) -> bool:
     return is_stalled or seconds >= PACING_SECONDS
 
 
-class PastReader(Protocol):
-    """A registered reader, which can be interrupted until it is released or garbage-collected."""
+def _ignore(reason: str, seconds: float) -> None:
+    pass
+
+
+class Pin:
+    """Retains a past state of a store. Its owner must call `release` on every exit path."""
+
+    def __init__(self, unregister: Callable[["Pin"], None], position: int, size: int = 0) -> None:
+        self._unregister = unregister
+        # The oldest state that the reader needs, on a scale that the store chooses
+        self.position = position
+        # The bytes that are charged to this pin
+        self.size = size
+        # Called under memory pressure. The callback decides whether to give up.
+        self.interrupt: Interrupt = _ignore
+        self._is_released = False
 
     def release(self) -> None:
-        """Tell the store that the response is finished. Further calls have no effect."""
+        """Let the store free the data. Further calls have no effect."""
+        if not self._is_released:
+            self._is_released, self.interrupt = True, _ignore
+            self._unregister(self)
 
+    def release_under_pressure(self) -> "Pin":
+        """Make the pin yield to the first interruption, for a reader that can do without it."""
+        self.interrupt = lambda _reason, _seconds: self.release()
+        return self
 
-# A function that registers a response as a reader of the store's current state
-AddReader: TypeAlias = Callable[[Interrupt], PastReader]
+    def release_after(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
+        """Return an iterator over `chunks` that releases the pin when it is exhausted or closed.
+
+        Raft abandons a snapshot by dropping its iterator, which closes a generator only if it has
+        started and is not compiled. This module must therefore stay uncompiled.
+        """
+
+        def read() -> Iterator[bytes]:
+            try:
+                yield b""
+                yield from chunks
+            finally:
+                self.release()
+
+        started = read()
+        next(started)
+        return started

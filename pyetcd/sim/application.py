@@ -148,6 +148,9 @@ class Etcd:
             server = self.members[server_id].server
             if server.pending.count:
                 return f"{server_id:x} still has proposals"
+            running = self.members[server_id]
+            if running.v3_state.store.reader_count or running.state.store.pins.active:
+                return f"{server_id:x} still has pins, but all clients have left"
             if not server.is_published:
                 return f"{server_id:x} does not know that it has published itself"
         return self._v3_load.unrest(leader.core.configuration.servers)

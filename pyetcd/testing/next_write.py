@@ -8,6 +8,7 @@ from typing import Any, Final, Literal, NamedTuple, TypeAlias, cast, get_args
 
 from pyetcd.v3.errors import RESOURCE_EXHAUSTED, TIMED_OUT, V3Error
 from pyetcd.v3.messages import Message
+from pyetcd.v3.messages.parts import release_pins
 from pyetcd.v3.messages.rpc import RequestOp
 from pyetcd.v3.transport.call import Call, Methods, UnaryMethod
 
@@ -97,6 +98,7 @@ class _Disturbed:
 
     def answer(self, message: Message) -> None:
         if self._plan.fault == "lost":
+            release_pins(message)
             self._call.fail(V3Error(*TIMED_OUT))
         else:
             loop = asyncio.get_running_loop()

@@ -8,7 +8,7 @@ from pyetcd.scheduler import Steps, finish
 from pyetcd.server.apply import ApiState
 from pyetcd.server.commands import Command, declare
 from pyetcd.server.declarations import NO_ALARM, CommandRow
-from pyetcd.server.readers import Interrupt, PastReader
+from pyetcd.server.readers import Pin
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 
@@ -80,11 +80,8 @@ class Resetting:
     def expire(self, now: int, limit: int) -> None:
         pass
 
-    def add_reader(self, interrupt: Interrupt) -> PastReader:
-        return self
-
-    def release(self) -> None:
-        pass
+    def pin(self) -> Pin:
+        return Pin(lambda _: None, 0)
 
     def capture(self) -> Iterator[bytes]:
         # Add nothing to snapshots, so that servers without `Reset` support can still read them.

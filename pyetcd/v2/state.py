@@ -13,7 +13,7 @@ from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Steps
 from pyetcd.server.commands import BadCommand, declare
 from pyetcd.server.declarations import NO_ALARM, NOSPACE, CommandRow
-from pyetcd.server.readers import Interrupt, PastReader
+from pyetcd.server.readers import Pin
 from pyetcd.server.sizes import text_size
 from pyetcd.v2 import commands
 from pyetcd.v2.commands import Ttl, ttl_expiration
@@ -93,8 +93,8 @@ class V2State:
 
     # -------------------------------------------------------------------------------- snapshots
 
-    def add_reader(self, interrupt: Interrupt) -> PastReader:
-        return self.store.add_reader(interrupt)
+    def pin(self) -> Pin:
+        return self.store.pin()
 
     def capture(self) -> Iterator[bytes]:
         return chain(self.auth.capture(), self.store.capture().encode())

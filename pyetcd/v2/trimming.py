@@ -35,7 +35,8 @@ class EventTrimming:
     def _limit_readers(self) -> None:
         budget = self._server.budget
         unused = max(budget.history_allowance - budget.history_size, 0)
-        self._store.limit_readers(unused + budget.slack)
+        self._store.pins.limit = unused + budget.slack
+        self._store.pins.enforce_limit()
 
     def _check(self) -> None:
         server, events = self._server, self._store.events

@@ -114,8 +114,8 @@ class AutoCompaction:
         self._budget.update()  # Versions may have been freed meanwhile.
         self._is_interrupting = False
         if (seconds := self._budget.pressure_seconds()) >= 0:
-            self._store.interrupt_readers(seconds)
-            self._store.interrupt_pins(self._room_for_pins(), seconds)
+            self._store.pins.interrupt_oldest(self._store.compact_revision, seconds)
+            self._store.pins.interrupt_largest(self._room_for_pins(), seconds)
 
     def _room(self) -> int:
         """Return how many bytes the key history and the pinned versions may use together.
@@ -182,13 +182,13 @@ class AutoCompaction:
         over_budget = _excess(store.history_size, max(self._room() - pinned, self._recent_size()))
         if over_budget > 0:
             # Don't let stalled clients displace more of the history than is left of it.
-            store.interrupt_pins(self._budget.pin_allowance + store.history_size, 0.0)
+            store.pins.interrupt_largest(self._budget.pin_allowance + store.history_size, 0.0)
         overwritten = _excess(store.history_size - store.deleted_size, limit)
         unprotected = _excess(store.history_size, limit)
         protected = self._revision_before(PROTECTED_SECONDS)
         is_early = over_budget > 0
         revision = 0
-        reader = store.keep_history()
+        pin = store.pin_history()
         changes = store.history.between(store.compact_revision, store.revision - 1)
         for count, version in enumerate(changes, start=1):
             is_expired = unprotected > 0 and version.mod_revision < protected
@@ -206,7 +206,7 @@ class AutoCompaction:
             unprotected -= size
             if count % _EXAMINED_CHANGES == 0:
                 yield None
-        reader.release()
+        pin.release()
         if revision <= store.compact_revision or revision == 0:
             self._is_compacting = False
             return

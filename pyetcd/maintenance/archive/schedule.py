@@ -289,7 +289,7 @@ class ScheduledBackups:
         name = backup.name
         frozen = self._state.store.freeze()
         is_saved = self._is_abandoned = False
-        frozen.on_interrupt(partial(self._give_way, frozen))
+        frozen.pin.interrupt = partial(self._give_way, frozen)
         try:
             file = capture_backup(self._server, self._state, frozen, backup.summary)
             self._shipper.begin_full_backup(backup)
@@ -298,7 +298,7 @@ class ScheduledBackups:
             await self._upload(name, size, file)
             is_saved = True
         finally:
-            frozen.release()
+            frozen.pin.release()
             self._shipper.end_full_backup(is_saved=is_saved)
         self._last_success, self._saved_at = name.time, asyncio.get_running_loop().time()
         self._history_id, self._ambiguity.needs_full_backup = backup.history_id, False
@@ -308,7 +308,7 @@ class ScheduledBackups:
         """Abandon the backup if it is holding up writes. This works even if the storage hangs."""
         if reason == KEEPS_HISTORY and seconds >= BACKUP_SECONDS:
             self._is_abandoned = True
-            frozen.release()
+            frozen.pin.release()
 
     async def _upload(self, name: Name, size: int, file: DatabaseFile) -> None:
         unfinished = ExitStack()

@@ -56,7 +56,7 @@ class Backups:
         index = self._store.index
         head = _HEAD % (cluster.id, raft_index, cluster.id, index, raft_index)
         pieces = self._count(encode_snapshot(meta, applier.capture()))
-        sources = [state.add_reader for state in applier.states]
+        sources = [state.pin for state in applier.states]
         answer_in_pieces(server.scheduler, request, 200, head, pieces, sources)
 
     def _count(self, pieces: Iterator[bytes]) -> Iterator[bytes]:

@@ -260,7 +260,7 @@ class Keys:
         if isinstance(found, Event):
             self._send(request, 200, head, found)
         else:
-            sources = [self._store.add_reader]
+            sources = [self._store.pin]
             answer_in_pieces(self._scheduler, request, 200, head, found.chunks(), sources)
 
     # ------------------------------------------------------------------------------ permission
@@ -291,7 +291,7 @@ class Keys:
         if answer.is_small:
             request.respond(status, head, answer.body())
         elif isinstance(answer, Event):
-            source = partial(self._store.add_event_reader, answer)
+            source = partial(self._store.pin, answer)
             answer_in_pieces(self._scheduler, request, status, head, answer.chunks(), [source])
         elif request.hold(text_size(answer.cause)):  # The error holds a copy of the value.
             answer_in_pieces(self._scheduler, request, status, head, answer.chunks())

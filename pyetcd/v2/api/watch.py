@@ -96,7 +96,7 @@ class Watches:
         """Send a poll's event. `stream` is None if the headers have not been sent yet."""
         if not event.is_small:
             stream = stream or request.start_stream(200, head)
-            source = partial(self._store.add_event_reader, event)
+            source = partial(self._store.pin, event)
             send_pieces(self.scheduler, request, stream, self.pieces(event), [source])
         elif stream is None:
             request.respond_in_chunks(200, head, self.frame(event) + LAST_CHUNK)

@@ -4,7 +4,7 @@
     tree.py, node.py             the nodes and their expiration order
     event.py, listing.py         operation results and their JSON encoding
     watch.py, history.py         watchers and the last 1000 events
-    readers.py                   limits the old nodes that slow clients keep in memory
+    pins.py                      limits the old nodes that slow clients keep in memory
     snapshot.py                  encodes and restores the store
 
 Nothing here reads a clock or does I/O. Begin with `store.py`.

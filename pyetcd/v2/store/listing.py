@@ -78,7 +78,7 @@ class Listing:
                     while run := sorted(islice(children, _SORT_RUN), key=_byte_order):
                         runs.append(run)
                         if len(run) == _SORT_RUN:
-                            self.tree.readers.displaced_size += _SORT_RUN_BYTES
+                            self.tree.pins.displaced_size += _SORT_RUN_BYTES
                             yield ""
                     children = merge(*runs, key=_byte_order) if len(runs) != 1 else iter(runs[0])
                 level.children = children

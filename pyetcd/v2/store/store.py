@@ -23,7 +23,7 @@ from pyetcd.errors import (
     RootReadOnly,
 )
 from pyetcd.scheduler import Steps, finish
-from pyetcd.server.readers import Interrupt, PastReader
+from pyetcd.server.readers import Pin
 from pyetcd.step_size import StepSize
 from pyetcd.v2.store.event import (
     COMPARE_AND_DELETE,
@@ -39,6 +39,7 @@ from pyetcd.v2.store.event import (
 from pyetcd.v2.store.history import CAPACITY, EventHistory
 from pyetcd.v2.store.listing import Listing, lent_nodes
 from pyetcd.v2.store.node import Expiration, KeyNode, parent_path
+from pyetcd.v2.store.pins import Pins
 from pyetcd.v2.store.snapshot import Capture, Restorer
 from pyetcd.v2.store.stats import StoreStats
 from pyetcd.v2.store.tree import Tree
@@ -94,20 +95,15 @@ class Store:
             return Event(GET, self.index, path, node, None, now)
         return Listing(self.index, node, self._tree, recursive, sort, now)
 
-    def add_reader(self, interrupt: Interrupt) -> PastReader:
-        """Register a client that has begun to read a listing or a capture."""
-        return self._tree.readers.add(self._tree.size, interrupt)
+    @property
+    def pins(self) -> Pins:
+        return self._tree.pins
 
-    def add_event_reader(self, event: Event, interrupt: Interrupt) -> PastReader:
-        """Register a client that has begun to read a large event."""
-        size = sum([node.size for node in (event.node, event.prev_node) if node is not None])
-        return self._tree.readers.add(size, interrupt)
-
-    def limit_readers(self, size: int) -> None:
-        """Interrupt the oldest readers whenever all readers together retain over `size` bytes."""
-        readers = self._tree.readers
-        readers.limit = size
-        readers.enforce_limit()
+    def pin(self, event: Event | None = None) -> Pin:
+        """Account for a client that reads a large event or, by default, a listing or a capture."""
+        if event is None:
+            return self.pins.add(self._tree.size)
+        return self.pins.add(sum([node.size for node in (event.node, event.prev_node) if node]))
 
     def watch(
         self,
@@ -416,8 +412,8 @@ class Store:
         newer.stats.gets_fail += self.stats.gets_fail
         self.index = newer.index
         self.stats = newer.stats
-        readers = newer._tree.readers = self._tree.readers
-        readers.displaced_size += self._tree.size
+        newer._tree.pins = self.pins
+        self.pins.displaced_size += self._tree.size
         self._tree = newer._tree
         self._hub.install(newer._hub.history)
 

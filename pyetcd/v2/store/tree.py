@@ -14,7 +14,7 @@ from pyetcd.errors import EtcdError, InvalidField, KeyNotFound, NotDirectory
 from pyetcd.server.expiration_queue import ExpirationQueue
 from pyetcd.step_size import StepSize
 from pyetcd.v2.store.node import KeyNode, parent_path
-from pyetcd.v2.store.readers import Readers
+from pyetcd.v2.store.pins import Pins
 
 # The maximum depth of a key. Each directory stores its whole path, so memory grows with the square
 # of the depth.
@@ -54,7 +54,7 @@ class Tree:
         "children",
         "expirations",
         "overcounted_size",
-        "readers",
+        "pins",
         "root",
         "size",
     )
@@ -71,7 +71,7 @@ class Tree:
         # The number of outstanding views from `lend`
         self._loans = 0
         self._copied: set[str] = set()
-        self.readers = Readers()
+        self.pins = Pins()
         # Removed nodes that have yet to be freed. Dicts with more than `_FREED_NODES` entries are
         # emptied in place, so they must not be shared with a loan.
         self._removed: list[dict[str, KeyNode]] = []
@@ -134,7 +134,7 @@ class Tree:
         siblings[path] = new
         old_size = old.size
         self.add_size(parent, new.size - old_size, new.overcounted_size - old.overcounted_size)
-        self.readers.displaced_size += old_size
+        self.pins.displaced_size += old_size
         if new.expiration != old.expiration:
             self.expirations.put(path, new.expiration.time if new.expiration else None)
 
@@ -171,7 +171,7 @@ class Tree:
         """
         size = self.size
         lost = self._remove(path)
-        self.readers.displaced_size += size - self.size
+        self.pins.displaced_size += size - self.size
         return lost
 
     def _remove(self, path: str) -> list[dict[str, KeyNode]]:
@@ -232,7 +232,7 @@ class Tree:
         """
         self._loans += 1
         self._copied.clear()
-        self.readers.displaced_size += _ITEM_BYTES * len(self.children)
+        self.pins.displaced_size += _ITEM_BYTES * len(self.children)
         return self.children.copy()
 
     def end_loan(self) -> None:
@@ -246,7 +246,7 @@ class Tree:
         if self._loans and nodes is not None and directory not in self._copied:
             nodes = self.children[directory] = nodes.copy()
             self._copied.add(directory)
-            self.readers.displaced_size += _ITEM_BYTES * len(nodes)
+            self.pins.displaced_size += _ITEM_BYTES * len(nodes)
         return nodes
 
     def check(self) -> None:

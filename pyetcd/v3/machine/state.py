@@ -12,7 +12,7 @@ import msgpack
 from pyetcd.scheduler import Steps
 from pyetcd.server.commands import declare
 from pyetcd.server.declarations import ANY_ALARM, CORRUPT, NO_ALARM, CommandRow
-from pyetcd.server.readers import Interrupt, PastReader
+from pyetcd.server.readers import Pin
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import INVALID_ARGUMENT, V3Error
 from pyetcd.v3.machine import commands
@@ -154,8 +154,8 @@ class V3State:
             self.revision_times.note_change(now, before, None)
         self.auth.expire(now)
 
-    def add_reader(self, interrupt: Interrupt) -> PastReader:
-        return self.store.add_reader(interrupt)
+    def pin(self) -> Pin:
+        return self.store.pin_history()
 
     def capture(self) -> Iterator[bytes]:
         times, alarms = self.revision_times.capture(), [encode_alarms(self.alarms)]

@@ -45,8 +45,8 @@ class Parts(Message):
         # Where the keys and values come from: a list or a `LargeRange` for each operation, or None
         # if the message can refer to anything in the store
         self.sources: list[Any] | None = None
-        # Objects to keep alive for as long as the message exists
-        self.kept: object = None
+        # The pins on the versions that the message refers to
+        self.pins: list[Any] = []
 
     def draw_last(self) -> "Iterable[Message | None]":
         """Like `draw`, but for the final pass, which sends the message."""
@@ -85,6 +85,13 @@ class Outer(Message):
     def encode(self) -> bytes:
         data = self.content.encode()
         return self.head(len(data)) + data
+
+
+def release_pins(response: Message) -> None:
+    """Release a response's pins. Whoever finishes sending it, or drops it, must call this."""
+    if isinstance(response, Parts):
+        for pin in response.pins:
+            pin.release()
 
 
 def messages_in(response: Message) -> Iterable[Message | None]:

@@ -29,6 +29,7 @@ from pyetcd.server.waiters import Result
 from pyetcd.v3.errors import UNKNOWN, V3Error
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.lease import LeaseGrantRequest
+from pyetcd.v3.messages.parts import release_pins
 from pyetcd.v3.messages.rpc import (
     Compare,
     CompareTarget,
@@ -276,7 +277,9 @@ class _InnerCall:
         if not isinstance(message, Parts):
             self.done(message)
         elif self.scheduler is None:
-            self.done(message.whole())
+            whole = message.whole()
+            release_pins(message)
+            self.done(whole)
         else:
             self.scheduler.add(self._draw(message), self)
 
@@ -287,6 +290,7 @@ class _InnerCall:
             if part is not None:
                 drawn.append(part)
             yield None
+        release_pins(message)
         self.done(Parts(message.name, lambda: drawn).whole())
 
     def fail(self, error: V3Error) -> None:

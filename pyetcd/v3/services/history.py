@@ -146,11 +146,11 @@ class HistoryService(WaitingService):
 
     async def _read_past(self, request: Message, call: Call, steps: Iterator[object]) -> None:
         """Run `steps` while preventing compaction from freeing the old versions they read."""
-        reader, installs = self.store.keep_history(), self.store.installs
+        pin, installs = self.store.pin_history(), self.store.installs
         try:
             await self.in_steps(request, call, steps)
         finally:
-            reader.release()
+            pin.release()
         if self.store.installs != installs:
             # A snapshot was installed meanwhile, and it may lack revisions that the steps needed.
             raise V3Error(*RESTORING)

@@ -124,8 +124,11 @@ class MaintenanceService(WaitingService):
     async def _hash(self, request: Message, call: Call, revision: int) -> int:
         # Keep only the last digest, which covers all keys.
         digests = deque[int](maxlen=1)
-        steps = map(digests.append, hash_keys(self.store.freeze(), revision))
-        await self.in_steps(request, call, steps)
+        frozen = self.store.freeze()
+        try:
+            await self.in_steps(request, call, map(digests.append, hash_keys(frozen, revision)))
+        finally:
+            frozen.pin.release()
         return digests[0]
 
     async def downgrade(self, request: api.DowngradeRequest, call: Call) -> Message:

@@ -29,7 +29,7 @@ from pyetcd.v3.messages.wire import varint
 from pyetcd.v3.services.guard import Guard
 from pyetcd.v3.services.leader_check import LeaderCheck
 from pyetcd.v3.services.pagination import divided, whole_bytes
-from pyetcd.v3.services.slow_readers import keep_versions_of
+from pyetcd.v3.services.slow_readers import pin_response
 from pyetcd.v3.services.tokens import Tokens
 from pyetcd.v3.transport.call import Call
 from raft import NO_ROOM
@@ -91,7 +91,7 @@ class Service:
             revision = self.store.compact_revision
             if isinstance(request, RangeRequest):
                 revision = request.revision if request.revision > 0 else self.store.revision
-            response.kept = keep_versions_of(response, revision, call, self.store)
+            pin_response(response, revision, call, self.store)
         call.answer(response)
 
     def crash_later(self, call: Call, error: Exception) -> None:

@@ -15,7 +15,7 @@ from pyetcd.v3.machine.database import DatabaseFile
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.messages.maintenance import SnapshotRequest, SnapshotResponse
 from pyetcd.v3.services.coroutines import until
-from pyetcd.v3.services.slow_readers import keep_history_for, keep_snapshot
+from pyetcd.v3.services.slow_readers import abort_under_pressure
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import FrozenStore
 from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge
@@ -51,11 +51,11 @@ class SnapshotService(WaitingService):
         charge(call, min(REFERENCE_BYTES * versions, call.account.budget.limit // 4))
         frozen = store.freeze()
         v2 = self.server.applier.states[0]
-        readers = [keep_history_for(call, v2), *keep_snapshot(frozen, call, store)]
+        pins = abort_under_pressure(call, [v2.pin(), frozen.pin, store.pin_all()])
 
         def release() -> None:
-            for reader in readers:
-                reader.release()
+            for pin in pins:
+                pin.release()
 
         def end() -> None:
             release()
@@ -79,7 +79,7 @@ class SnapshotService(WaitingService):
 def capture(
     server: MemberServer, frozen: FrozenStore, auth: V3Auth, *, has_v2: bool = True
 ) -> DatabaseFile:
-    """Capture a member's current state as an etcd database. The caller must release `frozen`."""
+    """Capture a member's current state as an etcd database. The caller must release the pin."""
     applier = server.applier
     state = applier.states[0]
     v2 = (state.capture(), state.capture()) if has_v2 else None
@@ -103,7 +103,7 @@ def _encode(file: DatabaseFile, frozen: FrozenStore) -> Iterator[SnapshotRespons
         yield None
     # Let compaction free versions that are written during the download. The snapshot's own versions
     # stay pinned.
-    frozen.release()
+    frozen.pin.release()
     left = file.size
     for chunk in with_digest(file.chunks()):
         left = max(0, left - len(chunk))

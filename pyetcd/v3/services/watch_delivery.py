@@ -15,16 +15,16 @@ from typing import Final, Protocol
 from pyetcd.errors import EtcdError
 from pyetcd.http.reservation import Reservation
 from pyetcd.scheduler import Work
+from pyetcd.server.readers import Pin
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages import Encoded, Parts
 from pyetcd.v3.messages.rpc import WatchCreateRequest
 from pyetcd.v3.services.pagination import whole_bytes
 from pyetcd.v3.services.service import Service
-from pyetcd.v3.services.slow_readers import keep_events
+from pyetcd.v3.services.slow_readers import pin_events
 from pyetcd.v3.services.watch_events import Events, SharedResponses
 from pyetcd.v3.store import KeyChange, RangeWatcher
-from pyetcd.v3.store.readers import RevisionPin
 from pyetcd.v3.transport.call import Call
 
 # The number of past changes that a watch examines per step
@@ -35,9 +35,6 @@ _CHANGE_BYTES: Final = 100
 WATCHES_PER_STEP: Final[StepSize] = 20
 _BYTES_PER_STEP: Final[StepSize] = 1 << 18
 
-# While a stream catches up, the changes that it needs survive compaction for this many steps.
-# Without a limit, watches that never catch up would let the history fill the member's memory.
-KEPT_STEPS: Final[StepSize] = 8000
 # How often a stream that is in the middle of a large response checks whether its client has stalled
 _STALL_CHECK_SECONDS: Final = 1.0
 
@@ -63,9 +60,8 @@ class Delivery:
         # The watches that are catching up
         self._late: OrderedDict[OneWatch, None] = OrderedDict()
         self._is_catching_up = False
-        # Pins the changes that the watches in `_late` need, for `_kept_steps` more steps
-        self._history: RevisionPin | None = None
-        self._kept_steps = 0
+        # Pins the changes that the watches in `_late` need, unless the client is not reading
+        self._history: Pin | None = None
         self._sent_bytes = 0
         # Whether a large response is being sent, which blocks all other events on the stream
         self._is_sending = False
@@ -92,8 +88,6 @@ class Delivery:
         if not self.is_open:
             return True
         if self.call.is_backlogged or (self._is_sending and not self.call.has_room):
-            # Unpin the history, so that a stalled client cannot hold up compaction forever.
-            self._history = None
             return False
         return not self._is_sending and (self._reservation is None or self._reservation.has_room)
 
@@ -123,14 +117,18 @@ class Delivery:
             if len(changes) <= HISTORY_LIMIT:
                 keys = [change.kv.key for change in changes]
                 key, range_end = min(keys), max(keys) + b"\0"
-            kept = keep_events(key, range_end, revision, self.call, store)
-            response.kept = kept, reservation
-            self.call.send_large(response, partial(self._on_sent, size, done))
+            response.pins = pin_events(key, range_end, revision, self.call, store)
+            self.call.send_large(response, partial(self._on_sent, size, reservation, done))
             if self._is_sending:
                 self._check_stall_later()
 
-    def _on_sent(self, size: int, done: Callable[[], None]) -> None:
+    def _on_sent(
+        self, size: int, reservation: Reservation | None, done: Callable[[], None]
+    ) -> None:
         self._is_sending = False
+        if reservation is not None:
+            reservation.release()
+        self._unpin_if_unread()
         self.call.release(size)
         done()
 
@@ -141,21 +139,29 @@ class Delivery:
         self._late[watch] = None
         if not self._is_catching_up:
             self._is_catching_up = True
-            self._kept_steps = KEPT_STEPS
             # Pin the changes immediately, because the next command may be a compaction.
-            self._history = self.service.store.keep_missed_changes()
+            self._history = self.service.store.pin_missed_changes()
+            if self._history is not None:
+                self._history.release_under_pressure()
             self.service.scheduler.add(self._catch_up(), self.call)
 
     def _catch_up(self) -> Work:
         """Serve the lagging watches round-robin until all have caught up, at the client's pace."""
-        while self._late:
-            self._continue_some()
-            self._kept_steps -= 1
-            if not self._kept_steps:
-                self._history = None
-            yield self
-        self._is_catching_up = False
-        self._history = None
+        try:
+            while self._late:
+                self._continue_some()
+                self._unpin_if_unread()
+                yield self
+        finally:
+            self._is_catching_up = False
+            if self._history is not None:
+                self._history.release()
+
+    def _unpin_if_unread(self) -> None:
+        """Unpin the history, so that a stalled client does not hold up compaction."""
+        is_unread = self.call.is_backlogged or (self._is_sending and not self.call.has_room)
+        if is_unread and self._history is not None:
+            self._history.release()
 
     def _reserve(self, watch: "OneWatch") -> bool:
         """Reserve memory if the watch's next revision is large. Return whether it can proceed."""
@@ -200,6 +206,7 @@ class Delivery:
         Otherwise the stream would retain those changes and the values that they replaced.
         """
         self._has_stall_timer = False
+        self._unpin_if_unread()
         revisions = [self._sending_revision] if self._is_sending else []
         first = next(iter(self._late), None)
         if first is not None and first.is_within_revision:

@@ -11,8 +11,7 @@
     watch.py, watchers.py   watchers, and the changes that they receive
     prefixes.py             finds the watchers of a key
     frozen.py, snapshot.py  a point-in-time view of the store, and its encoding
-    readers.py              tracks readers that still need the whole history
-    pins.py, kept.py        compacted versions that large responses still need
+    pins.py, kept.py        compacted versions that readers still need
 
 Nothing here reads a clock or does I/O. Requests and responses are etcd's messages. Start with
 `store.py`.

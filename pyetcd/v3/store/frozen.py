@@ -2,11 +2,10 @@
 
 from collections.abc import Iterator
 
-from pyetcd.server.readers import Interrupt
+from pyetcd.server.readers import Pin
 from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import Keys
 from pyetcd.v3.store.leases import Leases
-from pyetcd.v3.store.readers import Readers, RevisionPin
 from pyetcd.v3.store.version import Version
 
 
@@ -20,7 +19,7 @@ class FrozenStore:
         leases: Leases,
         keys: Keys,
         history: History,
-        readers: Readers,
+        pin: Pin,
     ) -> None:
         self.revision = revision
         self.compact_revision = compact_revision
@@ -31,7 +30,8 @@ class FrozenStore:
         self._leases = leases.by_id()
         self._keys = keys
         self._history = history
-        self._reader = RevisionPin(readers, compact_revision)
+        # The view is valid until this pin is released.
+        self.pin = pin
 
     def ttl(self, lease: int) -> int:
         """Return the TTL of a lease in seconds."""
@@ -53,11 +53,3 @@ class FrozenStore:
     def history(self) -> Iterator[Version]:
         """Return all changes since the compacted revision, oldest first."""
         return self._history.between(self.compact_revision, self.revision)
-
-    def on_interrupt(self, callback: Interrupt) -> None:
-        """Register a memory-pressure callback, which may call `release` to invalidate the view."""
-        self._reader.on_interrupt(callback)
-
-    def release(self) -> None:
-        """Let the store discard old versions without waiting for this object to be freed."""
-        self._reader.release()

@@ -7,7 +7,7 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import Keys
-from pyetcd.v3.store.pins import Pin
+from pyetcd.v3.store.pins import RangePin
 from pyetcd.v3.store.ranges import (
     Recorded,
     count_collected,
@@ -25,7 +25,7 @@ _COLLECTED_BYTES: Final = 32
 
 
 class LargeRange:
-    """The result of a range request, whose versions are retained while this object exists.
+    """The result of a range request, whose versions are retained until `pin` is released.
 
     A range in key order is read from the store on every pass and needs no extra memory. A sorted or
     filtered range collects references to its versions during the first pass.
@@ -37,7 +37,7 @@ class LargeRange:
         keys: Keys,
         revision: int,
         history: History,
-        pin: Pin,
+        pin: RangePin,
     ) -> None:
         """Prepare to read the requested range at `revision`. `pin` must retain that range."""
         self._request = request
@@ -104,9 +104,7 @@ class LargeRange:
     def _unpin_after(self, count: int) -> Iterator[None]:
         for page in self._pages():
             if count <= len(page):
-                last_key = page[count - 1].key
-                self.pin.end_at(last_key)
-                self._range_end = last_key + b"\0"
+                self._range_end = self.pin.range_end = page[count - 1].key + b"\0"
                 return
             count -= len(page)
             yield None

@@ -1,93 +1,110 @@
-"""Retains the versions that large responses need, while compaction frees all others.
+"""Retains the versions that readers need, while compaction frees all others.
 
-A response pins a range at one revision, and a snapshot download also pins the earlier history. When
-the store discards a pinned version, that version is kept and charged to exactly one pin that needs
-it. When that pin is released, its versions are transferred to other pins or freed.
-
-Do not compile this module, for the reason given in `readers.py`.
+A reader that walks the history pins all of it from one revision onward, which stops the store from
+discarding. A response instead pins a range at one revision, and a snapshot download also pins the
+earlier history. When the store discards a version in such a range, that version is kept and charged
+to exactly one pin that needs it. When that pin is released, its versions are transferred to other
+pins or freed.
 """
 
+import math
 from bisect import bisect_left, bisect_right
 from heapq import heappop, heappush
 from itertools import count
 from operator import attrgetter, itemgetter
 
-from pyetcd.server.readers import KEEPS_HISTORY, Interrupt
+from pyetcd.server.readers import KEEPS_HISTORY, KEEPS_REPLACED_KEYS, Pin
 from pyetcd.v3.store.kept import Kept, Replaced
 from pyetcd.v3.store.keys import PAGE_KEYS, is_between
-from pyetcd.v3.store.readers import Readers, RevisionPin
 from pyetcd.v3.store.version import Version
 
 
-class _Claim:
-    """The store's record of a `Pin`. It must not reference the pin, or `__del__` won't run."""
+class RangePin(Pin):
+    """A pin that is limited to a range at `revision`, and its changes from `since` up to then."""
 
-    __slots__ = ("interrupt", "key", "range_end", "reader", "revision", "since", "size", "versions")
-
-    def __init__(self, key: bytes, range_end: bytes, revision: int, since: int) -> None:
+    def __init__(
+        self, pins: "Pins", key: bytes, range_end: bytes, revision: int, since: int
+    ) -> None:
+        super().__init__(pins.remove, min(since, revision))
         self.key = key
-        self.range_end = range_end
+        self.range_end = range_end or key + b"\0"
         self.revision = revision
-        # The claim also retains the history from this revision up to `revision`. Only snapshot
-        # downloads need history, so all other claims set `since` higher than `revision`.
         self.since = since
-        self.interrupt: Interrupt | None = None
-        # The kept versions charged to this claim, as a heap ordered by key, and their total size
+        self.kept = pins.kept
+        # The kept versions charged to this pin, as a heap ordered by key
         self.versions: list[Replaced] = []
-        self.size = 0
-        # The `RevisionPin` that takes over from this claim after `Pins.retire`
-        self.reader: RevisionPin | None = None
-
-    @property
-    def oldest(self) -> int:
-        return min(self.since, self.revision)
-
-    def add(self, replaced: Replaced) -> None:
-        heappush(self.versions, replaced)
-        self.size += replaced[-1].size
+        self._orphans = pins.orphans
 
     def needs(self, replaced: Replaced) -> bool:
         key, end, _, version = replaced
         written = version.mod_revision
-        is_covered = written <= self.revision and (self.oldest < end or self.since <= written)
+        is_covered = written <= self.revision and (self.position < end or self.since <= written)
         return is_covered and is_between(key, self.key, self.range_end)
+
+    def begin_at(self, key: bytes) -> None:
+        """Stop retaining versions of the keys before `key`."""
+        self.key = key
+        while self.versions and self.versions[0][0] < key:
+            self._orphans.append(heappop(self.versions))
+            self.size -= self._orphans[-1][-1].size
 
 
 class Pins:
-    """All pins on one `Keys` instance.
+    """All pins on a store.
 
     Invariants:
-      1. Each kept version is charged to exactly one claim, which is active or has ended.
+      1. Each kept version is either charged to exactly one pin in `ranges`, or is in `orphans`.
     """
 
     def __init__(self) -> None:
         self.kept = Kept()
-        self.active: dict[_Claim, None] = {}
-        # Released claims whose versions `collect` has yet to transfer or free
-        self.ended: dict[_Claim, None] = {}
+        self.ranges: dict[RangePin, None] = {}
+        # The pins on the whole history, by the oldest revision that they need
+        self._history: dict[int, dict[Pin, None]] = {}
+        # Versions of released pins, which `collect` has yet to transfer or free
+        self.orphans: list[Replaced] = []
         self._serials = count()
 
-    def collect(self, discarded: list[tuple[Version, int]], limit: int) -> None:
-        """Keep the discarded versions that are pinned, and clean up after released pins.
+    def __len__(self) -> int:
+        return len(self.ranges) + sum(map(len, self._history.values()))
 
-        The cleanup transfers or frees at most `limit` versions. `discarded` pairs each version with
-        the revision that replaced it. A tombstone is paired with its own revision instead, because
-        no read returns a tombstone.
+    def pin_range(self, key: bytes, range_end: bytes, revision: int, since: int) -> RangePin:
+        pin = RangePin(self, key, range_end, revision, since)
+        self.ranges[pin] = None
+        return pin
+
+    def pin_history(self, first: int) -> Pin:
+        pin = Pin(self.remove, first)
+        self._history.setdefault(first, {})[pin] = None
+        return pin
+
+    def remove(self, pin: Pin) -> None:
+        if isinstance(pin, RangePin) and pin in self.ranges:
+            del self.ranges[pin]
+            self.orphans += pin.versions
+            pin.versions = []
+        else:
+            del self._history[pin.position][pin]
+            if not self._history[pin.position]:
+                del self._history[pin.position]
+
+    def oldest_needed(self, compact_revision: int) -> int:
+        """Return the oldest revision whose changes a current or future reader can need."""
+        return min([compact_revision, *self._history])
+
+    def collect(self, discarded: list[tuple[Version, int]], limit: int) -> None:
+        """Keep the discarded versions that are pinned, and transfer or free `limit` orphans.
+
+        `discarded` pairs each version with the revision that replaced it. A tombstone is paired
+        with its own revision instead, because no read returns a tombstone.
         """
-        numbered = [(it.key, end, next(self._serials), it) for it, end in discarded]
+        numbered = [(version.key, end, next(self._serials), version) for version, end in discarded]
         for replaced in self._charge(numbered):
             self.kept.add(replaced)
-        released: list[Replaced] = []
-        while self.ended and len(released) < limit:
-            claim, _ = self.ended.popitem()
-            while claim.versions and len(released) < limit:
-                released.append(claim.versions.pop())
-                claim.size -= released[-1][-1].size
-            if claim.versions:
-                self.ended[claim] = None
-        passed_on = {id(replaced) for replaced in self._charge(released)}
-        for replaced in released:
-            if id(replaced) not in passed_on:
+        orphans = [self.orphans.pop() for _ in range(min(limit, len(self.orphans)))]
+        adopted = set(map(id, self._charge(orphans)))
+        for replaced in orphans:
+            if id(replaced) not in adopted:
                 self.kept.remove(replaced)
 
     def _charge(self, versions: list[Replaced]) -> list[Replaced]:
@@ -98,109 +115,78 @@ class Pins:
         if not versions:
             return []
         later = sorted(versions, key=_written_at)
-        # The versions written at or before the current claim's revision, sorted by key
+        # The versions written at or before the current pin's revision, sorted by key
         written: list[Replaced] = []
         charged: list[Replaced] = []
-        for claim in sorted(self.active, key=attrgetter("oldest", "since")):
-            if reached := bisect_right(later, claim.revision, key=_written_at):
+        for pin in sorted(self.ranges, key=attrgetter("position", "since")):
+            if reached := bisect_right(later, pin.revision, key=_written_at):
                 written = sorted(written + later[:reached])
                 del later[:reached]
             if not written:
                 continue
-            start, end = bisect_left(written, (claim.key,)), len(written)
-            if claim.range_end != b"\0":
-                end = bisect_left(written, (claim.range_end,))
-            for replaced in filter(claim.needs, written[start:end]):
-                claim.add(replaced)
+            start, end = bisect_left(written, (pin.key,)), len(written)
+            if pin.range_end != b"\0":
+                end = bisect_left(written, (pin.range_end,))
+            for replaced in filter(pin.needs, written[start:end]):
+                heappush(pin.versions, replaced)
+                pin.size += replaced[-1].size
                 charged.append(replaced)
-            # Claims are visited oldest first, so a version in this range that is too old for this
-            # claim is also too old for the remaining ones.
+            # Pins are visited oldest first, so a version in this range that is too old for this pin
+            # is also too old for the remaining ones.
             del written[start:end]
-            if claim not in self.active:
-                self.end(claim)  # Its pin was garbage-collected during this loop.
         return charged
 
-    def end(self, claim: _Claim) -> None:
-        """Deactivate a claim, so that `collect` transfers or frees its versions."""
-        self.active.pop(claim, None)
-        claim.interrupt = claim.reader = None
-        if claim.versions:
-            self.ended[claim] = None
+    def interrupt_oldest(self, compact_revision: int, seconds: float) -> None:
+        """Interrupt the readers that stop the store from discarding; see `Interrupt`."""
+        if (oldest := self.oldest_needed(compact_revision)) < compact_revision:
+            for pin in list(self._history[oldest]):
+                pin.interrupt(KEEPS_HISTORY, seconds)
 
     def interrupt_largest(self, allowed: int, seconds: float) -> None:
-        """Interrupt the pins if together they retain more than `allowed` bytes.
+        """Interrupt the pins on ranges if together they retain more than `allowed` bytes.
 
         The largest pins, enough to cover the excess, are told that writes have been delayed for
         `seconds`; see `Interrupt`. Smaller pins that retain versions are passed a delay of zero.
         """
-        claims = list(self.active)
-        owners = sorted([it for it in claims if it.size], key=attrgetter("size"), reverse=True)
-        excess = sum([it.size for it in owners]) - allowed
+        owners = sorted(filter(_size_of, self.ranges), key=_size_of, reverse=True)
+        excess = sum(map(_size_of, owners)) - allowed
         if not owners or excess <= 0:
             return
         # Also interrupt the pins that share the largest pin's versions. Otherwise, they would
         # inherit those versions, and no memory would be freed.
         versions = owners[0].versions
         sample = sorted(versions[:: 1 + len(versions) // PAGE_KEYS], key=itemgetter(1))
-        asked = {claim: seconds for claim in claims if claim.needs(sample[len(sample) // 2])}
-        for claim in owners:
-            asked.setdefault(claim, seconds if excess > 0 else 0.0)
-            excess -= claim.size
-        for claim, delay in asked.items():
-            if claim.interrupt is not None:
-                claim.interrupt(KEEPS_HISTORY, delay)
+        asked = {pin: seconds for pin in self.ranges if pin.needs(sample[len(sample) // 2])}
+        for pin in owners:
+            asked.setdefault(pin, seconds if excess > 0 else 0.0)
+            excess -= pin.size
+        for pin, delay in asked.items():
+            pin.interrupt(KEEPS_HISTORY, delay)
 
-    def retire(self, readers: Readers) -> None:
-        """Register the pins with `readers`. Called when the store replaces its keys.
+    def interrupt_all(self) -> None:
+        """Interrupt the readers of the history, because a snapshot is replacing the keys."""
+        for pin in [pin for pins in self._history.values() for pin in pins]:
+            pin.interrupt(KEEPS_REPLACED_KEYS, math.inf)
 
-        The old keys no longer count towards any budget, so without this registration nothing would
-        ever force a slow client to release them.
+    def retire(self) -> None:
+        """Turn the pins on ranges into pins on the history, because the store has new keys.
+
+        The old keys no longer count towards any budget, so nothing else would ever force a slow
+        client to release them.
         """
-        for claim in list(self.active):
-            claim.reader = RevisionPin(readers, claim.revision)
-            if claim.interrupt is not None:
-                claim.reader.on_interrupt(claim.interrupt)
+        for pin in self.ranges:
+            self._history.setdefault(pin.position, {})[pin] = None
+        self.kept, self.ranges, self.orphans = Kept(), {}, []
 
     def check(self) -> None:
-        claims = [*self.active, *self.ended]
-        size = sum(it[-1].size for claim in claims for it in claim.versions)
-        assert self.kept.size == size == sum(it.size for it in claims), "the kept size is wrong"
+        charged = sum(replaced[-1].size for pin in self.ranges for replaced in pin.versions)
+        orphaned = sum(replaced[-1].size for replaced in self.orphans)
+        assert charged == sum(map(_size_of, self.ranges)), "the size of a pin is wrong"
+        assert self.kept.size == charged + orphaned, "the kept size is wrong"
+
+
+_size_of = attrgetter("size")
 
 
 def _written_at(replaced: Replaced) -> int:
     return replaced[-1].mod_revision
-
-
-class Pin:
-    """Retains a range at a revision until the pin is released or garbage-collected."""
-
-    def __init__(self, pins: Pins, key: bytes, range_end: bytes, revision: int, since: int) -> None:
-        self.kept = pins.kept
-        self._pins = pins
-        self._claim = _Claim(key, range_end or key + b"\0", revision, since)
-        pins.active[self._claim] = None
-
-    def begin_at(self, key: bytes) -> None:
-        """Stop retaining versions of the keys before `key`."""
-        claim = self._claim
-        sent = _Claim(claim.key, key, claim.revision, claim.since)
-        claim.key = key
-        while claim.versions and claim.versions[0][0] < key:
-            sent.add(heappop(claim.versions))
-        claim.size -= sent.size
-        self._pins.end(sent)
-
-    def end_at(self, last_key: bytes) -> None:
-        """Stop retaining versions of the keys after `last_key`."""
-        self._claim.range_end = last_key + b"\0"
-
-    def on_interrupt(self, callback: Interrupt) -> None:
-        """Register a callback for memory pressure. The callback decides whether to `release`."""
-        self._claim.interrupt = callback
-
-    def release(self) -> None:
-        """Let the store free the versions. A second call does nothing."""
-        self._pins.end(self._claim)
-
-    def __del__(self) -> None:
-        self.release()

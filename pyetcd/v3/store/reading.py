@@ -4,16 +4,15 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
-from pyetcd.server.readers import Interrupt
+from pyetcd.server.readers import Pin
 from pyetcd.v3.errors import COMPACTED, FUTURE_REVISION, RESTORING, TOO_LARGE_RANGES, V3Error
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
 from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import PAGE_KEYS, Keys
 from pyetcd.v3.store.large_range import LargeRange
-from pyetcd.v3.store.pins import Pin, Pins
+from pyetcd.v3.store.pins import Pins, RangePin
 from pyetcd.v3.store.ranges import count_created, is_plain, read_key, read_range, size_of
-from pyetcd.v3.store.readers import Readers, RevisionPin
 from pyetcd.v3.store.version import OVERHEAD_BYTES, Version
 
 # How many bytes a transaction may read on top of one pass over all keys (at most 0.1 s of work)
@@ -34,10 +33,7 @@ class ReadableStore:
         self._history = History([])
         # The changes of the current request, which have not been added to the history yet
         self._changes: list[Version] = []
-        # Tracks the snapshots and scans that are being read
-        self._readers = Readers()
-        # Retains the versions needed by large responses that are still being sent
-        self._pins = Pins()
+        self.pins = Pins()
         # Whether the keys and history were dropped to free memory for an incoming snapshot
         self.is_dropped = False
         self._dropped_count = 0
@@ -72,22 +68,22 @@ class ReadableStore:
     @property
     def reader_count(self) -> int:
         """The number of snapshots, scans and ranges that are being read."""
-        return self._readers.count + len(self._pins.active)
+        return len(self.pins)
 
     @property
     def pinned_size(self) -> int:
         """The size of discarded versions that are still pinned. Not counted in `history_size`."""
-        return self._pins.kept.size
+        return self.pins.kept.size
 
-    def pin(self, key: bytes, range_end: bytes, revision: int) -> Pin:
+    def pin(self, key: bytes, range_end: bytes, revision: int) -> RangePin:
         """Retain a key or range at a revision until the returned pin is released."""
-        return Pin(self._pins, key, range_end, revision, since=revision + 1)
+        return self.pins.pin_range(key, range_end, revision, since=revision + 1)
 
     def pin_all(self) -> Pin:
         """Pin all readable versions. Used to charge a snapshot download for those it retains."""
-        return Pin(self._pins, b"", b"\0", self.revision, since=self.compact_revision)
+        return self.pins.pin_range(b"", b"\0", self.revision, since=self.compact_revision)
 
-    def pin_result(self, kvs: list[KeyValue], since: int) -> list[Pin]:
+    def pin_result(self, kvs: list[KeyValue], since: int) -> list[RangePin]:
         """Pin the versions in `kvs`, which were just read at revision `since` or later."""
         first = last = kvs[0].key
         revision = since
@@ -104,21 +100,13 @@ class ReadableStore:
             pins.append(self.pin(first, last + b"\0", revision - 1))
         return pins
 
-    def interrupt_pins(self, allowed: int, seconds: float) -> None:
-        self._pins.interrupt_largest(allowed, seconds)
+    def pin_history(self, first: int = -1) -> Pin:
+        """Retain the readable revisions from `first` onward until the pin is released.
 
-    def keep_history(self, first: int = -1) -> RevisionPin:
-        """Retain the readable revisions from `first` onward until the pin is released."""
-        return RevisionPin(self._readers, max(first, self.compact_revision))
-
-    def add_reader(self, interrupt: Interrupt) -> RevisionPin:
-        """Like `keep_history`, but call `interrupt` under memory pressure."""
-        reader = self.keep_history()
-        reader.on_interrupt(interrupt)
-        return reader
-
-    def interrupt_readers(self, seconds: float) -> None:
-        self._readers.interrupt_oldest(self.compact_revision, seconds)
+        Revisions that are already compacted are not retained. If they were, a series of overlapping
+        readers could prevent compaction from ever freeing memory.
+        """
+        return self.pins.pin_history(max(first, self.compact_revision))
 
     def header(self) -> ResponseHeader:
         return ResponseHeader(0, 0, self.revision)
@@ -183,13 +171,17 @@ class ReadableStore:
             if 0 < request.revision < self.compact_revision:
                 continue  # The revision was compacted during the earlier steps.
             steps = self._range_in_steps(request)
-            for response in [self._range(request)] if steps is None else steps.responses():
-                if response is not None:
-                    allowed -= sum([overhead + size_of(kv) for kv in response.kvs])
-                    if allowed < 0:
-                        raise V3Error(*TOO_LARGE_RANGES)
+            try:
+                for response in [self._range(request)] if steps is None else steps.responses():
+                    if response is not None:
+                        allowed -= sum([overhead + size_of(kv) for kv in response.kvs])
+                        if allowed < 0:
+                            raise V3Error(*TOO_LARGE_RANGES)
+                    if steps is not None:
+                        yield
+            finally:
                 if steps is not None:
-                    yield
+                    steps.pin.release()
 
     def _largest_size(self, request: RangeRequest) -> int:
         """Return an upper bound on the size of a read's result."""

@@ -35,13 +35,12 @@ class CorruptSnapshot(ValueError):
 
 
 def encode(store: FrozenStore) -> Iterator[bytes]:
-    """Encode a store in chunks, and release it when done."""
+    """Encode a store in chunks."""
     yield from _encode_head(store)
     for page in store.contents():
         yield from _encode_versions("keys", page)
     yield from _encode_versions("history", store.history())
     yield _pack(("end",))
-    store.release()
 
 
 def _encode_head(store: FrozenStore) -> Iterator[bytes]:

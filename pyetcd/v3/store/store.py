@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from pyetcd.scheduler import Steps, finish
+from pyetcd.server.readers import Pin
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import (
     COMPACTED,
@@ -34,8 +35,6 @@ from pyetcd.v3.store.frozen import FrozenStore
 from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import PAGE_KEYS, Keys
 from pyetcd.v3.store.leases import NANOSECONDS, Lease, Leases
-from pyetcd.v3.store.pins import Pins
-from pyetcd.v3.store.readers import RevisionPin
 from pyetcd.v3.store.reading import ReadableStore
 from pyetcd.v3.store.snapshot import CorruptSnapshot, Decoder, encode
 from pyetcd.v3.store.version import OVERHEAD_BYTES, Version
@@ -74,7 +73,7 @@ class Store(ReadableStore):
         self.run_later: Callable[[Steps[None]], object] = finish
         # Whether overdue watchers are being told to catch up, and a pin on the changes they missed
         self._is_dismissing = False
-        self._missed: RevisionPin | None = None
+        self._missed: Pin | None = None
         # The most recent notification that was small enough to cache for reuse
         self._notified: list[KeyChange] = []
         # The following counters start at zero whenever the member starts.
@@ -250,22 +249,24 @@ class Store(ReadableStore):
                     return
 
     def _dismiss_overdue(self) -> Steps[None]:
-        self._is_dismissing, self._missed = True, self.keep_missed_changes()
+        self._is_dismissing, self._missed = True, self.pin_missed_changes()
         self._watchers.dismiss_overdue(_DISMISSED_AT_ONCE)
         while self._watchers.overdue:
             yield
             self._watchers.dismiss_overdue(_DISMISSED_AT_ONCE)
+        if self._missed is not None:
+            self._missed.release()
         self._is_dismissing, self._missed = False, None
 
-    def keep_missed_changes(self) -> RevisionPin | None:
+    def pin_missed_changes(self) -> Pin | None:
         """Return a pin on the changes that a watcher needs after falling behind.
 
-        Returns the shared pin `_missed` if it is set. Otherwise, returns None while the store is
-        discarding an earlier compaction's changes, because new pins could delay that work forever.
+        Returns None while the store is discarding an earlier compaction's changes, because new pins
+        could delay that work forever.
         """
-        if self._missed is not None or self.is_discarding:
-            return self._missed
-        return self.keep_history()
+        if self._missed is not None:
+            return self.pins.pin_history(self._missed.position)
+        return None if self.is_discarding else self.pin_history()
 
     def _changes_of(self, versions: list[Version]) -> list[KeyChange]:
         """Build the notification for these versions, reusing the previous one if it is the same."""
@@ -313,15 +314,15 @@ class Store(ReadableStore):
     @property
     def can_discard(self) -> bool:
         """Whether `discard` has versions to free that no snapshot or scan still needs."""
-        if self._pins.ended:
+        if self.pins.orphans:
             return True
-        return self._history.has_before(self._readers.oldest_needed(self.compact_revision))
+        return self._history.has_before(self.pins.oldest_needed(self.compact_revision))
 
     def discard(self, limit: int) -> None:
         """Free up to `limit` compacted versions, plus up to `limit` held by released pins."""
-        has_pins = bool(self._pins.active or self._pins.ended)
+        has_pins = bool(self.pins.ranges or self.pins.orphans)
         discarded: list[tuple[Version, int]] = []
-        needed = self._readers.oldest_needed(self.compact_revision)
+        needed = self.pins.oldest_needed(self.compact_revision)
         for version in self._history.take_before(needed, limit):
             previous = version.previous
             if previous is not None:
@@ -341,7 +342,7 @@ class Store(ReadableStore):
                 if has_pins:
                     discarded.append((version, version.mod_revision))
         if has_pins:
-            self._pins.collect(discarded, limit)
+            self.pins.collect(discarded, limit)
 
     # ------------------------------------------------------------------------------------ leases
 
@@ -472,12 +473,13 @@ class Store(ReadableStore):
     def capture(self) -> Iterator[bytes]:
         """Capture the current state, and encode it lazily as the chunks are consumed.
 
-        Old versions are retained until the iterator is exhausted or dropped.
+        Old versions are retained until the iterator is exhausted or closed.
         """
-        return encode(self.freeze())
+        frozen = self.freeze()
+        return frozen.pin.release_after(encode(frozen))
 
     def freeze(self) -> FrozenStore:
-        """Return a view of the current state that stays valid until `FrozenStore.release`.
+        """Return a view of the current state that stays valid until its pin is released.
 
         This is cheap, because the store can read past revisions without copying them.
         """
@@ -487,7 +489,7 @@ class Store(ReadableStore):
             self.leases,
             self.keys,
             self.history,
-            self._readers,
+            self.pin_history(),
         )
 
     @staticmethod
@@ -548,13 +550,9 @@ class Store(ReadableStore):
         self._keys.size = size
         self.history_size = self.deleted_size = 0
         self.is_dropped = True
-        self._retire_pins()
+        self.pins.retire()
         # Interrupt all readers, because a stalled one would keep all of the old keys in memory.
-        self._readers.interrupt_all()
-
-    def _retire_pins(self) -> None:
-        self._pins.retire(self._readers)
-        self._pins = Pins()
+        self.pins.interrupt_all()
 
     def install(self, store: "Store") -> None:
         """Replace the state with that of another store.
@@ -572,7 +570,7 @@ class Store(ReadableStore):
         self.deleted_size = store.deleted_size
         self._keys = store._keys
         self._history = store._history
-        self._retire_pins()
+        self.pins.retire()
         for watcher in watchers:
             watcher.on_outdated()
 
@@ -593,6 +591,6 @@ class Store(ReadableStore):
         self._watchers.check()
         assert self._behind.isdisjoint(self._watchers), "a watcher is behind and up to date"
         self._keys.check()
-        self._pins.check()
+        self.pins.check()
         sizes = self.history_size, self.deleted_size
         assert sizes == self._measure_history(), "the size of the history is wrong"

@@ -27,7 +27,7 @@ from pyetcd.v3.errors import (
     V3Error,
 )
 from pyetcd.v3.messages import Message, Method, Parts
-from pyetcd.v3.messages.parts import json_pieces
+from pyetcd.v3.messages.parts import json_pieces, release_pins
 from pyetcd.v3.transport.call import Receiver
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
@@ -178,12 +178,14 @@ class HttpCall:
 
     def send_large(self, response: Message, done: Callable[[], None]) -> None:
         if self._has_ended:
+            release_pins(response)
             done()
         else:
             self._start_lines(200).send_large(response, done)
 
     def answer(self, message: Message) -> None:
         if self._has_ended:
+            release_pins(message)
             return
         self._counts.sent += 1
         pieces = json_pieces(message)

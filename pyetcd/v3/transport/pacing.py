@@ -8,6 +8,7 @@ from pyetcd.http.reservation import Reservation
 from pyetcd.scheduler import Work
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages import Message, Parts
+from pyetcd.v3.messages.parts import release_pins
 
 # The number of bytes encoded per step: at most a millisecond of work
 STEP_BYTES: Final[StepSize] = 256 << 10
@@ -33,13 +34,16 @@ def send_paced(
         reservation = Reservation(outbox.account, size, outbox, is_short=is_short)
     if reservation is not None and not reservation.has_room:
         yield reservation
-    if not outbox.is_closed:
-        for reader in work:
-            yield reader
-            if outbox.is_closed:
-                break
-    if reservation is not None:
-        reservation.release()
+    try:
+        if not outbox.is_closed:
+            for reader in work:
+                yield reader
+                if outbox.is_closed:
+                    break
+    finally:
+        release_pins(response)
+        if reservation is not None:
+            reservation.release()
     done()
 
 

@@ -16,6 +16,7 @@ from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.browse import ChildrenRequest, SearchRequest, UsageRequest
 from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseTimeToLiveRequest
 from pyetcd.v3.messages.maintenance import SnapshotRequest
+from pyetcd.v3.messages.parts import release_pins
 from pyetcd.v3.messages.rpc import (
     DeleteRangeRequest,
     PutRequest,
@@ -175,7 +176,7 @@ def test_writes_wait_for_a_snapshot_and_fail_only_at_their_deadline(caplog):
         assert client.ask("KV.DeleteRange", DeleteRangeRequest(b"other")).header
         cluster.run(1)
         assert waiting.ended is None
-        snapshot.release()
+        snapshot.pin.release()
         cluster.run(1)
         assert waiting.ended == "OK"
     assert "a reader or a snapshot delays the compaction" in caplog.text
@@ -194,9 +195,11 @@ class StalledCall(RecordedCall):
         client.cluster.run(0.1)
 
     def answer(self, message: Message) -> None:
-        self._scheduler.add(
-            in_pieces(iter(message.draw()), self, lambda _: message, self.end), self
-        )
+        def done() -> None:
+            release_pins(message)
+            self.end()
+
+        self._scheduler.add(in_pieces(iter(message.draw()), self, lambda _: message, done), self)
 
 
 LISTING = RangeRequest(b"f/", b"f0")
@@ -468,7 +471,7 @@ def test_stalled_listing_of_long_keys_can_be_cut_off(name, request_):
         client.ask("KV.Put", PutRequest(b"f/%d" % number + b"x" * 500_000))
     call = StalledCall(client, name, request_)
     client.store.compact(client.store.revision)
-    client.store.interrupt_readers(0.0)
+    client.store.pins.interrupt_oldest(client.store.compact_revision, 0.0)
     assert call.ended == (UNAVAILABLE, "the client reads too slowly")
 
 
@@ -476,7 +479,7 @@ def test_client_is_not_cut_off_for_history_that_an_older_reader_keeps():
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)
     rewrite(client, 3)
-    older = client.store.keep_history()
+    older = client.store.pin_history()
     propose(client.member, Compact(client.store.revision))
     cluster.run(0.1)
     call = StalledCall(client, "Maintenance.Snapshot", SnapshotRequest())

@@ -1,10 +1,13 @@
 """A large response keeps the versions that it shows, and lets compactions free all others."""
 
+from collections.abc import Callable
+
 import pytest
 
 from pyetcd.sim.link import Capacity, Link
 from pyetcd.sim.v3_member_channel import Dialect, MemberChannel, Profile
 from pyetcd.v3.messages import Message
+from pyetcd.v3.messages.maintenance import HashKVRequest, SnapshotRequest
 from pyetcd.v3.messages.rpc import (
     DeleteRangeRequest,
     PutRequest,
@@ -53,15 +56,22 @@ def values_in(messages) -> list[bytes]:
     return [kv.value for kv in kvs]
 
 
-def begin_stalled(cluster: SimulatedCluster, name: str, request: Message, messages: list) -> Link:
+def open_stalled(
+    cluster: SimulatedCluster, dialect: Dialect, name: str, request: Message, messages: list
+) -> tuple[Link, Callable[[], None]]:
     capacity = Capacity(segment_bytes=1 << 16, buffer_bytes=1 << 16)
-    profile = Profile("", Dialect.GRPC, 100, capacity, 1 << 16, 60 * SECOND)
+    profile = Profile("", dialect, 100, capacity, 1 << 16, 60 * SECOND)
     channel = MemberChannel(cluster.world, cluster.world.clock, cluster.leader, profile)
-    channel.stream(name, request, messages.append, lambda _: None)
+    cancel = channel.stream(name, request, messages.append, lambda _: None)
     (link,) = channel.links()
     link._has_hiccups = False
     link.stall(is_stalled=True)
-    cluster.run(1)
+    return link, cancel
+
+
+def begin_stalled(cluster: SimulatedCluster, name: str, request: Message, messages: list) -> Link:
+    link, _ = open_stalled(cluster, Dialect.GRPC, name, request, messages)
+    cluster.run(1.5)
     return link
 
 
@@ -83,7 +93,7 @@ def test_other_history_is_freed_during_a_response(kind, count):
     assert store.reader_count > 0
     if kind == "watch":
         assert store.history.discarded_revision == REVISION - 1, "it can continue afterwards"
-        store.interrupt_readers(0.0)
+        store.pins.interrupt_oldest(store.compact_revision, 0.0)
         store.discard(10 * count)
     assert not store.is_discarding
     assert TOTAL_BYTES // 2 < store.pinned_size < TOTAL_BYTES * 1.1
@@ -92,10 +102,34 @@ def test_other_history_is_freed_during_a_response(kind, count):
     assert values_in(messages)[:count] == [b"b" * (TOTAL_BYTES // count)] * count
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("dialect", [Dialect.GRPC, Dialect.JSON])
+@pytest.mark.parametrize("ending", ["read", "cancelled", "interrupted"])
+def test_no_pin_outlives_its_response(dialect, ending):
+    cluster = SimulatedCluster(1)
+    store = cluster.leader.v3_state.store
+    for _ in range(REVISION - 1):
+        write_all(store, 300, b"a")
+    others = ("Maintenance.Snapshot", SnapshotRequest()), ("Maintenance.HashKV", HashKVRequest())
+    names = ("range", "nested", "write", "watch")
+    requests = [*others, *(REQUESTS[name] for name in names)]
+    calls = [open_stalled(cluster, dialect, *request, []) for request in requests]
+    cluster.run(1)
+    assert store.reader_count >= len(requests)
+    if ending == "interrupted":
+        store.drop_keys()
+    for link, cancel in calls:
+        if ending == "cancelled":
+            cancel()
+        link.stall(is_stalled=False)
+    cluster.run(3)
+    assert store.reader_count == 0
+
+
 def compact_all(store: Store) -> None:
     store.put(PutRequest(b"other"))
     store.compact(store.revision)
-    store.interrupt_readers(0.0)
+    store.pins.interrupt_oldest(store.compact_revision, 0.0)
     store.discard(10_000)
 
 

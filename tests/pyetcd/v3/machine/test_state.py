@@ -119,6 +119,6 @@ def test_overlapping_readers_do_not_prevent_freeing() -> None:
         expected = [b"%d" % (round - 1)] if round else []
         assert [it.value for page in older.at(older.revision) for it in page] == expected
         assert [it.value for it in older.history()] == expected
-        older.release()
+        older.pin.release()
     assert store.history.count_since(1) <= 51
     store.check()

@@ -11,7 +11,7 @@ from pyetcd.server.budget import UNLIMITED
 from pyetcd.sim.member import SimulatedMember, SlowPasswords
 from pyetcd.v3.errors import UNAVAILABLE, V3Error
 from pyetcd.v3.messages import Message
-from pyetcd.v3.messages.parts import messages_in
+from pyetcd.v3.messages.parts import messages_in, release_pins
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services import methods
 from pyetcd.v3.services.quota import Quota
@@ -94,6 +94,7 @@ class RecordedCall:
     def send_large(self, response: Message, done: Callable[[], None]) -> None:
         for message in filter(None, messages_in(response)):
             self.send(message)
+        release_pins(response)
         done()
 
     def answer(self, message: Message) -> None:

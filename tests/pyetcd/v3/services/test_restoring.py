@@ -31,7 +31,7 @@ from pyetcd.v3.messages.rpc import (
     WatchProgressRequest,
     WatchRequest,
 )
-from pyetcd.v3.services.slow_readers import keep_history_for
+from pyetcd.v3.services.slow_readers import abort_under_pressure
 from pyetcd.v3.store.version import Version
 from raft import CorruptRecord, SnapshotMeta
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
@@ -139,7 +139,7 @@ def test_neither_a_paused_reader_nor_an_observer_keeps_the_old_keys(client):
     observer = client.begin("Election.Observe", LeaderRequest(b"k"))
     client.cluster.run(0.1)
     paused = RecordedCall(Version, {})
-    _reader = keep_history_for(paused, client.store)
+    abort_under_pressure(paused, [client.store.pin_history()])
     before = old_versions()
     steps = begin_restore(client)
     assert paused.ended is not None

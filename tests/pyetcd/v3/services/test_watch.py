@@ -10,6 +10,7 @@ from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import NO_LEADER, UNAVAILABLE
 from pyetcd.v3.messages.election import LeaderRequest
 from pyetcd.v3.messages.lock import LockRequest
+from pyetcd.v3.messages.parts import release_pins
 from pyetcd.v3.messages.rpc import (
     CompactionRequest,
     DeleteRangeRequest,
@@ -232,7 +233,7 @@ def test_compaction_waits_for_watches_that_the_member_notifies_late():
     assert not client.store.is_discarding
 
 
-def test_compaction_does_not_wait_for_ever():
+def test_watches_that_catch_up_release_the_history_when_memory_is_short():
     """Otherwise, the history of a member that is always late would fill its memory."""
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
@@ -241,13 +242,9 @@ def test_compaction_does_not_wait_for_ever():
         create(requests)
     client.store.run_later = finish
     client.store.put(PutRequest(b"a"))
-    assert requests._delivery._kept_steps == 8000
+    client.store.compact(client.store.revision)
     assert client.store.reader_count == 1
-    requests._delivery._kept_steps = 3
-    work = requests._delivery._catch_up()
-    for _ in range(3):
-        assert client.store.reader_count == 1
-        next(work)
+    client.store.pins.interrupt_oldest(client.store.compact_revision, 0.0)
     assert client.store.reader_count == 0
     assert client.store.behind_count > WATCHES_AT_ONCE / 2
 
@@ -606,7 +603,7 @@ def test_client_that_stalls_within_a_large_response_holds_no_history():
     client.store.put(PutRequest(b"a", bytes(2 * PAGE_BYTES)))
     call, requests = client.open("Watch.Watch")
     waiting = []
-    call.send_large = lambda _, done: waiting.append(done)
+    call.send_large = lambda response, done: (release_pins(response), waiting.append(done))
     for _ in range(2):
         create(requests, start_revision=1)
     cluster.run(0.1)

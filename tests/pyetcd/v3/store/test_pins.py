@@ -1,11 +1,13 @@
 """A large range is right whatever is compacted meanwhile, and keeps only what it has to send."""
 
 import math
+from itertools import islice
 from random import Random
 
 import pytest
 
 from pyetcd.scheduler import finish
+from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages.rpc import (
     DeleteRangeRequest,
     PutRequest,
@@ -76,6 +78,7 @@ def read_twice(steps, expected):
             yield True
         assert (responses[0].count, responses[0].more) == (expected.count, expected.more)
         assert [kv for response in responses for kv in response.kvs] == expected.kvs
+    steps.pin.release()
 
 
 @pytest.mark.sources_only("shrinks constants, which compiled modules have inlined")
@@ -101,13 +104,12 @@ def test_ranges_are_right_amid_writes_and_compactions(seed, monkeypatch):
         request = random_range(random, store)
         if len(readers) < 8 and (steps := store.range_in_steps(request)):
             readers.append(read_twice(steps, store.range(request)))
-        steps = None
         readers = [it for it in readers if random.random() < 0.7 or next(it, False)]
         most_pinned = max(most_pinned, store.pinned_size)
         if random.random() < 0.05:
             store.check()
             assert b"".join(store.capture()) == b"".join(without_readers.capture())
-    readers.clear()
+    assert all(all(reader) for reader in readers)
     free(store)
     assert (store.pinned_size, store.reader_count) == (0, 0)
     assert most_pinned > 0
@@ -120,9 +122,27 @@ def test_versions_are_kept_once_and_until_their_last_reader_ends():
         rewrite(store)
     while readers:
         assert (store.pinned_size, store.is_discarding) == (1000 * VERSION_BYTES, False)
-        del readers[0]
+        readers.pop(0).pin.release()
         free(store)
     assert store.pinned_size == 0
+
+
+@pytest.mark.parametrize("chunks_read", [0, 1, 100])
+def test_capture_releases_its_pin_whenever_it_is_abandoned(chunks_read):
+    store = filled()
+    chunks = store.capture()
+    assert store.reader_count == 1
+    list(islice(chunks, chunks_read))
+    del chunks
+    assert store.reader_count == 0
+
+
+def test_transaction_that_reads_too_much_leaves_no_pin():
+    store = filled(300)
+    store.put(PutRequest(b"k000", bytes(10 << 20)))
+    with pytest.raises(V3Error):
+        list(store.check_ranges([ALL] * 10, at_once=False))
+    assert store.reader_count == 0
 
 
 def test_keys_after_the_limit_are_not_kept():
@@ -151,18 +171,18 @@ def test_readers_that_share_too_much_give_way_together():
     pins = {name: store.pin(b"k", b"l", store.revision) for name in ("first", "second")}
     pins["unrelated"] = store.pin(b"x", b"y", store.revision)
     for name, pin in pins.items():
-        pin.on_interrupt(lambda _, seconds, name=name: asked.update({name: seconds}))
+        pin.interrupt = lambda _, seconds, name=name: asked.update({name: seconds})
     rewrite(store)
-    store.interrupt_pins(store.pinned_size, 5.0)
+    store.pins.interrupt_largest(store.pinned_size, 5.0)
     assert not asked
-    store.interrupt_pins(store.pinned_size - 1, 5.0)
+    store.pins.interrupt_largest(store.pinned_size - 1, 5.0)
     assert asked == {"first": 5.0, "second": 5.0}
 
 
 def test_pin_on_replaced_keys_gives_way():
     store, asked = filled(10), []
     pin = store.pin(b"k", b"l", store.revision)
-    pin.on_interrupt(lambda _, seconds: asked.append(seconds))
+    pin.interrupt = lambda _, seconds: asked.append(seconds)
     store.drop_keys()
     assert asked == [math.inf]
 
@@ -216,6 +236,7 @@ def test_download_is_charged_for_exactly_the_versions_that_only_it_keeps(seed, m
     def versions(frozen) -> dict[int, int]:
         found = [*(it for page in frozen.contents() for it in page), *frozen.history()]
         held.extend(found)
+        frozen.pin.release()
         return {id(it): it.size for it in found}
 
     held = []

@@ -2,6 +2,7 @@
 
 `backup.py` saves, copies and restores a cluster's state, and `status.py` summarizes a saved state.
 `doctor.py` examines a data directory and repairs its log. These modules access a member's files
-through `raft`'s inspection functions, and print nothing. `etcd/` reads etcd's files. `archive/`
-implements scheduled and continuous backups, which `newest.py` restores when a member has no data.
+through `raft`'s inspection functions, and print nothing; `live.py` copes with a running member.
+`etcd/` reads etcd's files. `archive/` implements scheduled and continuous backups, which
+`newest.py` restores when a member has no data.
 """

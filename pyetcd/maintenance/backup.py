@@ -11,7 +11,7 @@ import asyncio
 import hashlib
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from ssl import SSLContext
@@ -285,6 +285,7 @@ def digest_of(path: Path) -> str:
     digest = hashlib.sha256()
     paths = [path] if path.is_file() else filter(Path.is_file, sorted(path.rglob("*")))
     for each in paths:
-        with each.open("rb") as file:
+        # A running member may have deleted the file since it was listed.
+        with suppress(FileNotFoundError), each.open("rb") as file:
             digest.update(hashlib.file_digest(file, "sha256").digest())
     return digest.hexdigest()[:16]

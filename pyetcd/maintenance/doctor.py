@@ -22,6 +22,7 @@ from pyetcd.bootstrap import BadIdentity, Identity
 from pyetcd.bootstrap.data_dir import SET_ASIDE
 from pyetcd.bootstrap.succession import CONFLICT
 from pyetcd.maintenance import release_0_1
+from pyetcd.maintenance.live import despite_deletions, inspect_live
 from pyetcd.server.commands import BadCommand, decode
 
 _RESTORE: Final = "If there are no other members, restore a backup: pyetcdctl snapshot restore FILE"
@@ -85,11 +86,11 @@ def examine(data_dir: Path, wal_dir: Path | None = None) -> Report:
     """Examine a data directory without changing it. Raises OSError."""
     storage = raft.StorageConfig(data_dir, wal_dir)
     try:
-        if old := release_0_1.read_member(storage):
+        if old := despite_deletions(lambda: release_0_1.read_member(storage)):
             text = "these files were written by pyetcd 0.1; the member converts them when it starts"
             findings = [Finding(Level.NOTICE, text), *_state_findings(old.recovered)]
             return _report(findings, old.recovered)
-        found = raft.inspect_storage(storage)
+        found = despite_deletions(lambda: inspect_live(storage))
     except raft.UnrecognizedLog as error:
         advice = _options(*_replace_member(storage), _RESTORE)
         return Report([Finding(Level.WRONG, str(error), advice)])
@@ -133,7 +134,7 @@ def repair(data_dir: Path, wal_dir: Path | None = None) -> Report:
     storage = raft.StorageConfig(data_dir, wal_dir)
     done: list[Finding] = []
     try:
-        if raft.inspect_storage(storage).segments:
+        if despite_deletions(lambda: raft.inspect_storage(storage)).segments:
             with raft.lock_storage(storage):
                 damage = raft.inspect_storage(storage).damage
                 if damage is not None:

@@ -4,7 +4,6 @@ import logging
 import shlex
 import shutil
 import tempfile
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -22,6 +21,7 @@ from pyetcd.maintenance.etcd.files import (
     read_data_dir,
     read_snapshot_file,
 )
+from pyetcd.maintenance.live import despite_deletions, inspect_live
 from pyetcd.server.apply import Applier
 from pyetcd.server.consistency_check import Diverged
 from pyetcd.server.membership import Member, Membership
@@ -33,9 +33,6 @@ log = logging.getLogger(__name__)
 # Called with the size of each processed chunk
 Progress = Callable[[int], None]
 
-# How many times to inspect a running member's log, since it can briefly appear to be damaged.
-MAX_INSPECTIONS: Final = 20
-INSPECTION_PAUSE_SECONDS: Final = 0.05
 # The magic bytes of pyetcd's files
 _LOG: Final = b"raftwal"
 _SNAPSHOT: Final = b"raftsnp"
@@ -125,7 +122,7 @@ def _read_directory(path: Path, progress: Progress) -> Data:
         _, last, _, v2, v3 = read_member(storage, progress)
         return raft.SnapshotMeta(last.index, last.term, raft.Configuration(), last.time), v2, v3
     if _has_files(storage.snapshot_path, "*.snap", _SNAPSHOT):
-        return _read_without_log(storage, progress)
+        return despite_deletions(lambda: _read_without_log(storage, progress))
     try:
         return read_data_dir(directory, progress)
     except (raft.UnknownFormat, ValueError) as error:
@@ -145,7 +142,8 @@ def _find_member(path: Path) -> Path:
             f" {' '.join(map(str, below))}"
         )
     raise BackupError(
-        f'{path} has no "member" subdirectory, so it is not a member\'s data directory'
+        f'{path} has no "member" subdirectory, so it is not a member\'s data directory, and it has'
+        " no backups that a member has saved (--backup-dir)"
     )
 
 
@@ -154,7 +152,9 @@ def _has_files(directory: Path, pattern: str, beginning: bytes) -> bool:
 
     This checks the magic bytes, because etcd uses the same file names.
     """
-    return any(first_bytes(path).startswith(beginning) for path in directory.glob(pattern))
+    return despite_deletions(
+        lambda: any(first_bytes(path).startswith(beginning) for path in directory.glob(pattern))
+    )
 
 
 def _read_without_log(storage: raft.StorageConfig, progress: Progress) -> Data:
@@ -180,13 +180,17 @@ def read_member(storage: raft.StorageConfig, progress: Progress = ignore) -> Mem
     If the log is damaged, this logs an error and returns the data before the damage. Raises
     BackupError or OSError.
     """
-    try:
+
+    def read_files() -> MemberData:
         if old := release_0_1.read_member(storage):
             return _replay(storage, *old, progress)
         with _undamaged(storage) as (readable, recovered):
             meta = recovered.snapshot
             chunks = raft.read_newest_snapshot(readable, meta) if meta is not None else iter(())
             return _replay(storage, recovered, chunks, progress)
+
+    try:
+        return despite_deletions(read_files)
     except (raft.RaftError, ValueError) as error:
         raise BackupError(f"{error}; see pyetcdctl doctor {storage.directory}") from None
 
@@ -234,7 +238,12 @@ def apply_entry(applier: Applier, entry: raft.Entry) -> None:
 @contextmanager
 def _undamaged(storage: raft.StorageConfig) -> Iterator[tuple[raft.StorageConfig, raft.Recovered]]:
     """Yield the storage and its recovered state. A damaged log is copied and truncated first."""
-    found = _inspect(storage)
+    found = inspect_live(storage)
+    if not found.segments:
+        raise BackupError(
+            f"{storage.directory} is not a data directory: {storage.wal_path} has no log;"
+            " if the log is in another directory, use --wal-dir"
+        )
     if found.recovered is not None:
         yield storage, found.recovered
         return
@@ -247,7 +256,11 @@ def _undamaged(storage: raft.StorageConfig) -> Iterator[tuple[raft.StorageConfig
             (storage.wal_path, copy.wal_path),
             (storage.snapshot_path, copy.snapshot_path),
         ):
-            shutil.copytree(source, target)
+            # Unlike `copytree`, this raises FileNotFoundError if the member deletes a file.
+            target.mkdir(parents=True)
+            for path in source.iterdir():
+                if not path.is_dir():
+                    shutil.copyfile(path, target / path.name)
         damaged = raft.inspect_storage(copy)
         if damaged.damage is not None:
             raft.truncate_log(copy, damaged.damage, Path(directory) / "removed")
@@ -268,27 +281,6 @@ def _newest_snapshot(storage: raft.StorageConfig, found: raft.Inspection) -> raf
     meta = found.snapshots[0]
     log.error("%s; everything after entry %d is missing", found.contradiction, meta.index)
     return raft.Recovered(found.metadata, snapshot=meta)
-
-
-def _inspect(storage: raft.StorageConfig) -> raft.Inspection:
-    """Inspect a data directory that may be in use. Raises BackupError, RaftError or OSError."""
-    for left in reversed(range(MAX_INSPECTIONS)):
-        try:
-            found = raft.inspect_storage(storage)
-        except FileNotFoundError:
-            # The running member deleted an old file before the inspection could read it.
-            if left == 0:
-                raise
-            continue
-        if not found.segments:
-            raise BackupError(
-                f"{storage.directory} is not a data directory: {storage.wal_path} has no log;"
-                " if the log is in another directory, use --wal-dir"
-            )
-        if found.recovered is not None or not found.in_use or left == 0:
-            return found
-        time.sleep(INSPECTION_PAUSE_SECONDS)
-    raise AssertionError("the last inspection returns or raises")
 
 
 class NoObserver:

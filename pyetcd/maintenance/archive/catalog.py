@@ -66,6 +66,11 @@ class Backup(NamedTuple):
         """The cluster ID and the generation."""
         return self.name.cluster_id, self.summary.generation
 
+    @property
+    def last_complete_second(self) -> int:
+        """The last Unix second that had ended when the backup began. Its name is rounded up."""
+        return self.name.time - 2
+
 
 # The backups of one history, in log order
 History: TypeAlias = list[Backup]

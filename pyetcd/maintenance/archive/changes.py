@@ -29,6 +29,9 @@ from raft import Entry
 
 # The parent folder for change files. It has one subfolder per full backup.
 CHANGES: Final = "changes"
+# An empty file in such a subfolder. It records that a member could not ship the last entries before
+# the next full backup, because it no longer had them.
+UNSHIPPED: Final = "unshipped"
 _MAGIC: Final = b"pyetcdchanges"
 _VERSION: Final = b"\1"
 _CHECKSUM_BYTES: Final = 4

@@ -96,6 +96,9 @@ class Summary(NamedTuple):
     kept_changes: tuple[tuple[int, int], ...] = ()
     # The offset from cluster time to Unix time for the changes after the backup; 0 if unknown
     offset: int = 0
+    # How far the previous backup's changes had been shipped when this one began. The rest of
+    # `kept_changes` is shipped later, unless the member crashes. Release 1.3 does not record this.
+    shipped_index: int | None = None
 
 
 class State(NamedTuple):
@@ -178,7 +181,7 @@ def read_summary(read_part: Callable[[int, int], bytes], size: int) -> Summary:
 
 def _with_records(summary: Summary, records: list[Any]) -> Summary:
     try:
-        ancestry, beginning, spans, offset = records[:4]
+        ancestry, beginning, spans, offset, shipped = [*records, None][:5]
         if beginning is not None:
             time, others = beginning
             beginning = Beginning(
@@ -191,6 +194,7 @@ def _with_records(summary: Summary, records: list[Any]) -> Summary:
                 (operator.index(after), operator.index(last)) for after, last in spans
             ),
             offset=operator.index(offset),
+            shipped_index=None if shipped is None else operator.index(shipped),
         )
     except (TypeError, ValueError):
         raise ValueError("it has an invalid summary") from None

@@ -100,6 +100,16 @@ def read_archive(
         raise BackupError(next(damaged[it.name] for it in candidates if it.name in damaged))
     replay.run(*_change_files(branches, history, backup))
     problems = replay.problems
+    if backup.summary.has_changes and not problems and not replay.has_reached_moment:
+        last_second = replay.time - 1 if replay.position != backup.summary.position else 0
+        last_second = max(last_second, history[-1].last_complete_second)
+        if last_second < moment < math.inf:
+            log.warning(
+                "%s is past the end of the backups, which are complete up to %s; any later writes"
+                " may be missing",
+                show_moment(moment),
+                show_moment(last_second),
+            )
     indexes = {it.name: it.summary.position.index for it in history}
     for name, reason in damaged.items():
         if name in indexes:
@@ -263,6 +273,11 @@ class _Replay:
     @property
     def position(self) -> Position:
         return Position(self.state.last.index, self.state.last.time)
+
+    @property
+    def has_reached_moment(self) -> bool:
+        """Whether the replay stopped at a later entry, rather than by running out of entries."""
+        return self._next is not None
 
     @property
     def is_past_moment(self) -> bool:

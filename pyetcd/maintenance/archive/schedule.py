@@ -222,8 +222,10 @@ class ScheduledBackups:
         # changes that the backup's summary lists.
         now, shipped = self._now(), self._shipped(history, chain, backup.summary)
         kept = kept_changes([*history, backup], shipped, self._config, now)
+        shipped_index = max((file.last.index for file in chain), default=0)
+        summary = backup.summary._replace(kept_changes=kept, shipped_index=shipped_index)
         try:
-            await self._save(backup._replace(summary=backup.summary._replace(kept_changes=kept)))
+            await self._save(backup._replace(summary=summary))
         except BackupError:
             # Prune anyway: if --max-backups was lowered, this can free space on a full disk.
             await self._prune(listing, history, now)

@@ -15,7 +15,14 @@ from functools import partial
 from typing import Final
 
 from pyetcd.maintenance.archive.catalog import Backup, Catalog
-from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_name, list_changes
+from pyetcd.maintenance.archive.changes import (
+    UNSHIPPED,
+    Changes,
+    Position,
+    encode,
+    file_name,
+    list_changes,
+)
 from pyetcd.maintenance.archive.location import write_file
 from pyetcd.maintenance.archive.recent_entries import RecentEntries
 from pyetcd.maintenance.archive.worker import Failures, Worker, catch_up
@@ -140,9 +147,10 @@ class Shipper:
         last = self._recent.last
         self._checkpoints.append((began, last.index))
         if self._chain is None or self._chain.end != last or self._next_chain is not None:
-            if self._next_chain is not None:
-                await self._extend(self._next_chain, last.index)
             await self._follow_newest_backup()
+            if (upcoming := self._next_chain) is not None and upcoming.end.index < last.index:
+                await self._complete(self._chain, upcoming.backup)
+                await self._extend(upcoming, last.index)
             await self._continue(last.index)
         is_intact = self._chain is not None and self._recent.contains(self._chain.end)
         if self._chain is not None and not is_intact and not self.needs_full_backup:
@@ -169,18 +177,31 @@ class Shipper:
             self._next_chain = None
         if self._chain is not None and self._chain.backup == newest:
             return
-        # Extend the previous chain up to the new full backup, so that a restore can still reach the
-        # same state if the new backup is damaged.
         previous = self._chain
         if previous is None and len(usable) > 1:
             previous = _Chain(usable[-2], usable[-2].summary.position)
         if previous is not None and previous.backup in usable:
-            await self._find_end(previous)
-            await self._extend(previous, newest.summary.position.index)
+            await self._complete(previous, newest)
         if upcoming is not None and upcoming.backup.name == newest.name:
             self._chain = _Chain(newest, upcoming.end, upcoming.last_file)
         else:
             self._chain = _Chain(newest, newest.summary.position)
+
+    async def _complete(self, chain: _Chain | None, following: Backup) -> None:
+        """Extend a chain up to the next backup, so that a restore can do without that backup.
+
+        Call this before shipping any later entries. Verification takes those as proof that the
+        earlier ones were shipped, unless the folder is marked.
+        """
+        if chain is None:
+            return
+        index = following.summary.position.index
+        await self._find_end(chain)
+        await self._extend(chain, index)
+        is_expected = any(last == index for _, last in following.summary.kept_changes)
+        if is_expected and chain.end.index < index:
+            name = f"{chain.backup.name.folder}/{UNSHIPPED}"
+            await self._worker.run(lambda: write_file(self._location.upload(name, 0, 0), []))
 
     async def _continue(self, last_index: int) -> None:
         if (chain := self._chain) is None:

@@ -2,21 +2,33 @@
 
 import math
 from collections.abc import Callable, Container, Iterator
+from contextlib import suppress
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeVar
 
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Catalog, History, list_folders
-from pyetcd.maintenance.archive.changes import ChangeFile, list_changes, read_ahead
+from pyetcd.maintenance.archive.changes import (
+    UNSHIPPED,
+    ChangeFile,
+    Changes,
+    list_changes,
+    read_ahead,
+)
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.archive.replay import read_archive
 from pyetcd.maintenance.errors import Archived, BackupError
+from pyetcd.server.commands import BadCommand, decode, encode
+from pyetcd.v3.machine.commands import SetClock
+from raft import NORMAL
 
 T = TypeVar("T")
 
 _SECOND: Final = 1_000_000_000
 # The maximum number of attempts at a check, which can fail spuriously as files are added or deleted
 _MAX_ATTEMPTS: Final = 4
+# The first bytes of every encoded `SetClock`: the array header and the command's number
+_SET_CLOCK: Final = encode(0, SetClock(0, 0))[:2]
 
 
 class Period(NamedTuple):
@@ -75,6 +87,8 @@ class _Verification:
         self._catalog = Catalog(location)
         self._damaged = damaged
         self._shipped_at: dict[ChangeFile, float] = {}
+        # The offsets from cluster time to Unix time that each file sets, by the entry's index
+        self._offsets: dict[ChangeFile, dict[int, int]] = {}
         self._errors: dict[ChangeFile, str] = {}
         self._archived: set[ChangeFile] = set()
 
@@ -96,8 +110,13 @@ class _Verification:
             problems += [self._errors[it] for it in own if it in self._errors]
             for first, last in _gaps(history, files, [folders.get(it.name, []) for it in history]):
                 owner = next(it for it in reversed(history) if it.summary.position.index < first)
-                folder = f"{location}/{owner.name.folder}"
-                problems.append(f"entries {first} to {last} are missing in {folder}")
+                folder = owner.name.folder
+                # Entries are shipped in order, unless the folder is marked.
+                has_continued = any(file.first_index == last + 1 for file in files)
+                if not _was_pending(history, first, last) or (
+                    has_continued and UNSHIPPED not in location.files(folder)
+                ):
+                    problems.append(f"entries {first} to {last} are missing in {location}/{folder}")
             periods[history[0].history_id] = list(self._periods(history, files))
         count = sum(len(folders.get(name, [])) for name in listing.names)
         return Verified(Branches(location, listing), periods, count, len(self._archived)), problems
@@ -106,7 +125,8 @@ class _Verification:
         unread = [it for it in files if it not in self._shipped_at]
         for file, content in read_ahead(self._location, unread):
             try:
-                self._shipped_at[file] = content.result().shipped_at
+                changes = content.result()
+                self._shipped_at[file], self._offsets[file] = changes.shipped_at, _offsets(changes)
                 self._errors.pop(file, None)
             except ValueError as error:
                 self._errors[file] = str(error)
@@ -122,23 +142,59 @@ class _Verification:
         backups = [it for it in history if it.summary.has_changes]
         backups = [it for it in backups if it.name.file not in self._damaged]
         while backups:
-            first, reached, last_file = backups[0], _index(backups[0]), None
+            first, reached, last = backups[0], _index(backups[0]), 0
+            offset = first.summary.offset or first.summary.clock
+            # A backup's name is too early if the member's clock was behind the leader's.
+            start = max(
+                first.name.time, (first.summary.position.time + offset) // _SECOND if offset else 0
+            )
             for file in intact:
                 if file.first_index <= reached + 1 <= file.last.index:
-                    reached, last_file = file.last.index, file
-            newest = [it for it in backups if _index(it) <= reached][-1]
-            backups = [it for it in backups if _index(it) > reached]
-            last = math.floor(self._shipped_at[last_file]) if last_file else 0
+                    offsets, reached = self._offsets[file], file.last.index
+                    # Like a restore, date the last entry by the offset that precedes it.
+                    earlier = [value for index, value in offsets.items() if index < reached]
+                    offset = earlier[-1] if earlier else offset
+                    last = self._last_complete_second(file, offset)
+                    offset = offsets.get(reached, offset)
             if reached >= known_index:
-                last = max(last, newest.name.time)
-            elif last_file is not None:
-                # Entries are missing after `last_file`, so end the period one second before its
-                # last entry: the first missing entry may fall in the same second as that entry,
-                # long before the file was shipped.
-                offset = newest.summary.offset or newest.summary.clock
-                last = min(last, (last_file.last.time + offset) // _SECOND) - 1
-            if first.name.time < last:
-                yield Period(first.name.time, last)
+                last = max(last, backups[-1].last_complete_second)
+            backups = [it for it in backups if _index(it) > reached]
+            if start <= last:
+                yield Period(start, last)
+
+    def _last_complete_second(self, file: ChangeFile, offset: int) -> int:
+        """Return the last second in which no entry that follows `file` can have been written.
+
+        The next entry may fall in the same second as the file's last one, even if the storage was
+        slow and the file was shipped much later.
+        """
+        second = math.floor(self._shipped_at[file])
+        return (min(second, (file.last.time + offset) // _SECOND) if offset else second) - 1
+
+
+def _offsets(changes: Changes) -> dict[int, int]:
+    """Map the index of each `SetClock` entry to its offset from cluster time to Unix time."""
+    offsets = {}
+    for entry in changes.entries:
+        if entry.kind == NORMAL and entry.data.startswith(_SET_CLOCK):
+            with suppress(BadCommand):
+                if isinstance(command := decode(entry.data).command, SetClock):
+                    offsets[entry.index] = command.clock - entry.time
+    return offsets
+
+
+def _was_pending(history: History, first: int, last: int) -> bool:
+    """Return whether the entries in a gap were still to be shipped when a full backup began.
+
+    A crash at that point loses only the ability to restore to the last moments before the backup.
+    """
+    following = next((backup for backup in history if _index(backup) == last), None)
+    if following is None:
+        return False
+    if (shipped_index := following.summary.shipped_index) is not None:
+        return first > shipped_index
+    # For a backup from release 1.3, at least notice that a whole folder is missing.
+    return all(_index(backup) != first - 1 for backup in history)
 
 
 def _gaps(

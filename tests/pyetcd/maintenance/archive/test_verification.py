@@ -5,9 +5,11 @@ from collections.abc import Callable
 
 import pytest
 
-from pyetcd.maintenance.archive import recent_entries, shipper
+from pyetcd.maintenance.archive import full_backup, recent_entries, shipper
+from pyetcd.maintenance.archive.catalog import Name
 from pyetcd.maintenance.archive.verification import Period, rehearse_restore, verify_changes
-from pyetcd.v3.messages.rpc import DeleteRangeRequest
+from pyetcd.parsers.moment import show_moment
+from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage
 from tests.pyetcd.server.cluster import propose
 
@@ -27,7 +29,7 @@ def periods_of(storage: Storage) -> list[Period]:
     return periods
 
 
-@pytest.mark.parametrize("lost", [slice(None), slice(-2, None)], ids=["folder", "end of folder"])
+@pytest.mark.parametrize("lost", [slice(None), slice(-1, None)], ids=["folder", "last file"])
 @pytest.mark.parametrize("position", [0, -2])
 def test_lost_changes_between_two_full_backups_are_reported(position: int, lost: slice) -> None:
     with BackedUpCluster(1, interval=5) as cluster:
@@ -97,6 +99,142 @@ def test_restarted_member_completes_the_previous_folder() -> None:
         cluster.run(7)
     assert len(cluster.storage.backups) > 1
     assert verify_changes(cluster.storage)[1] == []
+
+
+def crash_after(storage: Storage, name: str) -> None:
+    """Remove the files that were written after the given one."""
+    files = list(storage.content.items())
+    storage.content = dict(files[: list(storage.content).index(name) + 1])
+
+
+def write_until(cluster: BackedUpCluster, is_done: Callable[[], object]) -> dict[int, float]:
+    """Write 20 times a second, and return the time at which each revision was acknowledged."""
+    times = {}
+    while not is_done():
+        propose(cluster.leader, PutRequest(b"k", b"v"))
+        cluster.run(0.01)
+        times[cluster.leader.v3_state.store.revision] = cluster.now
+        cluster.run(0.04)
+    return times
+
+
+@pytest.mark.parametrize("last", ["change file", "slow change file", "full backup"])
+def test_period_ends_at_the_last_complete_second(
+    last: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with BackedUpCluster(1, interval=8 if last == "full backup" else 10**9) as cluster:
+        storage = cluster.storage
+        cluster.write(3)
+        if last == "slow change file":
+            cluster.workers[cluster.leader][1].seconds = 1
+        count = len(storage.backups), len(storage.changes)
+        if last == "full backup":
+            times = write_until(cluster, lambda: len(storage.backups) > count[0])
+            cluster.run(0.5)
+        else:
+            times = write_until(cluster, lambda: len(storage.changes) > count[1] + 1)
+    end = periods_of(storage)[-1].last
+    assert not caplog.messages
+    restored = storage.restore(end).data[2].store.revision
+    assert restored == max(revision for revision, time in times.items() if time < end + 1)
+    assert storage.restore().time == end + (2 if last == "full backup" else 1)
+    assert not caplog.messages
+    assert storage.restore(end + 1).problems == []
+    (warning,) = caplog.messages
+    assert f"past the end of the backups, which are complete up to {show_moment(end)}" in warning
+
+
+def test_full_backup_of_an_idle_cluster_extends_the_period_to_the_second_before_it_began(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    with BackedUpCluster(1, interval=5) as cluster:
+        while len(cluster.storage.backups) < 3:
+            cluster.run(0.05)
+        assert periods_of(cluster.storage)[-1].last == math.floor(cluster.now - 0.1) - 1
+    assert not caplog.messages
+
+
+def test_period_follows_the_clock_after_a_time_without_a_leader() -> None:
+    with BackedUpCluster(1, interval=10**9) as cluster:
+        cluster.write(1)
+        cluster.kill(cluster.leader)
+        cluster.run(10)
+        cluster.restart()
+        cluster.run(3)
+        cluster.write(0.2)
+        written_at = cluster.now
+        cluster.run(2)
+    assert periods_of(cluster.storage)[-1].last >= math.floor(written_at) - 2
+
+
+def test_period_starts_after_the_writes_in_a_backup_that_is_named_too_early() -> None:
+    with BackedUpCluster(1, interval=4, max_files=1) as cluster:
+        while cluster.leader.v3_state.store.revision < 30 or len(cluster.storage.changes) != 3:
+            cluster.write(0.2)
+    storage = cluster.storage
+    (name,) = (backup.name for backup in storage.backups)
+    early = Name.create(name.time - 5, name.cluster_id, "slow")
+    storage.content = {
+        path.replace(name.stem, early.stem): data for path, data in storage.content.items()
+    }
+    assert name.time - 2 <= periods_of(storage)[0].first <= name.time
+
+
+@pytest.mark.parametrize("release", ["current", "1.3"])
+def test_changes_that_a_crash_left_unshipped_only_shorten_the_period(
+    release: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if release == "1.3":
+        read = full_backup._with_records
+        monkeypatch.setattr(full_backup, "_with_records", lambda head, rest: read(head, rest[:4]))
+    with BackedUpCluster(1, interval=5, changes=1.3) as cluster:
+        storage = cluster.storage
+        write_until(cluster, lambda: len(storage.backups) == 2)
+        write_until(cluster, lambda: len(storage.backups) == 3)
+    newest = storage.backups[-1]
+    crash_after(storage, newest.name.file)
+    assert storage.restore(newest.name.time - 1).problems
+    assert verify_changes(storage)[1] == []
+    assert periods_of(storage)[-1].last < newest.name.time - 1
+    # Files that had been shipped are still missed.
+    for name in changes_of(storage, 1)[-1 if release == "current" else 0 :]:
+        storage.delete(name)
+    assert len(verify_changes(storage)[1]) == 1
+
+
+def test_changes_that_a_restarted_member_no_longer_has_only_split_the_period() -> None:
+    with BackedUpCluster(1, interval=20, changes=3, snapshot_count=5) as cluster:
+        storage = cluster.storage
+        cluster.run(20 - cluster.now % 20 + 17)
+        count = len(storage.backups)
+        write_until(cluster, lambda: len(storage.backups) > count)
+        cluster.kill(cluster.leader)
+        crash_after(storage, storage.backups[-1].name.file)
+        cluster.restart()
+        cluster.run(3)
+        cluster.write(4)
+    assert verify_changes(storage)[1] == []
+    assert len(periods_of(storage)) == 2
+
+
+def test_crash_at_any_moment_of_a_slow_full_backup_leaves_no_missing_changes() -> None:
+    with BackedUpCluster(1, interval=4, changes=0.7) as cluster:
+        storage = cluster.storage
+        cluster.write(1)
+        saver, shipper_worker = cluster.workers[cluster.leader]
+        saver.seconds, shipper_worker.seconds = 0.25, 0.15
+        known, end = len(storage.content), cluster.now + 9
+        write_until(cluster, lambda: cluster.now > end)
+    # The files are in the order in which they were written. The backups could have been faster.
+    files = list(storage.content.items())
+    backups = {name: data for name, data in files if name.endswith(".db")}
+    for count in range(known, len(files)):
+        storage.content = dict(files[:count])
+        folders = {name.split("/")[1] for name in storage.changes}
+        storage.content |= {
+            f"{stem}.db": backups[f"{stem}.db"] for stem in folders if f"{stem}.db" in backups
+        }
+        assert verify_changes(storage)[1] == [], files[count - 1][0]
 
 
 @pytest.mark.parametrize("check", [lambda it: verify_changes(it)[1], rehearse_restore])

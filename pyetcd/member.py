@@ -35,6 +35,7 @@ from pyetcd.monitoring.full_disks import FullDisks
 from pyetcd.monitoring.metric import Metric, counters, gauge
 from pyetcd.parsers.urls import Urls, is_loopback, is_secure
 from pyetcd.server.apply import ApiState
+from pyetcd.server.branch_start import BranchStart
 from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.leader_priority import introduce
 from pyetcd.server.membership import Membership
@@ -210,9 +211,9 @@ class RunningMember:
         self._listeners = Listeners(
             config, self.server, v2, v3, self._metrics, environment.wrap_methods, network.get
         )
-        self.server.before_ready = InitialRoot(
-            self.server, v2.auth, v3.auth, self._listeners.passwords, is_new=is_new
-        ).unlock
+        branch = BranchStart(self.server)
+        root = InitialRoot(self.server, v2.auth, v3.auth, self._listeners.passwords, is_new=is_new)
+        self.server.before_ready = lambda done: branch.finish(lambda: root.unlock(done))
         if (limit := environment.memory_limit) is not None:
             read_limit = limit if callable(limit) else lambda: limit
             MemoryGuard(self.server, config, self._listeners.budget, read_limit).start()
@@ -284,6 +285,7 @@ class RunningMember:
                 _auto_restore(config),
                 environment.on_first_start,
                 locking_commands(),
+                environment.wall_clock or time.time_ns,
             )
             plan, disk, recovered = await bootstrap.open_log(
                 config, storage, files, network, opened, hooks

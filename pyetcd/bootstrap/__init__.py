@@ -15,7 +15,7 @@ This package relies on the flags (`pyetcd.config`) and the member list (`pyetcd.
 """
 
 from pyetcd.bootstrap.data_dir import Use, needs_conversion, used_as
-from pyetcd.bootstrap.founding import Backups, Hooks
+from pyetcd.bootstrap.founding import Backups, Comparison, Hooks
 from pyetcd.bootstrap.identity import BadIdentity, BootstrapError, ClusterFull, Identity
 from pyetcd.bootstrap.open_log import FIRST_TIME, first_entries, open_log
 from pyetcd.bootstrap.plan import Plan, Start, find_peer_urls, plan
@@ -44,6 +44,7 @@ __all__ = [
     "WaitingPorts",
     "Backups",
     "NewestBackup",
+    "Comparison",
     "Hooks",
     "SuccessionWatch",
 ]

@@ -1,4 +1,4 @@
-"""Implements `--force-new-cluster`, which removes all other members from a log.
+"""Implements `--force-new-cluster`, which removes all other members and starts a new branch.
 
 This recovers a cluster that has permanently lost its quorum. etcd drops the entries after the
 stored commit index. pyetcd keeps them because they may include acknowledged writes: its stored
@@ -9,14 +9,79 @@ import logging
 from contextlib import aclosing
 
 import raft
-from pyetcd.bootstrap.identity import BootstrapError
+from pyetcd.bootstrap.founding import Backups, Comparison, Hooks
+from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.new_cluster import ASK_SECONDS
 from pyetcd.bootstrap.remote import Network, running_clusters
 from pyetcd.server import commands
-from pyetcd.server.ancestry import FORCED
+from pyetcd.server.ancestry import FORCED, find_ancestry
+from pyetcd.server.apply import decode_head
 from pyetcd.server.membership import Membership
+from pyetcd.server.revision_floor import floor_at
 
 log = logging.getLogger(__name__)
+
+
+async def force_new_cluster(
+    disk: raft.DiskStorage,
+    recovered: raft.Recovered,
+    identity: Identity,
+    network: Network,
+    hooks: Hooks,
+) -> None:
+    """Remove the other members and start a new branch, in the log and in `recovered`.
+
+    Raises BootstrapError if another member is running, or if the log lacks this member.
+    """
+    alone = stand_alone(recovered, identity.member_id)
+    if alone is not None:
+        members = Membership(identity.cluster_id)
+        if recovered.snapshot is not None:
+            chunks = disk.read_snapshot(recovered.snapshot)
+            members = decode_head(next(chunks, b""), "the snapshot")
+        await require_stopped(recovered, members, identity.member_id, network)
+    last = recovered.entries[-1] if recovered.entries else recovered.snapshot
+    assert last is not None, "the log contains this member"
+    backups = await _compare(hooks.backups, identity.cluster_id, last.index)
+    if backups.advice:
+        log.error("--force-new-cluster: %s", backups.advice)
+    elif alone is None and _was_forced(disk, recovered):
+        # Do not cancel every watch and drop the history again just because the flag was left on.
+        log.warning("ignoring --force-new-cluster, which has already taken effect; remove the flag")
+        return
+    entries = [] if alone is None else alone.entries
+    index, term = last.index + len(entries) + 1, recovered.hard_state.term + 1
+    command = commands.StartBranch(floor_at(hooks.wall_clock()), backups.known_revision, term)
+    entries.append(
+        raft.Entry(index, term, raft.NORMAL, commands.encode(FORCED, command), last.time)
+    )
+    recovered.hard_state = raft.HardState(term, 0, index)
+    disk.write_blocking(raft.Write(recovered.hard_state, entries, None, []))
+    recovered.entries += entries
+
+
+async def _compare(backups: Backups | None, cluster_id: int, raft_index: int) -> Comparison:
+    if backups is not None:
+        try:
+            return await backups.compare(cluster_id, raft_index)
+        except BootstrapError as error:
+            log.warning("cannot tell whether the backups are ahead of this member: %s", error)
+    return Comparison()
+
+
+def _was_forced(disk: raft.DiskStorage, recovered: raft.Recovered) -> bool:
+    """Return whether the current branch began with `--force-new-cluster`."""
+    for data in filter(None, map(_command_data, recovered.entries)):
+        if commands.decode(data).request_id == FORCED:
+            return True
+    chunks = () if recovered.snapshot is None else disk.read_snapshot(recovered.snapshot)
+    ancestry = find_ancestry(chunks)
+    return ancestry is not None and ancestry.is_forced
+
+
+def _command_data(entry: raft.Entry) -> bytes:
+    """Return an entry's command. A leader's no-op and the last step of a replacement have none."""
+    return raft.decode_change(entry.data).context if entry.kind == raft.CONFIG else entry.data
 
 
 def stand_alone(recovered: raft.Recovered, member_id: int) -> raft.Write | None:
@@ -58,8 +123,7 @@ async def require_stopped(
     """
     urls = {member.id: member.peer_urls for member in snapshot.in_order()}
     for entry in recovered.entries:
-        data = raft.decode_change(entry.data).context if entry.kind == raft.CONFIG else entry.data
-        if data:  # A leader's no-op and the last step of a replacement carry no command.
+        if data := _command_data(entry):
             match commands.decode(data).command:
                 case (
                     commands.AddMember() | commands.AddLearner() | commands.UpdateMember() as change

@@ -18,6 +18,7 @@ from pyetcd.bootstrap.without_data import NewestBackup, Waiting, WithoutData
 from pyetcd.config import Config
 from pyetcd.server.commands import Command
 from pyetcd.server.membership import MAX_EXACT_ID, Member, Membership, cluster_id
+from pyetcd.system import real_time as time
 from pyetcd.system.logs import NOTICE
 
 log = logging.getLogger(__name__)
@@ -33,7 +34,7 @@ BACKUP_SECONDS: Final = 10.0
 
 
 class Backups(Protocol):
-    """The backups in `--backup-dir`. Both methods raise BootstrapError on failure."""
+    """The backups in `--backup-dir`. All methods raise BootstrapError on failure."""
 
     async def find_newest(self) -> NewestBackup:
         """Return the newest backup. Its path is empty if there are no backups."""
@@ -41,9 +42,19 @@ class Backups(Protocol):
     async def restore(self, identity: Identity) -> None:
         """Create this member's data directory from the newest backup."""
 
+    async def compare(self, cluster_id: int, raft_index: int) -> "Comparison":
+        """Compare the backups with the log of a member, which ends at `raft_index`."""
+
+
+class Comparison(NamedTuple):
+    # The highest revision that the backups show
+    known_revision: int = 0
+    # If the backups are ahead of the member: by how much, and how to restore them
+    advice: str = ""
+
 
 class Hooks(NamedTuple):
-    """What a member needs in order to start without data, apart from the network."""
+    """What a member needs in order to start a cluster, apart from the network."""
 
     # Generates member and cluster IDs.
     random: Random = SystemRandom()
@@ -52,6 +63,8 @@ class Hooks(NamedTuple):
     on_first_start: Callable[[], None] = lambda: None
     # The commands that enable authentication in a new cluster that has a root password
     locking_commands: tuple[Command, ...] = ()
+    # Returns Unix time in nanoseconds.
+    wall_clock: Callable[[], int] = time.time_ns
 
 
 class Founding:

@@ -6,7 +6,7 @@ from contextlib import ExitStack
 from typing import Final
 
 import raft
-from pyetcd.bootstrap.force_new_cluster import require_stopped, stand_alone
+from pyetcd.bootstrap.force_new_cluster import force_new_cluster
 from pyetcd.bootstrap.founding import Hooks
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.new_id import forget_id
@@ -15,9 +15,8 @@ from pyetcd.bootstrap.remote import Answer, Network
 from pyetcd.bootstrap.set_aside import has_snapshots, require_space, set_aside
 from pyetcd.bootstrap.succession import check_conflict
 from pyetcd.config import AUTO, Config, ConfigError
-from pyetcd.server.apply import decode_head
 from pyetcd.server.commands import AddMember, Command, config_change, encode
-from pyetcd.server.membership import Member, Membership
+from pyetcd.server.membership import Member
 
 log = logging.getLogger(__name__)
 
@@ -90,7 +89,7 @@ async def open_log(
         locking = hooks.locking_commands if hooks and is_locked else ()
         recovered = _begin_log(disk, identity, locking)
     if config.force_new_cluster and way.start is Start.RESTART:
-        await _remove_others(disk, recovered, identity, network)
+        await force_new_cluster(disk, recovered, identity, network, hooks or Hooks())
     return way, disk, recovered
 
 
@@ -165,20 +164,3 @@ def first_entries(members: Iterable[Member]) -> list[raft.Entry]:
         change = config_change(0, AddMember(member.id, member.name, member.peer_urls))
         entries.append(raft.Entry(index, 1, raft.CONFIG, raft.encode_change(change), FIRST_TIME))
     return entries
-
-
-async def _remove_others(
-    disk: raft.DiskStorage, recovered: raft.Recovered, identity: Identity, network: Network
-) -> None:
-    """Apply `--force-new-cluster`. Raises BootstrapError if another member is running."""
-    alone = stand_alone(recovered, identity.member_id)
-    if alone is None:
-        return
-    members = Membership(identity.cluster_id)
-    if recovered.snapshot is not None:
-        chunks = disk.read_snapshot(recovered.snapshot)
-        members = decode_head(next(chunks, b""), "the snapshot")
-    await require_stopped(recovered, members, identity.member_id, network)
-    disk.write_blocking(alone)
-    recovered.hard_state = alone.hard_state
-    recovered.entries += alone.entries

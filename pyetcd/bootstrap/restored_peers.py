@@ -78,7 +78,7 @@ class RestoredPeers:
 
 def _explain(records: dict[str, Ancestry]) -> str:
     names = sorted(records)
-    if len(set(records.values())) == 1:
+    if len({record.fork for record in records.values()}) == 1:
         return (
             f"{', '.join(names)} were restored from the same data, but as different clusters; stop"
             " all members, and restore each with the same flags before you start any"

@@ -45,6 +45,8 @@ class Found(NamedTuple):
     # location holds. Both are 0 if the source is not in a backup location.
     cluster_id: int
     later_revisions: int
+    # The highest revision in the backup location, or 0 if the source is not in one
+    known_revision: int
 
 
 def parse_source(text: str) -> Path | S3Url:
@@ -98,33 +100,35 @@ def read_source(source: Path | S3Url, at: str, start: str, *, skip_hash_check: b
         with progress("reading") as reading:
             restored = _read_location(source, at, start, reading, skip_hash_check=skip_hash_check)
         cluster_id = restored.backup.name.cluster_id
-        return Found(restored.data, restored.salt, cluster_id, restored.later_revisions)
+        later, known = restored.later_revisions, restored.known_revision
+        return Found(restored.data, restored.salt, cluster_id, later, known)
     with local_path(source) as path, progress("reading", path) as reading:
         data = read(path, skip_hash_check=skip_hash_check, progress=reading)
         return Found(data, digest_of(path), *_place_of_file(source, data))
 
 
-def _place_of_file(source: Path | S3Url, data: Data) -> tuple[int, int]:
-    """Return a full backup's cluster ID and the number of newer revisions in its location.
+def _place_of_file(source: Path | S3Url, data: Data) -> tuple[int, int, int]:
+    """Return a full backup's cluster ID, and the later and highest revisions in its location.
 
-    Both are 0 if `source` is not named like a full backup. Raises BackupError or OSError.
+    All are 0 if `source` is not named like a full backup. Raises BackupError or OSError.
     """
     parent, file = _split(source)
     if (name := Name.of_file(file)) is None:
-        return 0, 0
+        return 0, 0, 0
     location, (last, _, v3) = open_location(parent), data
     try:
         branches = Branches(location, Catalog(location).read())
         later = branches.revisions_after(name.cluster_id, last.index, v3.store.revision)
+        known = branches.highest_revision()
     except OSError as error:
-        later = 0  # Carry on, because a restore only needs the file itself.
+        later = known = 0  # Carry on, because a restore only needs the file itself.
         log.warning(
             "cannot read the other backups in %s: %s; if this one predates an earlier restore, pass"
             " a --bump-revision that exceeds the lost cluster's revision",
             location,
             error.strerror,
         )
-    return name.cluster_id, later
+    return name.cluster_id, later, known
 
 
 def later_revisions(

@@ -100,7 +100,10 @@ def restore(
             identities = new_identities(urls_map, initial_cluster_token, salt)
             members = [(target, identities[target.name]) for target in targets]
             with progress("restoring") as writing:
-                summary = create_members(found.data, members, skipped, writing, found.cluster_id)
+                known = None if bump_revision else found.known_revision
+                summary = create_members(
+                    found.data, members, skipped, writing, found.cluster_id, known
+                )
     except (BackupError, OSError) as error:
         raise failure(text_of(error)) from error
     for target, identity in members:

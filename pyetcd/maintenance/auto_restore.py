@@ -1,15 +1,21 @@
-"""Lets a member started with `--initial-cluster-state=auto` restore from `--backup-dir`."""
+"""Lets a starting member consult `--backup-dir`, and restore from it in `auto` mode."""
 
 import asyncio
+from typing import Final
 
-from pyetcd.bootstrap import BootstrapError, Identity, NewestBackup
+from pyetcd.bootstrap import BootstrapError, Comparison, Identity, NewestBackup
 from pyetcd.config import Config
 from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.archive.catalog import Catalog
 from pyetcd.maintenance.archive.location import open_location
+from pyetcd.maintenance.archive.survivor import compare_with_log
+from pyetcd.maintenance.archive.worker import ThreadWorker
 from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.newest import find_newest, restore_newest
+
+# How long `--force-new-cluster` waits for the backups, which may have been lost with the cluster
+_COMPARE_SECONDS: Final = 10.0
 
 
 class AutoRestore:
@@ -31,6 +37,16 @@ class AutoRestore:
             return NewestBackup()  # The first scheduled backup reports the missing directory.
         except (BackupError, OSError) as error:
             raise BootstrapError(str(error)) from error
+
+    async def compare(self, cluster_id: int, raft_index: int) -> Comparison:
+        def job() -> Comparison:
+            return compare_with_log(open_location(self._location), cluster_id, raft_index)
+
+        try:
+            async with asyncio.timeout(_COMPARE_SECONDS):
+                return await ThreadWorker().run(job)
+        except (BackupError, OSError) as error:
+            raise BootstrapError(str(error) or f"{self._location} does not respond") from error
 
     async def restore(self, identity: Identity) -> None:
         config = self._config

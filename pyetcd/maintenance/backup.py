@@ -223,14 +223,18 @@ def create_members(
     skipped_revisions: int = SKIPPED_REVISIONS,
     progress: Progress = ignore,
     predecessor: int = 0,
+    known_revision: int | None = 0,
 ) -> Summary:
     """Create a new cluster's data directories from `data`. Raises BackupError or OSError.
 
-    `predecessor` is the ID of the cluster that the data came from, or 0 if it is unknown.
+    `predecessor` is the ID of the cluster that the data came from, or 0 if it is unknown. At its
+    first start, the new cluster moves above `known_revision` and the clock's floor, unless
+    `known_revision` is None.
     """
     last, v2, v3 = data
-    ancestry = Ancestry(predecessor, last.index, last.term, v3.store.revision)
-    # Skip ahead, because clients may already have seen revisions newer than the backup.
+    known = 0 if known_revision is None else max(known_revision, v2.revision, v3.revision)
+    ancestry = Ancestry(predecessor, last.index, last.term, v3.store.revision, 0, known)
+    # Skip ahead as well, in case the clock is wrong or the members run an older release.
     v2.store.skip_to(v2.store.index + skipped_revisions)
     v3.store.skip_to(v3.store.revision + skipped_revisions)
     for target, identity in members:

@@ -15,13 +15,13 @@ from typing import Final
 from pyetcd.bootstrap.data_dir import SET_ASIDE, UNFINISHED
 from pyetcd.bootstrap.new_id import NAME as NEW_MEMBER_ID
 from pyetcd.maintenance.errors import BackupError
+from pyetcd.server import revision_floor
 from pyetcd.step_size import StepSize
 from pyetcd.system.files import flush_directory
 from raft import DiskStorage, Entry, HardState, Recovered, StorageConfig, Write
 
-# How many revisions a restore skips, to get past any that were written after the backup. This
-# covers 1500 revisions a second for a week.
-SKIPPED_REVISIONS: Final = 1_000_000_000
+# The step by which a restore raises the revision, unless `--bump-revision` sets another
+SKIPPED_REVISIONS: Final = revision_floor.SKIPPED_REVISIONS
 
 # Subdirectories that are ignored when looking for member data. They include lost+found, which
 # exists if the data directory is a mount point and which only root can read.

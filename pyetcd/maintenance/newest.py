@@ -55,6 +55,7 @@ def restore_newest(location: Path | S3Url, target: Target, identity: Identity) -
     skipped, _ = skip_past(restored.later_revisions, restored.salt)
     revision = restored.data[2].store.revision  # Read this before `create_members` bumps it.
     predecessor = restored.backup.name.cluster_id
-    create_members(restored.data, [(target, identity)], skipped, predecessor=predecessor)
+    members, known = [(target, identity)], restored.known_revision
+    create_members(restored.data, members, skipped, predecessor=predecessor, known_revision=known)
     text = "restored the data as of %s, revision %d; any later writes are lost"
     log.log(NOTICE, text, show_with_offset(restored.time), revision)

@@ -72,6 +72,7 @@ class Report:
     changes_time: float = 0.0
     backup_failures: int = 0
     is_restore_ambiguous: bool = False
+    is_backup_missing: bool = False
 
     @property
     def relays(self) -> dict[int, int]:
@@ -187,4 +188,5 @@ class Reporter:
             changes_time=backup("changes_last_success_timestamp_seconds"),
             backup_failures=math.floor(backup("failures_total")),
             is_restore_ambiguous=bool(backup("restore_ambiguous")),
+            is_backup_missing=bool(backup("missing")),
         )

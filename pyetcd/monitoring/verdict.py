@@ -333,6 +333,9 @@ def _backup_issues(name: str, report: Report) -> Iterator[Issue]:
     if report.backup_interval and is_overdue(report.backup_time, 2 * report.backup_interval):
         text = f"{name} has saved no backup {since(report.backup_time)}."
         yield Issue(WARNING, "backup", text, remedy)
+    elif report.is_backup_missing:
+        text = f"The --backup-dir of {name} has no backup of this cluster yet."
+        yield Issue(WARNING, "backup", text, "Wait for the member to save one, or check its log.")
     elif report.changes_interval:
         if is_overdue(report.changes_time, 60 + 2 * report.changes_interval):
             text = f"{name} has backed up no changes {since(report.changes_time)}."

@@ -18,7 +18,8 @@ modules here are shared by all versions:
     startup      readiness, first_election
     leadership   leader_priority, leader_changes
     expiry       expiry, expiration_queue
-    snapshots    snapshots, chunks, tables, ancestry
+    snapshots    snapshots, chunks, tables
+    branches     ancestry, branch_start, revision_floor
     statistics   traffic, slow_requests
 
 Start reading at `server.py`.

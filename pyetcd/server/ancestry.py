@@ -5,7 +5,7 @@ restore writes the record into the new cluster's first snapshot, and `--force-ne
 it through log entries. Other members receive it with the rest of the replicated state.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Final, NamedTuple
 
@@ -27,8 +27,28 @@ class Ancestry(NamedTuple):
     raft_index: int
     # The term of the entry at `raft_index` (with `--force-new-cluster`, of the following entry)
     term: int
-    # The last common revision, or 0 after `--force-new-cluster`, which keeps all revisions
+    # The last common revision, or 0 after `--force-new-cluster`
     revision: int
+    # The revision set by `StartBranch`, or 0 if there was none. Release 1.3 drops this field and
+    # the next one when it rewrites the record.
+    first_revision: int = 0
+    # Set by a restore to request `StartBranch`: the highest revision that the backups show
+    known_revision: int = 0
+
+    @property
+    def is_forced(self) -> bool:
+        return self.revision == 0
+
+    @property
+    def fork(self) -> tuple[int, int, int, int]:
+        """The state at which the branch began. Repeated restores of one backup share it."""
+        return self.cluster_id, self.raft_index, self.term, self.revision
+
+    def matches(self, other: "Ancestry | None") -> bool:
+        """Return whether both records can describe the same branch."""
+        if other is None or self.fork != other.fork:
+            return False
+        return len({self.first_revision, other.first_revision} - {0}) <= 1
 
     @staticmethod
     def decode(value: object) -> "Ancestry | None":
@@ -36,14 +56,21 @@ class Ancestry(NamedTuple):
         match value:
             case None:
                 return None
-            case [int(cluster_id), int(raft_index), int(term), int(revision), *_]:
-                return Ancestry(cluster_id, raft_index, term, revision)
+            case [int(parent), int(index), int(term), int(revision), int(first), int(known), *_]:
+                return Ancestry(parent, index, term, revision, first, known)
+            case [int(parent), int(index), int(term), int(revision)]:
+                return Ancestry(parent, index, term, revision)
             case _:
                 raise ValueError("invalid ancestry")
 
 
 def capture_ancestry(ancestry: Ancestry | None) -> list[bytes]:
     return [] if ancestry is None else [_PREFIX + msgpack.packb(ancestry)]
+
+
+def find_ancestry(chunks: Iterable[bytes]) -> Ancestry | None:
+    """Return the record in a snapshot, without decoding the rest. Raises ValueError if invalid."""
+    return take_ancestry(chunk for chunk in chunks if chunk.startswith(_PREFIX))[0]
 
 
 def take_ancestry(chunks: Iterator[bytes]) -> tuple[Ancestry | None, Iterator[bytes]]:

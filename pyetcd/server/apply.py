@@ -35,6 +35,7 @@ from pyetcd.server.commands import (
     ReplaceMember,
     ReportDigest,
     SetVersion,
+    StartBranch,
     Sync,
     UpdateMember,
     check_command,
@@ -48,6 +49,7 @@ from pyetcd.server.declarations import NO_ALARM, CommandRow
 from pyetcd.server.membership import Member, Membership, MembershipError
 from pyetcd.server.readers import Pin
 from pyetcd.server.request_ids import peek_request_id
+from pyetcd.server.revision_floor import MAX_FLOOR, SKIPPED_REVISIONS
 from pyetcd.server.sizes import SizedState
 from pyetcd.server.used_feature import UsedFeature
 from pyetcd.server.waiters import PermissionsChanged, Proposal, Result
@@ -87,6 +89,10 @@ class ApiState(SizedState, Protocol):
         """The commands that this state executes."""
 
     @property
+    def revision(self) -> int:
+        """The number by which clients order changes: the v3 revision, or the v2 index."""
+
+    @property
     def auth_revision(self) -> int:
         """A counter of permission changes; 0 while authentication is disabled."""
 
@@ -106,6 +112,9 @@ class ApiState(SizedState, Protocol):
 
     def outcome(self, result: Result) -> tuple[int, str]:
         """Summarize a result as a number and a string, for the consistency check to hash."""
+
+    def start_branch(self, revision: int, now: int) -> None:
+        """Continue at `revision`, and drop the history, so that resumed watches fail."""
 
     def on_membership_changed(self, hidden_keys: int) -> None:
         """Account for the hidden keys that etcd 2 writes for a membership change."""
@@ -168,6 +177,8 @@ class Applier:
         self.cluster = cluster
         # Where this cluster branched from its predecessor; None if it was bootstrapped empty
         self.ancestry: Ancestry | None = None
+        # The index of the last `StartBranch` that this member has applied, or 0
+        self.branch_index = 0
         self.raft_index = 0
         self.time = 0
         self.consistency_check = ConsistencyCheck()
@@ -193,6 +204,18 @@ class Applier:
     def auth_revision(self, command: Command) -> int:
         state = self._state_of.get(type(command))
         return 0 if state is None else state.auth_revision
+
+    @property
+    def revision_to_exceed(self) -> int:
+        """The restore's `known_revision` while the cluster still needs `StartBranch`; then 0."""
+        ancestry = self.ancestry
+        return ancestry.known_revision if ancestry is not None and self._is_unused() else 0
+
+    def _is_unused(self) -> bool:
+        """Return whether no member has served clients, and the revisions were never raised."""
+        if self.ancestry is not None and self.ancestry.first_revision:
+            return False
+        return not any(member.command_version for member in self.cluster.members.values())
 
     def next_expiration(self) -> int | None:
         times = [state.next_expiration() for state in self.states]
@@ -287,9 +310,7 @@ class Applier:
         request = _decode(entry.index, change.context)
         self._record_use(request.command)
         if request.request_id == FORCED:
-            # Record each --force-new-cluster run only once. Its entries all share one new term.
-            if self.ancestry is None or self.ancestry.term != entry.term:
-                self.ancestry = Ancestry(self.cluster.id, entry.index - 1, entry.term, 0)
+            self._record_force(entry.term)
         result: Result = None
         try:
             if not isinstance(request.command, MemberChange):
@@ -304,6 +325,11 @@ class Applier:
         self.consistency_check.add(entry.index, entry.data, 0, "")
         self._observer.on_applied()
         return result is None
+
+    def _record_force(self, term: int) -> None:
+        """Record a run of --force-new-cluster, once. Its entries all share one new term."""
+        if self.ancestry is None or self.ancestry.term != term:
+            self.ancestry = Ancestry(self.cluster.id, self.raft_index - 1, term, 0)
 
     def _record_use(self, command: Command) -> None:
         """Record the first use of a command version.
@@ -364,6 +390,29 @@ class Applier:
         for state in self.states:
             state.expire(now, command.limit)
         self.expiry_seconds = self.clock() - began
+
+    def _start_branch(self, command: StartBranch, now: int, user: str) -> None:
+        self.branch_index = self.raft_index
+        revision, known, forced_term = command
+        current = max(state.revision for state in self.states)
+        if forced_term:
+            self._record_force(forced_term)
+            known = max(known, current)
+        elif not self._is_unused():
+            return
+        # The floor may be below `current`, which includes the unused margin of a restore.
+        if revision <= known:
+            revision = max(current, known + SKIPPED_REVISIONS)
+            log.warning(
+                "revision %d is ahead of the clock, which is or was wrong; skipping only the"
+                " revisions that this cluster's data and backups show",
+                known,
+            )
+        for state in self.states:
+            state.start_branch(revision, now)
+        if self.ancestry is not None:
+            self.ancestry = self.ancestry._replace(first_revision=revision, known_revision=0)
+        log.info("continuing at revision %d; earlier revisions are compacted", revision)
 
     def _compare(self, command: ReportDigest, now: int, user: str) -> None:
         self.consistency_check.take(command, self.cluster.members)
@@ -519,6 +568,13 @@ def _check_member(command: Any) -> None:
         raise BadCommand(f"member {command.member_id} at {command.peer_urls}")
 
 
+def _check_branch(command: Any) -> None:
+    # `--force-new-cluster` writes its entry directly, so a proposal is never forced.
+    is_in_range = 0 <= command.floor <= MAX_FLOOR and 0 < command.known_revision <= MAX_FLOOR
+    if command.forced_term or not is_in_range:
+        raise BadCommand(f"{command} does not follow a restore")
+
+
 _COMMANDS: Final = declare(
     # Columns: number, class, command version, handler, check, space, blocking alarms
     CommandRow(8, Sync, 1, Applier._sync, None, None, NO_ALARM),
@@ -531,5 +587,6 @@ _COMMANDS: Final = declare(
     CommandRow(23, AddLearner, 1, Applier._add_learner, _check_member, None, NO_ALARM),
     CommandRow(24, PromoteMember, 1, Applier._promote, None, None, NO_ALARM),
     CommandRow(25, ReplaceMember, 2, Applier._replace, None, None, NO_ALARM),
+    CommandRow(26, StartBranch, 1, Applier._start_branch, _check_branch, None, NO_ALARM),
     parts=(ProposedCommand,),
 )

@@ -140,6 +140,21 @@ class ReportDigest(NamedTuple):
     digest: int
 
 
+class StartBranch(NamedTuple):
+    """Raise the revisions of a restored or forced cluster, and compact its history.
+
+    This command is exempt from command versions, because it does not stay in the log; see
+    `branch_start.py`.
+    """
+
+    # The lowest revision that the proposer's clock allows; see `revision_floor.py`
+    floor: int
+    # The highest revision or v2 index that the backups show
+    known_revision: int
+    # The term in which `--force-new-cluster` wrote the entry, or 0 after a restore
+    forced_term: int
+
+
 class AddMember(NamedTuple):
     """Add a voting member. Carried in the context of a configuration entry."""
 

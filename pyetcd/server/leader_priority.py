@@ -29,13 +29,17 @@ SUSPENSION_SECONDS: Final = 600.0
 
 _PRIORITY: Final = re.compile(r" leader-priority=([0-9]{1,20})\b")
 
+# Marks the introductions of members that understand `StartBranch`
+STARTS_BRANCHES: Final = " branches"
+
 # The signature of `MemberServer.move_leader`
 MoveLeader = Callable[[int, Callable[[bool], None]], None]
 
 
 def introduce(priority: int) -> str:
     """Return the introduction that a member sends in its peer handshake."""
-    return f"{VERSION} leader-priority={priority}" if priority else VERSION
+    text = VERSION + STARTS_BRANCHES
+    return f"{text} leader-priority={priority}" if priority else text
 
 
 class _Streak(NamedTuple):

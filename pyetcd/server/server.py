@@ -299,6 +299,10 @@ class MemberServer:
         return self._readiness.is_ready
 
     @property
+    def is_saving_branch_start(self) -> bool:
+        return self._snapshots.is_saving_branch_start
+
+    @property
     def was_removed(self) -> bool:
         return self._removal.has_begun
 

@@ -58,6 +58,12 @@ class MemberSnapshots(SnapshotPolicy):
         self._min_log_bytes = 0 if is_count_given else MIN_LOG_BYTES
         self._is_polling = False
 
+    @property
+    def is_saving_branch_start(self) -> bool:
+        """Whether the log still holds `StartBranch`, unless saving a snapshot has just failed."""
+        is_saved = self._node.core.snapshot_index >= self._applier.branch_index
+        return not is_saved and self._loop.time() >= self._next_try
+
     def _save_if_due(self) -> None:
         super()._save_if_due()
         if self._is_stopped:
@@ -68,10 +74,13 @@ class MemberSnapshots(SnapshotPolicy):
         )
         if len(self._applier.cluster.members) == 1:
             kept = min(kept, KEPT_ALONE_BYTES)
+        has_branch_start = core.log.base.index < self._applier.branch_index
+        if has_branch_start:
+            kept = 0  # Followers of an older release must get a snapshot instead of `StartBranch`.
         # Evict in batches, because each eviction shifts the rest of the log.
         if core.log.size_since(0) > kept + kept // 16:
             self._raft.limit_log(kept)
-        if core.log.base.index > core.snapshot_index and not self._is_polling:
+        if (has_branch_start or core.log.base.index > core.snapshot_index) and not self._is_polling:
             self._is_polling = True
             self._loop.call_later(POLL_SECONDS, self._poll)
 
@@ -84,6 +93,8 @@ class MemberSnapshots(SnapshotPolicy):
 
     def is_log_long(self) -> bool:
         core = self._node.core
+        if core.snapshot_index < self._applier.branch_index:
+            return True
         log_bytes = core.unsnapshotted_bytes
         entries = core.applied_index - core.snapshot_index
         is_long = entries >= self._count and (

@@ -45,6 +45,10 @@ class Resetting:
         return sorted(paths + keys)
 
     @property
+    def revision(self) -> int:
+        return 0
+
+    @property
     def size(self) -> int:
         return 0
 
@@ -62,14 +66,15 @@ class Resetting:
             # Make the watch look compacted, so that its client is told of the cancellation.
             watcher.next_revision = -sys.maxsize
             watcher.on_outdated()
-        # Zero the index first, because the store refuses to restore a state with a lower index.
-        self._v2.store.index = 0
         for state, chunks in self._empty:
             finish(state.restore_in_steps(iter(chunks)))()
             state.on_membership_changed(command.hidden_keys)
 
     def outcome(self, result: object) -> tuple[int, str]:
         return 0, ""
+
+    def start_branch(self, revision: int, now: int) -> None:
+        pass
 
     def on_membership_changed(self, hidden_keys: int) -> None:
         pass

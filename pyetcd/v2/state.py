@@ -32,6 +32,10 @@ class V2State:
         self.commands = _COMMANDS
 
     @property
+    def revision(self) -> int:
+        return self.store.index
+
+    @property
     def auth_revision(self) -> int:
         return self.auth.revision_in_force
 
@@ -77,6 +81,9 @@ class V2State:
         elif isinstance(result, EtcdError):
             return index + (result.code << 16), ""
         return index, ""
+
+    def start_branch(self, revision: int, now: int) -> None:
+        self.store.skip_to(revision)
 
     def on_membership_changed(self, hidden_keys: int) -> None:
         """Advance the store's index once for each hidden member key that etcd would write."""

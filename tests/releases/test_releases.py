@@ -71,7 +71,8 @@ def test_commands_that_a_release_lacks_have_a_later_version(release: Path) -> No
     ]
     understood = replica.applier.cluster.command_version
     expected = {kind for kind, row in commands.DECLARED.items() if row.version <= understood}
-    assert {type(decode(it).command) for it in data} == expected - {Reset}
+    # `StartBranch` never reaches an older member; see `test_branch_start.py`.
+    assert {type(decode(it).command) for it in data} == expected - {Reset, commands.StartBranch}
 
 
 def test_rollback_leads_to_the_last_recorded_release(tmp_path: Path) -> None:

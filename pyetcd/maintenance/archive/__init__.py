@@ -21,6 +21,7 @@ locks. Files are ordered by their position in the log, because wall clocks can b
     choice.py        chooses the full backup to restore
     replay.py        restores a full backup and applies the changes after it
     latecomer.py     recognizes a member that is restored after the rest of its cluster
+    survivor.py      compares the backups with a member that forces a new cluster
     ambiguity.py     warns if a restore would not choose this cluster's backups
     verification.py  checks the change files and finds the restorable time ranges
     overview.py      describes the branches and their restorable time ranges

@@ -1,28 +1,26 @@
 """Determines which histories in a backup location have been replaced by others.
 
-Every full backup records where its history branched from a predecessor (`Ancestry`), and how far
-the other histories had reached when its own began (`Beginning`). A cluster created by a restore or
-by `--force-new-cluster` replaces the histories that ended before it began. Clocks are only
-consulted for histories started by release 1.2 or earlier, which lack these records.
+A history replaces another if it began above that one's revisions, after that one's last file, and
+is not known to belong to an unrelated cluster. Every full backup records the evidence: its
+`Ancestry`, and its `Beginning`, which says how far the other histories had reached by then.
+Histories that did not start above all earlier revisions need `Branches._guess_succession`.
 """
 
 from contextlib import suppress
-from typing import Final
 
 from pyetcd.maintenance.archive.catalog import History, Listing, list_folders, newest_chain
 from pyetcd.maintenance.archive.changes import ChangeFile, read_changes
 from pyetcd.maintenance.archive.full_backup import UNREADABLE, Beginning, End
 from pyetcd.maintenance.archive.location import Location
-from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 from pyetcd.server.ancestry import Ancestry
-
-# A jump of at least this many revisions can only come from a restore.
-_RESTORED_REVISIONS: Final = SKIPPED_REVISIONS // 2
+from pyetcd.server.revision_floor import SKIPPED_REVISIONS
 
 
 def ancestry_of(history: History) -> Ancestry | None:
     """Return where a history branched, or None if it began empty or has no such record."""
-    return next(filter(None, (it.summary.ancestry for it in reversed(history))), None)
+    records = filter(None, (backup.summary.ancestry for backup in reversed(history)))
+    # Prefer a complete record to one that was saved during a rollback to release 1.3.
+    return max(records, key=lambda record: record.first_revision, default=None)
 
 
 def beginning_of(history: History) -> Beginning | None:
@@ -67,24 +65,47 @@ class Branches:
     def replaces(self, later: History, earlier: History) -> bool:
         """Return whether `later` has taken the place of `earlier`."""
         ancestry = ancestry_of(later)
-        if ancestry is None:
-            is_successor = _looks_restored(later, earlier)
-        elif later is not next(
-            it for it in self._of_cluster(later[0].name.cluster_id) if ancestry_of(it) == ancestry
-        ):
-            # Only the first history with this ancestry is a successor. Later ones merely inherit
-            # the record, as happens when a cluster is reverted to an old copy of its disk.
-            is_successor = False
-        elif self._ancestors(later) & self._ancestors(earlier):
-            is_successor = True
+        if ancestry is not None and ancestry.first_revision:
+            is_successor = ancestry.first_revision > earlier[-1].summary.revision
         else:
-            # The histories have no common ancestor. If `earlier` ran alongside the predecessor of
-            # `later`, then `earlier` merely shares the location and has not been replaced.
-            parents = self._of_cluster(ancestry.cluster_id)
-            is_successor = not parents or any(
-                self.follows(it, earlier) or self.follows(earlier, it) for it in parents
-            )
-        return is_successor and self.follows(later, earlier)
+            is_successor = self._guess_succession(later, earlier)
+        return (
+            is_successor and self.follows(later, earlier) and not self._is_stranger(later, earlier)
+        )
+
+    def _guess_succession(self, later: History, earlier: History) -> bool:
+        """Guess whether `later` could succeed `earlier`, although its first revision is unknown.
+
+        That is the case after `--bump-revision`, and for branches of releases up to 1.3.
+        """
+        if (ancestry := ancestry_of(later)) is not None:
+            # Only the first history with this ancestry began a branch. Later ones merely inherit
+            # the record, as happens when a cluster is reverted to an old copy of its disk.
+            same_cluster = self._of_cluster(later[0].name.cluster_id)
+            return later is next(one for one in same_cluster if ancestry.matches(ancestry_of(one)))
+        # Releases up to 1.2 recorded no ancestry, so look for a jump on the same machines.
+        first, last = later[0].summary, earlier[-1].summary
+        has_jumped = first.revision >= last.revision + SKIPPED_REVISIONS // 2
+        return has_jumped and not set(first.peer_urls).isdisjoint(last.peer_urls)
+
+    def _is_stranger(self, later: History, earlier: History) -> bool:
+        """Return whether `earlier` is no relative of `later`, and ran beside its predecessor."""
+        ancestry = ancestry_of(later)
+        if ancestry is None or self._ancestors(later) & self._ancestors(earlier):
+            return False
+        parents = self._of_cluster(ancestry.cluster_id)
+        return bool(parents) and not any(
+            self.follows(parent, earlier) or self.follows(earlier, parent) for parent in parents
+        )
+
+    def highest_revision(self) -> int:
+        """Estimate the highest revision in the location, counting one for each shipped entry."""
+        reached = [0]
+        for history in self.listing.histories:
+            newest = history[-1].summary
+            shipped = self.end_of(history).raft_index - newest.position.index
+            reached.append(newest.revision + shipped)
+        return max(reached)
 
     def revisions_after(self, cluster_id: int, raft_index: int, revision: int) -> int:
         """Estimate how far the highest revision in the location is ahead of the given state."""
@@ -129,10 +150,3 @@ class Branches:
             with suppress(ValueError, PermissionError):
                 return max(saved_at, read_changes(self.location, file).shipped_at)
         return saved_at
-
-
-def _looks_restored(later: History, earlier: History) -> bool:
-    """Guess whether `later`, which has no ancestry record, was restored from `earlier`."""
-    first, last = later[0].summary, earlier[-1].summary
-    has_jumped = first.revision >= last.revision + _RESTORED_REVISIONS
-    return has_jumped and not set(first.peer_urls).isdisjoint(last.peer_urls)

@@ -90,9 +90,10 @@ class RecentEntries:
             newest = history[-1].summary
             position = newest.position
             # Release 1.2 saved no ancestry in state or backups, so a mismatch alone proves nothing.
-            is_same_branch = own is None or own == ancestry_of(history)
+            is_same_branch = own is None or own.matches(ancestry_of(history))
             is_before_branch = own is not None and position.index <= own.raft_index
-            if newest.revision > state.store.revision or (is_before_branch and not is_same_branch):
+            is_in_range = (own.first_revision if own else 0) <= newest.revision <= state.revision
+            if not is_in_range or (is_before_branch and not is_same_branch):
                 continue
             if self.contains(position):
                 return history

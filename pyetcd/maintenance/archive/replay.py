@@ -61,6 +61,8 @@ class Restored(NamedTuple):
     problems: list[str]
     # An estimate of how far the highest backed-up revision is ahead of the restored revision
     later_revisions: int
+    # The highest revision that the location shows, without any margin
+    known_revision: int
 
     @property
     def salt(self) -> str:
@@ -135,7 +137,8 @@ def read_archive(
     following = next((it for it in history if it.name.time > moment), None)
     count = last.index - backup.summary.position.index
     later = branches.revisions_after(backup.name.cluster_id, last.index, v3.store.revision)
-    return Restored((meta, v2, v3), backup, following, count, replay.time, problems, later)
+    known = branches.highest_revision()
+    return Restored((meta, v2, v3), backup, following, count, replay.time, problems, later, known)
 
 
 def _find_unusable(branches: Branches, cluster_id: int) -> dict[Name, str]:

@@ -5,7 +5,8 @@ by storage that is slow, full or hung.
 
 The leader saves first, and each follower checks later whether the slot already has a backup.
 Members that share a location therefore save one backup in total, and members with separate
-locations save one each.
+locations save one each. A follower whose location has no backup of the current branch hardly waits,
+because a restore from there would return to an abandoned branch.
 """
 
 import asyncio
@@ -56,6 +57,8 @@ _SPACING_SECONDS: Final = 30.0
 # necessary, so that _FOLLOWERS_PER_SLOT attempts fit into one backup interval.
 _FOLLOWER_SECONDS: Final = 60.0
 _FOLLOWERS_PER_SLOT: Final = 20
+# The same delay for a location's first backup. It lets a shared location get a single small one.
+_FIRST_BACKUP_SECONDS: Final = 1.0
 # How often the wall clock is read. Polling is necessary because a timer would miss clock jumps.
 _POLL_SECONDS: Final = 1.0
 # How often a member checks which cluster a restore would choose
@@ -89,6 +92,8 @@ class ScheduledBackups:
         self._ambiguity = AmbiguityCheck(self._whole_catalog)
         # The ID of this member's backup history, or None until that history has a backup
         self._history_id: tuple[int, int] | None = None
+        # Whether the last listing showed no backup of that history
+        self._is_missing = False
         self._worker = new_worker()
         buffer_bytes = recent_entries.MAX_BYTES if config.changes_seconds else 0
         self._recent = recent_entries.RecentEntries(server, buffer_bytes)
@@ -142,6 +147,11 @@ class ScheduledBackups:
             "1 if a restore from --backup-dir would not choose this cluster without --from.",
             int(self._ambiguity.is_ambiguous),
         )
+        yield gauge(
+            "pyetcd_backup_missing",
+            "1 if --backup-dir has no backup since this cluster was created, restored or forced.",
+            int(self._is_missing),
+        )
         if self._config.changes_seconds:
             yield gauge(
                 "pyetcd_backup_changes_last_success_timestamp_seconds",
@@ -157,21 +167,27 @@ class ScheduledBackups:
     # ------------------------------------------------------------------------------- schedule
 
     async def _run(self) -> None:
+        await self._server.ready.wait()
         clock = asyncio.get_running_loop().time
         interval = self._config.interval_seconds
-        finished_slot, due_since, retry = None, clock(), _FIRST_RETRY_SECONDS
+        finished_slot, retry = None, _FIRST_RETRY_SECONDS
+        due_since: float | None = None
         while True:
             pause = min(_POLL_SECONDS, interval / _FOLLOWERS_PER_SLOT)
             slot = self._now() // interval
             is_needed = self._shipper.needs_full_backup or self._ambiguity.needs_full_backup
             is_needed = is_needed and clock() - self._saved_at >= _SPACING_SECONDS
             if slot == finished_slot and not is_needed:
-                due_since = clock()
-            elif clock() - due_since >= self._delay():
+                due_since = None
+            else:
                 try:
-                    await self._back_up(slot, is_needed=is_needed)
-                    self._failures.clear()
-                    finished_slot, due_since, retry = slot, clock(), _FIRST_RETRY_SECONDS
+                    if (due_since is None or self._is_missing) and not self._server.is_leader:
+                        await self._list()  # The delay depends on what the location holds.
+                    due_since = clock() if due_since is None else due_since
+                    if clock() - due_since >= self._delay():
+                        await self._back_up(slot, is_needed=is_needed)
+                        self._failures.clear()
+                        finished_slot, due_since, retry = slot, None, _FIRST_RETRY_SECONDS
                 except Exception as error:
                     self._failures.add(error)
                     pause, retry = min(retry, interval), min(2 * retry, _LAST_RETRY_SECONDS)
@@ -194,7 +210,8 @@ class ScheduledBackups:
         if self._server.is_leader:
             return 0.0
         before = [it for it in self._server.cluster.members if it < self._server.member_id]
-        step = min(_FOLLOWER_SECONDS, self._config.interval_seconds / _FOLLOWERS_PER_SLOT)
+        longest = _FIRST_BACKUP_SECONDS if self._is_missing else _FOLLOWER_SECONDS
+        step = min(longest, self._config.interval_seconds / _FOLLOWERS_PER_SLOT)
         return step * (1 + len(before))
 
     def _now(self) -> float:
@@ -237,7 +254,9 @@ class ScheduledBackups:
         listing = await self._worker.run(partial(self._catalog.read, self._server.cluster_id))
         await catch_up(self._server)
         self._recent.collect()
-        return listing, self._recent.own_history(listing, self._state)
+        history = self._recent.own_history(listing, self._state)
+        self._is_missing = not history
+        return listing, history
 
     def _find_ends(self) -> tuple[End, ...]:
         return Branches(self._location, self._whole_catalog.read()).ends()
@@ -254,7 +273,7 @@ class ScheduledBackups:
         has_changes = bool(self._config.changes_seconds)
         summary = summarize(server, self._state, generation, has_changes=has_changes)
         summary = summary._replace(
-            ancestry=summary.ancestry or ancestry_of(history),
+            ancestry=ancestry_of([*history, Backup(name, 0, summary)]),
             beginning=beginning_of(history) if history else Beginning(name.time, others),
         )
         # Estimate the size, because the exact value requires preparing the file, which is slow.
@@ -265,7 +284,7 @@ class ScheduledBackups:
         if not listing.histories:
             return 0
         other, ancestry = listing.histories[-1][-1], self._server.applier.ancestry
-        if ancestry is None or ancestry == ancestry_of(listing.histories[-1]):
+        if ancestry is None or ancestry.matches(ancestry_of(listing.histories[-1])):
             log.error(
                 "this cluster, at revision %d, does not continue its backup %s/%s, at revision %d:"
                 " it has lost data or was bootstrapped again; the earlier backups are kept until"
@@ -304,6 +323,7 @@ class ScheduledBackups:
             self._shipper.end_full_backup(is_saved=is_saved)
         self._last_success, self._saved_at = name.time, asyncio.get_running_loop().time()
         self._history_id, self._ambiguity.needs_full_backup = backup.history_id, False
+        self._is_missing = False
         log.info("saved the backup %s/%s with %d bytes", self._location, name.file, size)
 
     def _give_way(self, frozen: FrozenStore, reason: str, seconds: float) -> None:

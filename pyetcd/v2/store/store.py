@@ -407,7 +407,6 @@ class Store:
 
         Watchers receive the events that they have missed. The read counters are preserved.
         """
-        assert newer.index >= self.index, f"from index {self.index} back to {newer.index}"
         newer.stats.gets_success += self.stats.gets_success
         newer.stats.gets_fail += self.stats.gets_fail
         self.index = newer.index
@@ -418,7 +417,7 @@ class Store:
         self._hub.install(newer._hub.history)
 
     def skip_to(self, index: int) -> None:
-        """Jump to a higher index and clear the history.
+        """Jump to an index above that of every node, and clear the history.
 
         A cluster that is restored from a backup does this to avoid reusing indexes that clients may
         have seen after the backup was taken.

@@ -7,6 +7,7 @@ timestamp is unknown if the leaders' clocks contradict each other (see `clocks.p
 
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator
+from itertools import chain
 from operator import attrgetter
 from typing import Any, Final, NamedTuple
 
@@ -22,6 +23,8 @@ _MAX_CLOCKS: Final = 1000
 # The size of the author list above which compaction drops authors with no retained revisions
 _MAX_USERS: Final = 1000
 _LAST_SECOND: Final = 2**32 - 1
+# Closes the runs of a branch, so that its last timestamp is not applied to later revisions
+_UNKNOWN: Final = -1
 _revision_of: Final = attrgetter("revision")
 
 
@@ -45,6 +48,8 @@ class RevisionTimes:
     def __init__(self) -> None:
         # Each revision's cluster time in seconds, shifted to align with the wall clock's seconds
         self._seconds = Runs()
+        # The last runs of `_seconds` before this branch, which are too far back for `Runs` to hold
+        self._earlier: list[tuple[int, int]] = []
         # Each revision's author, as an index into `_users`
         self._writers = Runs()
         # User names, with the same special values as `Origin.user`
@@ -55,6 +60,7 @@ class RevisionTimes:
 
     def install(self, other: "RevisionTimes") -> None:
         self._seconds, self._writers = other._seconds, other._writers
+        self._earlier = other._earlier
         self._users, self._places = other._users, other._places
         self._set_clocks(other._clocks)
 
@@ -75,6 +81,13 @@ class RevisionTimes:
             self._users.append(user)
         if place != self._writers.last:
             self._writers.add(before + 1, place)
+
+    def start_branch(self, now: int, revision: int) -> None:
+        """Jump to `revision`, keeping only the timestamps that a compaction would keep."""
+        runs = [*self._earlier, *self._seconds.last_runs(MAX_OLD_TIMES), (revision, _UNKNOWN)]
+        self._earlier = runs[-MAX_OLD_TIMES:]
+        self._seconds, self._writers = Runs(), Runs()
+        self._seconds.add(revision, self._second_of(now))
 
     def _second_of(self, now: int) -> int:
         offset = self._clocks[-1].offset if self._clocks else 0
@@ -99,7 +112,7 @@ class RevisionTimes:
         if since == first.revision:
             # The new clock replaces the first clock, so no earlier timestamps need preserving. If
             # the new clock is behind, assume that the first clock was wrong all along.
-            second = self._seconds.at(since) or 0
+            second = self._second_at(since) or 0
             earliest = min(first.earliest, second + offset // SECOND)
         kept = [it for it in clocks[1 - _MAX_CLOCKS :] if it.revision < since]
         self._set_clocks([*kept, Clock(since, offset, earliest)])
@@ -135,10 +148,16 @@ class RevisionTimes:
     def time_of(self, revision: int) -> int:
         """Return the Unix time at which a revision was written, or 0 if it is unknown."""
         position = bisect_left(self._clocks, revision, key=_revision_of) - 1
-        second = self._seconds.at(revision)
+        second = self._second_at(revision)
         if position < 0 or second is None or not self._trusted[position]:
             return 0
         return self._clocks[position].unix_time(second)
+
+    def _second_at(self, revision: int) -> int | None:
+        second = self._seconds.at(revision)
+        if second is None and (count := bisect_left(self._earlier, (revision + 1, _UNKNOWN))):
+            second = self._earlier[count - 1][1]
+        return None if second == _UNKNOWN else second
 
     def origin_of(self, revision: int) -> Origin:
         writer = self._writers.at(revision)
@@ -191,7 +210,7 @@ class RevisionTimes:
 
     def age_of(self, revision: int, now: int) -> int | None:
         """Return the age of a revision in nanoseconds, or None if it predates all records."""
-        second = self._seconds.at(revision)
+        second = self._second_at(revision)
         return None if second is None else max(self._second_of(now) - second, 0) * SECOND
 
     # ------------------------------------------------------------------------------- snapshots
@@ -206,7 +225,10 @@ class RevisionTimes:
             return iter(())
         clocks = [tuple(clock) for clock in self._clocks]
         runs = {"seconds": self._seconds.capture(), "writers": self._writers.capture()}
-        return _encode(("times", clocks, self._users.copy()), runs)
+        # Earlier releases take this for a list of users, which the next chunk then overwrites.
+        earlier = [msgpack.packb(("times", (), (("earlier", self._earlier),)))]
+        chunks = _encode(("times", clocks, self._users.copy()), runs)
+        return chain(earlier, chunks) if self._earlier else chunks
 
     def take(self, record: Any) -> bool:
         """Load a decoded snapshot chunk, or return False if it belongs to another component.
@@ -214,6 +236,8 @@ class RevisionTimes:
         Raises ValueError if the chunk is malformed.
         """
         match record:
+            case ["times", [], [["earlier", [*runs]]]]:
+                self._earlier = [(int(revision), int(second)) for revision, second in runs]
             case ["times", [*clocks], [*users]]:
                 self._set_clocks([_decode_clock(clock) for clock in clocks])
                 self._users = [user if user is None else str(user) for user in users]

@@ -38,6 +38,11 @@ class Runs:
     def __len__(self) -> int:
         return len(self._revisions)
 
+    def last_runs(self, count: int) -> list[tuple[int, int]]:
+        """Return the first revision and the number of each of the last `count` runs."""
+        runs = zip(self._revisions[-count:], self._numbers[-count:], strict=True)
+        return [(self._first + distance, number) for distance, number in runs]
+
     def add(self, revision: int, number: int) -> None:
         """Assign `number` to `revision` and all later revisions."""
         if number == self.last:

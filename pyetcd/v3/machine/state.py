@@ -61,6 +61,10 @@ class V3State:
         self.commands = _COMMANDS
 
     @property
+    def revision(self) -> int:
+        return self.store.revision
+
+    @property
     def auth_revision(self) -> int:
         return self.auth.revision_in_force
 
@@ -138,6 +142,14 @@ class V3State:
             return revisions, result.message
         replaced = self.store.last_replaced_value()[:_COMPARED_BYTES]
         return revisions + (crc32(replaced) << 32), ""
+
+    def start_branch(self, revision: int, now: int) -> None:
+        store = self.store
+        if store.revision > store.compact_revision:
+            # A leader of an older release may have expired leases since the restore.
+            revision = max(revision, store.revision + 1)
+        store.skip_to(revision)
+        self.revision_times.start_branch(now, revision)
 
     def on_membership_changed(self, hidden_keys: int) -> None:
         self.on_members()

@@ -88,7 +88,7 @@ async def test_copy_does_not_replace_a_cluster_that_keeps_running(
             await write(site, b"later")
         keys = {b"common"} if is_idle else {b"common", b"later"}
         error = restored_keys(site.location)
-        assert f"--from {trial[-1].name} (keys: 2, revision: 1000000003, last write: 20" in error
+        assert re.search(rf"{trial[-1].name} \(keys: 2, revision: 10+\d, last write: 20", error)
         assert f"--from {files_of(site)[-1].name} (keys: {len(keys)}, " in error
         status = ctl("snapshot", "status", site.location)
         assert (status.status, status.err.count("(possibly current)")) == (1, 2)
@@ -193,7 +193,9 @@ async def test_revisions_exceed_those_of_a_cluster_whose_backup_is_damaged(tmp_p
 
 
 @virtual
-async def test_automatic_restore_skips_as_many_revisions_as_the_command(tmp_path: Path) -> None:
+async def test_automatic_restore_skips_at_least_as_many_revisions_as_the_command(
+    tmp_path: Path,
+) -> None:
     async with BackedUpSite(tmp_path, 1) as site:
         await site.start()
         await write(site, b"first")
@@ -206,7 +208,7 @@ async def test_automatic_restore_skips_as_many_revisions_as_the_command(tmp_path
         assert restored_keys(site.location) == {b"first", b"second"}
         expected = read(tmp_path / "scratch")[2].store.revision
         await site.start("--if-backups-exist=restore")
-        assert site.leader.state.store.revision == expected > seen + SKIPPED_REVISIONS
+        assert site.leader.state.store.revision >= expected > seen + SKIPPED_REVISIONS
 
 
 @virtual
@@ -244,6 +246,40 @@ async def start_with_separate_locations(site: BackedUpSite, *flags: str) -> dict
     await site.until(lambda: all(it.is_voter for it in site.machines))
     await asyncio.sleep(5)
     return locations
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+@virtual
+async def test_every_location_gets_one_backup_of_a_new_branch_within_seconds(
+    tmp_path: Path, is_shared: bool
+) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        locations = {machine: tmp_path / f"of-{machine.name}" for machine in site.machines}
+        if is_shared:
+            locations = dict.fromkeys(site.machines, site.location)
+
+        def missing() -> list[Machine]:
+            metrics = {machine: list(machine.member._metrics()) for machine in site.machines}
+            return [
+                machine
+                for machine, found in metrics.items()
+                for metric in found
+                if metric.name == "pyetcd_backup_missing" and metric.rows[0][1]
+            ]
+
+        for branches in (1, 2):
+            for machine, location in locations.items():
+                location.mkdir(exist_ok=True)
+                machine.flags = [*site.flags, f"--backup-dir={location}"]
+                machine.start()
+            await site.until(lambda: all(machine.is_voter for machine in site.machines))
+            await asyncio.sleep(0.5)
+            assert is_shared or len(missing()) == 2
+            await asyncio.sleep(4)
+            assert missing() == []
+            assert {len(list(each.glob("*.db"))) for each in locations.values()} == {branches}
+            await site.lose_all_disks()
+            site.restore(source=locations[site.machines[0]])
 
 
 @virtual

@@ -1,0 +1,251 @@
+"""A restored or forced cluster never issues a revision that an earlier branch has used."""
+
+import asyncio
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pyetcd.server.revision_floor import REVISIONS_PER_SECOND, SKIPPED_REVISIONS, floor_at
+from pyetcd.v2 import commands as v2_commands
+from pyetcd.v3.errors import V3Error
+from pyetcd.v3.machine.commands import GrantLease
+from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
+from tests.pyetcd.maintenance.archive.machines import (
+    HOUR,
+    BackedUpSite,
+    content_of,
+    without_threads,
+)
+from tests.virtual_time import virtual
+
+YEAR = 365 * 24 * HOUR
+IN_2026 = 1_770_000_000
+WRONG_CLOCK = "is ahead of the clock"
+BEHIND = "is behind its own backups"
+
+
+@pytest.fixture(autouse=True)
+def _virtual_backups() -> Iterator[None]:
+    with without_threads():
+        yield
+
+
+async def begin(site: BackedUpSite) -> Path:
+    """Start a cluster with one key, and return a copy of its backup outside the location."""
+    site.step_clocks(IN_2026 - site.now)
+    await site.start()
+    await site.propose(PutRequest(b"old", b"value"))
+    site.step_clocks(HOUR)
+    await site.back_up()
+    return Path(shutil.copy(max(site.location.glob("*.db")), site.location.with_name("file")))
+
+
+async def write(site: BackedUpSite) -> tuple[int, int]:
+    """Write through both APIs, and return the revision and the v2 index."""
+    await site.propose(PutRequest(b"key", b"value"))
+    event = await site.propose(v2_commands.Set("/key", "value", False, None, False))
+    return site.leader.state.revision, event.etcd_index
+
+
+async def restore(site: BackedUpSite, *flags: str, source: Path | None = None) -> None:
+    await site.lose_all_disks()
+    assert {outcome.status for outcome in site.restore(*flags, source=source)} == {0}
+    await site.start()
+
+
+def assert_lost(site: BackedUpSite, seen: tuple[int, int]) -> None:
+    """Assert that clients which resume after `seen` get an error from every running member."""
+    for machine in filter(lambda machine: machine.is_voter, site.machines):
+        with pytest.raises(V3Error, match="compacted"):
+            machine.state.store.range(RangeRequest(b"key", revision=seen[0] + 1))
+        assert machine.server.applier.states[0].store.events.first_index > seen[1] + 1
+
+
+def assert_at_floor(site: BackedUpSite) -> None:
+    floor = floor_at(int(site.now * 1e9))
+    assert floor - 10 * REVISIONS_PER_SECOND < site.leader.state.revision <= floor
+
+
+@pytest.mark.parametrize(
+    ("unix_seconds", "floor"),
+    [(0, 0), (1_735_689_600, 0), (1_735_689_610, 1_000_000), (253_402_300_799, 0)],
+)
+def test_floor_counts_from_2025_and_ignores_absurd_clocks(unix_seconds: int, floor: int) -> None:
+    assert floor_at(unix_seconds * 10**9) == floor
+
+
+@pytest.mark.slow
+@virtual
+async def test_restores_in_quick_succession_start_ever_higher(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """The margin that a location adds must not carry a branch past the next restore of a file."""
+    async with BackedUpSite(tmp_path, 3) as site:
+        file = await begin(site)
+        for source in (file, file, None, None, file):
+            seen = await write(site)
+            await site.back_up()
+            await restore(site, source=source)
+            assert_lost(site, seen)
+            assert_at_floor(site)
+            assert len({machine.state.revision for machine in site.machines}) == 1
+        assert not site.metric("restore_ambiguous")
+        assert WRONG_CLOCK not in caplog.text
+        assert "does not continue its backup" not in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("error", [-10 * YEAR, -HOUR, 200 * YEAR])
+@virtual
+async def test_backups_bound_the_revision_if_a_clock_is_wrong(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, error: int
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await begin(site)
+        await restore(site)
+        for step in (error, -error):
+            await site.back_up()
+            seen = await write(site)  # The backups never get this write.
+            await site.lose_all_disks()
+            site.step_clocks(step)
+            await restore(site)
+            assert_lost(site, seen)
+        assert site.leader.state.revision < 2**53
+        assert WRONG_CLOCK in caplog.text
+
+
+@pytest.mark.slow
+@virtual
+async def test_explicit_bump_is_exact(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        await restore(site, "--bump-revision=500", "--mark-compacted", source=await begin(site))
+        assert site.leader.state.revision == 502
+
+
+@pytest.mark.slow
+@virtual
+async def test_late_member_and_restarts_keep_the_revision(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        await begin(site)
+        await restore(site)
+        await site.back_up()
+        await site.lose_all_disks()
+        site.restore()  # The directories are now ahead of the floor.
+        await site.start(only=site.machines[:2])
+        revision, _ = await write(site)
+        await site.start()
+        assert {machine.state.revision for machine in site.machines} == {revision}
+        for machine in site.machines:
+            await machine.kill()
+        await site.start()
+        assert {machine.state.revision for machine in site.machines} == {revision}
+        assert not any(machine.errors for machine in site.machines)
+
+
+@pytest.mark.slow
+@virtual
+async def test_lease_expires_only_after_the_revision_is_chosen(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        await begin(site)
+        await restore(site)
+        await site.propose(GrantLease(7, 2))
+        await site.propose(PutRequest(b"leased", lease=7))
+        await site.back_up()
+        await site.lose_all_disks()
+        site.restore()
+        await site.start(only=site.machines[:2])  # The leader waits for the third member.
+        await site.until(lambda: b"leased" not in content_of(site.leader.state))
+        assert_at_floor(site)
+
+
+@pytest.mark.slow
+@virtual
+async def test_keys_keep_their_timestamps_across_branches(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await begin(site)
+        written = {2: site.leader.state.revision_times.time_of(2)}
+        assert written[2] >= IN_2026
+        for _ in range(3):
+            site.step_clocks(100)
+            await restore(site)
+            revision, _ = await write(site)
+            written[revision] = site.leader.state.revision_times.time_of(revision)
+            assert abs(written[revision] - site.now) < 2
+            await site.back_up()
+        await site.machines[0].kill()
+        await site.start()
+        assert {key: site.leader.state.revision_times.time_of(key) for key in written} == written
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("backups", ["ahead", "level", "lost"])
+@virtual
+async def test_forced_survivor_skips_the_revisions_that_it_missed(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, backups: str
+) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        await begin(site)
+        survivor, *others = sorted(site.machines, key=lambda machine: machine is site.leader)
+        if backups != "level":
+            await survivor.kill()
+        seen = await write(site)
+        await site.back_up()
+        newest = max(site.location.glob("*.db"))
+        await survivor.kill()
+        for machine in others:
+            await machine.wipe()
+        if backups == "lost":
+            shutil.rmtree(site.location)
+        await site.start("--force-new-cluster", only=[survivor])
+        assert_lost(site, seen)
+        assert_at_floor(site)
+        assert (BEHIND in caplog.text) == (backups == "ahead")
+        assert ("cannot tell whether the backups" in caplog.text) == (backups == "lost")
+        if backups == "ahead":
+            assert f"snapshot restore {site.location} --from {newest.name}" in caplog.text
+            await site.back_up()
+            await restore(site, "--from", newest.name)
+            assert b"key" in content_of(site.leader.state)
+
+
+@pytest.mark.slow
+@virtual
+async def test_forcing_a_disk_of_a_cluster_that_was_restored_since_warns(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await begin(site)
+        old_disk = await site.machines[0].save_disk()
+        await restore(site)
+        seen = await write(site)
+        await site.back_up()
+        await site.machines[0].mount(old_disk)
+        site.step_clocks(-YEAR)
+        await site.start("--force-new-cluster")
+        assert_lost(site, seen)
+        assert site.leader.state.revision > seen[0] + SKIPPED_REVISIONS // 2
+        assert "which was restored from this one" in caplog.text
+
+
+@pytest.mark.slow
+@virtual
+async def test_flag_that_is_left_on_forces_again_only_if_writes_are_lost(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await begin(site)
+        (machine,) = site.machines
+        await machine.kill()
+        await site.start("--force-new-cluster")
+        assert_at_floor(site)
+        revision, _ = await write(site)
+        await site.back_up()
+        old_disk = await machine.save_disk()
+        await site.start("--force-new-cluster")
+        assert (machine.state.revision, machine.state.store.compact_revision + 1) == (revision,) * 2
+        seen = await write(site)
+        await site.back_up()
+        await machine.mount(old_disk)
+        await asyncio.sleep(1)
+        await site.start("--force-new-cluster")
+        assert_lost(site, seen)

@@ -1,0 +1,82 @@
+"""Release 1.3 cannot apply `StartBranch`, but it works in restored and forced clusters."""
+
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+
+from pyetcd.ctl.main import run
+from tests.cluster.processes import COMMAND, OTHER_SERVER, Cluster, Member
+from tests.releases.sources import RELEASES, extract
+
+pytestmark = [pytest.mark.slow, pytest.mark.skipif(OTHER_SERVER, reason="data of pyetcd")]
+
+ABOVE_THE_CLOCK_OF_2026 = 3 * 10**12
+
+
+def index_of_write(member: Member) -> int:
+    return member.put("key", "value").json()["node"]["modifiedIndex"]
+
+
+@pytest.mark.timeout(180)
+def test_release_1_3_joins_and_takes_over_restored_and_forced_clusters(tmp_path: Path) -> None:
+    sources = extract(RELEASES["1.3.0"], tmp_path)
+    if sources is None:
+        pytest.skip("git does not have release 1.3")
+    old = ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={sources}", sys.executable]
+    old += ["-m", "pyetcd"]
+    snapshot = str(tmp_path / "snapshot")
+
+    def start(command: list[str], *members: Member) -> None:
+        for member in members:
+            member.command = command
+            member.start()
+
+    def restore() -> None:
+        urls = ",".join(f"{member.name}={member.peer_url}" for member in cluster.members)
+        for member in cluster.members:
+            member.kill()
+            shutil.rmtree(member.data_dir)
+            target = ["--name", member.name, "--data-dir", str(member.data_dir)]
+            assert run(["snapshot", "restore", snapshot, "--initial-cluster", urls, *target]) == 0
+
+    def write_everywhere() -> int:
+        for member in cluster.members:
+            member.wait_serving()
+        indexes = [index_of_write(member) for member in cluster.members]
+        assert 0 < indexes[-1] - indexes[0] < 10
+        return indexes[-1]
+
+    with Cluster(tmp_path) as cluster:
+        first, second, third = cluster.members
+        assert run(["--endpoints", first.client_url, "snapshot", "save", snapshot]) == 0
+
+        # A member of 1.3 that takes part in the first start prevents the jump.
+        restore()
+        start(old, third)
+        start(COMMAND, first)
+        first.wait_serving()
+        start(COMMAND, second)
+        assert write_everywhere() < ABOVE_THE_CLOCK_OF_2026
+
+        # One that starts later receives a snapshot, and the others can roll back at once.
+        restore()
+        start(COMMAND, first, second)
+        first.wait_serving()
+        second.wait_serving()
+        start(old, third)
+        assert write_everywhere() > ABOVE_THE_CLOCK_OF_2026
+        first.kill()
+        second.kill()
+        start(old, first, second)
+        seen = write_everywhere()
+
+        for member in cluster.members:
+            member.kill()
+        start([*COMMAND, "--force-new-cluster"], first)
+        first.wait_serving()
+        first.kill()
+        start(old, first)
+        first.wait_serving()
+        assert index_of_write(first) > seen + 10_000

@@ -61,7 +61,6 @@ class Outbox:
         "_deferred_bytes",
         "_has_progress",
         "_held_bytes",
-        "_is_awaited",
         "_missing_bytes",
         "_paced_bytes",
         "_position",
@@ -91,7 +90,6 @@ class Outbox:
         self._shared_charge: SharedCharge | None = None
         # Whether the client has read any of this stream since the last tick
         self._has_progress = False
-        self._is_awaited = False
         # While a large response is being written: the messages held back behind it, their total
         # size, and how many bytes of its current message are still to be written
         self._deferred: list[bytes] | None = None
@@ -150,10 +148,9 @@ class Outbox:
 
     @property
     def has_room(self) -> bool:
-        """Whether more of a large response may be sent. If false, this arms the stall timeout."""
+        """Whether more of a large response may be sent."""
         is_ahead = self.state == OPEN and self.queued_bytes > self.window_bytes()
-        self._is_awaited = is_ahead or self.is_backlogged
-        return not self._is_awaited
+        return not (is_ahead or self.is_backlogged)
 
     @property
     def is_stalled(self) -> bool:
@@ -311,7 +308,7 @@ class Outbox:
             account.waiting.pop(self, None)
         self.stalled_seconds = 0 if is_moving or self._queue is None else self.stalled_seconds + 1
         patience = self.patience_seconds if self.state == OPEN else UNREAD_SECONDS
-        if self.stalled_seconds > patience and (self._is_awaited or self.state == ENDING):
+        if self.stalled_seconds > patience and (self.state == ENDING or not self.has_room):
             self.give_up(f"has read nothing for {patience} s")
 
     def _take_deferred(self) -> list[bytes]:

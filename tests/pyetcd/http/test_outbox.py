@@ -224,9 +224,9 @@ def test_response_that_is_completed_after_a_long_stall_still_times_out() -> None
     assert outbox.endings == ["reset"]
 
 
-def test_stalled_client_is_kept_while_no_producer_waits_for_it() -> None:
+def test_stalled_client_is_kept_while_its_unread_data_fits_in_the_window() -> None:
     outbox = Recorded()
-    outbox.write_data(bytes(2 * WINDOW_BYTES))
+    outbox.write_data(bytes(WINDOW_BYTES))
     outbox.pass_seconds(2 * UNREAD_SECONDS)
     outbox.end("OK")
     outbox.read(2 * WINDOW_BYTES)

@@ -24,25 +24,11 @@ MAX_BACKLOG_BYTES: Final = 16 << 20
 UNREAD_SECONDS: Final = 600
 FOREVER: Final = 1 << 30
 
-# States
+# The states, which a stream only passes through in ascending order
 OPEN: Final = 0  # accepts data
 ENDING: Final = 1  # the final status is decided, and will be sent after the queued data
 DELIVERED: Final = 2  # all data and the status have been passed to the connection
 ABORTED: Final = 3  # the client has disconnected, or the server has reset the stream
-
-# Events
-_END: Final = 0  # the producer is done, and data is still queued
-_END_DRAINED: Final = 1  # the producer is done, and nothing is queued
-_DRAIN: Final = 2  # the connection has taken the last queued data
-_ABORT: Final = 3
-
-# Maps a state and an event to the next state. Events that a state does not list are ignored.
-_TRANSITIONS: Final[dict[int, dict[int, int]]] = {
-    OPEN: {_END: ENDING, _END_DRAINED: DELIVERED, _ABORT: ABORTED},
-    ENDING: {_DRAIN: DELIVERED, _ABORT: ABORTED},
-    DELIVERED: {},
-    ABORTED: {},
-}
 
 
 @mypyc_attr(allow_interpreted_subclasses=True)
@@ -221,11 +207,13 @@ class Outbox:
     def end_output(self) -> None:
         """Stop accepting data, and call `on_delivered` once the queue is empty."""
         self.break_off()
-        self._advance(_END_DRAINED if self._queue is None else _END)
+        if self.state == OPEN:
+            self.state = ENDING
+            self.after_take()
 
     def give_up(self, reason: str) -> None:
         """Log a warning and fail the stream, or reset it if its final status is already decided."""
-        if self.state == OPEN or self.state == ENDING:
+        if self.state <= ENDING:
             self._log_failure(reason)
             self.stalled_seconds = 0
             if self.state == OPEN:
@@ -235,7 +223,7 @@ class Outbox:
 
     def evict(self) -> None:
         """Reset a stalled stream, because other clients need its memory."""
-        if self.state == OPEN or self.state == ENDING:
+        if self.state <= ENDING:
             self._log_failure("has stalled while --quota-connection-bytes is nearly used up")
             self.reset()
 
@@ -247,7 +235,7 @@ class Outbox:
 
     def hold(self, size: int) -> bool:
         """Charge `size` bytes until `release` or the stream's end. Return False if over budget."""
-        if self.state == OPEN or self.state == ENDING:
+        if self.state <= ENDING:
             if not self.account.admit(size):
                 return False
             self._held_bytes += size
@@ -255,7 +243,7 @@ class Outbox:
 
     def hold_shared(self, charge: SharedCharge) -> bool:
         """Keep `charge` on the account until the stream's end. Return False if over budget."""
-        if self.state == OPEN or self.state == ENDING:
+        if self.state <= ENDING:
             if charge.holders == 0 and not self.account.admit(charge.size):
                 return False
             charge.holders += 1
@@ -263,7 +251,7 @@ class Outbox:
         return True
 
     def release(self, size: int) -> None:
-        if self.state == OPEN or self.state == ENDING:
+        if self.state <= ENDING:
             self._held_bytes -= size
             self.account.release(size)
 
@@ -291,12 +279,18 @@ class Outbox:
 
     def after_take(self) -> None:
         """Complete the response if its last bytes have been taken."""
-        if self._queue is None:
-            self._advance(_DRAIN)
+        if self._queue is None and self.state == ENDING:
+            self._close(DELIVERED)
+            self.on_delivered()
 
     def abort(self) -> bool:
         """Discard all unsent data. Return False if the stream had already finished."""
-        return self._advance(_ABORT)
+        if self.state > ENDING:
+            return False
+        self._close(ABORTED)
+        size, self.queued_bytes, self._queue = self.queued_bytes, 0, None
+        self.account.add_unsent(-size)
+        return True
 
     def tick(self) -> None:
         """Advance the stall timer, and give up if the client has not read for too long."""
@@ -319,32 +313,22 @@ class Outbox:
         self._deferred_bytes = 0
         return deferred
 
-    def _advance(self, event: int) -> bool:
-        """Apply an event, cleaning up in a final state. Return False if the event is ignored."""
-        state = _TRANSITIONS[self.state].get(event)
-        if state is None:
-            return False
+    def _close(self, state: int) -> None:
+        """Enter a final state, and release everything that the stream holds."""
         self.state = state
-        if state != ENDING:
-            account = self.account
-            account.release(self._held_bytes)
-            if (charge := self._shared_charge) is not None:
-                charge.holders -= 1
-                if charge.holders == 0:
-                    account.release(charge.size)
-            if self.upload is not None:
-                self.upload.end()
-                self.upload = None  # It refers back to this stream.
-            if self._deferred is not None:
-                self._take_deferred()
-            if account.waiting:
-                account.waiting.pop(self, None)
-            if state == DELIVERED:
-                self.on_delivered()
-            else:
-                size, self.queued_bytes, self._queue = self.queued_bytes, 0, None
-                account.add_unsent(-size)
-        return True
+        account = self.account
+        account.release(self._held_bytes)
+        if (charge := self._shared_charge) is not None:
+            charge.holders -= 1
+            if charge.holders == 0:
+                account.release(charge.size)
+        if self.upload is not None:
+            self.upload.end()
+            self.upload = None  # It refers back to this stream.
+        if self._deferred is not None:
+            self._take_deferred()
+        if account.waiting:
+            account.waiting.pop(self, None)
 
     def _enqueue(self, data: bytes) -> None:
         if self._queue is None:

@@ -48,7 +48,6 @@ class Outbox:
         "_has_progress",
         "_held_bytes",
         "_missing_bytes",
-        "_paced_bytes",
         "_position",
         "_queue",
         "_shared_charge",
@@ -70,8 +69,6 @@ class Outbox:
         self.upload: Upload | None = None
         self._queue: deque[bytes] | None = None
         self._position = 0
-        # How many leading bytes of the queue were written while the producer respected backpressure
-        self._paced_bytes = 0
         self._held_bytes = 0
         self._shared_charge: SharedCharge | None = None
         # Whether the client has read any of this stream since the last tick
@@ -153,14 +150,15 @@ class Outbox:
             if self._deferred_bytes > MAX_BACKLOG_BYTES:
                 self.give_up("has fallen too far behind")
             return
-        if self._queue is None and self.write_now(data):
-            return
-        if self.queued_bytes <= WINDOW_BYTES:
-            self._paced_bytes = self.queued_bytes + len(data)
-        elif self.queued_bytes - self._paced_bytes > MAX_BACKLOG_BYTES:
+        queue = self._queue
+        if queue is None:
+            if not self.write_now(data):
+                self._enqueue(data)
+        # The message that the client is reading does not count, because it can have any size.
+        elif self.queued_bytes + self._position - len(queue[0]) > MAX_BACKLOG_BYTES:
             self.give_up("has fallen too far behind")
-            return
-        self._enqueue(data)
+        else:
+            self._enqueue(data)
 
     def begin_large(self) -> None:
         """Begin a response that is written in pieces. Other messages wait for `end_large`."""
@@ -179,7 +177,6 @@ class Outbox:
                 self._missing_bytes -= len(data)
                 assert self._missing_bytes >= 0, "a message is longer than announced"
                 self.write_piece(data)
-        self._paced_bytes = self.queued_bytes
 
     def write_piece(self, data: bytes) -> None:
         """Always queue the piece, so that a connection's streams are interleaved fairly."""
@@ -271,7 +268,6 @@ class Outbox:
             if not queue:
                 self._queue = None
         self.queued_bytes -= size
-        self._paced_bytes = max(0, self._paced_bytes - size)
         self.stalled_seconds = 0
         self._has_progress = self.account.has_progress = True
         self.account.add_unsent(-size)

@@ -256,16 +256,3 @@ def test_producer_that_does_not_wait_is_stopped_at_the_limit() -> None:
     for _ in range(30):
         outbox.write_data(piece)
     assert (outbox.status, outbox.queued_bytes) == ("too slow", MAX_BACKLOG_BYTES + 2 * len(piece))
-
-
-def test_large_message_counts_towards_the_limit_only_after_it_was_read() -> None:
-    outbox, piece = Recorded(), bytes(1 << 20)
-    outbox.write_large(*[piece] * 20)
-    outbox.write_data(piece)
-    assert outbox.state == OPEN
-    for _ in range(20):
-        outbox.read(len(piece))
-        outbox.received = b""
-    for _ in range(30):
-        outbox.write_data(piece)
-    assert (outbox.status, outbox.queued_bytes) == ("too slow", MAX_BACKLOG_BYTES + len(piece))

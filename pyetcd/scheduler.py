@@ -7,7 +7,7 @@ Long work is written as an iterator that does about a millisecond of work per it
             reader.send(piece)
             yield reader  # resume once the client has read enough
 
-Each item is either None or a client that must read before the work continues. The scheduler
+Each item is None, a client that must read before the work continues, or a `Retry`. The scheduler
 limits how much work runs in each event-loop iteration, and serves clients in turn. Clients are
 identified by address. `http/outbox.py` decides when to give up on a stalled client.
 
@@ -82,7 +82,14 @@ class Recipient(PacedClient, Protocol):
         """Whether the response is complete or can no longer reach the client."""
 
 
-Work: TypeAlias = Iterator[PacedClient | None]
+class Retry:
+    """Suspends work until `attempt`, which may acquire something for the work, returns True."""
+
+    def __init__(self, attempt: Callable[[], bool]) -> None:
+        self.attempt = attempt
+
+
+Work: TypeAlias = Iterator[PacedClient | Retry | None]
 
 # Long work that yields about once a millisecond and returns a result. `finish` runs it in one go.
 Steps: TypeAlias = Generator[None, None, T]
@@ -194,7 +201,7 @@ class Scheduler:
             self._do(self._step, task, task.client)
 
     def _step(self, task: "_Task") -> None:
-        if task.reader is not None and not task.reader.has_room:
+        if task.reader is not None and not _try_to_resume(task.reader):
             self._wait(task, 0)
             return
         for reader in task.work:
@@ -221,7 +228,7 @@ class Scheduler:
                 task = queue.popleft()
                 task.polls += 1
                 assert task.reader is not None, "a task waits for nobody"
-                if task.reader.has_room:
+                if _try_to_resume(task.reader):
                     self._continue(task)
                 elif task.polls == POLLS[row][1]:
                     self._wait(task, row + 1)
@@ -285,9 +292,13 @@ class _Task:
         # The client's address, cached because it is unavailable after a disconnect
         self.address = _address_of(client)
         # The client that has to read before the next step
-        self.reader: PacedClient | None = None
+        self.reader: PacedClient | Retry | None = None
         # How many times the task has been polled at the current interval
         self.polls = 0
+
+
+def _try_to_resume(reader: PacedClient | Retry) -> bool:
+    return reader.attempt() if isinstance(reader, Retry) else reader.has_room
 
 
 def _address_of(client: Client | None) -> str:

@@ -98,8 +98,8 @@ class ConnectionBudget:
         self.unsent = 0
         # The number of responses that have reserved memory to collect results; see `reservation.py`
         self.collectors = 0
-        # Whether a response has had to wait for memory since the last tick
-        self.is_wanted = False
+        # The reservations that are waiting for memory
+        self.queue: set[object] = set()
         # The number of refused requests, failed responses and closed connections, by cause
         self.refusals: dict[str, int] = {OVER_SHARE: 0, DISCONNECTED: 0, TOO_SLOW: 0}
         self._largest_host: str | None = None
@@ -123,7 +123,7 @@ class ConnectionBudget:
 
     @property
     def _is_short(self) -> bool:
-        return self.is_wanted or self.spare < 0
+        return bool(self.queue) or self.spare < 0
 
     @property
     def spare(self) -> int:
@@ -161,7 +161,6 @@ class ConnectionBudget:
             if self._is_short or self._seconds - account.refused_at <= 1:
                 waiter.evict()
         self._close_stalled(readers)
-        self.is_wanted = False
 
     def _close_stalled(self, accounts: list["Account"]) -> None:
         """While memory is short, close the connections whose clients have stopped reading."""

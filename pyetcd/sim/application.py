@@ -22,7 +22,8 @@ It checks these properties in addition to Raft's:
    applied (`v3_writer.py`).
 8. A greedy client causes no errors or long waits for well-behaved clients, even those that share
    its connection (`v3_bystanders.py`).
-9. At the end, all members have identical snapshots, and no watcher or proposal is left over.
+9. At the end, all members have identical snapshots, and no watcher, proposal or reservation is
+   left over.
 """
 
 import sys
@@ -177,6 +178,8 @@ class Etcd:
                 raise Unsafe(f"{server_id:x} still has watchers, but all clients have left")
             if member.server.pending.count:
                 raise Unsafe(f"{server_id:x} still has proposals")
+            if member.has_reservations:
+                raise Unsafe(f"{server_id:x} still has memory reserved for responses")
         self.v3_history.require_complete()
         self._verify_store(own.state.store)
         self.checker.check_registers()

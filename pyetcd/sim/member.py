@@ -129,6 +129,11 @@ class SimulatedMember:
         process.later(0, self.server.start)
 
     @property
+    def has_reservations(self) -> bool:
+        budget = self._listener.budget
+        return bool(budget.queue or budget.collectors)
+
+    @property
     def etcd_index(self) -> int:
         return self.state.store.index
 

@@ -14,7 +14,7 @@ from typing import Final, Protocol
 
 from pyetcd.errors import EtcdError
 from pyetcd.http.reservation import Reservation
-from pyetcd.scheduler import Work
+from pyetcd.scheduler import Retry, Work
 from pyetcd.server.readers import Pin
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import V3Error
@@ -68,28 +68,37 @@ class Delivery:
         # The first revision in the large response that is being sent
         self._sending_revision = 0
         self._has_stall_timer = False
-        # Memory reserved for the first watch in `_late` while it collects a large revision
+        # Memory for a large revision, while the first watch in `_late` collects and sends it
         self._reservation: Reservation | None = None
 
     def close(self) -> None:
         self.is_open = False
         self._late.clear()
-        self._reservation = None
+        self._release()
 
     def forget(self, watch: "OneWatch") -> None:
         """Remove a stopped watch from the catch-up queue."""
-        if next(iter(self._late), None) is watch:
-            self._reservation = None
+        if next(iter(self._late), None) is watch and not self._is_sending:
+            self._release()
         self._late.pop(watch, None)
+
+    def _release(self) -> None:
+        if self._reservation is not None:
+            self._reservation.release()
+            self._reservation = None
 
     @property
     def has_room(self) -> bool:
         """Whether the stream can accept more events."""
-        if not self.is_open:
-            return True
-        if self.call.is_backlogged or (self._is_sending and not self.call.has_room):
-            return False
-        return not self._is_sending and (self._reservation is None or self._reservation.has_room)
+        return not self.is_open or not (self._is_sending or self.call.is_backlogged)
+
+    def _try_to_continue(self) -> bool:
+        """Return whether the late watches can continue, once any memory they need is reserved."""
+        call = self.call
+        if call.is_backlogged or (self._is_sending and not call.has_room):
+            # Unpin the history, so that a stalled client cannot hold up compaction forever.
+            self._unpin()
+        return self.has_room and (self._reservation is None or self._reservation.acquire())
 
     def send_events(self, response: Encoded) -> None:
         if self.is_open:
@@ -104,13 +113,12 @@ class Delivery:
         done: Callable[[], None],
     ) -> None:
         """Send a large response that carries `changes`, and call `done` once it has been sent."""
-        reservation, self._reservation = self._reservation, None
-        size = _CHANGE_BYTES * min(len(changes), HISTORY_LIMIT) if reservation is None else 0
+        response.is_reserved = self._reservation is not None and self._reservation.is_acquired
+        size = 0 if response.is_reserved else _CHANGE_BYTES * min(len(changes), HISTORY_LIMIT)
         if not self.call.hold(size):
             self.call.give_up("has too many watches that wait for large events")
         elif self.is_open:
             self._is_sending, self._sending_revision = True, changes[0].kv.mod_revision
-            response.is_reserved = reservation is not None
             # A large batch never spans revisions (see `History.read`), so pinning one is enough.
             revision, store = self._sending_revision, self.service.store
             key, range_end = watcher.key, watcher.range_end
@@ -118,18 +126,14 @@ class Delivery:
                 keys = [change.kv.key for change in changes]
                 key, range_end = min(keys), max(keys) + b"\0"
             response.pins = pin_events(key, range_end, revision, self.call, store)
-            self.call.send_large(response, partial(self._on_sent, size, reservation, done))
+            self.call.send_large(response, partial(self._on_sent, size, done))
             if self._is_sending:
                 self._check_stall_later()
 
-    def _on_sent(
-        self, size: int, reservation: Reservation | None, done: Callable[[], None]
-    ) -> None:
+    def _on_sent(self, size: int, done: Callable[[], None]) -> None:
         self._is_sending = False
-        if reservation is not None:
-            reservation.release()
-        self._unpin_if_unread()
         self.call.release(size)
+        self._release()
         done()
 
     def continue_later(self, watch: "OneWatch") -> None:
@@ -150,17 +154,13 @@ class Delivery:
         try:
             while self._late:
                 self._continue_some()
-                self._unpin_if_unread()
-                yield self
+                yield Retry(self._try_to_continue)
         finally:
             self._is_catching_up = False
-            if self._history is not None:
-                self._history.release()
+            self._unpin()
 
-    def _unpin_if_unread(self) -> None:
-        """Unpin the history, so that a stalled client does not hold up compaction."""
-        is_unread = self.call.is_backlogged or (self._is_sending and not self.call.has_room)
-        if is_unread and self._history is not None:
+    def _unpin(self) -> None:
+        if self._history is not None:
             self._history.release()
 
     def _reserve(self, watch: "OneWatch") -> bool:
@@ -173,7 +173,7 @@ class Delivery:
             # to keep the reservation from queueing behind large range responses.
             size = _CHANGE_BYTES * count
             self._reservation = Reservation(self.call.account, size, self.call, is_short=True)
-        return self._reservation.has_room
+        return self._reservation.acquire()
 
     def _continue_some(self) -> None:
         self._sent_bytes = 0
@@ -184,8 +184,8 @@ class Delivery:
                 return
             watch = self._late.popitem(last=False)[0]
             has_more = watch.catch_up()
-            if not watch.is_within_revision or not has_more:
-                self._reservation = None
+            if not self._is_sending and not (has_more and watch.is_within_revision):
+                self._release()
             if has_more:
                 # A watch that is partway through a revision holds the changes so far in memory.
                 # Requeue it at the front, so that only one watch at a time is in this state.
@@ -206,7 +206,6 @@ class Delivery:
         Otherwise the stream would retain those changes and the values that they replaced.
         """
         self._has_stall_timer = False
-        self._unpin_if_unread()
         revisions = [self._sending_revision] if self._is_sending else []
         first = next(iter(self._late), None)
         if first is not None and first.is_within_revision:

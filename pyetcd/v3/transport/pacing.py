@@ -5,7 +5,7 @@ from typing import Final
 
 from pyetcd.http.outbox import Outbox
 from pyetcd.http.reservation import Reservation
-from pyetcd.scheduler import Work
+from pyetcd.scheduler import Retry, Work
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.parts import release_pins
@@ -24,17 +24,17 @@ def send_paced(
 
     Calls `done` afterwards, even if the stream is closed first.
     """
-    reservation = None
     if not outbox.has_room:
         yield outbox
+    reservation = None
     if not isinstance(response, Parts):
         reservation = Reservation(outbox.account, 0, outbox, is_short=True)
     elif not response.is_reserved:
         size, is_short = response.collected_bytes, response.is_short
         reservation = Reservation(outbox.account, size, outbox, is_short=is_short)
-    if reservation is not None and not reservation.has_room:
-        yield reservation
     try:
+        if reservation is not None and not reservation.acquire():
+            yield Retry(reservation.acquire)
         if not outbox.is_closed:
             for reader in work:
                 yield reader

@@ -152,7 +152,7 @@ def test_connection_counts_as_stuck_only_since_it_last_read() -> None:
     client.account.count_socket(MB)
     for second in range(STALLED_SECONDS + 1):
         assert not client.is_aborted, second
-        budget.is_wanted = True
+        budget.queue.add(object())
         budget.tick()
     assert client.is_aborted
 
@@ -164,11 +164,11 @@ def test_reservations_take_turns_whatever_their_size() -> None:
     first, second, *huge = [
         Reservation(it.account, n, it) for it, n in zip(streams, sizes, strict=True)
     ]
-    assert [it.has_room for it in (first, second, *huge)] == [True, True, False, False]
+    assert [reservation.acquire() for reservation in (first, second, *huge)] == [True, True, False, False]
     first.release()
-    del second
+    second.release()
     for reservation in huge:
-        assert reservation.has_room
+        assert reservation.acquire()
         assert 4 * MB < budget.used < 5 * MB
         reservation.release()
     assert (budget.used, budget.collectors) == (4 * CONNECTION_BYTES, 0)
@@ -183,13 +183,17 @@ def test_each_kind_of_response_leaves_room_for_the_next_in_each_congestion() -> 
     )
     other_host = Recorded(Client(budget, "10.0.0.2:1").account)
     running = [Reservation(it.account, 0, it) for it in (greedy, getter)]
-    assert all(it.has_room for it in running)
+    assert all(reservation.acquire() for reservation in running)
     for size, waiting in [(3 * MB, 1), (5 * MB, 2), (8_200_000, 4), (0, 0)] * 2:
         crowd = stream_with(budget, size)
-        granted = [
-            Reservation(it.account, 0, it, is_short=it is getter).has_room
-            for it in (greedy, lister, getter, other_host)
+        reservations = [
+            Reservation(stream.account, 0, stream, is_short=stream is getter)
+            for stream in (greedy, lister, getter, other_host)
         ]
+        granted = []
+        for reservation in reservations:
+            granted.append(reservation.acquire())
+            reservation.release()
         assert granted == [False] * waiting + [True] * (4 - waiting)
         crowd.reset()
 
@@ -197,7 +201,7 @@ def test_each_kind_of_response_leaves_room_for_the_next_in_each_congestion() -> 
 def test_buffers_that_a_reservation_covers_are_charged_once() -> None:
     stream = stream_with(ConnectionBudget(), 0)
     reservation = Reservation(stream.account, 0, stream)
-    assert reservation.has_room
+    assert reservation.acquire()
     reserved = stream.account.used
     stream.write_large(bytes(30_000))
     stream.account.count_socket(80_000)
@@ -209,12 +213,15 @@ def test_buffers_that_a_reservation_covers_are_charged_once() -> None:
 def test_waiting_reservation_displaces_a_stalled_holder() -> None:
     budget = ConnectionBudget(10 * MB)
     stalled, waiting = stream_with(budget, 1), stream_with(budget, 0)
-    held, wanted = (Reservation(it.account, 4 * MB, it) for it in (stalled, waiting))
-    assert held.has_room
+    held = Reservation(stalled.account, 4 * MB, stalled)
+    assert held.acquire()
     stalled.pass_seconds(2 * STALLED_SECONDS)
-    assert (stalled.is_closed, wanted.has_room) == (False, False)
+    wanted = Reservation(waiting.account, 4 * MB, waiting)
+    assert (stalled.is_closed, wanted.acquire()) == (False, False)
     budget.tick()
     assert stalled.is_closed
+    held.release()
+    assert wanted.acquire()
     later = stream_with(budget, 1)
     later.pass_seconds(2 * STALLED_SECONDS)
     assert not later.is_closed

@@ -149,6 +149,29 @@ def test_write_and_its_event_overtake_a_list_on_the_same_slow_connection(dialect
     assert endings == ["put", "list"]
 
 
+@pytest.mark.parametrize("dialect", [Dialect.GRPC, Dialect.JSON_HTTP2])
+@pytest.mark.parametrize("kind", ["sorted", "watch"])
+@pytest.mark.parametrize("ending", ["cancel", "disconnect", "eviction"])
+def test_running_and_waiting_responses_release_their_reservations(ending, kind, dialect):
+    cluster = start(400_000)
+    channel, budget = connect(cluster, dialect), cluster.leader._listener.budget
+    cancels = [channel.stream(*REQUESTS[kind], print, print, reads=False) for _ in range(4)]
+    cluster.run(0.5)
+    assert budget.queue
+    assert budget.collectors
+    if ending == "cancel":
+        for cancel in cancels:
+            cancel()
+    elif ending == "disconnect":
+        channel.links()[0].hang_up()
+    else:
+        budget.queue.add("another response")
+        cluster.run(len(cancels) * (STALLED_SECONDS + 2))
+        budget.queue.remove("another response")
+    cluster.run(0.5)
+    assert (budget.queue, budget.collectors, budget.unsent) == (set(), 0, 0)
+
+
 def test_json_events_that_wait_before_a_large_one_are_sent_and_released():
     cluster, messages = SimulatedCluster(1), []
     request = WatchRequest(WatchCreateRequest(*ALL))

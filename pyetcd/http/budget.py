@@ -73,6 +73,7 @@ class Owner(Protocol):
 class Waiter(Protocol):
     """A response that is waiting for its client to read."""
 
+    account: "Account"
     stalled_seconds: int
 
     def tick(self) -> None:
@@ -102,6 +103,8 @@ class ConnectionBudget:
         self.queue: set[object] = set()
         # The number of refused requests, failed responses and closed connections, by cause
         self.refusals: dict[str, int] = {OVER_SHARE: 0, DISCONNECTED: 0, TOO_SLOW: 0}
+        # The accounts that have had a request refused since the last tick
+        self.refused: set[Account] = set()
         self._largest_host: str | None = None
         self._seconds = 0.0
 
@@ -151,15 +154,13 @@ class ConnectionBudget:
         readers = [it for it in self.accounts if it.unsent or it.waiting or it.stalled_seconds]
         for account in readers:
             account.tick()
-        stalled = [
-            (waiter, account)
-            for account in readers
-            for waiter in account.waiting
-            if waiter.stalled_seconds >= STALLED_SECONDS
-        ]
-        for waiter, account in sorted(stalled, key=lambda it: -it[0].stalled_seconds):
-            if self._is_short or self._seconds - account.refused_at <= 1:
+        waiters = [waiter for account in readers for waiter in account.waiting]
+        for waiter in sorted(waiters, key=lambda waiter: -waiter.stalled_seconds):
+            # A client's own stalled streams also give way to the requests that it still makes.
+            is_wanted = self._is_short or waiter.account in self.refused
+            if is_wanted and waiter.stalled_seconds >= STALLED_SECONDS:
                 waiter.evict()
+        self.refused.clear()
         self._close_stalled(readers)
 
     def _close_stalled(self, accounts: list["Account"]) -> None:
@@ -217,8 +218,6 @@ class Account:
         # Whether the client has read anything since the last tick
         self.has_progress = False
         self.stalled_seconds = 0
-        # The value of `budget.clock()` when a request was last refused
-        self.refused_at = -1.0
         self._log: ThrottledLog | None = None
         budget.accounts[self] = None
         self.charge(TLS_CONNECTION_BYTES if is_secure else CONNECTION_BYTES)
@@ -260,7 +259,7 @@ class Account:
         return True
 
     def refuse(self, size: int) -> None:
-        self.refused_at = self.budget.clock()
+        self.budget.refused.add(self)
         self.budget.refusals[OVER_SHARE] += 1
         self.warn(
             "refused a request of client %s for %s more bytes: %s", str(size), self.describe()

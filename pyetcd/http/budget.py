@@ -115,9 +115,14 @@ class ConnectionBudget:
             self.shed()
 
     @property
+    def allowance(self) -> int:
+        """The bytes that large messages of one kind may take; see rule 2."""
+        return max(self.limit - self.used - WINDOW_BYTES, 0) // 3
+
+    @property
     def is_congested(self) -> bool:
-        """Whether unread responses have used up their share; see rule 2."""
-        return 3 * self.unsent + WINDOW_BYTES > self.limit - self.used
+        """Whether unread responses have used up their allowance."""
+        return self.unsent > self.allowance
 
     @property
     def is_crowded(self) -> bool:

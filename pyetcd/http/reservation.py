@@ -42,7 +42,7 @@ class Reservation:
             return False
         budget.queue.discard(self)
         self.is_acquired = True
-        self._size = _ENCODER_BYTES + min(self._collected_bytes, max(budget.spare // 2, 0))
+        self._size = _ENCODER_BYTES + min(self._collected_bytes, budget.allowance)
         self._buffer_bytes = _BUFFER_BYTES + (0 if account.reservations else _SOCKET_BYTES)
         budget.collectors += self._collected_bytes > 0
         account.reservations += 1
@@ -53,7 +53,7 @@ class Reservation:
         account, budget = self._account, self._budget
         # One response at a time may collect more than the budget allows. The excess is tolerable,
         # because collecting a key takes only a fraction of the memory needed to store it.
-        if budget.collectors and self._collected_bytes > max(budget.spare // 2, 0):
+        if budget.collectors and self._collected_bytes > budget.allowance:
             return True
         # Busy connections wait first, so that a greedy one leaves memory for other lists. Then the
         # largest host's lists wait, so that slow readers delay no watch event or single value.
@@ -61,7 +61,7 @@ class Reservation:
             return budget.is_congested
         if not self._is_short and budget.is_crowded and account.host == budget.largest_host():
             return True
-        return budget.spare < 0 and budget.is_congested and budget.unsent > 0
+        return budget.spare < 0 and budget.is_congested
 
     def release(self) -> None:
         """Leave the queue or release the memory. A second call does nothing."""

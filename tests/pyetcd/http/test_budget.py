@@ -169,7 +169,7 @@ def test_reservations_take_turns_whatever_their_size() -> None:
     second.release()
     for reservation in huge:
         assert reservation.acquire()
-        assert 4 * MB < budget.used < 5 * MB
+        assert 3 * MB < budget.used < 4 * MB
         reservation.release()
     assert (budget.used, budget.collectors) == (4 * CONNECTION_BYTES, 0)
 

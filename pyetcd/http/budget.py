@@ -27,7 +27,9 @@ log = logging.getLogger(__name__)
 DEFAULT_BUDGET_BYTES: Final = 512 << 20
 # The number of unread bytes in a stream at which producers such as watches and ranges pause
 WINDOW_BYTES: Final[StepSize] = 512 << 10
-# Reading from a connection pauses once this many bytes of its requests are queued.
+# A message above this size is large: it waits for memory, and is transferred in pieces while the
+# budget is congested. The value is what a socket buffers and the default HTTP/2 window allows, so
+# a smaller one would not save memory.
 BACKLOG_BYTES: Final = 64 << 10
 # A client that has read nothing for this long is stalled, and is evicted first if memory is short.
 STALLED_SECONDS: Final = 3
@@ -39,6 +41,8 @@ REQUEST_BYTES: Final = 1000
 # The fixed overhead charged per header. In addition, the name and value are charged twice, because
 # handlers keep decoded copies of headers such as the auth token.
 HEADER_FIELD_BYTES: Final = 100
+# The memory that a large response needs for one page of keys and the piece being encoded
+_ENCODER_BYTES: Final = 32 << 10
 
 # The causes that `ConnectionBudget.refusals` counts
 OVER_SHARE: Final = "connection_quota"
@@ -212,10 +216,8 @@ class Account:
         # The total bytes charged, and how many of them are for unread responses
         self.used = 0
         self.unsent = 0
-        # `unsent` is the encoder bytes plus the larger of the buffered and the reserved bytes.
         self._buffered_bytes = 0
-        self._reserved_bytes = 0
-        self._encoder_bytes = 0
+        self._collected_bytes = 0
         # How many of the buffered bytes are in the socket's write buffer
         self.socket_bytes = 0
         self.reservations = 0
@@ -299,14 +301,18 @@ class Account:
         self._buffered_bytes += size
         self._update_unsent()
 
-    def add_encoder(self, size: int, buffer_bytes: int = 0) -> None:
-        """Adjust the encoder memory and buffer space reserved for large responses."""
-        self._encoder_bytes += size
-        self._reserved_bytes += buffer_bytes
+    def add_collected(self, size: int) -> None:
+        """Adjust the memory for response data that is not yet in a stream's queue."""
+        self._collected_bytes += size
         self._update_unsent()
 
     def _update_unsent(self) -> None:
-        unsent = self._encoder_bytes + max(self._buffered_bytes, self._reserved_bytes)
+        unsent = self._buffered_bytes
+        if count := self.reservations:
+            # Charge for each stream and for the socket before their buffers fill. Otherwise, a
+            # burst of responses would all be admitted, and then overrun the budget.
+            unsent = max(unsent + count * _ENCODER_BYTES, (count + 1) * BACKLOG_BYTES)
+        unsent += self._collected_bytes
         change, self.unsent = unsent - self.unsent, unsent
         self.budget.unsent += change
         self.charge(change)

@@ -146,7 +146,7 @@ class Outbox:
         if self._deferred is not None:
             self._deferred.append(data)
             self._deferred_bytes += len(data)
-            self.account.add_encoder(len(data))
+            self.account.add_collected(len(data))
             if self._deferred_bytes > MAX_BACKLOG_BYTES:
                 self.give_up("has fallen too far behind")
             return
@@ -305,7 +305,7 @@ class Outbox:
         deferred, self._deferred = self._deferred, None
         if deferred is None:
             return []
-        self.account.add_encoder(-self._deferred_bytes)
+        self.account.add_collected(-self._deferred_bytes)
         self._deferred_bytes = 0
         return deferred
 

@@ -1,15 +1,8 @@
 """Queues large responses, so that none of them has to be refused for lack of memory."""
 
-from typing import Final
-
 from pyetcd.http.budget import WINDOW_BYTES, Account
 from pyetcd.scheduler import Recipient
 
-# The memory that a large response needs for one page of keys and the piece being encoded
-_ENCODER_BYTES: Final = 32 << 10
-# The bytes buffered per response and per socket while the budget is congested
-_BUFFER_BYTES: Final = 32 << 10
-_SOCKET_BYTES: Final = 80 << 10
 
 
 class Reservation:
@@ -30,7 +23,6 @@ class Reservation:
         self._is_short = is_short
         self.is_acquired = False
         self._size = 0
-        self._buffer_bytes = 0
 
     def acquire(self) -> bool:
         """Charge the memory, or else join the queue. Return whether the wait is over."""
@@ -42,11 +34,10 @@ class Reservation:
             return False
         budget.queue.discard(self)
         self.is_acquired = True
-        self._size = _ENCODER_BYTES + min(self._collected_bytes, budget.allowance)
-        self._buffer_bytes = _BUFFER_BYTES + (0 if account.reservations else _SOCKET_BYTES)
+        self._size = min(self._collected_bytes, budget.allowance)
         budget.collectors += self._collected_bytes > 0
         account.reservations += 1
-        account.add_encoder(self._size, self._buffer_bytes)
+        account.add_collected(self._size)
         return True
 
     def _must_wait(self) -> bool:
@@ -70,4 +61,4 @@ class Reservation:
             self.is_acquired = False
             self._budget.collectors -= self._collected_bytes > 0
             self._account.reservations -= 1
-            self._account.add_encoder(-self._size, -self._buffer_bytes)
+            self._account.add_collected(-self._size)

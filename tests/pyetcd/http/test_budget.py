@@ -203,11 +203,11 @@ def test_buffers_that_a_reservation_covers_are_charged_once() -> None:
     reservation = Reservation(stream.account, 0, stream)
     assert reservation.acquire()
     reserved = stream.account.used
-    stream.write_large(bytes(30_000))
+    stream.write_large(bytes(16_000))
     stream.account.count_socket(80_000)
     assert stream.account.used == reserved
     reservation.release()
-    assert stream.account.used == CONNECTION_BYTES + 110_000
+    assert stream.account.used == CONNECTION_BYTES + 96_000
 
 
 def test_waiting_reservation_displaces_a_stalled_holder() -> None:

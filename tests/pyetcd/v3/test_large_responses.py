@@ -172,6 +172,18 @@ def test_running_and_waiting_responses_release_their_reservations(ending, kind, 
     assert (budget.queue, budget.collectors, budget.unsent) == (set(), 0, 0)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("dialect", [Dialect.GRPC, Dialect.JSON])
+def test_burst_of_large_values_on_slow_connections_disconnects_nobody(dialect):
+    cluster, endings = start(3 << 20), []
+    cluster.leader.v3_state.store.put(PutRequest(b"value", bytes(300_000)))
+    for _ in range(40):
+        reader = connect(cluster, dialect, bytes_per_second=200_000)
+        reader.stream("KV.Range", RangeRequest(b"value"), lambda _: None, endings.append)
+    cluster.run(10)
+    assert endings == [None] * 40
+
+
 def test_json_events_that_wait_before_a_large_one_are_sent_and_released():
     cluster, messages = SimulatedCluster(1), []
     request = WatchRequest(WatchCreateRequest(*ALL))

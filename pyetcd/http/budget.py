@@ -31,6 +31,9 @@ WINDOW_BYTES: Final[StepSize] = 512 << 10
 # budget is congested. The value is what a socket buffers and the default HTTP/2 window allows, so
 # a smaller one would not save memory.
 BACKLOG_BYTES: Final = 64 << 10
+# Up to this size, which is the default limit of gRPC clients, a message is ordinary. Ordinary
+# messages get through even while other clients have taken their full shares.
+ORDINARY_BYTES: Final = 4 << 20
 # A client that has read nothing for this long is stalled, and is evicted first if memory is short.
 STALLED_SECONDS: Final = 3
 
@@ -49,8 +52,6 @@ OVER_SHARE: Final = "connection_quota"
 DISCONNECTED: Final = "connection_closed"
 TOO_SLOW: Final = "slow_reader"
 
-# Connections that hold less than this are exempt from rule 1, so ordinary requests always work.
-_GUARANTEED_BYTES: Final = 4 << 20
 _UNLIMITED: Final = 1 << 60
 
 
@@ -129,6 +130,16 @@ class ConnectionBudget:
         return self.unsent > self.allowance
 
     @property
+    def window(self) -> int:
+        """The number of unread bytes in a stream beyond which its producer pauses."""
+        return 0 if self.is_congested else WINDOW_BYTES
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether the reserve is in use, and unread responses are a cause."""
+        return self.spare < 0 and self.is_congested
+
+    @property
     def is_crowded(self) -> bool:
         """Whether unread responses hold more memory than is still free; see rule 2."""
         return self.unsent > self.limit - self.used
@@ -138,9 +149,13 @@ class ConnectionBudget:
         return bool(self.queue) or self.spare < 0
 
     @property
+    def reserve(self) -> int:
+        return self.limit // 8
+
+    @property
     def spare(self) -> int:
         """The bytes available outside the reserve of rule 3; negative if the reserve is in use."""
-        return self.limit - self.limit // 8 - self.used
+        return self.limit - self.reserve - self.used
 
     def largest_host(self) -> str:
         """Return the host that holds the most memory. The result is cached for one tick."""
@@ -240,8 +255,7 @@ class Account:
     @property
     def must_read_first(self) -> bool:
         """Whether the client must read some responses before it is sent more; see rule 3."""
-        budget = self.budget
-        return self._buffered_bytes > 0 and budget.spare < 0 and budget.is_congested
+        return self._buffered_bytes > 0 and self.budget.is_exhausted
 
     def can_spare(self, size: int) -> bool:
         """Return whether work that needs `size` bytes may start, and log a refusal if not.
@@ -258,10 +272,12 @@ class Account:
         """Charge for a request. If that would break rule 1, log a refusal and return False."""
         budget = self.budget
         held = self.used - self.unsent + size
-        if held > 3 * (budget.limit - budget.used - size):
-            if held > min(_GUARANTEED_BYTES, budget.limit // 8):
-                self.refuse(size)
-                return False
+        # Ordinary requests are exempt, as far as the reserve can pay for them.
+        if held > 3 * (budget.limit - budget.used - size) and (
+            held > ORDINARY_BYTES or held > budget.reserve
+        ):
+            self.refuse(size)
+            return False
         self.charge(size)
         return True
 

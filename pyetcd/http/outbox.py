@@ -14,7 +14,7 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from pyetcd.http.budget import STALLED_SECONDS, TOO_SLOW, WINDOW_BYTES, Account, SharedCharge
+from pyetcd.http.budget import STALLED_SECONDS, TOO_SLOW, Account, SharedCharge
 from pyetcd.http.uploads import Upload
 
 # The backlog at which a stream fails. Only producers that cannot pause, like v2 watches, reach it.
@@ -103,7 +103,7 @@ class Outbox:
 
     def window_bytes(self) -> int:
         """Return how many bytes of a large response may be queued before its producer pauses."""
-        return WINDOW_BYTES
+        return self.account.budget.window
 
     def on_too_slow(self) -> None:
         """Fail an open stream, because its client reads too slowly."""
@@ -127,7 +127,7 @@ class Outbox:
             return False
         if not self.queued_bytes:
             return account.must_read_first
-        return self.queued_bytes > WINDOW_BYTES or account.budget.is_congested
+        return self.queued_bytes > account.budget.window
 
     @property
     def has_room(self) -> bool:

@@ -52,7 +52,7 @@ class Reservation:
             return budget.is_congested
         if not self._is_short and budget.is_crowded and account.host == budget.largest_host():
             return True
-        return budget.spare < 0 and budget.is_congested
+        return budget.is_exhausted
 
     def release(self) -> None:
         """Leave the queue or release the memory. A second call does nothing."""

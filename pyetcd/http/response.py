@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from typing import Final, Protocol
 
-from pyetcd.http.budget import Account
+from pyetcd.http.budget import WINDOW_BYTES, Account
 from pyetcd.http.outbox import OPEN, Outbox
 from pyetcd.system.real_time import gmtime, strftime
 
@@ -59,8 +59,6 @@ JSON_HEAD: Final = b"Content-Type: application/json\r\n"
 TOO_MANY_REQUESTS: Final = b"etcdserver: too many requests"
 # The header lines that Go's http.Error sends
 ERROR_HEAD = TEXT_PLAIN + b"X-Content-Type-Options: nosniff\r\n"
-# The largest single write when a stream drains the data queued for a slow client
-_WRITE_BYTES: Final = 256 << 10
 
 
 class StreamConnection(Protocol):
@@ -161,7 +159,7 @@ class StreamedResponse(Outbox):
         """Send queued data for as long as the connection accepts it."""
         self._is_flowing = self.is_opened and not self._connection.write_paused
         while self._is_flowing and self.queued_bytes:
-            self._connection.write(self.take(_WRITE_BYTES))
+            self._connection.write(self.take(WINDOW_BYTES))
         self.after_take()
 
     # --- called by the outbox ---

@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 from mypy_extensions import mypyc_attr
 
 from pyetcd.certificates.tls import common_name
-from pyetcd.http.budget import BACKLOG_BYTES, WINDOW_BYTES, Account
+from pyetcd.http.budget import BACKLOG_BYTES, Account
 from pyetcd.http.flushes import Flushes
 from pyetcd.http.frames import (
     DATA,
@@ -190,7 +190,7 @@ class Http2Stream(Outbox):
 
     def window_bytes(self) -> int:
         # Anything beyond the client's window would only sit in memory.
-        return min(self.streams.stream_window, WINDOW_BYTES)
+        return min(self.streams.stream_window, self.account.budget.window)
 
     def on_delivered(self) -> None:
         streams = self.streams

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, TypeVar
 
-from pyetcd.http.budget import BACKLOG_BYTES
+from pyetcd.http.budget import BACKLOG_BYTES, ORDINARY_BYTES
 from pyetcd.v3.messages import Message, Outer, Parts
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.parts import PIECE_BYTES
@@ -22,10 +22,6 @@ from pyetcd.v3.store.ranges import PAGE_BYTES, size_of
 from pyetcd.v3.transport.call import Call
 
 T = TypeVar("T")
-
-# The size limit for `Parts.is_short`. It equals the default message size limit of gRPC clients, so
-# ordinary responses stay below it.
-SHORT_BYTES: Final = 4 << 20
 
 # The paths to an operation's response within a transaction, as (field name, field number) pairs
 _OPERATION: Final = ("responses", 3)
@@ -86,7 +82,7 @@ def listing(
 ) -> Parts:
     """Return `first` with `items` in its field `name`. `make` builds a message from a slice."""
     parts = paged_listing(name, first, [items], size, make)
-    parts.is_short = len(items) <= PAGE_KEYS and sum(map(size, items)) <= SHORT_BYTES
+    parts.is_short = len(items) <= PAGE_KEYS and sum(map(size, items)) <= ORDINARY_BYTES
     return parts
 
 

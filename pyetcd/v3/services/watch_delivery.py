@@ -113,6 +113,7 @@ class Delivery:
         done: Callable[[], None],
     ) -> None:
         """Send a large response that carries `changes`, and call `done` once it has been sent."""
+        response.is_short = True
         response.is_reserved = self._reservation is not None and self._reservation.is_acquired
         size = 0 if response.is_reserved else _CHANGE_BYTES * min(len(changes), HISTORY_LIMIT)
         if not self.call.hold(size):

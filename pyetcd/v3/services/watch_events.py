@@ -90,12 +90,9 @@ class Events:
 
     def large_response(self, header: ResponseHeader, changes: list[KeyChange]) -> Parts:
         """Return the changes as one response, or as fragments if the watch has `fragment` set."""
-        whole = self._in_parts(WatchResponse(header, self._id), changes)
-        if not self._fragment_bytes:
-            return whole
-        fragments = Parts("", partial(self._fragments, header, changes))
-        fragments.is_short = whole.is_short
-        return fragments
+        if self._fragment_bytes:
+            return Parts("", partial(self._fragments, header, changes))
+        return self._in_parts(WatchResponse(header, self._id), changes)
 
     def _in_parts(self, first: WatchResponse, changes: list[KeyChange]) -> Parts:
         return listing("events", first, changes, self._size_of, self._part_with)

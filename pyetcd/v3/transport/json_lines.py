@@ -9,7 +9,6 @@ from itertools import chain
 from typing import Final
 
 from pyetcd.http import Request, StreamedResponse, chunk
-from pyetcd.http.budget import WINDOW_BYTES
 from pyetcd.scheduler import Scheduler, Work
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages import Encoded, Message
@@ -55,8 +54,7 @@ class JsonLines:
     def is_backlogged(self) -> bool:
         """Whether earlier messages should be drained before more are sent."""
         stream = self._stream
-        limit = 0 if stream.account.budget.is_congested else WINDOW_BYTES
-        return self._pending_bytes > limit or stream.is_backlogged
+        return self._pending_bytes > stream.account.budget.window or stream.is_backlogged
 
     def send(self, message: Message) -> None:
         if self._is_scheduled:

@@ -50,23 +50,14 @@ def send_paced(
 def write_paced(
     outbox: Outbox, pieces: Iterator[bytes], write: Callable[[list[bytes]], None]
 ) -> Work:
-    """Write `pieces` in batches, one batch per step.
-
-    While the memory budget is congested, each batch is a single piece.
-    """
+    """Write `pieces` in batches of at most a window, one batch per step."""
     batch: list[bytes] = []
     size = 0
-    limit = _step_bytes(outbox)
     for piece in pieces:
         batch.append(piece)
         size += len(piece)
-        if size >= limit or not piece:
+        if size >= min(STEP_BYTES, outbox.window_bytes()) or not piece:
             write(batch)
             batch, size = [], 0
             yield outbox
-            limit = _step_bytes(outbox)
     write(batch)
-
-
-def _step_bytes(outbox: Outbox) -> int:
-    return 1 if outbox.account.budget.is_congested else min(STEP_BYTES, outbox.window_bytes())

@@ -237,19 +237,14 @@ class Http2Connection:
             limit = limits.linger_seconds
         elif not self._has_settings or self._continued:
             limit = limits.head_seconds
-        elif self._is_stalled():
-            limit = UNREAD_SECONDS
+        elif self._account.stalled_seconds > UNREAD_SECONDS and not streams.open:
+            limit = 0
         else:
             self._waiting_seconds = 0
             return
         self._waiting_seconds += 1
         if self._waiting_seconds > limit:
             self.abort()
-
-    def _is_stalled(self) -> bool:
-        """Return whether the client has stopped reading while no streams are open."""
-        streams = self._streams
-        return streams.is_paused and not streams.open and not self._account.has_progress
 
     def shut_down(self) -> None:
         if self._is_shutting_down:

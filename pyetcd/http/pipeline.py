@@ -105,8 +105,8 @@ class Pipeline:
         self.reading_paused = False
         # Whether some received data is waiting to be parsed in the next event-loop iteration
         self._has_deferred = False
-        # Seconds since a response was sent or the client last read part of one
-        self.stalled_seconds = 0
+        # Seconds since a response was sent or the socket's write buffer drained
+        self.idle_seconds = 0
         self.account = Account(budget, self, is_secure=self.is_secure)
         # The upload state of the latest large request, kept until its response is sent
         self.upload: Upload | None = None
@@ -319,7 +319,6 @@ class Pipeline:
         stream = self._stream
         if stream is not None:
             stream.pause()
-        self.stalled_seconds = 0
 
     def resume_writing(self) -> None:
         """Start requests again, because the socket's write buffer has drained."""
@@ -339,15 +338,13 @@ class Pipeline:
         stream = self._stream
         if stream is not None:
             stream.resume()
-        self.stalled_seconds = 0
+        self.idle_seconds = 0
         self.advance()
 
     def check_progress(self) -> None:
-        """Record the size of the write buffer, and reset `stalled_seconds` if it has shrunk."""
-        unsent = 0 if self.transport is None else self.transport.get_write_buffer_size()
-        if unsent < self.account.socket_bytes:
-            self.stalled_seconds = 0
-        self.account.count_socket(unsent)
+        """Record the size of the write buffer, which also shows whether the client is reading."""
+        if self.transport is not None:
+            self.account.count_socket(self.transport.get_write_buffer_size())
 
     def close_later(self) -> bool:
         """Schedule closing the connection of a client that has disconnected.
@@ -455,7 +452,7 @@ class Pipeline:
         request.held_bytes = 0
         if self.upload is not None and self.upload.is_complete:
             self.end_upload()
-        self.stalled_seconds = 0
+        self.idle_seconds = 0
         if not request.keep_alive:
             self.end(linger=request.is_refusal)
         elif pending or self._backlog or self.continue_due:

@@ -72,9 +72,9 @@ class Connection:
 
     def check_timeout(self) -> None:
         pipeline = self._pipeline
-        pipeline.stalled_seconds += 1
+        pipeline.idle_seconds += 1
         self._incomplete_seconds += 1
-        seconds = pipeline.stalled_seconds
+        seconds = pipeline.idle_seconds
         limits = self._shared.limits
         if pipeline.lingering:
             limit = limits.linger_seconds
@@ -82,7 +82,7 @@ class Connection:
             pipeline.check_progress()
             if pipeline.has_stream:
                 return  # The stream's outbox enforces its own timeout.
-            seconds, limit = pipeline.stalled_seconds, UNREAD_SECONDS
+            seconds, limit = pipeline.account.stalled_seconds, UNREAD_SECONDS
         elif pipeline.reading_paused:
             # A timeout is needed because a disconnect goes unnoticed while reading is paused.
             limit = UNREAD_SECONDS
@@ -163,7 +163,7 @@ class Connection:
             pipeline.is_half_open = pipeline.close_later()
             return pipeline.is_half_open
         pipeline.is_half_open = True
-        pipeline.stalled_seconds = 0
+        pipeline.idle_seconds = 0
         pipeline.close_after_last_answer()
         return True
 

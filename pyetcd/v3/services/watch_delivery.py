@@ -35,9 +35,6 @@ _CHANGE_BYTES: Final = 100
 WATCHES_PER_STEP: Final[StepSize] = 20
 _BYTES_PER_STEP: Final[StepSize] = 1 << 18
 
-# How often a stream that is in the middle of a large response checks whether its client has stalled
-_STALL_CHECK_SECONDS: Final = 1.0
-
 
 class Owner(Protocol):
     """The stream that created a watch, which is notified when the watch cannot continue."""
@@ -65,9 +62,6 @@ class Delivery:
         self._sent_bytes = 0
         # Whether a large response is being sent, which blocks all other events on the stream
         self._is_sending = False
-        # The first revision in the large response that is being sent
-        self._sending_revision = 0
-        self._has_stall_timer = False
         # Memory for a large revision, while the first watch in `_late` collects and sends it
         self._reservation: Reservation | None = None
 
@@ -98,6 +92,12 @@ class Delivery:
         if call.is_backlogged or (self._is_sending and not call.has_room):
             # Unpin the history, so that a stalled client cannot hold up compaction forever.
             self._unpin()
+            # The changes that a watch has collected so far are not pinned, so nothing else would
+            # stop it from retaining them, and the values that they replaced.
+            first = next(iter(self._late), None)
+            if first is not None and first.is_within_revision and call.is_stalled:
+                if first.next_revision < self.service.store.compact_revision:
+                    call.give_up("has stalled at a revision that is now compacted")
         return self.has_room and (self._reservation is None or self._reservation.acquire())
 
     def send_events(self, response: Encoded) -> None:
@@ -119,17 +119,15 @@ class Delivery:
         if not self.call.hold(size):
             self.call.give_up("has too many watches that wait for large events")
         elif self.is_open:
-            self._is_sending, self._sending_revision = True, changes[0].kv.mod_revision
+            self._is_sending = True
             # A large batch never spans revisions (see `History.read`), so pinning one is enough.
-            revision, store = self._sending_revision, self.service.store
+            revision, store = changes[0].kv.mod_revision, self.service.store
             key, range_end = watcher.key, watcher.range_end
             if len(changes) <= HISTORY_LIMIT:
                 keys = [change.kv.key for change in changes]
                 key, range_end = min(keys), max(keys) + b"\0"
             response.pins = pin_events(key, range_end, revision, self.call, store)
             self.call.send_large(response, partial(self._on_sent, size, done))
-            if self._is_sending:
-                self._check_stall_later()
 
     def _on_sent(self, size: int, done: Callable[[], None]) -> None:
         self._is_sending = False
@@ -192,31 +190,7 @@ class Delivery:
                 # Requeue it at the front, so that only one watch at a time is in this state.
                 self._late[watch] = None
                 self._late.move_to_end(watch, last=not watch.is_within_revision)
-                if watch.is_within_revision:
-                    self._check_stall_later()
                 return
-
-    def _check_stall_later(self) -> None:
-        if not self._has_stall_timer:
-            self._has_stall_timer = True
-            self.service.scheduler.call_later(_STALL_CHECK_SECONDS, self._check_stall)
-
-    def _check_stall(self) -> None:
-        """Fail a stalled stream that still has to encode changes from a compacted revision.
-
-        Otherwise the stream would retain those changes and the values that they replaced.
-        """
-        self._has_stall_timer = False
-        revisions = [self._sending_revision] if self._is_sending else []
-        first = next(iter(self._late), None)
-        if first is not None and first.is_within_revision:
-            revisions.append(first.next_revision)
-        if not revisions or not self.is_open:
-            return
-        if self.call.is_stalled and min(revisions) < self.service.store.compact_revision:
-            self.call.give_up("has stalled at a revision that is now compacted")
-        else:
-            self._check_stall_later()
 
 
 class OneWatch:

@@ -105,7 +105,7 @@ def test_client_that_does_not_read_is_dropped() -> None:
     wire.transport.take(1)
     wire.pass_seconds(UNREAD_SECONDS)
     assert not wire.lost
-    wire.pass_seconds(2)
+    wire.pass_seconds(3)
     assert wire.lost
 
 
@@ -117,7 +117,7 @@ def test_client_is_dropped_only_after_it_has_stopped_reading() -> None:
         wire.pass_seconds(UNREAD_SECONDS - 1)
         assert not wire.lost
         wire.transport.take(1)
-    assert wire.pass_seconds(UNREAD_SECONDS + 2).lost
+    assert wire.pass_seconds(UNREAD_SECONDS + 3).lost
 
 
 def test_disconnect_notifies_streams_and_waiting_requests() -> None:

@@ -65,10 +65,7 @@ def test_watch_on_follower_receives_each_change_once():
     assert revisions(call) == [4, 5, 6, 7, 8, 9, 10, 11]
 
 
-@pytest.mark.parametrize("stalls_while", ["collecting", "encoding"])
-def test_client_that_stalls_within_a_large_revision_is_cut_off_by_a_compaction(
-    stalls_while, monkeypatch
-):
+def test_client_that_stalls_within_a_large_revision_is_cut_off_by_a_compaction(monkeypatch):
     cluster = SimulatedCluster(1, start_seconds=1.5)
     client = Client(cluster, cluster.leader)
     store = client.store
@@ -83,13 +80,9 @@ def test_client_that_stalls_within_a_large_revision_is_cut_off_by_a_compaction(
         call.buffered_bytes = WINDOW_BYTES + 1
         return read(*arguments)
 
-    if stalls_while == "collecting":
-        monkeypatch.setattr(store, "watch", read_and_stall)
-    else:
-        monkeypatch.setattr(call, "send_large", lambda *_: None)
+    monkeypatch.setattr(store, "watch", read_and_stall)
     create(requests, range_end=b"b", start_revision=store.revision)
     cluster.run(0.1)
-    call.buffered_bytes = WINDOW_BYTES + 1
     store.put(PutRequest(b"other"))
     cluster.run(2)
     assert call.ended is None

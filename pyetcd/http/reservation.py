@@ -4,7 +4,6 @@ from pyetcd.http.budget import WINDOW_BYTES, Account
 from pyetcd.scheduler import Recipient
 
 
-
 class Reservation:
     """Memory to encode a response and to hold collected data, such as keys to be sorted.
 

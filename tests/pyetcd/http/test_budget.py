@@ -164,7 +164,12 @@ def test_reservations_take_turns_whatever_their_size() -> None:
     first, second, *huge = [
         Reservation(it.account, n, it) for it, n in zip(streams, sizes, strict=True)
     ]
-    assert [reservation.acquire() for reservation in (first, second, *huge)] == [True, True, False, False]
+    assert [reservation.acquire() for reservation in (first, second, *huge)] == [
+        True,
+        True,
+        False,
+        False,
+    ]
     first.release()
     second.release()
     for reservation in huge:

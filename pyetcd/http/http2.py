@@ -69,7 +69,8 @@ _MAX_EMPTY_FRAMES: Final = 1000
 # The number of requests that one connection may start per event-loop iteration
 _REQUESTS_PER_ITERATION: Final[StepSize] = 128
 # The limit on input processed per iteration, needed because uvloop can read megabytes at once.
-# Excess input is deferred. Applications count extra work by adding to `Streams.read_bytes`.
+# Excess input is deferred, and the connections that have such input share the limit. Applications
+# count extra work by adding to `Streams.read_bytes`.
 _READ_BYTES_PER_ITERATION: Final[StepSize] = 256 << 10
 # The extra cost added to `Streams.read_bytes` per frame, and per opened or cancelled request
 _FRAME_COST: Final = 64
@@ -159,6 +160,7 @@ class Http2Connection:
         self._ignores_input = True
         self._waiting.clear()
         self._connections.open.discard(self)
+        self._connections.busy.discard(self)
         self._account.close()
         try:
             self._streams.cancel_all()
@@ -182,7 +184,9 @@ class Http2Connection:
             else:
                 data, position = self._partial, self._position
             self._partial = b""
-        self._has_deferred = False
+        if self._has_deferred:
+            self._has_deferred = False
+            self._connections.busy.discard(self)
         try:
             if not self._has_preface:
                 position = self._read_preface(data)
@@ -292,6 +296,10 @@ class Http2Connection:
         # Reset the counters, so that `_may_start` gives the answer for the next iteration.
         self._started = streams.read_bytes = 0
         can_read = self._has_deferred and not self._is_held_up()
+        if can_read:
+            self._connections.busy.add(self)
+        elif self._has_deferred:
+            self._connections.busy.discard(self)
         if can_read or (self._waiting and self._may_start()):
             streams.schedule()
         self._update_reading()
@@ -403,8 +411,9 @@ class Http2Connection:
         Raises Http2Error if the client violates the protocol.
         """
         end, streams = len(data), self._streams
+        limit = _READ_BYTES_PER_ITERATION // (1 + len(self._connections.busy))
         while end - position >= HEAD_BYTES:
-            if streams.read_bytes >= _READ_BYTES_PER_ITERATION:
+            if streams.read_bytes > limit:
                 self._has_deferred = True
                 break
             size = data[position] << 16 | data[position + 1] << 8 | data[position + 2]

@@ -342,6 +342,8 @@ class Connections:
 
     def __init__(self, budget: ConnectionBudget | None = None) -> None:
         self.open: set[AnyConnection] = set()
+        # The HTTP/2 connections that have deferred input to the next event-loop iteration
+        self.busy: set[AnyConnection] = set()
         self.budget = budget or ConnectionBudget()
         self.uploads = Uploads(self.budget)
         # How many connections were dropped at the connection limit since the last warning

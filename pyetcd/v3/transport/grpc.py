@@ -294,10 +294,6 @@ class GrpcCall(Http2Stream):
         if encoding != "gzip":
             text = f'grpc: Decompressor is not installed for grpc-encoding "{encoding}"'
             raise V3Error(UNIMPLEMENTED, text)
-        if self.streams.read_bytes > limit:
-            # Only a client-streaming call can get here, because other calls are deferred to the
-            # next event-loop iteration before `read_bytes` grows this large.
-            raise V3Error(RESOURCE_EXHAUSTED, "grpc: too many compressed messages at once")
         unpacker = zlib.decompressobj(wbits=zlib.MAX_WBITS | 16)  # gzip
         try:
             # Limit the output, because a small message can decompress to gigabytes.
@@ -424,18 +420,24 @@ class UnaryCall(GrpcCall):
 
 
 class StreamCall(GrpcCall):
-    """A call with a stream of request messages."""
+    """A call with a stream of request messages.
 
-    __slots__ = ("_awaited_bytes", "_received", "_receiver", "_route")
+    Messages are handled one at a time through the scheduler, because a single frame can hold
+    thousands of them. A flood therefore delays other clients by only one time slice.
+    """
+
+    __slots__ = ("_has_all_requests", "_is_busy", "_received", "_receiver", "_route")
 
     def __init__(
         self, streams: Streams, stream_id: bytes, headers: dict[bytes, bytes], route: Route
     ) -> None:
         super().__init__(streams, stream_id, headers, route.counts, route.scheduler)
         self._route = route
-        # The start of an incomplete message, and how many more bytes it (or its prefix) needs
+        # The messages that have not been handled yet. The last one may be incomplete.
         self._received = bytearray()
-        self._awaited_bytes = 0
+        # Whether the first of them is with the scheduler
+        self._is_busy = False
+        self._has_all_requests = False
         self._receiver: Receiver | None = None
         try:
             self._receiver = cast(StreamMethod, route.function)(self)
@@ -446,54 +448,66 @@ class StreamCall(GrpcCall):
     def finish(self, trailers: tuple[Field, ...]) -> None:
         # Break the reference cycle with the receiver.
         self._receiver = None
+        self._received.clear()
         super().finish(trailers)
 
     def on_data(self, data: bytes) -> None:
-        """Pass complete messages to the receiver, and buffer an incomplete one."""
         self._counts.received_bytes += len(data)
-        received = self._received
-        try:
-            if received and len(data) < self._awaited_bytes:
-                self._awaited_bytes -= len(data)
-            else:
-                if received:
-                    self.release(len(received))
-                    data = bytes(received + data)
-                    received.clear()
-                data = self._read_messages(data)
-            if data:
-                charge(self, len(data))
-                received += data
-        except V3Error as error:
-            _stop(self, error)
-
-    def _read_messages(self, data: bytes) -> bytes:
-        """Pass complete messages to the receiver, and return the leftover bytes.
-
-        Raises V3Error if a message is invalid or exceeds a limit.
-        """
-        limit, start = self._route.max_message_bytes, 0
-        while start < len(data) and self.state == OPEN:
-            size = _message_size(data[start : start + PREFIX_BYTES])
-            if size > limit:
-                raise _too_large(self, size, limit)
-            end = start + PREFIX_BYTES + size
-            if len(data) < end:
-                self._awaited_bytes = end - len(data)
-                break
-            message = self.read_message(self._route, data[start:end])
-            start = end
-            self._counts.add_request(self, message, PREFIX_BYTES + size)
-            if self._receiver is not None:
-                self._receiver.on_message(message)
-        return data[start:]
+        if not self.hold(len(data)):
+            self.on_refused()
+            return
+        self._received += data
+        if self._is_busy:
+            # Count the message now, because it is handled outside the connection's iteration.
+            self.streams.read_bytes += _MESSAGE_BYTES
+        else:
+            self._schedule_next()
 
     def on_end(self) -> None:
-        if self._receiver is not None:
+        self._has_all_requests = True
+        if not self._is_busy:
+            self._schedule_next()
+
+    def replenish_window(self) -> None:
+        """Let the client send more only once its complete messages have been handled."""
+        if not self._is_busy:
+            GrpcCall.replenish_window(self)
+
+    def _schedule_next(self) -> None:
+        """Hand the next message to the scheduler if it is complete, or else wait for more data."""
+        received, limit = self._received, self._route.max_message_bytes
+        size = _message_size(bytes(received[:PREFIX_BYTES])) if received else 0
+        self._is_busy = False
+        if size > limit:
+            _stop(self, _too_large(self, size, limit))
+        elif len(received) >= PREFIX_BYTES + size:
+            self._is_busy = True
+            self._scheduler.call(self._handle_message, PREFIX_BYTES + size, self)
+        elif not self._has_all_requests:
+            self.replenish_window()
+        elif self._receiver is not None:
             self._receiver.on_end()
+
+    def _handle_message(self, size: int) -> None:
+        """Pass the first `size` bytes, which are one prefixed message, to the receiver."""
+        receiver = self._receiver
+        if receiver is None:
+            return
+        data = bytes(self._received[:size])
+        del self._received[:size]
+        self.release(size)
+        try:
+            message = self.read_message(self._route, data)
+            self._counts.add_request(self, message, size)
+            receiver.on_message(message)
+        except V3Error as error:
+            _stop(self, error)
+        else:
+            self._schedule_next()
 
     def on_reset(self) -> bool:
         receiver, self._receiver = self._receiver, None
+        self._received.clear()
         if receiver is not None:
             receiver.on_cancel()
         return super().on_reset()

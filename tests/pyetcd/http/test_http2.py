@@ -508,3 +508,20 @@ def test_reading_continues_while_cancelled_requests_block_new_ones() -> None:
     server.app.started[0].respond()
     server.turn()
     assert server.app.started[-1].id == f.number(2401)
+
+
+def test_flooded_connections_share_the_limit_on_input_per_iteration() -> None:
+    first = connected()
+    servers = [OneConnection(first.app.open, connections=first.connections) for _ in range(10)]
+    flood = f.frame(f.DATA, 0, f.number(1), bytes(1000)) * 300
+    for server in servers:
+        server.receive(f.PREFACE + head(1, LATER, end=False))
+        server.connection.data_received(flood)
+    before = sum(len(stream.body) for stream in first.app.opened)
+    for server in servers:
+        server.callbacks.pop(0)()
+    assert 0 < sum(len(stream.body) for stream in first.app.opened) - before < 300_000
+    for server in servers:
+        server.turn()
+    assert [len(stream.body) for stream in first.app.opened] == [300_000] * 10
+    assert not first.connections.busy

@@ -36,6 +36,7 @@ from pyetcd.v3.messages.rpc import (
     RangeStreamResponse,
     RequestOp,
     TxnRequest,
+    WatchCreateRequest,
     WatchRequest,
     WatchResponse,
 )
@@ -43,7 +44,7 @@ from pyetcd.v3.messages.services import SERVICES
 from pyetcd.v3.transport.call import Methods
 from pyetcd.v3.transport.grpc import GrpcServer
 from tests.http import never, read_responses
-from tests.http2 import OneConnection, ServerThread, field, head
+from tests.http2 import Frame, OneConnection, ServerThread, field, head
 from tests.pyetcd.v3.fake_services import FakeServices, Timers, Watch
 
 METHODS = {method.name: (path.decode(), method) for path, method in SERVICES.items()}
@@ -248,28 +249,62 @@ def test_requests_with_large_answers_start_in_several_turns() -> None:
     assert len(started) == 6
 
 
-def test_many_messages_of_a_stream_are_read_in_several_turns() -> None:
-    connection = open_stream("Lease.LeaseKeepAlive")
-    message = prefixed(LeaseKeepAliveRequest(1))
-    read = f.frame(f.DATA, 0, f.number(1), message * 2000) * 3
-    connection.connection.data_received(read)
-    assert connection.connection._has_deferred
-    assert not connection.transport.reading
+def test_flood_of_messages_lets_other_streams_be_served_after_one_time_slice() -> None:
+    timers = Timers()
+    connection = open_stream("Lease.LeaseKeepAlive", timers)
+    flood, other = (prefixed(LeaseKeepAliveRequest(lease_id)) for lease_id in (1, 2))
+    connection.receive(f.frame(f.DATA, f.END_STREAM, f.number(1), flood * 100))
+    connection.receive(head(3, call_of("Lease.LeaseKeepAlive"), end=False))
+    connection.receive(f.frame(f.DATA, 0, f.number(3), other))
+    for _ in range(3):
+        timers.callbacks.pop(0)[1]()
     connection.turn()
-    assert not connection.connection._has_deferred
-    assert connection.transport.reading
+    sent = [frame.stream for frame in connection.frames() if frame.kind == f.DATA]
+    assert sent == [1, 1, 3, 1]
+    timers.run()
+    connection.turn()
+    *_, data, trailers = connection.frames()
+    assert len(data.payload) == 97 * len(prefixed(LeaseKeepAliveResponse(ID=1)))
+    assert (trailers.stream, trailers.flags & f.END_STREAM) == (1, f.END_STREAM)
 
 
-def test_stream_with_much_compressed_data_at_once_ends() -> None:
-    connection = OneConnection(GrpcServer(FakeServices().methods, Scheduler(never, float)).open)
-    connection.receive(f.PREFACE + f.frame(f.SETTINGS, 0, f.CONNECTION, b""))
-    fields = call_of("Watch.Watch")
-    connection.receive(head(1, fields + field(b"grpc-encoding", b"gzip"), end=False))
+def test_stream_gets_no_window_until_its_messages_are_handled() -> None:
+    timers = Timers()
+    connection = open_stream("Watch.Watch", timers)
+    connection.frames()
+    idle = connection.connections.budget.used
+    message = prefixed(WatchRequest(WatchCreateRequest(bytes(16_000))))
+    connection.receive(f.frame(f.DATA, 0, f.number(1), message) * 8)
+    assert f.WINDOW_UPDATE not in [frame.kind for frame in connection.frames()]
+    assert connection.connections.budget.used == idle + 7 * len(message)
+    timers.run()
+    connection.turn()
+    assert Frame(f.WINDOW_UPDATE, 0, 1, f.number(8 * len(message))) in connection.frames()
+    assert connection.connections.budget.used == idle
+
+
+def test_cancelled_stream_drops_the_messages_that_are_waiting() -> None:
+    timers, services = Timers(), FakeServices()
+    connection = open_stream("Watch.Watch", timers, services)
+    connection.receive(f.frame(f.DATA, 0, f.number(1), prefixed(WatchRequest()) * 5))
+    connection.receive(f.frame(f.RST_STREAM, 0, f.number(1), f.number(8)))
+    timers.run()
+    assert (services.watches, connection.connections.budget.used) == ([], CONNECTION_BYTES)
+
+
+def test_compressed_messages_of_a_stream_are_unpacked_in_separate_time_slices() -> None:
+    timers = Timers()
+    connection = open_stream("KV.Put", timers)
+    fields = call_of("Lease.LeaseKeepAlive") + field(b"grpc-encoding", b"gzip")
+    connection.receive(head(3, fields, end=False))
     message = gzip.compress(b"\x7a\xff\xff\x3f" + bytes((1 << 20) - 1))
     data = (b"\1" + len(message).to_bytes(4, "big") + message) * 4
-    connection.receive(f.frame(f.DATA, 0, f.number(1), data))
-    trailers = [frame for frame in connection.frames() if frame.kind == f.HEADERS][-1]
-    assert b"too many compressed messages" in trailers.payload
+    connection.receive(f.frame(f.DATA, 0, f.number(3), data))
+    for _ in range(4):
+        responses = [frame.payload for frame in connection.frames() if frame.kind == f.DATA]
+        assert responses == [prefixed(LeaseKeepAliveResponse())]
+        timers.callbacks.pop(0)[1]()
+        connection.turn()
 
 
 def test_bug_in_a_method_ends_only_its_connection(server: Server, channel: grpc.Channel) -> None:
@@ -379,12 +414,16 @@ def prefixed(message: Message) -> bytes:
 @settings(deadline=None)
 @given(st.lists(st.integers(1, 2**40), max_size=9), st.data())
 def test_messages_do_not_depend_on_the_pieces(ids: list[int], data: st.DataObject) -> None:
-    connection = open_stream("Lease.LeaseKeepAlive")
+    timers = Timers()
+    connection = open_stream("Lease.LeaseKeepAlive", timers)
     sent = b"".join(prefixed(LeaseKeepAliveRequest(ID=id)) for id in ids)
     while sent:
         size = data.draw(st.integers(1, len(sent)))
         connection.receive(f.frame(f.DATA, 0, f.number(1), sent[:size]))
         sent = sent[size:]
+        if data.draw(st.booleans()) or not sent:
+            timers.run()
+            connection.turn()
     answers = b"".join(frame.payload for frame in connection.frames() if frame.kind == f.DATA)
     received = []
     while answers:
@@ -571,9 +610,10 @@ def test_nothing_follows_the_error_for_a_slow_client() -> None:
 
 def open_watch(timers: Timers | None = None) -> tuple[OneConnection, Any]:
     """Return a connection with a watch whose client reads nothing, and the call of the watch."""
-    services = FakeServices()
+    services, timers = FakeServices(), timers or Timers()
     connection = open_stream("Watch.Watch", timers, services)
     connection.receive(f.frame(f.DATA, 0, f.number(1), prefixed(WatchRequest())))
+    timers.run()
     return connection, services.watches[0].call
 
 

@@ -15,7 +15,8 @@ HTTP/2 shares the port and is detected from a connection's first bytes. `http2.p
 and `streams.py` sends the responses. Applications can subclass `Http2Stream`.
 
 For both versions, `outbox.py` owns the life cycle of a streamed response, `budget.py` limits the
-memory that clients can hold, and `uploads.py` queues large requests.
+memory that clients can hold, `uploads.py` queues large requests, and `lingering.py` closes
+connections without losing output.
 
 `form.py` parses the fields of a request, and `long_form.py` does so incrementally for large bodies.
 `cors.py` wraps a handler to reject cross-origin writes.

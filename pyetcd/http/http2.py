@@ -52,6 +52,7 @@ from pyetcd.http.http2_settings import (
     MAX_STREAMS,
     apply_settings,
 )
+from pyetcd.http.lingering import linger
 from pyetcd.http.outbox import DELIVERED, ENDING, OPEN, UNREAD_SECONDS
 from pyetcd.http.pipeline import Shared
 from pyetcd.http.protocol import Connections
@@ -238,7 +239,7 @@ class Http2Connection:
             self._account.count_socket(self._transport.get_write_buffer_size())
             streams.schedule()
         if self._ignores_input:
-            limit = limits.linger_seconds
+            limit = UNREAD_SECONDS if linger(self._transport) else limits.linger_seconds
         elif not self._has_settings or self._continued:
             limit = limits.head_seconds
         elif self._account.stalled_seconds > UNREAD_SECONDS and not streams.open:
@@ -303,8 +304,8 @@ class Http2Connection:
         if can_read or (self._waiting and self._may_start()):
             streams.schedule()
         self._update_reading()
-        if self._is_draining and not streams.open:
-            self._transport.close()
+        if self._is_draining and not streams.open and not self._ignores_input:
+            self._close()
 
     def _can_hold_pong(self) -> bool:
         """Return whether the PING acknowledgement may be delayed, and start its timer if so."""
@@ -374,18 +375,21 @@ class Http2Connection:
                 self._transport.resume_reading()
 
     def _fail(self, error: Http2Error) -> None:
+        self._send_goaway(self._highest, error.code, error.text)
+        self._streams.write()
+        self._close()
+
+    def _close(self) -> None:
+        """Cancel any remaining requests, and close the connection once the output has been sent."""
         self._ignores_input = True
         self._waiting_seconds = 0
         self._pong = b""
-        self._send_goaway(self._highest, error.code, error.text)
-        self._streams.write()
+        self._has_deferred = False
+        self._connections.busy.discard(self)
+        self._waiting.clear()
         self._streams.cancel_all()
-        if self._transport.can_write_eof():
-            # Only half-close. If the client is still sending, a full close would reset the
-            # connection, and the client could miss the error.
-            self._transport.write_eof()
-        else:
-            self._transport.close()
+        self._update_reading()
+        linger(self._transport)
 
     def _send_goaway(self, last: bytes, code: int, text: str) -> None:
         self._streams.send(frame(GOAWAY, 0, CONNECTION, last + number(code) + text.encode()))

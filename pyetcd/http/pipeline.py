@@ -15,6 +15,7 @@ from pyetcd.certificates.tls import common_name
 from pyetcd.http.budget import BACKLOG_BYTES, DEFAULT_BUDGET_BYTES, Account, ConnectionBudget
 from pyetcd.http.departures import Departures
 from pyetcd.http.flushes import Flushes
+from pyetcd.http.lingering import has_unsent, linger
 from pyetcd.http.request import Request
 from pyetcd.http.response import BODYLESS, CONTINUE, STATUS_LINES, StreamedResponse
 from pyetcd.http.streams import peer_address
@@ -49,7 +50,7 @@ class Limits(NamedTuple):
     body_seconds: int = 300
     # How long to wait for a response after a half-close, which may mean that the client is gone
     half_open_seconds: int = 30
-    # How long the server keeps reading and discarding input after a refusal
+    # How long the server keeps reading and discarding input before it closes a connection
     linger_seconds: int = 2
 
 
@@ -93,7 +94,7 @@ class Pipeline:
         self._advancing = False
         # Whether the connection is closing, in which case no further request is started
         self._is_closing = False
-        # Whether input is being read and discarded after a refusal
+        # Whether input is being read and discarded before the connection is closed
         self.lingering = False
         # Whether the client has half-closed the connection and can still receive responses
         self.is_half_open = False
@@ -294,7 +295,7 @@ class Pipeline:
     def read_on(self) -> None:
         """Resume reading, unless a request is still queued or the connection is closing."""
         is_queued = self.upload is not None and self.upload.is_queued
-        if not self._backlog and not self._is_closing and not is_queued:
+        if self.lingering or not (self._backlog or self._is_closing or is_queued):
             self._resume_reading()
 
     def end_upload(self) -> None:
@@ -376,23 +377,17 @@ class Pipeline:
         if any(request.waits_for_event for request in self._pending):
             self.end()
 
-    def end(self, *, linger: bool = False) -> None:
-        """Close the connection once all output has been sent.
-
-        If `linger` is true, wait for the client to close first, because closing with unread input
-        would cause a TCP reset that could make the client lose the response.
-        """
+    def end(self, *, expects_input: bool = False) -> None:
+        """Close the connection once all output has been sent; see `lingering.py`."""
         self._is_closing = True
         self._backlog.clear()
         transport = self.transport
         assert transport is not None, "end of a lost connection"
-        if linger and transport.can_write_eof():
+        if not self.is_half_open and (self.lingering or expects_input or has_unsent(transport)):
             self.lingering = True
+            self._write = _drop
             self._resume_reading()
-            try:
-                transport.write_eof()
-            except OSError:
-                transport.abort()  # the client has disconnected, but asyncio has not noticed yet
+            linger(transport)
         else:
             transport.close()
 
@@ -454,7 +449,7 @@ class Pipeline:
             self.end_upload()
         self.idle_seconds = 0
         if not request.keep_alive:
-            self.end(linger=request.is_refusal)
+            self.end(expects_input=request.is_refusal)
         elif pending or self._backlog or self.continue_due:
             self.advance()
 

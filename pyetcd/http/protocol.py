@@ -12,6 +12,7 @@ from typing import Protocol, cast
 from pyetcd.http import request_head as head
 from pyetcd.http.body import Body, ChunkedBody
 from pyetcd.http.budget import BACKLOG_BYTES, HEADER_FIELD_BYTES, REQUEST_BYTES, ConnectionBudget
+from pyetcd.http.lingering import linger
 from pyetcd.http.outbox import UNREAD_SECONDS
 from pyetcd.http.pipeline import Pipeline, Shared
 from pyetcd.http.request import Request
@@ -76,8 +77,9 @@ class Connection:
         self._incomplete_seconds += 1
         seconds = pipeline.idle_seconds
         limits = self._shared.limits
-        if pipeline.lingering:
-            limit = limits.linger_seconds
+        if pipeline.lingering and pipeline.transport is not None:
+            limit = UNREAD_SECONDS if linger(pipeline.transport) else limits.linger_seconds
+            pipeline.check_progress()
         elif pipeline.write_paused:
             pipeline.check_progress()
             if pipeline.has_stream:
@@ -194,8 +196,6 @@ class Connection:
 
     def _read_deferred(self, data: bytes, position: int) -> None:
         self._pipeline.account.release(len(data))
-        if self._ignores_input:
-            return
         try:
             if self._read_requests(data, position):
                 self._pipeline.resume_after_defer()

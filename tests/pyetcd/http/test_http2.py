@@ -439,10 +439,10 @@ def test_shutdown_answers_requests_in_flight_first() -> None:
     server.receive(head(5))
     assert server.frames()[0].payload == f.number(f.REFUSED_STREAM)
     for stream in server.app.started:
-        assert not server.transport.closing
+        assert not server.transport.eof_sent
         stream.respond()
         server.turn()
-    assert server.transport.closing
+    assert (server.transport.eof_sent, server.transport.closing) == (True, False)
 
 
 def test_windows_are_enlarged_only_after_much_data() -> None:

@@ -16,7 +16,7 @@ from urllib.parse import quote
 from pyetcd.http.budget import BACKLOG_BYTES
 from pyetcd.http.frames import PROTOCOL_ERROR
 from pyetcd.http.hpack import Field
-from pyetcd.http.outbox import ABORTED, OPEN
+from pyetcd.http.outbox import ABORTED
 from pyetcd.http.streams import Http2Stream, Streams
 from pyetcd.scheduler import Scheduler, Timer, Work
 from pyetcd.v3.errors import (
@@ -448,20 +448,23 @@ class StreamCall(GrpcCall):
     def finish(self, trailers: tuple[Field, ...]) -> None:
         # Break the reference cycle with the receiver.
         self._receiver = None
-        self._received.clear()
+        self._discard(len(self._received))
         super().finish(trailers)
 
     def on_data(self, data: bytes) -> None:
         self._counts.received_bytes += len(data)
-        if not self.hold(len(data)):
-            self.on_refused()
-            return
         self._received += data
+        self.account.charge(len(data))
         if self._is_busy:
             # Count the message now, because it is handled outside the connection's iteration.
             self.streams.read_bytes += _MESSAGE_BYTES
         else:
             self._schedule_next()
+        # Complete messages within the window are never refused, so that a client at its limit can
+        # still renew its leases and cancel watches.
+        if self._received and (not self._is_busy or self.receive_window < 0):
+            if not self.account.admit(0):
+                self.on_refused()
 
     def on_end(self) -> None:
         self._has_all_requests = True
@@ -494,8 +497,7 @@ class StreamCall(GrpcCall):
         if receiver is None:
             return
         data = bytes(self._received[:size])
-        del self._received[:size]
-        self.release(size)
+        self._discard(size)
         try:
             message = self.read_message(self._route, data)
             self._counts.add_request(self, message, size)
@@ -505,9 +507,13 @@ class StreamCall(GrpcCall):
         else:
             self._schedule_next()
 
+    def _discard(self, size: int) -> None:
+        del self._received[:size]
+        self.account.release(size)
+
     def on_reset(self) -> bool:
         receiver, self._receiver = self._receiver, None
-        self._received.clear()
+        self._discard(len(self._received))
         if receiver is not None:
             receiver.on_cancel()
         return super().on_reset()

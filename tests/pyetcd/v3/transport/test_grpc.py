@@ -283,6 +283,21 @@ def test_stream_gets_no_window_until_its_messages_are_handled() -> None:
     assert connection.connections.budget.used == idle
 
 
+def test_client_at_its_limit_is_refused_only_if_it_overruns_the_window() -> None:
+    timers = Timers()
+    connection, call = open_watch(timers)
+    budget = connection.connections.budget
+    call.account.charge(budget.limit * 7 // 8)
+    data = f.frame(
+        f.DATA, 0, f.number(1), prefixed(WatchRequest(WatchCreateRequest(bytes(16_000))))
+    )
+    connection.receive(data * 8)
+    assert not call.is_closed
+    connection.receive(data)
+    assert b"too many requests" in read_everything(connection)[1]
+    assert budget.used == CONNECTION_BYTES + budget.limit * 7 // 8
+
+
 def test_cancelled_stream_drops_the_messages_that_are_waiting() -> None:
     timers, services = Timers(), FakeServices()
     connection = open_stream("Watch.Watch", timers, services)

@@ -1,6 +1,7 @@
 """Lets a starting member consult `--backup-dir`, and restore from it in `auto` mode."""
 
 import asyncio
+from threading import Event
 from typing import Final
 
 from pyetcd.bootstrap import BootstrapError, Comparison, Identity, NewestBackup
@@ -53,7 +54,10 @@ class AutoRestore:
         if config.is_in_memory:
             raise BootstrapError("a restore needs a --data-dir on a disk")
         target = Target(config.name, config.data_dir, config.dedicated_wal_dir)
+        stop = Event()
         try:
-            await asyncio.to_thread(restore_newest, self._location, target, identity)
+            await asyncio.to_thread(restore_newest, self._location, target, identity, stop)
         except (BackupError, OSError) as error:
             raise BootstrapError(str(error)) from error
+        finally:
+            stop.set()  # A shutdown waits for the thread, which may be retrying a request.

@@ -6,6 +6,7 @@ Both functions block, so call them in a thread.
 import logging
 from functools import partial
 from pathlib import Path
+from threading import Event
 
 from pyetcd.bootstrap import Identity, NewestBackup
 from pyetcd.maintenance.archive.branches import Branches
@@ -40,14 +41,16 @@ def find_newest(catalog: Catalog) -> NewestBackup:
     return NewestBackup(path)
 
 
-def restore_newest(location: Path | S3Url, target: Target, identity: Identity) -> None:
+def restore_newest(
+    location: Path | S3Url, target: Target, identity: Identity, stop: Event | None = None
+) -> None:
     """Create a member's data directory from the newest backup and all changes after it.
 
     Raises BackupError if the choice of backup is ambiguous or a damaged file would cause writes to
     be lost, since those cases need an operator's decision. A failed restore leaves no files behind.
     """
     require_empty(target)
-    restored = read_archive(open_location(location))
+    restored = read_archive(open_location(location, stop=stop))
     if restored.problems:
         raise BackupError(
             f"{'; '.join(restored.problems)}; to accept this, run pyetcdctl snapshot restore"

@@ -3,6 +3,7 @@
 from collections.abc import Iterable
 from contextlib import AbstractContextManager
 from pathlib import Path
+from threading import Event
 from typing import Protocol
 
 from pyetcd.config.backups import S3_EXTRA_MISSING
@@ -56,11 +57,14 @@ class Location(Protocol):
         """Delete the remains of uploads that were interrupted before the given Unix time."""
 
 
-def open_location(where: Path | S3Url, writer: str = "", *, backoff: bool = True) -> Location:
+def open_location(
+    where: Path | S3Url, writer: str = "", *, backoff: bool = True, stop: Event | None = None
+) -> Location:
     """Open a directory or S3 location. Members that share it must pass different `writer` names.
 
     Disable `backoff` if the caller retries on its own schedule, so that requests to S3 fail
-    promptly. Raises BackupError if the S3 library is not installed.
+    promptly, or set `stop` to end the retries from another thread. Raises BackupError if the S3
+    library is not installed.
     """
     if isinstance(where, Path):
         return Directory(where, writer)
@@ -68,7 +72,7 @@ def open_location(where: Path | S3Url, writer: str = "", *, backoff: bool = True
         from pyetcd.maintenance.archive.s3 import Bucket
     except ImportError:
         raise BackupError(S3_EXTRA_MISSING) from None
-    return Bucket(where, backoff=backoff)
+    return Bucket(where, backoff=backoff, stop=stop)
 
 
 def write_file(upload: Upload, pieces: Iterable[bytes]) -> None:

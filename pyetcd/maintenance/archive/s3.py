@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager, suppress
 from functools import cached_property, partial
 from pathlib import Path
+from threading import Event
 from typing import Any, BinaryIO, Final, TypeVar
 
 import boto3
@@ -22,6 +23,7 @@ from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
 from pyetcd.maintenance.archive.s3_retries import (
     CONNECTION_ERRORS,
     error_code,
+    error_text,
     max_attempts,
     with_retries,
 )
@@ -70,9 +72,10 @@ _REJECTED: Final = {
 class Bucket:
     """A `Location` in an S3 bucket. With `backoff`, it waits out temporary failures."""
 
-    def __init__(self, url: S3Url, *, backoff: bool = True) -> None:
+    def __init__(self, url: S3Url, *, backoff: bool = True, stop: Event | None = None) -> None:
         self._url = url
         self._backoff = backoff
+        self._stop = stop or Event()
         self._is_directory_bucket = url.bucket.endswith(_DIRECTORY_SUFFIXES)
 
     def __str__(self) -> str:
@@ -145,7 +148,9 @@ class Bucket:
 
         def send_with_retries(client: Any) -> T:
             endpoint, path = client.meta.endpoint_url, self._path(name)
-            return with_retries(partial(send, client), received, self._attempts, endpoint, path)
+            return with_retries(
+                partial(send, client), received, self._attempts, self._stop, endpoint, path
+            )
 
         return self._request(name, send_with_retries if self._backoff else send)
 
@@ -165,7 +170,9 @@ class Bucket:
             path = self._path(name)
             if error_code(error) == "InvalidObjectState":
                 raise Archived(errno.EACCES, str(error), path) from None
-            raise OSError(_ERRNOS.get(error_code(error), errno.EIO), str(error), path) from None
+            raise OSError(
+                _ERRNOS.get(error_code(error), errno.EIO), error_text(error), path
+            ) from None
 
     def _has_backup_after(self, name: str) -> bool:
         return any(it.endswith(".db") for it in self.files(after=name))

@@ -8,6 +8,7 @@ import os
 import random
 import time
 from collections.abc import Callable
+from threading import Event
 from typing import Final, TypeVar
 
 from botocore import exceptions
@@ -42,13 +43,18 @@ _reached: Final[set[str]] = set()
 
 
 def with_retries(
-    send: Callable[[], T], received: Callable[[], int], attempts: int, endpoint: str, path: str
+    send: Callable[[], T],
+    received: Callable[[], int],
+    attempts: int,
+    stop: Event,
+    endpoint: str,
+    path: str,
 ) -> T:
     """Call `send` up to `attempts` times, and log a warning before each retry.
 
     `received` returns how much of the result has arrived. Progress resets the count of attempts, so
     that a long transfer survives any number of interruptions. Propagates a permanent error or the
-    last temporary one.
+    last temporary one. Setting `stop` ends the retries.
     """
     began, failures, furthest = time.monotonic(), 0, 0
     while True:
@@ -61,15 +67,14 @@ def with_retries(
                 raise
             failures = 1 if received() > furthest else failures + 1
             furthest = max(furthest, received())
-            is_unreachable = endpoint not in _reached and failures > 1
-            if failures >= attempts or (
-                is_unreachable and time.monotonic() - began > _UNREACHABLE_SECONDS
-            ):
-                raise
             delay = _delay(failures)
+            is_late = failures > 1 and time.monotonic() + delay > began + _UNREACHABLE_SECONDS
+            if failures >= attempts or (is_late and endpoint not in _reached):
+                raise
             text = "%s: %s; retrying in %.1f s (attempt %d of %d)"
-            log.warning(text, path, error, delay, failures + 1, attempts)
-            time.sleep(delay)
+            log.warning(text, path, error_text(error), delay, failures + 1, attempts)
+            if stop.wait(delay):
+                raise
         else:
             _reached.add(endpoint)
             return result
@@ -79,6 +84,11 @@ def error_code(error: Exception) -> str:
     """Return the code of an error response, or "" for any other exception."""
     response = error.response if isinstance(error, exceptions.ClientError) else {}
     return str(response.get("Error", {}).get("Code", ""))
+
+
+def error_text(error: Exception) -> str:
+    """Return an error's message without boto3's count of retries, which omits ours."""
+    return str(error).replace(" (reached max retries: 0)", "")
 
 
 def _is_temporary(error: Exception) -> bool:

@@ -1,5 +1,6 @@
 """Reading from an unreliable S3 store, and from directory buckets."""
 
+import asyncio
 import threading
 from collections import Counter
 from collections.abc import Iterator
@@ -10,12 +11,15 @@ from random import Random
 
 import pytest
 
+from pyetcd.config import parse
 from pyetcd.maintenance.archive.changes import ChangeFile, Position, read_ahead
 from pyetcd.maintenance.archive.location import Location, open_location
+from pyetcd.maintenance.auto_restore import AutoRestore
 from pyetcd.parsers.backup_location import S3Url
 from tests.pyetcd.maintenance.archive.machines import ctl
 from tests.pyetcd.maintenance.archive.s3_stand_in import Request, Response, StandIn, error
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage
+from tests.pyetcd.maintenance.test_backup import IDENTITY
 from tests.s3_server import isolate_aws
 
 pytestmark = pytest.mark.slow
@@ -78,6 +82,7 @@ def test_commands_report_and_survive_failures_of_every_object(
     for outcome in (restore, status):
         assert outcome.err.startswith("Warning: s3://bucket: An error occurred (SlowDown)")
         assert "s (attempt 4 of 10)" in outcome.err
+        assert "max retries" not in outcome.err
 
 
 def test_download_resumes_for_as_long_as_it_makes_progress(
@@ -193,6 +198,28 @@ def test_interruption_does_not_wait_for_files_that_are_read_ahead() -> None:
         _, content = next(contents)
     assert not content.done()
     released.set()
+
+
+def test_automatic_restore_retries_until_the_member_is_stopped(
+    store: StandIn,
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    monkeypatch.setattr(f"{S3}_retries._FIRST_DELAY_SECONDS", 20)
+    monkeypatch.setenv("AWS_MAX_ATTEMPTS", "2")
+    store.disturb = lambda *_: error(503, "SlowDown")
+    config = parse([f"--backup-dir={URL}", f"--data-dir={tmp_path}"], {})
+
+    async def restore_and_stop() -> None:
+        restore = asyncio.create_task(AutoRestore(config, config.backups).restore(IDENTITY))
+        while "retrying" not in caplog.text:
+            assert not restore.done()
+            await asyncio.sleep(0.01)
+        restore.cancel()
+
+    asyncio.run(restore_and_stop())
+    assert len(store.requests) == 1
 
 
 def test_directory_bucket_is_listed_like_any_other(

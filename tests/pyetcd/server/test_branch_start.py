@@ -7,6 +7,9 @@ from pathlib import Path
 
 import pytest
 
+import raft
+from pyetcd.maintenance.archive.catalog import Catalog
+from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.server.revision_floor import REVISIONS_PER_SECOND, SKIPPED_REVISIONS, floor_at
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v3.errors import V3Error
@@ -249,3 +252,84 @@ async def test_flag_that_is_left_on_forces_again_only_if_writes_are_lost(tmp_pat
         await asyncio.sleep(1)
         await site.start("--force-new-cluster")
         assert_lost(site, seen)
+
+
+@pytest.mark.slow
+@virtual
+async def test_writes_before_the_last_member_starts_get_the_right_time(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        await begin(site)
+        await restore(site)
+        await site.back_up()
+        await site.lose_all_disks()
+        site.step_clocks(600)
+        site.restore()  # The directories are now ahead of the floor.
+        await site.start(only=site.machines[:2])
+        revision, _ = await write(site)
+        written = site.now
+        await site.start()
+        await asyncio.sleep(1)
+        assert abs(site.leader.state.revision_times.time_of(revision) - written) < 2
+
+
+@pytest.mark.slow
+@virtual
+async def test_forced_cluster_never_continues_the_backups_of_the_lost_one(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        await begin(site)
+        survivor = next(machine for machine in site.machines if machine is not site.leader)
+        await survivor.kill()
+        await write(site)
+        site.step_clocks(HOUR)
+        await site.back_up()
+        for machine in site.machines:
+            await machine.kill()
+        away = site.location.rename(tmp_path / "unmounted")
+        await site.start("--force-new-cluster", only=[survivor])
+        await asyncio.sleep(20)
+        for _ in range(50):  # The log and its snapshot pass the lost cluster's last backup.
+            await write(site)
+        await site.until(lambda: survivor.server.node.core.snapshot_index > 50)
+        await survivor.kill()
+        away.rename(site.location)
+        await site.start(only=[survivor])
+        await asyncio.sleep(5)
+        assert len(Catalog(Directory(site.location)).read().histories) == 2
+
+
+@pytest.mark.slow
+@virtual
+async def test_leader_does_not_propose_the_jump_beside_an_older_release(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        file = await begin(site)
+        monkeypatch.setattr("pyetcd.member.introduce", lambda _: "1.3.0")
+        await restore(site, source=file)
+        assert site.leader.state.revision == SKIPPED_REVISIONS + 2
+        assert "runs an older release" in caplog.text
+
+
+@pytest.mark.slow
+@virtual
+async def test_member_serves_only_after_a_snapshot_has_replaced_the_entry(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await begin(site)
+        (machine,) = site.machines
+        await machine.kill()
+        with monkeypatch.context() as busy:
+            busy.setattr(raft.Node, "save_snapshot", lambda *_: False)
+            machine.flags = [*site.flags, "--force-new-cluster"]
+            machine.start()
+            await asyncio.sleep(10)
+            assert machine.state.revision > SKIPPED_REVISIONS
+            assert not machine.is_voter
+        await site.until(lambda: machine.is_voter)
+        await machine.kill()
+        with monkeypatch.context() as full:
+            # A member whose disk has no space for a snapshot serves anyway.
+            full.setattr(raft.Node, "save_snapshot", lambda _, given_up: given_up())
+            await restore(site)
+            assert_at_floor(site)

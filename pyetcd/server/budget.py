@@ -26,7 +26,7 @@ from functools import partial
 from typing import Final
 
 from pyetcd.errors import RaftInternal
-from pyetcd.scheduler import Client
+from pyetcd.scheduler import CallLater, Client
 from pyetcd.server.readers import PACING_SECONDS
 from pyetcd.server.sizes import SizedState
 from pyetcd.system.throttled_log import ThrottledLog
@@ -40,6 +40,9 @@ TOO_MANY_REQUESTS: Final = "etcdserver: too many requests"
 # The history limit is a quarter of the quota, within these bounds.
 MIN_HISTORY_BYTES: Final = 16 << 20
 MAX_HISTORY_BYTES: Final = 512 << 20
+# How often a member checks what changes without a write: the memory limit, the age of the history,
+# and memory that readers have released. Each check costs a few small file reads.
+CHECK_SECONDS: Final = 2.0
 # Stands for "no limit": larger than any machine's memory, but still an unboxed integer in mypyc
 UNLIMITED: Final = 1 << 60
 
@@ -89,6 +92,8 @@ class StateBudget:
         self.refused_writes = dict.fromkeys(_EXPLANATIONS, 0)
         # Called after each update
         self.listeners: list[Callable[[], object]] = []
+        # Called every CHECK_SECONDS, before an update
+        self.periodic: list[Callable[[], object]] = []
         # Called when a write exceeds the quota
         self.on_full: Callable[[], object] = lambda: None
         # Error responses waiting for a proposed NOSPACE alarm to be applied, or None if no alarm is
@@ -158,9 +163,22 @@ class StateBudget:
         return -1 if self.quota == UNLIMITED else self.quota
 
     @property
+    def is_limited_by_memory(self) -> bool:
+        return self.quota < self.configured_quota
+
+    @property
     def limiting_setting(self) -> str:
         """The setting that an operator must raise to get a larger quota."""
-        return "the memory limit" if self.quota < self.configured_quota else "--quota-backend-bytes"
+        return "the memory limit" if self.is_limited_by_memory else "--quota-backend-bytes"
+
+    def start(self, call_later: CallLater) -> None:
+        def check() -> None:
+            self.start(call_later)
+            for callback in self.periodic:
+                callback()
+            self.update()
+
+        call_later(CHECK_SECONDS, check)
 
     def update(self) -> None:
         """Recompute the budgets after the state has changed or time has passed."""
@@ -233,7 +251,7 @@ class StateBudget:
     def refusal(self, size: int, client: Client) -> str:
         """Return etcd's error message if a write of `size` bytes does not fit, otherwise ""."""
         if size > self.room:
-            cause = "memory_limit" if self.quota < self.configured_quota else "quota"
+            cause = "memory_limit" if self.is_limited_by_memory else "quota"
             self._explain(cause, size, client, self.size, self.quota)
             self.on_full()
         elif self.has_alarm:

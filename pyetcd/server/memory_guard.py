@@ -24,7 +24,6 @@ from pyetcd.system.memory import anonymous_memory, keep_large_buffers, release_f
 
 log = logging.getLogger(__name__)
 
-CHECK_SECONDS: Final = 2.0
 # The minimum headroom, needed because even small containers get large requests. The headroom never
 # exceeds half the memory limit, however.
 MIN_HEADROOM_BYTES: Final = 64 << 20
@@ -88,7 +87,7 @@ class MemoryGuard:
         """Apply the plan, and keep it up to date."""
         self._follow_limit()
         self._budget.listeners.insert(0, self._on_update)
-        self._server.call_later(CHECK_SECONDS, self._on_timer)
+        self._budget.periodic.append(self._on_timer)
 
     # --------------------------------------------------------------------------------- the plan
 
@@ -118,7 +117,7 @@ class MemoryGuard:
     def _warn_of_flags(self, limit: int) -> None:
         budget, config = self._budget, self._config
         text = "the memory limit of this container is %d MiB, which leaves %d MiB for --%s: %s"
-        if config.is_quota_given and budget.quota < budget.configured_quota:
+        if config.is_quota_given and budget.is_limited_by_memory:
             remedy = "the lower quota applies; raise the memory limit, or remove the flag"
             log.warning(text, limit >> 20, budget.quota >> 20, "quota-backend-bytes", remedy)
         left = self._plan.connections + self._plan.capacity + self._overcounted - budget.quota
@@ -191,7 +190,6 @@ class MemoryGuard:
             )
 
     def _on_timer(self) -> None:
-        self._server.call_later(CHECK_SECONDS, self._on_timer)
         if not self._measure():
             return  # The process is probably out of file descriptors and cannot read the limit.
         self._follow_limit()
@@ -199,7 +197,6 @@ class MemoryGuard:
             if self._capacity < self._plan.capacity:
                 self._recover()
             self._resize_connections(self._own_memory())
-        self._budget.update()
 
     def _recover(self) -> None:
         """Raise a previously lowered capacity to make use of memory that has been freed."""

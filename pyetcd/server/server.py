@@ -196,6 +196,7 @@ class MemberServer:
     def start(self) -> None:
         """Catch up with the other members, publish this member, and then serve clients."""
         self.pending.start()
+        self.budget.start(self.call_later)
         self._expiry.start()
         self._snapshots.start()
         # Enable digest reports only after log replay, so that old digests are not reported again.

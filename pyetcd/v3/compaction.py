@@ -14,6 +14,7 @@ readers are asked to release it; see `pyetcd/server/readers.py`.
 """
 
 import logging
+from functools import partial
 from typing import Final
 
 from pyetcd.config import Config
@@ -28,7 +29,6 @@ from pyetcd.v3.machine.state import V3State
 
 log = logging.getLogger(__name__)
 
-CHECK_SECONDS: Final = 5.0
 # How long deleted keys are protected from compaction
 PROTECTED_SECONDS: Final = 3600
 # The number of compactions per retention period. Each compaction adds a log entry.
@@ -51,17 +51,17 @@ class AutoCompaction:
         self._early = ThrottledLog(log, server.budget.clock)
         self._is_freeing = False
         self._is_compacting = False
+        self._has_failed = False
         self._is_interrupting = False
 
     def start(self) -> None:
         """Check the history's size after each change, and its age every few seconds."""
         self._budget.listeners.append(self._on_update)
-        self._server.call_later(CHECK_SECONDS, self._check)
+        self._budget.periodic.append(self._check)
 
     def _check(self) -> None:
-        self._server.call_later(CHECK_SECONDS, self._check)
-        # Refresh the budget, because a reader may have released old versions since the last change.
-        self._budget.update()
+        if self._has_failed:
+            self._is_compacting = self._has_failed = False
         if not self._server.is_leader:
             return
         revision = self._first_retained()
@@ -220,7 +220,7 @@ class AutoCompaction:
             )
         else:
             self._log_compaction(revision)
-        self._server.propose(Compact(revision), self._on_compacted)
+        self._server.propose(Compact(revision), partial(self._on_compacted, revision))
 
     def _remedy(self) -> str:
         limit = self._budget.history_setting
@@ -228,15 +228,9 @@ class AutoCompaction:
             f"{limit} and set --auto-compaction-retention" if self._config.history_bytes else limit
         )
 
-    def _on_compacted(self, result: Result) -> None:
-        if result is None:
-            self._allow_compaction()
-        else:
-            # Wait before retrying, because every attempt may fail while an alarm is active.
-            self._server.call_later(1.0, self._allow_compaction)
-
-    def _allow_compaction(self) -> None:
-        self._is_compacting = False
+    def _on_compacted(self, revision: int, result: Result) -> None:
+        # After a failure, wait for the next check, because an alarm can make every attempt fail.
+        self._is_compacting = self._has_failed = self._store.compact_revision < revision
 
     def _log_compaction(self, revision: int) -> None:
         log.info(

@@ -18,9 +18,9 @@ from pyetcd.v3.messages.maintenance import AlarmType
 
 log = logging.getLogger(__name__)
 
+# How long space must be free before the leader clears the alarm. It exceeds the interval at which a
+# member that is short of memory renews the alarm, which is 4 s in release 1.3.
 CHECK_SECONDS: Final = 10.0
-# How often a member that is short of memory renews its alarm, so that the leader does not clear it
-_RENEWAL_SECONDS: Final = 4.0
 
 
 class Quota:
@@ -33,10 +33,11 @@ class Quota:
         self._had_space = False
         # The value of `V3State.alarm_activations` at the previous check
         self._activations = 0
-        self._is_renewing = False
+        self._is_exhausted = False
         self._has_started = False
         self._budget.on_full = self._on_full
         self._budget.listeners.append(self._on_update)
+        self._budget.periodic.append(self._renew)
 
     def start(self) -> None:
         """Check every few seconds whether the alarm can be cleared."""
@@ -64,12 +65,13 @@ class Quota:
             self._has_started = True
             if budget.room < 0:
                 self._warn_of_excess("starts above its storage quota")
-        if budget.room < 0 and self._server.is_ready and self._is_exhausted():
+        was_exhausted = self._is_exhausted
+        # Peers cannot see that the data exceeds this member's memory limit.
+        self._is_exhausted = budget.room < 0 and self._has_started and budget.is_limited_by_memory
+        if self._is_exhausted:
             self._on_full()
-            if not self._is_renewing:
+            if not was_exhausted:
                 self._warn_of_excess("needs the NOSPACE alarm to stay within its memory")
-                self._is_renewing = True
-                self._server.call_later(_RENEWAL_SECONDS, self._renew)
 
     def _warn_of_excess(self, problem: str) -> None:
         budget = self._budget
@@ -82,16 +84,9 @@ class Quota:
             budget.quota,
         )
 
-    def _is_exhausted(self) -> bool:
-        """Return whether the data exceeds this member's memory limit, which peers can't see."""
-        budget = self._budget
-        return budget.quota < min(budget.size, budget.configured_quota)
-
     def _renew(self) -> None:
-        self._is_renewing = self._is_exhausted()
-        if self._is_renewing:
+        if self._is_exhausted:
             self._activate()
-            self._server.call_later(_RENEWAL_SECONDS, self._renew)
 
     def _check(self) -> None:
         """Clear the alarm on all members if space has been available for a full check interval."""

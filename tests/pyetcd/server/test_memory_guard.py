@@ -5,7 +5,7 @@ import pytest
 from pyetcd.config import parse
 from pyetcd.http.budget import ConnectionBudget
 from pyetcd.scheduler import finish
-from pyetcd.server import memory_guard
+from pyetcd.server import budget, memory_guard
 from pyetcd.server.memory_guard import MemoryGuard
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.system.memory import container_limit
@@ -122,7 +122,7 @@ def test_plan_follows_a_changing_limit_and_is_logged_once_each_time(caplog):
     client = Client(cluster, cluster.leader)
     for limit, quota in (256 * MIB, 168), (1 << 30, 744), (None, 2048):
         container.limit = limit
-        cluster.run(3 * memory_guard.CHECK_SECONDS)
+        cluster.run(3 * budget.CHECK_SECONDS)
         assert client.ask("Maintenance.Status", StatusRequest()).dbSizeQuota == quota * MIB
     assert [line for line in caplog.messages if line.startswith("memory plan")][::2] == [
         "memory plan for a limit of 256 MiB: storage quota 168 MiB, history 42 MiB, connections"
@@ -136,7 +136,7 @@ def test_allocator_follows_a_changing_limit(monkeypatch):
     monkeypatch.setattr(memory_guard, "keep_large_buffers", limits.append)
     container = Container(cluster.leader, 1 << 30)
     container.limit = 256 * MIB
-    cluster.run(2 * memory_guard.CHECK_SECONDS)
+    cluster.run(2 * budget.CHECK_SECONDS)
     assert limits == [1 << 30, 256 * MIB]
 
 
@@ -181,7 +181,7 @@ def test_limit_stays_while_files_cannot_be_read():
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, 256 * MIB, factor=0)
     container.limit, container.other_bytes = None, 0
-    cluster.run(2 * memory_guard.CHECK_SECONDS)
+    cluster.run(2 * budget.CHECK_SECONDS)
     assert container.mebibytes == (168, 42, 116)
 
 
@@ -190,7 +190,7 @@ def test_connections_give_back_what_the_data_needs():
     container = Container(cluster.leader, 256 * MIB)
     for used, connections in (200, 32), (24, 116), (112, 72):
         container.other_bytes = used * MIB
-        cluster.run(memory_guard.CHECK_SECONDS)
+        cluster.run(budget.CHECK_SECONDS)
         assert container.mebibytes == (168, 42, connections)
 
 
@@ -243,7 +243,7 @@ def test_without_writes_no_amount_of_memory_changes_the_state(tiny):
     for _ in range(10):
         client.ask("KV.Put", PutRequest(b"a", bytes(2800)))
     container.other_bytes = tiny
-    cluster.run(3 * memory_guard.CHECK_SECONDS)
+    cluster.run(3 * budget.CHECK_SECONDS)
     assert (client.store.compact_revision, client.member.v3_state.alarm_activations) == (-1, 0)
 
 
@@ -286,7 +286,7 @@ def test_freed_memory_is_returned_before_the_quota_is_judged(tiny, monkeypatch, 
         memory_guard, "release_free_memory", lambda: setattr(container, "other_bytes", 1)
     )
     client.ask("KV.Compact", CompactionRequest(client.store.revision))
-    cluster.run(memory_guard.CHECK_SECONDS)
+    cluster.run(budget.CHECK_SECONDS)
     assert container.budget.quota > 140_000
 
 
@@ -299,7 +299,7 @@ def test_quota_recovers_after_a_spike(tiny):
         client.ask("KV.Put", PutRequest(b"a", bytes(2800)))
         assert container.budget.quota < 10_000
         container.other_bytes = 1
-        cluster.run(memory_guard.CHECK_SECONDS)
+        cluster.run(budget.CHECK_SECONDS)
         assert container.budget.quota > 149_000
 
 

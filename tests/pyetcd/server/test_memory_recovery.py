@@ -5,8 +5,9 @@ from dataclasses import replace
 import pytest
 
 from pyetcd.config import parse
-from pyetcd.server import memory_guard
-from pyetcd.v3.compaction import CHECK_SECONDS, AutoCompaction
+from pyetcd.server import budget, memory_guard
+from pyetcd.server.budget import CHECK_SECONDS
+from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.machine.alarms import Alarm
 from pyetcd.v3.messages.maintenance import AlarmType
 from pyetcd.v3.messages.rpc import PutRequest
@@ -30,7 +31,7 @@ def test_small_excess_lowers_the_quota_after_a_larger_one_has_passed(
         client.ask("KV.Put", PutRequest(b"a", bytes(2000)))
         assert container.budget.quota < planned / 2
         container.other_bytes = 1
-        cluster.run(memory_guard.CHECK_SECONDS)
+        cluster.run(budget.CHECK_SECONDS)
         assert container.budget.quota == planned
 
 

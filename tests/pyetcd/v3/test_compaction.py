@@ -7,9 +7,10 @@ from pyetcd.bbolt import Database
 from pyetcd.config import parse
 from pyetcd.scheduler import in_pieces
 from pyetcd.server import budget
+from pyetcd.server.budget import CHECK_SECONDS
 from pyetcd.server.commands import DECLARED
 from pyetcd.server.readers import PACING_SECONDS
-from pyetcd.v3.compaction import CHECK_SECONDS, PROTECTED_SECONDS, AutoCompaction
+from pyetcd.v3.compaction import PROTECTED_SECONDS, AutoCompaction
 from pyetcd.v3.errors import RESOURCE_EXHAUSTED, UNAVAILABLE
 from pyetcd.v3.machine.commands import Compact
 from pyetcd.v3.messages import Message

@@ -134,7 +134,7 @@ class StateBudget:
         self.history_setting = ""
         # Pacing state, used while the history exceeds its allowance: the start time, the slack left
         # at that time, the bytes proposed since, and whether a write has found the slack exhausted
-        self._is_pacing = False
+        self.is_history_full = False
         self._paced_since = 0.0
         self._paced_slack = 0
         self.paced_bytes = 0
@@ -201,9 +201,9 @@ class StateBudget:
         unused_history = self.history_allowance - history_size
         self.in_flight_limit = min(self._share, unused_history // self.voter_count)
         if unused_history >= 0:
-            self._is_pacing = False
-        elif not self._is_pacing:
-            self._is_pacing = True
+            self.is_history_full = False
+        elif not self.is_history_full:
+            self.is_history_full = True
             self._paced_since, self.paced_bytes, self._is_slack_used = self.clock(), 0, False
             self._paced_slack = self.slack + unused_history
 
@@ -215,7 +215,7 @@ class StateBudget:
         As a side effect, a write that exceeds the remaining slack makes `pressure_seconds()` report
         the slack as exhausted for the rest of the pacing period.
         """
-        if not self._is_pacing:
+        if not self.is_history_full:
             # A write that exceeds the limit on its own starts once no other is in flight.
             return not self.in_flight or self.in_flight + size <= self.in_flight_limit
         unused = self.history_allowance + self.slack - self.history_size
@@ -230,7 +230,7 @@ class StateBudget:
 
     def restart_pacing(self) -> None:
         """Reset pacing after a compaction, so that readers again get the full time to finish."""
-        self._is_pacing = False
+        self.is_history_full = False
         self._measure()
 
     def pressure_seconds(self) -> float:
@@ -242,7 +242,7 @@ class StateBudget:
         """
         if self.history_size > self.history_allowance + self.slack:
             return math.inf
-        if not self._is_pacing or not self.waiting:
+        if not self.is_history_full or not self.waiting:
             return -1.0
         return math.inf if self._is_slack_used else self.clock() - self._paced_since
 
@@ -270,10 +270,10 @@ class StateBudget:
 
     def timeout(self, size: int, client: Client) -> str:
         """Return etcd's error message for a write that timed out waiting for the budget."""
-        if self._is_pacing and self.in_flight <= self._share:
+        if self.is_history_full and self.in_flight <= self._share:
             self._explain("history", size, client, self.history_size, self.history_allowance)
         else:
-            limit = self._share if self._is_pacing else self.in_flight_limit
+            limit = self._share if self.is_history_full else self.in_flight_limit
             self._explain("writes_in_flight", size, client, self.in_flight, limit)
         return TOO_MANY_REQUESTS
 

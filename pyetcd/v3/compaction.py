@@ -93,8 +93,7 @@ class AutoCompaction:
         if store.is_discarding or store.pinned_size:
             self._reclaim()
         if not self._is_freeing and (
-            self._budget.history_size > self._budget.history_allowance
-            or store.history_size - store.deleted_size > self._limit()
+            self._budget.is_history_full or store.history_size - store.deleted_size > self._limit()
         ):
             self._begin_compaction()
 
@@ -163,11 +162,8 @@ class AutoCompaction:
         if self._is_compacting or self._store.is_discarding:
             return
         server, budget = self._server, self._budget
-        # A follower proposes a compaction only if it is well over budget or writes are waiting.
-        # This can happen when a leader with more memory sees no need to compact yet.
-        excess = budget.history_size - budget.history_allowance
-        is_urgent = excess > budget.slack // 2 or (excess > 0 and budget.waiting > 0)
-        if server.is_leader or (is_urgent and server.is_ready):
+        # A follower compacts too if its budget is full, because the leader may have more memory.
+        if server.is_leader or (budget.is_history_full and server.is_ready):
             self._is_compacting = True
             server.scheduler.add(self._compact())
 

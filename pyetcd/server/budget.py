@@ -153,7 +153,7 @@ class StateBudget:
         is_capped = self._total < self.quota + history
         self.history_setting = "the memory limit" if is_capped else self.limiting_setting
         unused = capacity + margin - self._total
-        self._max_pin_allowance = min(self.quota, MAX_HISTORY_BYTES, unused)
+        self._max_pin_allowance = min(self.quota, unused)
         self.slack = min(history, margin)
         self._measure()
 

@@ -70,6 +70,14 @@ _EXPLANATIONS: Final = {
 }
 
 
+def excess(size: int, limit: int) -> int:
+    """Return how much history to drop: nothing within the limit, or else down to three quarters.
+
+    Dropping only the surplus would take a log entry for almost every write.
+    """
+    return size - limit * 3 // 4 if size > limit else 0
+
+
 class OverBudget(RaftInternal):
     """The budget rejected a write before it was proposed.
 

@@ -9,6 +9,7 @@ On each member, the unused budget also caps the old nodes that slow clients may 
 
 import logging
 
+from pyetcd.server.budget import excess
 from pyetcd.server.commands import SetVersion
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiters import Result
@@ -40,6 +41,7 @@ class EventTrimming:
 
     def _check(self) -> None:
         server, events = self._server, self._store.events
+        # Leave half to the v3 history. Otherwise, compaction could never make room for v3 writes.
         limit = server.budget.history_limit // 2
         if events.size <= limit or self._pending or not server.is_leader:
             return
@@ -51,7 +53,7 @@ class EventTrimming:
             server.budget.history_setting,
             limit >> 20,
         )
-        self._pending = events.changes_to_free(events.size - limit * 3 // 4)
+        self._pending = events.changes_to_free(excess(events.size, limit))
         for _ in range(self._pending):
             server.propose(SetVersion(version), self._on_result)
 

@@ -19,7 +19,7 @@ from typing import Final
 
 from pyetcd.config import Config
 from pyetcd.scheduler import Work
-from pyetcd.server.budget import UNLIMITED
+from pyetcd.server.budget import UNLIMITED, excess
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiters import Result
 from pyetcd.step_size import StepSize
@@ -175,12 +175,12 @@ class AutoCompaction:
             return
         # Compaction cannot free pinned versions, so exclude them from both the size and the limit.
         pinned = store.pinned_size
-        over_budget = _excess(store.history_size, max(self._room() - pinned, self._recent_size()))
+        over_budget = excess(store.history_size, max(self._room() - pinned, self._recent_size()))
         if over_budget > 0:
             # Don't let stalled clients displace more of the history than is left of it.
             store.pins.interrupt_largest(self._budget.pin_allowance + store.history_size, 0.0)
-        overwritten = _excess(store.history_size - store.deleted_size, limit)
-        unprotected = _excess(store.history_size, limit)
+        overwritten = excess(store.history_size - store.deleted_size, limit)
+        unprotected = excess(store.history_size, limit)
         protected = self._revision_before(PROTECTED_SECONDS)
         is_early = over_budget > 0
         revision = 0
@@ -235,11 +235,6 @@ class AutoCompaction:
             revision,
             self._store.history_size >> 20,
         )
-
-
-def _excess(size: int, limit: int) -> int:
-    """Return how much to free to reach three quarters of the limit, or 0 if within the limit."""
-    return size - limit * 3 // 4 if size > limit else 0
 
 
 def _rounded_down(number: int, step: int) -> int:

@@ -21,6 +21,7 @@ cannot see the others' writes in flight, so it may only reserve its own share of
 
 import logging
 import math
+from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Final
@@ -118,8 +119,8 @@ class StateBudget:
         self.in_flight_limit = 0
         # This member's share of the free space. Unlike `in_flight_limit`, it ignores the history.
         self._share = 0
-        # The number of writes waiting for the budget
-        self.waiting = 0
+        # The sizes of the writes that are waiting for the budget, oldest first
+        self.waiting: deque[int] = deque()
         # How many members share the free space. Learners are excluded, as they accept no writes.
         self.voter_count = 1
         # The unused part of the quota; negative if the state exceeds it
@@ -141,12 +142,11 @@ class StateBudget:
         # The setting that an operator must raise to keep more history
         self.history_setting = ""
         # Pacing state, used while the history exceeds its allowance: the start time, the slack left
-        # at that time, the bytes proposed since, and whether a write has found the slack exhausted
+        # at that time, and the bytes proposed since
         self.is_history_full = False
         self._paced_since = 0.0
         self._paced_slack = 0
         self.paced_bytes = 0
-        self._is_slack_used = False
         self.limit_to(UNLIMITED, UNLIMITED)
 
     def limit_to(self, capacity: int, margin: int) -> None:
@@ -212,23 +212,17 @@ class StateBudget:
             self.is_history_full = False
         elif not self.is_history_full:
             self.is_history_full = True
-            self._paced_since, self.paced_bytes, self._is_slack_used = self.clock(), 0, False
+            self._paced_since, self.paced_bytes = self.clock(), 0
             self._paced_slack = self.slack + unused_history
 
     # --------------------------------------------------------------------------- waiting writes
 
     def can_start(self, size: int) -> bool:
-        """Return whether a write of `size` bytes may be proposed without waiting.
-
-        As a side effect, a write that exceeds the remaining slack makes `pressure_seconds()` report
-        the slack as exhausted for the rest of the pacing period.
-        """
+        """Return whether a write of `size` bytes may be proposed without waiting."""
         if not self.is_history_full:
             # A write that exceeds the limit on its own starts once no other is in flight.
             return not self.in_flight or self.in_flight + size <= self.in_flight_limit
         unused = self.history_allowance + self.slack - self.history_size
-        if size > unused:
-            self._is_slack_used = True
         granted = (self.clock() - self._paced_since) / PACING_SECONDS * self._paced_slack
         return (
             self.paced_bytes + size <= granted
@@ -248,11 +242,13 @@ class StateBudget:
         slack can run out before `PACING_SECONDS` have passed, because writes proposed by other
         members do not wait for this member's readers.
         """
-        if self.history_size > self.history_allowance + self.slack:
+        oldest = self.waiting[0] if self.waiting else 0
+        if (
+            self.is_history_full
+            and self.history_size + oldest > self.history_allowance + self.slack
+        ):
             return math.inf
-        if not self.is_history_full or not self.waiting:
-            return -1.0
-        return math.inf if self._is_slack_used else self.clock() - self._paced_since
+        return self.clock() - self._paced_since if self.is_history_full and self.waiting else -1.0
 
     # --------------------------------------------------------------------------------- refusals
 

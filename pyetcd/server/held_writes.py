@@ -7,19 +7,11 @@ usual deadline applies.
 
 from collections import deque
 from collections.abc import Callable
-from typing import NamedTuple
 
 from pyetcd.scheduler import Client
 from pyetcd.server.budget import TOO_MANY_REQUESTS, OverBudget, StateBudget
 from pyetcd.server.commands import encode
 from pyetcd.server.waiters import Proposal
-
-
-class _Held(NamedTuple):
-    proposal: Proposal
-    client: Client
-    size: int
-    charge: int
 
 
 class HeldWrites:
@@ -35,21 +27,21 @@ class HeldWrites:
         self._budget = budget
         self._start = start
         self._refuse = refuse
-        self._queue: deque[_Held] = deque()
+        # Each write with its client and the bytes charged to it, in the order of `budget.waiting`
+        self._queue: deque[tuple[Proposal, Client, int]] = deque()
         budget.listeners.append(self._start_oldest)
 
     def add(self, proposal: Proposal, client: Client) -> None:
         """Start a write that needs space, or queue it until the budget allows it to start."""
-        # Keep only the size: storing the encoding would double a waiting write's memory use.
-        size = len(encode(0, proposal.command))
+        if self._budget.can_start(proposal.reserved):
+            self._begin(proposal)
+            return
         # Charge only for v2 commands, which are tuples. A v3 command is the decoded request itself,
         # which the transport has already charged to the client.
-        charge = size if isinstance(proposal.command, tuple) else 0
-        size = max(size, proposal.reserved)
-        if self._budget.can_start(size):
-            self._begin(proposal)
-        elif not charge or client.hold(charge):
-            self._keep(_Held(proposal, client, size, charge))
+        charge = len(encode(0, proposal.command)) if isinstance(proposal.command, tuple) else 0
+        if not charge or client.hold(charge):
+            self._queue.append((proposal, client, charge))
+            self._budget.waiting.append(proposal.reserved)
         else:
             self._refuse(proposal, OverBudget(TOO_MANY_REQUESTS))
 
@@ -57,51 +49,38 @@ class HeldWrites:
         """Reject overdue writes, and let small writes overtake a large one that is waiting."""
         if not self._queue:
             return
+        budget = self._budget
         # Update the budget here, as no update is triggered when time passes or a reader finishes.
-        self._budget.update()
-        for held in self._take_all():
-            if held.client.has_left:
-                self._end(held, TOO_MANY_REQUESTS)
-            elif held.proposal.last_sweep <= sweep:
-                self._end(held, self._budget.timeout(held.size, held.client))
-            elif self._budget.can_start(held.size):
-                self._admit(held)
+        budget.update()
+        for _ in range(len(self._queue)):
+            proposal, client, _ = self._queue[0]
+            if client.has_left:
+                self._finish_oldest(TOO_MANY_REQUESTS)
+            elif proposal.last_sweep <= sweep:
+                self._finish_oldest(budget.timeout(proposal.reserved, client))
+            elif budget.can_start(proposal.reserved):
+                self._finish_oldest()
             else:
-                self._keep(held)
+                self._queue.rotate(-1)
+                budget.waiting.rotate(-1)
 
     def take_all(self) -> list[Proposal]:
-        return [held.proposal for held in self._take_all()]
-
-    def _take_all(self) -> deque[_Held]:
-        queue, self._queue = self._queue, deque()
-        self._budget.waiting = 0
-        return queue
-
-    def _keep(self, held: _Held) -> None:
-        self._queue.append(held)
-        self._budget.waiting += 1
+        self._budget.waiting.clear()
+        return [self._queue.popleft()[0] for _ in range(len(self._queue))]
 
     def _start_oldest(self) -> None:
-        while self._queue and self._budget.can_start(self._queue[0].size):
-            self._budget.waiting -= 1
-            self._admit(self._queue.popleft())
+        while self._queue and self._budget.can_start(self._budget.waiting[0]):
+            self._finish_oldest(TOO_MANY_REQUESTS if self._queue[0][1].has_left else "")
 
-    def _admit(self, held: _Held) -> None:
-        budget, cause = self._budget, ""
-        if held.client.has_left:
-            cause = TOO_MANY_REQUESTS
-        elif held.proposal.reserved > budget.room or budget.has_alarm:
-            # Earlier writes have taken the space. Compare the declared space, because `held.size`
-            # includes data that is never stored, such as a transaction's comparisons.
-            cause = budget.refusal(held.proposal.reserved, held.client)
-        self._end(held, cause)
-
-    def _end(self, held: _Held, cause: str) -> None:
-        held.client.release(held.charge)
-        if cause:
-            self._refuse(held.proposal, OverBudget(cause))
+    def _finish_oldest(self, error: str = "") -> None:
+        """Start the oldest write, unless it has failed or earlier writes have taken its space."""
+        proposal, client, charge = self._queue.popleft()
+        self._budget.waiting.popleft()
+        client.release(charge)
+        if error := error or self._budget.refusal(proposal.reserved, client):
+            self._refuse(proposal, OverBudget(error))
         else:
-            self._begin(held.proposal)
+            self._begin(proposal)
 
     def _begin(self, proposal: Proposal) -> None:
         self._start(proposal)

@@ -151,7 +151,7 @@ class Pending:
     @property
     def count(self) -> int:
         """The number of pending proposals, including those held back by the budget."""
-        return len(self._waiters) + self._budget.waiting
+        return len(self._waiters) + len(self._budget.waiting)
 
     def stop(self) -> None:
         """Stop the timers. The caller must also call `end`."""

@@ -320,25 +320,24 @@ def test_concurrent_writes_do_not_overshoot_the_history_budget():
     client.store.history_size = limits.history_allowance - 15_000
     limits.update()
     flood(client, [b"a"] * 4)
-    assert limits.waiting == 3
+    assert len(limits.waiting) == 3
 
 
-def test_readers_get_their_time_again_after_the_slack_was_used_up():
+def test_readers_must_stop_at_once_only_while_a_write_exceeds_the_remaining_slack():
     state = SimpleNamespace(size=0, history_size=0, pinned_size=0)
     limits = budget.StateBudget(1 << 30, [state], clock=lambda: 0.0)
     state.history_size = limits.history_allowance + 1
-    limits.waiting = 1
-    for _ in range(2):
-        limits.restart_pacing()
-        assert (limits.can_start(limits.slack - 1), limits.pressure_seconds()) == (False, 0)
-        assert (limits.can_start(limits.slack), limits.pressure_seconds()) == (False, math.inf)
+    limits.update()
+    for size, seconds in (limits.slack, math.inf), (limits.slack - 1, 0):
+        limits.waiting.appendleft(size)
+        assert limits.pressure_seconds() == seconds
 
 
 def test_pacing_ends_with_the_excess_and_starts_afresh_with_the_next():
     now = 0.0
     state = SimpleNamespace(size=0, history_size=0, pinned_size=0)
     limits = budget.StateBudget(1 << 30, [state], clock=lambda: now)
-    limits.waiting = 1
+    limits.waiting.append(1000)
     for _ in range(2):
         state.history_size = limits.history_allowance + 1
         limits.update()
@@ -367,11 +366,11 @@ def test_concurrent_overwrites_wait_for_each_other_in_order():
     for _ in range(2):
         calls = flood(client, [b"a"] * 10)
         # The transport has charged for the request, so waiting costs nothing more.
-        assert (limits.waiting > 0, calls[-1].held_bytes) == (True, 0)
+        assert (len(limits.waiting) > 0, calls[-1].held_bytes) == (True, 0)
         cluster.run(0.1)
         revisions = [call.messages[0].header.revision for call in calls]
         assert revisions == sorted(revisions)
-        assert (limits.in_flight, limits.waiting, calls[-1].held_bytes) == (0, 0, 0)
+        assert (limits.in_flight, len(limits.waiting), calls[-1].held_bytes) == (0, 0, 0)
 
 
 def test_comparisons_of_a_waiting_transaction_need_no_space():
@@ -392,7 +391,7 @@ def test_writes_of_the_v2_api_wait_too():
     server, results = cluster.leader.server, []
     for command in [put("/a", LONG)] * 5 + [v2.Delete("/b", False, False)]:
         server.propose(command, results.append, client=RecordedCall(PutRequest, {}))
-    assert server.budget.waiting == 3
+    assert len(server.budget.waiting) == 3
     cluster.run(0.1)
     assert [isinstance(it, EtcdError) for it in results] == [False] * 2 + [True] + [False] * 3
 
@@ -404,7 +403,7 @@ def test_waiting_v2_writes_are_limited_by_the_connection_budget(monkeypatch):
     server, results, call = cluster.leader.server, [], RecordedCall(PutRequest, {})
     for _ in range(4):
         server.propose(put("/a", LONG), results.append, client=call)
-    assert (server.budget.waiting, call.held_bytes > len(LONG)) == (1, True)
+    assert (len(server.budget.waiting), call.held_bytes > len(LONG)) == (1, True)
     cluster.run(0.1)
     assert [it.cause for it in results if isinstance(it, EtcdError)] == [budget.TOO_MANY_REQUESTS]
     assert call.held_bytes == 0
@@ -445,7 +444,7 @@ def test_writes_that_fail_give_their_space_back():
     cluster.run(8)
     assert all(call.ended for call in calls)
     limits = client.member.server.budget
-    assert (limits.in_flight, limits.waiting) == (0, 0)
+    assert (limits.in_flight, len(limits.waiting)) == (0, 0)
 
 
 def test_refusals_are_counted_by_cause():

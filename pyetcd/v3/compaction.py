@@ -49,10 +49,9 @@ class AutoCompaction:
         self._store = state.store
         self._config = config
         self._early = ThrottledLog(log, server.budget.clock)
-        self._is_freeing = False
+        self._is_reclaiming = False
         self._is_compacting = False
         self._has_failed = False
-        self._is_interrupting = False
 
     def start(self) -> None:
         """Check the history's size after each change, and its age every few seconds."""
@@ -90,31 +89,49 @@ class AutoCompaction:
 
     def _on_update(self) -> None:
         store = self._store
-        if store.is_discarding or store.pinned_size:
-            self._reclaim()
-        if not self._is_freeing and (
-            self._budget.is_history_full or store.history_size - store.deleted_size > self._limit()
+        if self._is_reclaiming:
+            return
+        if (store.is_discarding or store.pinned_size) and (
+            store.can_discard or (self._is_held_up() and self._budget.pressure_seconds() >= 0)
         ):
-            self._begin_compaction()
+            self._is_reclaiming = True
+            # Defer this, because the applier may be in the middle of a batch.
+            self._server.call_later(0.0, self._reclaim)
+        else:
+            self._compact_if_full()
 
     def _reclaim(self) -> None:
-        """Free compacted versions, and interrupt readers if writes are waiting for memory."""
-        store = self._store
-        if store.can_discard and not self._is_freeing:
-            self._is_freeing = True
-            self._server.call_later(0.0, self._free)
-        is_held_up = (store.is_discarding and not store.can_discard) or self._pins_exceed_budget()
-        if is_held_up and not self._is_interrupting and self._budget.pressure_seconds() >= 0:
-            self._is_interrupting = True
-            # Defer this, because the applier may be in the middle of a batch.
-            self._server.call_later(0.0, self._interrupt_readers)
+        """Free compacted versions. If readers prevent that while writes wait, interrupt them.
 
-    def _interrupt_readers(self) -> None:
-        self._budget.update()  # Versions may have been freed meanwhile.
-        self._is_interrupting = False
-        if (seconds := self._budget.pressure_seconds()) >= 0:
-            self._store.pins.interrupt_oldest(self._store.compact_revision, seconds)
-            self._store.pins.interrupt_largest(self._room_for_pins(), seconds)
+        Freeing bypasses the scheduler, which would spend whole time slices on it and delay writes.
+        One step per event-loop iteration is enough, because each write also frees some versions.
+        """
+        store, budget = self._store, self._budget
+        if store.can_discard:
+            self._state.discard()
+            self._server.call_later(0.0, self._reclaim)
+            return
+        budget.update()
+        if not self._is_held_up():
+            budget.restart_pacing()
+        elif (seconds := budget.pressure_seconds()) >= 0:
+            store.pins.interrupt_oldest(store.compact_revision, seconds)
+            store.pins.interrupt_largest(self._room() - self._recent_size(), seconds)
+        if store.can_discard:
+            self._server.call_later(0.0, self._reclaim)
+        else:
+            self._is_reclaiming = False
+            self._compact_if_full()
+
+    def _is_held_up(self) -> bool:
+        """Return whether readers keep memory that the history needs."""
+        store = self._store
+        return store.is_discarding or store.pinned_size > max(self._room() - self._recent_size(), 0)
+
+    def _compact_if_full(self) -> None:
+        store = self._store
+        if self._budget.is_history_full or store.history_size - store.deleted_size > self._limit():
+            self._begin_compaction()
 
     def _room(self) -> int:
         """Return how many bytes the key history and the pinned versions may use together.
@@ -128,33 +145,9 @@ class AutoCompaction:
         """Return how much history pins cannot displace. Paginated lists and watches rely on it."""
         return self._budget.slack // 4
 
-    def _room_for_pins(self) -> int:
-        return self._room() - self._recent_size()
-
-    def _pins_exceed_budget(self) -> bool:
-        size = self._store.pinned_size
-        return size > 0 and size > self._room_for_pins()
-
     def _limit(self) -> int:
         """Return the size limit on the history. Recently deleted keys do not count toward it."""
         return min(self._config.history_bytes, self._budget.history_limit) or UNLIMITED
-
-    def _free(self) -> None:
-        """Free compacted versions, one step per event-loop iteration.
-
-        This bypasses the scheduler, which would spend whole time slices on this work and delay
-        writes. One step per iteration is enough even on a busy member, because each write also
-        frees a batch of versions.
-        """
-        if self._store.can_discard:
-            self._state.discard()
-            self._server.call_later(0.0, self._free)
-        else:
-            self._budget.update()
-            self._is_freeing = False
-            if not self._store.is_discarding and not self._pins_exceed_budget():
-                self._budget.restart_pacing()
-            self._budget.update()
 
     def _begin_compaction(self) -> None:
         # Wait until the previous compaction's versions are freed. Until then, the history would

@@ -80,6 +80,9 @@ class HeldWrites:
         if error := error or self._budget.refusal(proposal.reserved, client):
             self._refuse(proposal, OverBudget(error))
         else:
+            # Without this, a write could start just before its deadline, and take effect although
+            # its client is told that it timed out.
+            proposal.last_sweep += 1
             self._begin(proposal)
 
     def _begin(self, proposal: Proposal) -> None:

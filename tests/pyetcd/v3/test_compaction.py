@@ -654,7 +654,7 @@ def test_constant_writes_cause_few_compactions():
     compacted = set()
     for _ in range(250):
         put(cluster, client, 1)
-        cluster.run(CHECK_SECONDS - 1)
+        cluster.run(4)
         compacted.add(client.store.compact_revision)
     # In 250 seconds
     assert 20 < len(compacted) < 30

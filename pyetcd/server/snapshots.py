@@ -23,10 +23,9 @@ MAX_LOG_BYTES: Final = 64 << 20
 # quickly would be saved every second.
 MIN_LOG_BYTES: Final = 16 << 20
 MAX_COUNTS: Final = 10
-# How much of the log stays in memory for followers that briefly disconnect: this size or this
-# fraction of the last snapshot, whichever is larger
+# How much of the log stays in memory for followers that briefly disconnect. A follower that has
+# missed more needs a snapshot.
 KEPT_LOG_BYTES: Final[StepSize] = 48 << 20
-KEPT_LOG_SHARE: Final = 0.05
 # A single-member cluster keeps only this much log, as a joining member can start from a snapshot.
 KEPT_ALONE_BYTES: Final[StepSize] = 256 << 10
 # In a small container, MAX_LOG_BYTES and KEPT_LOG_BYTES are capped at this fraction of the memory
@@ -69,9 +68,7 @@ class MemberSnapshots(SnapshotPolicy):
         if self._is_stopped:
             return
         core = self._node.core
-        kept = max(
-            self._fitting(KEPT_LOG_BYTES), int(KEPT_LOG_SHARE * self._applier.snapshot_bytes)
-        )
+        kept = self._fitting(KEPT_LOG_BYTES)
         if len(self._applier.cluster.members) == 1:
             kept = min(kept, KEPT_ALONE_BYTES)
         has_branch_start = core.log.base.index < self._applier.branch_index

@@ -220,8 +220,9 @@ class StateBudget:
     def can_start(self, size: int) -> bool:
         """Return whether a write of `size` bytes may be proposed without waiting."""
         if not self.is_history_full:
-            # A write that exceeds the limit on its own starts once no other is in flight.
-            return not self.in_flight or self.in_flight + size <= self.in_flight_limit
+            # One write may exceed the limit, or small writes could hold up a large one forever.
+            fits = not self.in_flight or self.in_flight + size <= self.room
+            return fits and self.in_flight <= self.in_flight_limit
         unused = self.history_allowance + self.slack - self.history_size
         granted = (self.clock() - self._paced_since) / PACING_SECONDS * self._paced_slack
         return (

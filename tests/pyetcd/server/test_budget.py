@@ -320,7 +320,7 @@ def test_concurrent_writes_do_not_overshoot_the_history_budget():
     client.store.history_size = limits.history_allowance - 15_000
     limits.update()
     flood(client, [b"a"] * 4)
-    assert len(limits.waiting) == 3
+    assert len(limits.waiting) == 2
 
 
 def test_readers_must_stop_at_once_only_while_a_write_exceeds_the_remaining_slack():
@@ -371,6 +371,13 @@ def test_concurrent_overwrites_wait_for_each_other_in_order():
         revisions = [call.messages[0].header.revision for call in calls]
         assert revisions == sorted(revisions)
         assert (limits.in_flight, len(limits.waiting), calls[-1].held_bytes) == (0, 0, 0)
+
+
+def test_write_above_the_share_of_its_member_does_not_wait_for_an_idle_moment():
+    cluster = SimulatedCluster(3)
+    client = Client(cluster, cluster.leader, quota_bytes=90_000)
+    client.member.server.budget.in_flight += 1000
+    assert client.ask("KV.Put", PutRequest(b"a", bytes(50_000))).header
 
 
 def test_comparisons_of_a_waiting_transaction_need_no_space():

@@ -56,8 +56,9 @@ class Application(Protocol[R_co]):
     results of `apply`, or of an optional `state_digest()` method, differ too, a server that
     disagrees with the majority stops. The comparison decodes chunks of up to 16 MiB that contain
     JSON, pickle or msgpack, even inside gzip, zlib, bz2 or xz. It ignores whitespace and the order
-    of items, but not which key or record a value belongs to. Other chunks are compared as lines of
-    fields. If such chunks differ only in the order of their bytes, no server is stopped.
+    of items. Other chunks are compared as lines of fields. Values that are swapped between records,
+    and bytes that are merely reordered, are reported but stop no server, because an unsorted set
+    can look the same. The `digest` argument of `Server` replaces these heuristics.
     """
 
     def apply(self, command: bytes) -> R_co:

@@ -72,6 +72,7 @@ class Settings:
     # The highest command version that the application supports.
     version: int
     stop_on_divergence: bool
+    digest: Callable[[], object] | None
     snapshot_entries: int
     snapshot_bytes: int
     heartbeat_seconds: float
@@ -254,6 +255,7 @@ class Run:
             settings.version,
             recovered.entries,
             stop_on_divergence=settings.stop_on_divergence,
+            digest=settings.digest,
             propose=self._propose_check,
             is_leader=lambda: self.node.core.role == "leader",
         )

@@ -9,6 +9,7 @@ import asyncio
 import logging
 import os
 from collections.abc import Callable, Mapping
+from functools import partial
 from inspect import iscoroutinefunction
 from pathlib import Path
 from typing import Any, Final, Generic, Self, TypeVar, cast
@@ -64,6 +65,7 @@ class Server(Generic[R]):
         cluster_id: int = 1,
         version: int = 1,
         stop_on_divergence: bool = False,
+        digest: Callable[[Any], bytes | str] | None = None,
         snapshot_entries: int = 10_000,
         snapshot_bytes: int = 64 * 1024 * 1024,
         heartbeat_seconds: float = 0.1,
@@ -88,7 +90,9 @@ class Server(Generic[R]):
 
         The servers periodically compare their states, and log an error if they differ. With
         `stop_on_divergence`, a server that differs from the majority also stops. Without that
-        option, it stops only if the results of `apply` differ too.
+        option, it stops only if the results of `apply` differ too. By default, the comparison is a
+        heuristic; see `Application`. For an exact one, pass `digest`, a function that receives the
+        application and returns equal bytes or strings if and only if the states are equal.
 
         The server saves a snapshot after `snapshot_entries` entries or `snapshot_bytes` of
         commands, whichever comes first. It sends heartbeats every `heartbeat_seconds` while it
@@ -105,6 +109,7 @@ class Server(Generic[R]):
             raise InvalidRequest(f"version must be a positive integer, not {version!r}")
         if iscoroutinefunction(on_leader):
             raise InvalidRequest("on_leader must be an ordinary function, not `async`")
+        _check_digest(digest)
         self.server_id = check_id(server_id)
         self._application = Runner[R](application)
         environment = environment or Environment()
@@ -127,6 +132,7 @@ class Server(Generic[R]):
             cluster_id=cluster_id,
             version=version,
             stop_on_divergence=stop_on_divergence,
+            digest=None if digest is None else partial(digest, application),
             snapshot_entries=snapshot_entries,
             snapshot_bytes=snapshot_bytes,
             heartbeat_seconds=heartbeat_seconds,
@@ -373,3 +379,8 @@ class Server(Generic[R]):
             if loop.time() > last_try:
                 return
             await asyncio.sleep(_LOOK_SECONDS)
+
+
+def _check_digest(digest: object) -> None:
+    if digest is not None and (not callable(digest) or iscoroutinefunction(digest)):
+        raise InvalidRequest(f"digest must be an ordinary function, not {digest!r}")

@@ -7,7 +7,9 @@
 
 The output of `capture` is opaque, and may include data that legitimately differs between servers,
 such as a timestamp. A server that differs from the majority therefore stops only if the results of
-`apply` differ too, or if `stop_on_divergence` is set.
+`apply` differ too, or if `stop_on_divergence` is set. If the program supplies a `digest` function,
+that alone decides whether two states differ. The other digests are still sent, for servers that do
+not have the function yet.
 
 Comparisons begin once all initial servers have connected. They run at startup, every ten seconds
 while commands arrive, and every minute otherwise. A restarted server also compares its replayed
@@ -33,6 +35,7 @@ from raft.runtime.consistency_check import (
     digests_differ,
 )
 from raft.runtime.state_digest import StateDigester, StateDigests
+from raft.runtime.state_formats import hash_value
 from raft.types import Entry
 
 # The prefix for this module's entries. Release 1.1 parses them as server 0's answer to question -1
@@ -64,6 +67,21 @@ class _Answer(NamedTuple):
     results: Digests
     state: StateDigests
 
+    def encode(self) -> bytes:
+        # Release 1.2 expects a tuple of three digests, so the newer ones follow as extra fields.
+        # Release 1.3 stops for a difference in `content` if the field after it matches its own, so
+        # that field is always None.
+        state = self.state
+        return STATE_KEY + pack((*self[:4], state[:3], state.content, None, state.exact))
+
+    @classmethod
+    def decode(cls, data: bytes) -> "_Answer":
+        fields = cast("tuple[Any, ...]", unpack(data[len(STATE_KEY) :]))
+        question, server_id, version, results, oldest_digests = fields[:5]
+        content, _, exact = (*fields[5:], None, None, None)[:3]
+        state = StateDigests(*oldest_digests)._replace(content=content, exact=exact)
+        return cls(question, server_id, version, results, state)
+
 
 class StateCheck:
     """Proposes questions and answers, and compares the answers to the latest questions."""
@@ -75,6 +93,7 @@ class StateCheck:
         recovered: list[Entry],
         *,
         stop_on_divergence: bool,
+        digest: Callable[[], object] | None,
         propose: Callable[[bytes], None],
         is_leader: Callable[[], bool],
     ) -> None:
@@ -86,6 +105,7 @@ class StateCheck:
         self._server_id = server_id
         self._version = version
         self._stop_on_divergence = stop_on_divergence
+        self._digest = digest
         self._propose = propose
         self._is_leader = is_leader
         self._loop = asyncio.get_running_loop()
@@ -135,11 +155,9 @@ class StateCheck:
         `capture` returns the digests of the `apply` results and the current state's chunks.
         """
         if entry.data != _QUESTION:
-            fields = cast("tuple[Any, ...]", unpack(entry.data[len(STATE_KEY) :]))
-            question, server_id, version, results = fields[:4]
-            if version == self._version:
-                state = StateDigests(*fields[4], *fields[5:7])
-                self._count(_Answer(question, server_id, version, results, state))
+            answer = _Answer.decode(entry.data)
+            if answer.version == self._version:
+                self._count(answer)
         elif entry.index >= self._latest_question:
             if self.has_changed:
                 self._suspects.clear()
@@ -148,12 +166,25 @@ class StateCheck:
                 self._task.cancel()
             began_at = self._loop.time()
             try:
+                exact = self._exact_digest()
                 results, chunks = capture()
             except CaptureFailed as error:
                 self._report_failed_capture(error)
             else:
-                answer = self._answer(entry.index, results, chunks, began_at)
-                self._task = self._loop.create_task(answer)
+                answering = self._answer(entry.index, results, chunks, exact, began_at)
+                self._task = self._loop.create_task(answering)
+
+    def _exact_digest(self) -> int | None:
+        """Hash the result of the program's `digest` function, if any. Raises CaptureFailed."""
+        if self._digest is None:
+            return None
+        try:
+            value = self._digest()
+        except Exception as error:
+            raise CaptureFailed(f"digest raised {error!r}") from error
+        if not isinstance(value, bytes | str):
+            raise CaptureFailed(f"digest must return bytes or str, not {type(value).__name__}")
+        return hash_value(value)
 
     def _poll(self) -> None:
         self.start()
@@ -166,7 +197,12 @@ class StateCheck:
             self.ask()
 
     async def _answer(
-        self, question: int, results: Digests, chunks: Iterator[bytes], began_at: float
+        self,
+        question: int,
+        results: Digests,
+        chunks: Iterator[bytes],
+        exact: int | None,
+        began_at: float,
     ) -> None:
         digester = StateDigester()
         try:
@@ -176,12 +212,12 @@ class StateCheck:
             self._report_failed_capture(error)
             return
         state = await self._loop.run_in_executor(None, digester.finish)
+        state = state._replace(exact=exact)
         seconds = self._loop.time() - began_at
         self._pause_seconds = max(_PAUSE_SECONDS, _PAUSE_PER_SECOND * seconds)
         self._own = _Answer(question, self._server_id, self._version, results, state)
         if question > self._last_recovered:
-            # Send the newer digests as extra fields, because release 1.2 expects a tuple of three.
-            self._propose(STATE_KEY + pack((*self._own[:4], state[:3], *state[3:])))
+            self._propose(self._own.encode())
         self._compare_with_earlier_run()
 
     def _count(self, answer: _Answer) -> None:
@@ -201,14 +237,16 @@ class StateCheck:
             self._suspects.difference_update(answers)
         if STATES_DIFFER in self._logged and not self.states_differ:
             self._logged.clear()  # Log the next divergence too.
-        if len({it.state.ordered for it in answers.values()}) > 1:
+        pairs = combinations((other.state for other in answers.values()), 2)
+        reordered = [(one, other) for one, other in pairs if one.ordered != other.ordered]
+        if any(not one.are_exact(other) for one, other in reordered):
             self._log_once(
                 logging.WARNING,
                 "the states of the servers differ, but only in the order of their contents. This "
                 "is harmless if `capture` iterates over a set: sort it there. Otherwise, `apply` "
                 "depends on the order of a set, or the servers run different programs",
             )
-        elif digests_differ(it.results for it in answers.values()):
+        elif not reordered and digests_differ(other.results for other in answers.values()):
             self._log_once(logging.ERROR, INCOMPLETE_CAPTURE)
 
     def _compare_with_majority(self, answers: dict[int, _Answer]) -> None:
@@ -218,12 +256,14 @@ class StateCheck:
         if own is None or answers.get(self._server_id) != own:
             return
         # Check whether a majority of voters agree on a state other than ours. States are grouped by
-        # `flat_sum`. If that matches ours, it cannot tell them apart, so `content` is used too.
-        groups: dict[tuple[int, int | None], list[_Answer]] = {}
-        for it in answers.values():
-            if it.server_id in self.voters and it.state.differs(own.state):
-                content = it.state.content if it.state.flat_sum == own.state.flat_sum else None
-                groups.setdefault((it.state.flat_sum, content), []).append(it)
+        # the most reliable digest that differs from ours.
+        groups: dict[tuple[int | None, ...], list[_Answer]] = {}
+        for answer in answers.values():
+            state = answer.state
+            if answer.server_id in self.voters and state.differs(own.state):
+                content = state.content if state.flat_sum == own.state.flat_sum else None
+                key = (state.exact,) if state.are_exact(own.state) else (state.flat_sum, content)
+                groups.setdefault(key, []).append(answer)
         majority = max(groups.values(), key=len, default=[])
         if 2 * len(majority) <= len(self.voters):
             return
@@ -238,7 +278,8 @@ class StateCheck:
         self._log_once(
             logging.ERROR,
             f"server {self._server_id} is the one whose state differs from the majority's, so "
-            "reads from it may be wrong. If `capture` iterates over a set, sort it there",
+            "reads from it may be wrong. If `capture` iterates over a set, sort it there, or pass "
+            "`digest` to raft.Server",
         )
 
     def _compare_with_earlier_run(self) -> None:

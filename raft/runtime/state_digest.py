@@ -4,7 +4,7 @@ Equal states can serialize to different bytes: sets iterate in a different order
 pickle depends on which objects are shared, and gzip stores a timestamp. Chunks in a common format
 are therefore decompressed and decoded before hashing. Other chunks are treated as raw bytes.
 
-Release 1.2 also compares `ordered`, `flat_sum` and `byte_sum`, so their algorithms must not change.
+Servers of earlier releases compare the same digests, so their algorithms must not change.
 """
 
 import zlib
@@ -41,18 +41,27 @@ class StateDigests(NamedTuple):
     # Like `ordered`, but also ignores the order of lists and chunks, because a set is often written
     # as a list. Unlike `flat_sum`, this digest reflects which record each value belongs to.
     content: int | None = None
-    # A digest of the parts of `content` that the order of a set could affect; see `state_records`.
-    ambiguous: int | None = None
+    # A hash of what the program's `digest` function returned, if it has one.
+    exact: int | None = None
 
     def differs(self, other: "StateDigests") -> bool:
-        """Return whether the states differ in more than the order of their items."""
+        """Return whether the states seem to differ in more than the order of their items."""
+        if self.are_exact(other):
+            return self.exact != other.exact
         return self.flat_sum != other.flat_sum or len({self.content, other.content} - {None}) > 1
 
     def clearly_differs(self, other: "StateDigests") -> bool:
-        """Return whether the states differ in a way that an unsorted set does not explain."""
-        if self.flat_sum != other.flat_sum and self.byte_sum != other.byte_sum:
-            return True
-        return self.content != other.content and self.ambiguous == other.ambiguous
+        """Return whether the difference is certain enough to stop a server.
+
+        `content` does not count, because numbering or grouping an unsorted set also changes it.
+        """
+        if self.are_exact(other):
+            return self.exact != other.exact
+        return self.flat_sum != other.flat_sum and self.byte_sum != other.byte_sum
+
+    def are_exact(self, other: "StateDigests") -> bool:
+        """Return whether both states have the program's own digest, which overrides the others."""
+        return self.exact is not None and other.exact is not None
 
 
 class ByteSum:
@@ -104,7 +113,7 @@ class StateDigester:
                 for piece in self._pieces:
                     self._records.add_undecoded(piece)
         byte_sum = self._all_bytes.value
-        return StateDigests(self._ordered, self._flat_sum, byte_sum, *self._records.finish())
+        return StateDigests(self._ordered, self._flat_sum, byte_sum, self._records.finish())
 
     def _decode(self, chunk: bytes) -> bool:
         """Add a chunk's values to the digests, or return False if its format is unknown."""

@@ -217,13 +217,17 @@ asyncio.run(main(*sys.argv[1:]))
 """
 
 
-@pytest.mark.parametrize("wrong", [1, 2], ids=["new server is wrong", "old server is wrong"])
-def test_states_are_compared_beside_release_1_2(
-    wrong: int, servers: list[Server], tmp_path: Path
+@pytest.mark.parametrize(
+    ("release", "wrong"),
+    [("1.2.0", 1), ("1.2.0", 2), ("1.3.0", 2)],
+    ids=["new server is wrong", "1.2 server is wrong", "1.3 server is wrong"],
+)
+def test_states_are_compared_beside_an_earlier_release(
+    release: str, wrong: int, servers: list[Server], tmp_path: Path
 ) -> None:
-    old = extract(RELEASES["1.2.0"], tmp_path)
+    old = extract(RELEASES[release], tmp_path)
     if old is None:
-        pytest.skip("git does not have release 1.2")
+        pytest.skip(f"git does not have {release}")
     program = tmp_path / "bank.py"
     program.write_text(COMPARED)
     for server, sources in zip(servers, (ROOT, ROOT, old), strict=True):
@@ -232,12 +236,12 @@ def test_states_are_compared_beside_release_1_2(
     servers[0].ask("compare")
     assert [it.ask("status") for it in servers] == [False] * 3
 
-    # The old server cannot tell which of the others has the swapped values.
-    servers[1].ask('set [["ann", 900], ["bob", 100]]')
+    # Swapped values stop no server, and release 1.2 can neither notice nor reveal them.
+    servers[wrong].ask('set [["ann", 900], ["bob", 100]]')
     servers[0].ask("compare")
-    assert [it.ask("status") for it in servers] == [True, True, False]
+    expected = [True] * 3 if release == "1.3.0" else [wrong == 1, wrong == 1, False]
+    assert [server.ask("status") for server in servers] == expected
 
-    servers[1].ask('set [["ann", 100], ["bob", 900]]')
     servers[wrong].ask('set [["ann", 100], ["bob", 901]]')
     servers[0].ask("compare")
     assert [it.ask("status") == "ended" for it in servers] == [it == wrong for it in range(3)]

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from raft import Frozen, RaftError
+from raft import Frozen, InvalidRequest, RaftError, Server
 from raft.testing import Cluster, virtual_time
 from tests.raft.runtime.applications import Counter
 
@@ -167,6 +167,7 @@ def serialized(capture: Callable[[list[int], int], bytes]) -> Callable[[], Any]:
         lambda order, _: json.dumps(order).encode(),
         lambda order, _: json.dumps([",".join(map(str, order))]).encode(),
         lambda order, indent: json.dumps(dict.fromkeys(order), indent=indent).encode(),
+        lambda order, _: json.dumps(list(enumerate(order))).encode(),
         lambda order, first: pickle.dumps(set(order), protocol=5 if first else 4),
     ],
 )
@@ -189,14 +190,15 @@ def holding(state: bytes) -> Callable[[], Store]:
 
 
 STATE, SWAPPED = holding(b'[["a",1],["b",9],["c",5]]'), holding(b'[["a",9],["b",1],["c",5]]')
+EXACT = CALM | {"stop_on_divergence": True, "digest": lambda store: store.capture()[0]}
 
 
 @pytest.mark.slow
 @virtual_time
-async def test_swapped_values_are_reported_each_time_until_the_server_is_repaired(
+async def test_digest_function_stops_a_server_with_swapped_values_until_it_is_repaired(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    async with Cluster(STATE, stop_on_divergence=True, **CALM) as cluster:
+    async with Cluster(STATE, **EXACT) as cluster:
         await cluster.leader()
         for _ in range(2):
             caplog.clear()
@@ -243,8 +245,9 @@ async def test_removal_of_the_diverged_server_ends_the_incident(
         [STATE, STATE, Store, Store],
         [STATE, SWAPPED, holding(b'[["a",5],["b",9],["c",1]]')],
         [holding(b"12"), holding(b"12"), holding(b"21")],
+        [STATE, STATE, SWAPPED],
     ],
-    ids=["tie of swaps", "tie", "all differ", "ambiguous"],
+    ids=["tie of swaps", "tie", "all differ", "reordered bytes", "swapped values"],
 )
 @virtual_time
 async def test_difference_stops_nobody_unless_it_is_clear_who_is_wrong(programs: Any) -> None:
@@ -257,6 +260,84 @@ async def test_difference_stops_nobody_unless_it_is_clear_who_is_wrong(programs:
             assert server.status().states_differ
             await server.read_barrier()
         await stop_all(cluster)
+
+
+@virtual_time
+async def test_digest_function_overrides_differences_in_capture(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    programs = iter([STATE, STATE, holding(b"saved at 12:00")])
+    options = EXACT | {"digest": lambda store: repr(store.values)}
+    async with Cluster(lambda: next(programs)(), **options) as cluster:
+        await cluster.servers[1].propose(b"abc")
+        await asyncio.sleep(12)
+        assert problems(caplog) == []
+        cluster.applications[2].values.append("not captured")
+        await cluster.servers[1].propose(b"abc")
+        with pytest.raises(RaftError, match="differs from the majority's"):
+            await asyncio.wait_for(cluster.servers[2].wait_closed(), 40)
+        await cluster.servers[3].read_barrier()
+        await stop_all(cluster)
+
+
+@pytest.mark.parametrize(
+    ("programs", "stop_on_divergence"),
+    [([STATE, STATE, SWAPPED], False), ([STATE, SWAPPED, holding(b"[]")], True)],
+    ids=["not requested", "no majority"],
+)
+@virtual_time
+async def test_digest_function_alone_stops_no_server(
+    programs: Any, stop_on_divergence: bool
+) -> None:
+    each = iter(programs)
+    options = EXACT | {"stop_on_divergence": stop_on_divergence}
+    async with Cluster(lambda: next(each)(), **options) as cluster:
+        await cluster.servers[1].propose(b"abc")
+        await asyncio.sleep(12)
+        for server in cluster.servers.values():
+            assert server.status().states_differ
+            await server.read_barrier()
+        await stop_all(cluster)
+
+
+@virtual_time
+async def test_digest_function_can_be_added_one_server_at_a_time(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async with Cluster(STATE, stop_on_divergence=True, **CALM) as cluster:
+        for server_id in (1, 2):
+            await cluster.stop(server_id)
+            await (await cluster.start(server_id, **EXACT)).propose(b"")
+            await asyncio.sleep(12)
+        assert problems(caplog) == []
+        await cluster.stop(3)
+        wrong = await cluster.start(3, holding(b"[]"))
+        with pytest.raises(RaftError, match="differs from the majority's"):
+            await asyncio.wait_for(wrong.wait_closed(), 40)
+        await stop_all(cluster)
+
+
+@pytest.mark.parametrize(
+    ("digest", "message"),
+    [
+        (lambda store: store.missing, "digest raised AttributeError"),
+        (lambda store: {*store.values}, "digest must return bytes or str, not set"),
+    ],
+)
+@virtual_time
+async def test_faulty_digest_function_is_logged_and_stops_no_server(
+    digest: Any, message: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with Cluster(Store, 1, **EXACT | {"digest": digest}) as cluster:
+        await asyncio.sleep(12)
+        await cluster.servers[1].propose(b"abc")
+    assert message in caplog.text
+
+
+@pytest.mark.parametrize("digest", [b"abc", asyncio.sleep])
+def test_digest_must_be_an_ordinary_function(digest: Any) -> None:
+    with pytest.raises(InvalidRequest, match="digest must be an ordinary function"):
+        Server(1, Store(), "unused", "http://127.0.0.1:7001", digest=digest)
 
 
 @virtual_time

@@ -1,4 +1,4 @@
-"""Swapped values are a difference, and the order of a set never stops a server."""
+"""Swapped values are reported, and the order of a set never stops a server."""
 
 import gzip
 import pickle
@@ -88,44 +88,41 @@ def test_states_are_equal_exactly_if_only_the_order_of_items_differs(encode: Any
         (path, first, key), (other_path, second, other_key) = rng.choices([*places(other)], k=2)
         if not path.startswith(other_path) and not other_path.startswith(path):
             first[key], second[other_key] = second[other_key], first[key]
-        verdicts.append(EQUAL if canonical(other) == canonical(state) else STOPS)
-        assert verdict([encode(state)], [encode(other)]) == verdicts[-1], (state, other)
-    assert min(verdicts.count(EQUAL), verdicts.count(STOPS)) > 10
+        verdicts.append(canonical(other) == canonical(state))
+        assert (verdict([encode(state)], [encode(other)]) == EQUAL) == verdicts[-1], (state, other)
+    assert min(verdicts.count(True), verdicts.count(False)) > 10
 
 
 @pytest.mark.parametrize(
-    ("record", "one_per_chunk"),
+    "record",
     [
-        (lambda name, value: {"name": name, "balance": value}, STOPS),
-        (lambda name, value: {name: value}, STOPS),
-        (lambda name, value: (name, value), STOPS),
-        (lambda name, value: ["counter", name, value], STOPS),
-        (Account, STOPS),
-        (Transfer, STOPS),
-        # These chunks look like batches of a set.
-        (lambda name, value: (name, str(value)), REPORTED),
-        (lambda name, value: (name, [value]), REPORTED),
-        (lambda name, value: {"worker": name, "jobs": [value]}, REPORTED),
+        lambda name, value: {"name": name, "balance": value},
+        lambda name, value: {name: value},
+        lambda name, value: (name, value),
+        lambda name, value: ["counter", name, value],
+        Account,
+        Transfer,
+        lambda name, value: (name, str(value)),
+        lambda name, value: (name, [value]),
+        lambda name, value: {"worker": name, "jobs": [value]},
     ],
 )
-def test_swapped_records_differ_within_a_chunk_and_between_chunks(
-    record: Any, one_per_chunk: str
-) -> None:
+def test_swapped_records_are_reported_within_a_chunk_and_between_chunks(record: Any) -> None:
     state = [record("ann", 100), record("bob", 900)]
     swapped = [record("ann", 900), record("bob", 100)]
     for encode in [pickle.dumps] if record is Account else [as_json, msgpack.packb, pickle.dumps]:
-        assert verdict([encode(state)], [encode(swapped)]) == STOPS
+        assert verdict([encode(state)], [encode(swapped)]) == REPORTED
         chunks = [*map(encode, state)]
-        assert verdict(chunks, [*map(encode, swapped)]) == one_per_chunk
+        assert verdict(chunks, [*map(encode, swapped)]) == REPORTED
         assert verdict(chunks, chunks[::-1]) == EQUAL
 
 
 @pytest.mark.parametrize(
     ("first", "second", "expected"),
     [
-        (b'{"n":12,"log":[]}', b'{"n":21,"log":[]}', STOPS),
-        (b'{"a":{"b":1},"b":{"a":2}}', b'{"a":{"b":2},"b":{"a":1}}', STOPS),
-        (pickle.dumps(Transfer(1, 2)), pickle.dumps(Transfer(2, 1)), STOPS),
+        (b'{"n":12,"log":[]}', b'{"n":21,"log":[]}', REPORTED),
+        (b'{"a":{"b":1},"b":{"a":2}}', b'{"a":{"b":2},"b":{"a":1}}', REPORTED),
+        (pickle.dumps(Transfer(1, 2)), pickle.dumps(Transfer(2, 1)), REPORTED),
         (b"12", b"13", STOPS),
         (b"12", b"21", REPORTED),
         (gzip.compress(b"12"), gzip.compress(b"21"), REPORTED),
@@ -168,6 +165,10 @@ RECOGNIZED_SETS: list[Callable[[list[str], int], list[bytes]]] = [
     lambda names, size: [pickle.dumps(Thing(names=set(it))) for it in batches(names, size)],
 ]
 AMBIGUOUS_SETS: list[Callable[[list[str], int], list[bytes]]] = [
+    lambda names, _: [as_json([{"row": row, "job": name} for row, name in enumerate(names)])],
+    lambda names, _: [as_json({"row": row, "job": name}) for row, name in enumerate(names)],
+    lambda names, _: [as_json(dict(enumerate(names)))],
+    lambda names, size: [as_json({"pages": batches(names, size)})],
     lambda names, _: ["".join(it[1:].zfill(2) for it in names).encode()],
     lambda names, _: [as_json({"admins": ",".join(names)})],
     lambda names, _: [pickle.dumps([bytearray(",".join(names).encode())], protocol=5)],

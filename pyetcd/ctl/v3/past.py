@@ -114,25 +114,37 @@ async def revert(
 async def _check_neighbors(cluster: ClusterClient, prefix: bytes, request: RevertRequest) -> None:
     """Warn if reverting `prefix` would also change keys outside its folder.
 
-    On a terminal, also ask for confirmation, and raise Failed if the user declines.
+    On a terminal, also ask for confirmation, and raise Failed if the user declines. If the folder
+    has no keys and the revert would restore none, the prefix cannot have meant the folder.
     """
     keys, count = [], 0
     for key_range in neighbor_ranges(prefix):
-        part = RevertRequest.decode(request.encode())
-        part.key, part.range_end, part.dry_run = *key_range, True
-        found = await cluster.call(part, RevertResponse)
+        found = await _preview(cluster, request, key_range)
         # Count renamed keys too. This dry run covers only part of the prefix and may leave them
         # out, whereas the real revert may restore their old names and so undo the renames.
         keys += [it.key for it in found.keys if it.outcome not in _REASONS or it.renamed_from]
         count += found.put + found.deleted + sum(bool(it.renamed_from) for it in found.keys)
     if not count:
         return
+    if not await _is_folder(cluster, prefix):
+        folder = await _preview(cluster, request, selected(as_folder(prefix), prefix=True))
+        if not folder.keys:
+            return
     warn_about(prefix, "also reverts", keys, count)
     if not request.dry_run and sys.stdin.isatty() and sys.stderr.isatty():
         click.echo("Revert these too? [y/N] ", err=True, nl=False)
         if sys.stdin.readline().strip().lower() not in ("y", "yes"):
             hint = f"use {quoted(as_folder(prefix))} for only the folder, or add --literal"
             raise failure("nothing was changed", hint=f"{hint} for every match")
+
+
+async def _preview(
+    cluster: ClusterClient, request: RevertRequest, key_range: tuple[bytes, bytes]
+) -> RevertResponse:
+    """Return what `request` would do to a part of its keys."""
+    part = RevertRequest.decode(request.encode())
+    part.key, part.range_end, part.dry_run = *key_range, True
+    return await cluster.call(part, RevertResponse)
 
 
 async def _is_folder(cluster: ClusterClient, key: bytes) -> bool:

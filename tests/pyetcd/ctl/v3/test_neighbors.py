@@ -75,6 +75,25 @@ def test_revert_asks_on_a_terminal(etcd: Server, ctl, monkeypatch, typed: str, l
     assert f"{NAMED}\nRevert these too?" in errors
 
 
+def test_revert_does_not_ask_if_the_prefix_is_not_a_folder(etcd: Server, ctl, monkeypatch) -> None:
+    type_on_terminal(monkeypatch, "")
+    code, _, errors = ctl("revert --prefix /ap --to START")
+    assert (code, errors, etcd.client.count_prefix("/ap")) == (0, "", 0)
+
+
+@pytest.mark.parametrize("is_deleted", [False, True], ids=["unchanged folder", "deleted folder"])
+def test_revert_asks_if_the_folder_has_or_had_keys(
+    etcd: Server, ctl, monkeypatch, is_deleted: bool
+) -> None:
+    revision = etcd.client.put("/apple/a", "new")
+    if is_deleted:
+        etcd.client.delete("/app/a")
+    type_on_terminal(monkeypatch, "")
+    code, _, errors = ctl(f"revert --prefix /app --to {revision - 1}")
+    assert (code, etcd.client.get_value("/apple/a")) == (1, b"new")
+    assert "Revert these too?" in errors
+
+
 def test_literal_revert_and_its_undo_do_not_ask(etcd: Server, ctl, monkeypatch) -> None:
     type_on_terminal(monkeypatch, "")
     _, output, errors = ctl("revert --prefix /app --to START --literal")

@@ -36,6 +36,7 @@ from pyetcd.monitoring.metric import Metric, counters, gauge
 from pyetcd.parsers.urls import Urls, is_loopback, is_secure
 from pyetcd.server.apply import ApiState
 from pyetcd.server.branch_start import BranchStart
+from pyetcd.server.cluster_version import ANNOUNCEMENT
 from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.leader_priority import introduce
 from pyetcd.server.membership import Membership
@@ -153,7 +154,7 @@ class RunningMember:
                 files=disk,
                 random=random.Random(environment.rng.getrandbits(128)),
                 peer_urls=own.peer_urls,
-                server_version=introduce(config.leader_priority),
+                server_version=introduce(config.leader_priority) + ANNOUNCEMENT,
                 tuning=Tuning.for_election_timeout(config.election_milliseconds / 1000),
                 server_tls=certificates.peers.server,
                 client_tls=certificates.peers.client,

@@ -14,11 +14,14 @@ PREVIOUS_RELEASE: Final = "1.2"
 PREVIOUS_COMMAND_VERSION: Final = 3
 
 # The value of "etcdserver" in the `/version` response.
-ETCD_VERSION: Final = "3.6.14"
+ETCD_VERSION: Final = "3.7.5"
 
-# The value of "etcdcluster" in the `/version` response once the leader has set the cluster version.
-# etcd always stores it with a patch level of 0.
-CLUSTER_VERSION: Final = "3.6.0"
+# The value of "etcdcluster" once all members report this version. Its patch level is always 0.
+CLUSTER_VERSION: Final = "3.7.0"
+
+# The version in the log and in snapshots. It stays at 3.6, because etcd 3.6 rejects a snapshot of a
+# later version, and pyetcd 1.3 reports it as the cluster version.
+STORAGE_VERSION: Final = "3.6.0"
 
 # The value of "etcdcluster" until the cluster version is set.
 UNDECIDED_CLUSTER_VERSION: Final = "not_decided"

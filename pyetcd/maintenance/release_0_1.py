@@ -32,7 +32,7 @@ from pyetcd.server.commands import (
 )
 from pyetcd.server.membership import Membership
 from pyetcd.v3.machine.state import V3State
-from pyetcd.version import CLUSTER_VERSION
+from pyetcd.version import STORAGE_VERSION
 
 _SNAPSHOT_FORMAT: Final = "pyetcd/2"
 _ADD_MEMBER: Final = 100
@@ -148,7 +148,7 @@ def _convert_command(data: bytes, clock: _Clock) -> bytes:
     if kind == _PUBLISH:
         fields.append(1)
     elif kind == _SET_VERSION:
-        fields = [CLUSTER_VERSION]
+        fields = [STORAGE_VERSION]
     elif kind in _EXPIRATIONS:
         place = _EXPIRATIONS[kind]
         expiration = fields[place]
@@ -178,7 +178,7 @@ def _convert_snapshot(
     if found != _SNAPSHOT_FORMAT:
         raise raft.CorruptRecord(f"snapshot {meta.id}", 0, f"the format is {found!r:.40}")
     members = [_member(it) for it in members]
-    version = CLUSTER_VERSION if version else ""
+    version = STORAGE_VERSION if version else ""
     cluster = Membership.decode([cluster_id, version, 1, members, removed])
     store = list(_convert_store(chunks, clock))
     clock.hear(*time or [0])

@@ -13,10 +13,11 @@ from pyetcd.errors import go_escapes
 from pyetcd.http import JSON_HEAD, TEXT_PLAIN, Request
 from pyetcd.http.json_body import BadBody, answer_message, read_field, to_text
 from pyetcd.parsers.redaction import redacted_command_line
+from pyetcd.server.cluster_version import cluster_version
 from pyetcd.server.server import MemberServer
 from pyetcd.system.logs import NOTICE, PACKAGES, LevelsError, parse_level
 from pyetcd.system.process import descriptor_limit
-from pyetcd.version import ETCD_VERSION, UNDECIDED_CLUSTER_VERSION
+from pyetcd.version import ETCD_VERSION
 
 log = logging.getLogger(__name__)
 
@@ -26,11 +27,11 @@ class Pages:
         self._server = server
 
     def version(self, request: Request) -> None:
-        version = self._server.cluster.version
+        cluster = self._server.cluster
         versions = {
             "etcdserver": ETCD_VERSION,
-            "etcdcluster": version or UNDECIDED_CLUSTER_VERSION,
-            "storage": version or "unknown",
+            "etcdcluster": cluster_version(cluster, self._server.transport),
+            "storage": cluster.version or "unknown",
         }
         request.respond(200, JSON_HEAD, json.dumps(versions, separators=(",", ":")).encode())
 

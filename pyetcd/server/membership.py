@@ -348,7 +348,7 @@ class Membership:
             )
 
     def set_version(self, version: str) -> None:
-        """Set the etcd version that `/version` reports."""
+        """Set the replicated version, which `/version` reports as the storage version."""
         if self.version is None:
             log.log(NOTICE, "set the initial cluster version to %s", major_minor(version))
         elif version != self.version:

@@ -60,7 +60,7 @@ from pyetcd.server.snapshots import MemberSnapshots
 from pyetcd.server.traffic import Traffic
 from pyetcd.server.waiters import Done, Result
 from pyetcd.system import real_time as time
-from pyetcd.version import CLUSTER_VERSION
+from pyetcd.version import STORAGE_VERSION
 from raft import (
     NO_ROOM,
     Append,
@@ -579,7 +579,7 @@ class MemberServer:
         # because one of them may have set it.
         if self.is_leader:
             if self.cluster.version is None:
-                self.propose(SetVersion(CLUSTER_VERSION), lambda _: None)
+                self.propose(SetVersion(STORAGE_VERSION), lambda _: None)
             self.on_leading()
 
     def _leave(self) -> None:

@@ -16,7 +16,7 @@ from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Report, Reporter
 from pyetcd.monitoring.verdict import HEALTHY, Verdict, judge
 from pyetcd.server.commands import SetVersion
-from pyetcd.version import CLUSTER_VERSION
+from pyetcd.version import STORAGE_VERSION
 from raft.sim import MILLISECOND, SECOND, SimulatedCluster, Unsafe
 
 if TYPE_CHECKING:
@@ -208,7 +208,7 @@ class VerdictCheck:
             if not isinstance(result, EtcdError):
                 succeeded()
 
-        member.process.later(0, lambda: member.server.propose(SetVersion(CLUSTER_VERSION), done))
+        member.process.later(0, lambda: member.server.propose(SetVersion(STORAGE_VERSION), done))
 
     def _wait(self, microseconds: int) -> None:
         self._clock.run_until(self._clock.now + microseconds)

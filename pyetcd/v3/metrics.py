@@ -17,6 +17,7 @@ from pyetcd.monitoring.metric import (
     gauges,
     histogram,
 )
+from pyetcd.server.cluster_version import cluster_version
 from pyetcd.server.commands import Command, Publish, SetVersion
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import OK
@@ -28,7 +29,7 @@ from pyetcd.v3.messages.services import SERVICES
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.store import Store
 from pyetcd.v3.transport.counts import CallCounts
-from pyetcd.version import ETCD_VERSION, UNDECIDED_CLUSTER_VERSION, major_minor
+from pyetcd.version import ETCD_VERSION, major_minor
 
 # The names of the gRPC status codes, in numeric order from 0
 _CODES: Final = (
@@ -109,7 +110,7 @@ def v3_metrics(
 
 
 def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | Histogram]:
-    version = major_minor(server.cluster.version or UNDECIDED_CLUSTER_VERSION)
+    version = major_minor(cluster_version(server.cluster, server.transport))
     for name, label, value in (
         ("etcd_server_id", "server_id", f"{server.member_id:x}"),
         ("etcd_server_version", "server_version", ETCD_VERSION),

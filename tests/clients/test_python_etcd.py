@@ -96,7 +96,7 @@ def test_python_etcd_reads_members_and_statistics(etcd_cluster: Cluster) -> None
     assert client.stats["name"] == "etcd0"
     assert connect(etcd_cluster.leader).leader_stats["followers"]
     assert client.store_stats["setsSuccess"] >= 0
-    assert client.version == "3.6.14"
+    assert client.version == "3.7.5"
 
 
 def test_python_etcd_tries_another_member(etcd_cluster: Cluster) -> None:

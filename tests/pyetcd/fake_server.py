@@ -35,6 +35,9 @@ class FakeTransport:
     def is_connected(self, peer_id: int) -> bool:
         return peer_id in self.peers
 
+    def introduction(self, peer_id: int) -> str:
+        return ""
+
     def relay_to(self, peer_id: int) -> int:
         return self.relays.get(peer_id, 0)
 

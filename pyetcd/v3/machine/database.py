@@ -41,7 +41,7 @@ from pyetcd.v3.messages.wire import read_text
 from pyetcd.v3.store import FrozenStore, Store
 from pyetcd.v3.store.leases import MAX_TTL, NANOSECONDS, Lease
 from pyetcd.v3.store.version import Version
-from pyetcd.version import CLUSTER_VERSION
+from pyetcd.version import STORAGE_VERSION
 from raft import UnknownFormat
 
 # The bucket for state that etcd's format cannot represent
@@ -200,7 +200,7 @@ def _meta_rows(store: FrozenStore, raft_index: int, term: int) -> list[Row]:
     rows = [
         (b"consistent_index", _NUMBER.pack(raft_index)),
         (b"term", _NUMBER.pack(term)),
-        (b"storageVersion", CLUSTER_VERSION.encode()),
+        (b"storageVersion", STORAGE_VERSION.encode()),
     ]
     if store.compact_revision > 0:
         compacted = _REVISION.pack(store.compact_revision, b"_", 0)

@@ -5,6 +5,7 @@ from collections import deque
 from functools import partial
 from typing import Final
 
+from pyetcd.server.cluster_version import cluster_version
 from pyetcd.v3.errors import (
     BAD_TRANSFEREE,
     INVALID_ARGUMENT,
@@ -23,7 +24,7 @@ from pyetcd.v3.messages.rpc import CompactionRequest, CompactionResponse
 from pyetcd.v3.services.coroutines import until
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.transport.call import Call
-from pyetcd.version import CLUSTER_VERSION, ETCD_VERSION, major_minor
+from pyetcd.version import ETCD_VERSION, STORAGE_VERSION, major_minor
 
 _BAD_VERSION: Final = (
     INVALID_ARGUMENT,
@@ -59,7 +60,7 @@ class MaintenanceService(WaitingService):
             raftAppliedIndex=server.raft_index,
             errors=errors,
             isLearner=server.is_learner,
-            storageVersion=CLUSTER_VERSION,
+            storageVersion=STORAGE_VERSION,
             downgradeInfo=api.DowngradeInfo(),
         )
 
@@ -134,7 +135,8 @@ class MaintenanceService(WaitingService):
     async def downgrade(self, request: api.DowngradeRequest, call: Call) -> Message:
         """Reject downgrades, which pyetcd does not support. Cancelling one is a no-op."""
         if request.action == api.DowngradeAction.CANCEL:
-            return api.DowngradeResponse(self.header(), major_minor(CLUSTER_VERSION))
+            version = cluster_version(self.server.cluster, self.server.transport)
+            return api.DowngradeResponse(self.header(), major_minor(version))
         is_valid = re.fullmatch(_VERSION, request.version) is not None
         raise V3Error(*(_BAD_TARGET if is_valid else _BAD_VERSION))
 

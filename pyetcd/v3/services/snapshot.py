@@ -19,7 +19,7 @@ from pyetcd.v3.services.slow_readers import abort_under_pressure
 from pyetcd.v3.services.waiting import WaitingService
 from pyetcd.v3.store import FrozenStore
 from pyetcd.v3.transport.call import REFERENCE_BYTES, Call, charge
-from pyetcd.version import CLUSTER_VERSION
+from pyetcd.version import STORAGE_VERSION
 
 log = logging.getLogger(__name__)
 
@@ -107,4 +107,4 @@ def _encode(file: DatabaseFile, frozen: FrozenStore) -> Iterator[SnapshotRespons
     left = file.size
     for chunk in with_digest(file.chunks()):
         left = max(0, left - len(chunk))
-        yield SnapshotResponse(remaining_bytes=left, blob=chunk, version=CLUSTER_VERSION)
+        yield SnapshotResponse(remaining_bytes=left, blob=chunk, version=STORAGE_VERSION)

@@ -211,7 +211,7 @@ def test_mistake_in_the_environment_names_the_variable() -> None:
     [
         ("-h", "-initial-cluster-token 'etcd-cluster'"),
         ("--help", "-initial-cluster-token 'etcd-cluster'"),
-        ("--version", "etcd Version: 3.6.14\npyetcd Version: "),
+        ("--version", "etcd Version: 3.7.5\npyetcd Version: "),
     ],
 )
 def test_help_and_version_are_shown_instead_of_a_start(word: str, text: str) -> None:

@@ -59,7 +59,7 @@ def test_snapshots_are_checked_and_restored(
 
 def test_version_and_completion_name_the_program(capsys: pytest.CaptureFixture[str]) -> None:
     assert run("--timeout=5s", "version") == 0
-    assert capsys.readouterr().out == f"etcdutl version: {ETCD_VERSION}\nAPI version: 3.6\n"
+    assert capsys.readouterr().out == f"etcdutl version: {ETCD_VERSION}\nAPI version: 3.7\n"
     assert run("completion", "bash") == 0
     assert "_ETCDUTL_COMPLETE=bash_complete" in capsys.readouterr().out
 

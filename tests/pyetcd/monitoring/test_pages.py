@@ -43,8 +43,8 @@ def test_version_shows_member_and_cluster_version(agreed):
     if agreed is not None:
         server.cluster.set_version(agreed)
     response = begin(server, "/version").response()
-    cluster, storage = agreed or "not_decided", agreed or "unknown"
-    body = f'{{"etcdserver":"3.6.14","etcdcluster":"{cluster}","storage":"{storage}"}}'
+    cluster, storage = ("3.7.0", agreed) if agreed else ("not_decided", "unknown")
+    body = f'{{"etcdserver":"3.7.5","etcdcluster":"{cluster}","storage":"{storage}"}}'
     assert (response.status, response.body) == (200, body.encode())
     assert response.header("Content-Type") == "application/json"
 

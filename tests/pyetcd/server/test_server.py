@@ -8,7 +8,7 @@ from pyetcd.server import snapshots
 from pyetcd.server.server import PUBLISH_SECONDS
 from pyetcd.sim import Load
 from pyetcd.v2.commands import Create
-from pyetcd.version import CLUSTER_VERSION
+from pyetcd.version import STORAGE_VERSION
 from raft.runtime.snapshot_policy import RETRY_SECONDS
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 
@@ -54,7 +54,7 @@ def test_started_members_publish_name_urls_and_version(caplog: pytest.LogCapture
         members = member.server.cluster.in_order()
         assert [it.name for it in members] == ["m1", "m2", "m3"]
         assert members[0].client_urls == ("http://m1:2379",)
-        assert member.server.cluster.version == CLUSTER_VERSION
+        assert member.server.cluster.version == STORAGE_VERSION
     assert "published {Name:m1 ClientURLs:[http://m1:2379]} to cluster c1" in caplog.text
 
 

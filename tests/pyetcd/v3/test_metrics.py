@@ -50,7 +50,7 @@ def test_metrics_have_the_names_of_etcd_3():
     }
     expected = {
         ("etcd_server_id", "1"): 1,
-        ("etcd_cluster_version", "3.6"): 1,
+        ("etcd_cluster_version", "3.7"): 1,
         ("etcd_server_leader_changes_seen_total",): 1,
         ("etcd_server_proposals_applied_total",): server.raft_index,
         ("etcd_server_quota_backend_bytes",): 2 << 30,

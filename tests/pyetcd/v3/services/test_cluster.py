@@ -155,7 +155,7 @@ def test_downgrade_is_refused():
         error = client.ask("Maintenance.Downgrade", DowngradeRequest(version=version))
         assert error == (INVALID_ARGUMENT, f"etcdserver: {reason}")
     cancel = DowngradeRequest(DowngradeAction.CANCEL)
-    assert client.ask("Maintenance.Downgrade", cancel).version == "3.6"
+    assert client.ask("Maintenance.Downgrade", cancel).version == "3.7"
 
 
 def add_learner(client: Client) -> Any:

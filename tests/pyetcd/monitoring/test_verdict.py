@@ -163,6 +163,13 @@ def test_writable_agrees_with_the_probes_of_the_evaluating_member(leader_writes)
         assert verdict([own, leader, other]).writable == (writes == WORKING)
 
 
+@pytest.mark.parametrize("own_writes", ["", WORKING])
+def test_stopped_writes_of_a_member_with_an_old_leader_do_not_count(own_writes):
+    own, other, stale = members(writes=STOPPED, term=1)
+    own.report.writes, stale.report.leader = own_writes, 2
+    assert verdict([own, other, stale]).writable
+
+
 def test_reports_reveal_the_hung_disks_that_a_leader_of_release_1_2_overlooks():
     leader, other, own = members(writes=WORKING, stalled=[3])
     other.report.stalled = [2]

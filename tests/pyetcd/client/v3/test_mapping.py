@@ -1,6 +1,7 @@
 """Dictionaries that follow a cluster."""
 
 import asyncio
+import os
 import threading
 from collections.abc import AsyncIterator, Callable
 from random import Random
@@ -190,7 +191,8 @@ def test_mapping_without_asyncio_follows_and_its_callback_can_use_the_client(etc
 
 def test_mapping_in_a_forked_process_says_so(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     with Client(etcd.url) as client, client.mapping("config/") as config:
-        monkeypatch.setattr("os.getpid", lambda: 1)
+        child_id = os.getpid() + 1
+        monkeypatch.setattr("os.getpid", lambda: child_id)
         for read in (dict, len, LiveMapping.values, LiveMapping.stale_seconds.fget):
             with pytest.raises(RuntimeError, match="this process was forked"):
                 read(config)  # type: ignore[operator]

@@ -1,6 +1,7 @@
 """Typical mistakes get an error that says what to write."""
 
 import asyncio
+import os
 import pickle
 import warnings
 from collections.abc import Callable, Iterator
@@ -209,12 +210,13 @@ def test_wait_for_an_event_has_a_limit(etcd: Server) -> None:
 def test_block_that_a_forked_process_leaves_says_so(
     etcd: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    child_id = os.getpid() + 1
     with (
         Client(etcd.url) as client,
         pytest.raises(RuntimeError, match="this process was forked"),
         client.lock("l"),
     ):
-        monkeypatch.setattr("os.getpid", lambda: 1)
+        monkeypatch.setattr("os.getpid", lambda: child_id)
 
 
 def test_password_of_another_type_is_refused_without_showing_it() -> None:

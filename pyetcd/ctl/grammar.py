@@ -15,6 +15,7 @@ import click
 from click.core import ParameterSource, augment_usage_errors
 
 from pyetcd.ctl import synonyms
+from pyetcd.ctl.abbreviations import oldest
 from pyetcd.ctl.settings import Exit, Failed, Settings, is_v2_selected, pass_settings
 from pyetcd.parsers.go_duration import to_seconds
 from pyetcd.parsers.units import SECOND, nanoseconds, parse_size, parse_time
@@ -102,7 +103,8 @@ class GoGroup(click.Group):
         """Return the commands that a name or prefix could refer to."""
         if word in self.commands:
             return [word]
-        return [name for name in self.commands if word and name.startswith(word)]
+        names = [name for name in self.commands if word and name.startswith(word)]
+        return oldest(self.name or "", names)
 
     def resolve_command(
         self, ctx: click.Context, args: list[str]

@@ -19,7 +19,8 @@ if TYPE_CHECKING:
 
 # The status that shells report for a program killed by SIGINT
 INTERRUPTED: Final = 130
-# Commands that etcdctl 3 lacks. When an abbreviation is ambiguous, these have lower priority.
+# The commands of release 1.3 that leave a shared abbreviation to those of etcdctl 3. Later commands
+# need no entry; see `abbreviations.py`.
 _OWN: Final = frozenset(
     (
         *("backup", "cp", "diff", "doctor", "edit", "export", "history", "import", "mirror"),

@@ -39,7 +39,8 @@ PYTHONPATH=. pyetcdctl incr visits
 ```sh
 export PYTHONPATH=.
 until pyetcdctl put word hello; do sleep 0.1; done
-pyetcdctl incr visits
+pyetcdctl in visits
+pyetcdctl i --help
 ! pyetcdctl incr word
 ! pyetcdctl incr ""
 ! pyetcdctl incr {"k" * 10000}
@@ -49,6 +50,7 @@ pyetcdctl alarm list
 ```
 ```text
 3
+…Import keys…
 …not a number…
 …invalid Increment request…
 …database space exceeded…

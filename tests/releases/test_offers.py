@@ -3,12 +3,15 @@
 import importlib
 import re
 from collections import defaultdict
-from collections.abc import Iterable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 import raft.sim
+from pyetcd.ctl.grammar import GoGroup
+from pyetcd.ctl.main import pyetcdctl, pyetcdctl_v2
+from pyetcd.ctl.utl import etcdutl
 from tests.releases.offers import NEEDS, OFFERS, offers
 from tests.releases.sources import PREVIOUS
 
@@ -94,20 +97,46 @@ def test_functions_of_a_release_need_no_new_arguments(release: Path, offered: se
     assert sorted(line for line in added if line.partition(NEEDS)[0] in recorded) == []
 
 
-def abbreviations(facts: Iterable[str]) -> set[tuple[str, str]]:
-    """Return each command with the prefixes that select it."""
-    commands = {it for it in facts if re.fullmatch(r"(\S+=2 )?pyetcdctl( [a-z][a-z-]*)+", it)}
-    meanings = defaultdict(list)
-    for command in commands:
-        for end in range(command.rindex(" ") + 2, len(command)):
-            meanings[command[:end]].append(command)
-    return {(prefix, it[0]) for prefix, it in meanings.items() if len(it) == 1}
+def abbreviations(root: GoGroup) -> dict[tuple[GoGroup, str], list[str]]:
+    """Return what each prefix of a command can mean, in a group and all groups below it."""
+    meanings = {}
+    for name in list(root.commands):
+        for end in range(1, len(name) + 1):
+            meanings[root, name[:end]] = root.matching(name[:end])
+        if isinstance(command := root.commands[name], GoGroup):
+            meanings |= abbreviations(command)
+    return meanings
 
 
-def test_new_commands_leave_abbreviations_unambiguous(offered: set[str]) -> None:
-    recorded = (OFFERS / f"{PREVIOUS}.txt").read_text().splitlines()
-    assert ("pyetcdctl ro", "pyetcdctl role") in abbreviations(recorded)
-    assert sorted(abbreviations(recorded) - abbreviations(offered)) == []
+def test_abbreviations_of_the_previous_release_keep_their_meaning() -> None:
+    recorded = (OFFERS / f"{PREVIOUS}.txt").read_text()
+    meanings, commands = defaultdict(list), set()
+    for api, path in re.findall(
+        r"^(\S+=2 )?pyetcdctl((?: [a-z][a-z-]*)+)$", recorded, re.MULTILINE
+    ):
+        *groups, name = path.split()
+        group: Any = pyetcdctl_v2 if api else pyetcdctl
+        for word in groups:
+            group = group.commands[word]
+        commands.add((group, name))
+        for end in range(1, len(name)):
+            meanings[group, name[:end]].append(name)
+    assert meanings[pyetcdctl, "ro"] == ["role"]
+    for (group, prefix), names in meanings.items():
+        if len(names) == 1 and (group, prefix) not in commands:
+            assert group.matching(prefix) == names, "define new commands after the older ones"
+
+
+@pytest.mark.parametrize("root", [pyetcdctl, pyetcdctl_v2, etcdutl], ids=["v3", "v2", "etcdutl"])
+def test_new_commands_change_no_abbreviation(
+    root: GoGroup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before = abbreviations(root)
+    for group in {group for group, _ in before}:
+        names = [f"{name}-{word}" for word in ("new", "newer") for name in group.commands]
+        monkeypatch.setattr(group, "commands", {**group.commands, **dict.fromkeys(names)})
+    assert {(group, prefix): group.matching(prefix) for group, prefix in before} == before
+    assert root.matching("snapshot-n") == ["snapshot-new"]
 
 
 def refusal(module: str, name: str) -> str:

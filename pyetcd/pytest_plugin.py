@@ -186,7 +186,7 @@ def etcd(etcd_server: Server, request: pytest.FixtureRequest) -> Generator[Serve
             yield etcd_server
         for route in etcd_server._routes:
             # A cut link hides that its client has closed a watch, which would look like a leak.
-            if route not in earlier_routes and route.link._state == "cut":
+            if route not in earlier_routes and route.link._status.state == "cut":
                 route.link.crash()
         _warn(leaks.end_test(request.node.nodeid, has_program=request.session in _with_programs))
     finally:

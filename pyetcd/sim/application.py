@@ -67,6 +67,7 @@ class Etcd:
 
     def __init__(self, load: Load, world: RaftWorld) -> None:
         self.checker = RequestChecker(world)
+        self.history = self.checker.history
         self.v3_history = V3History(world)
         self.members: dict[int, SimulatedMember] = {}
         self.world = world
@@ -184,7 +185,8 @@ class Etcd:
         self._verify_store(own.state.store)
         self.checker.check_registers()
         if self.load.checks_verdict:
-            VerdictCheck(self, self._cluster).run_random(self.world.stream("verdicts"))
+            check = VerdictCheck(self.world, self.members, self._cluster)
+            check.run_random(self.world.stream("verdicts"))
 
     def _verify_store(self, store: Store) -> None:
         history = self.checker.history

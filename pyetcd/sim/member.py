@@ -10,20 +10,23 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import accumulate, count
-from typing import TYPE_CHECKING, Final, cast
+from typing import Final, Protocol, cast
 
 from pyetcd.authentication.passwords import Requester
 from pyetcd.config import AUTO, Config, parse
 from pyetcd.http import Listener, Router
 from pyetcd.server.commands import decode
 from pyetcd.server.interfaces import Peers, RaftNode
-from pyetcd.server.membership import Membership
+from pyetcd.server.membership import Member, Membership
 from pyetcd.server.server import MemberServer
 from pyetcd.sim.fingerprint import Fingerprint
+from pyetcd.sim.history import History
 from pyetcd.sim.link import Link
 from pyetcd.sim.loop import ProcessLoop, running
-from pyetcd.sim.node import SimulatedNode, SimulatedPeers
+from pyetcd.sim.node import Directory, SimulatedNode, SimulatedPeers
+from pyetcd.sim.options import Load
 from pyetcd.sim.rights import Rights, hash_of
+from pyetcd.sim.v3_history import V3History
 from pyetcd.sim.wire import Call
 from pyetcd.v2.api import V2Api
 from pyetcd.v2.state import V2State
@@ -31,9 +34,6 @@ from pyetcd.v3.api import V3Api
 from pyetcd.v3.machine.state import V3State
 from raft import NORMAL, ConfigChange, Configuration, Entry, Rejected, SnapshotMeta
 from raft.sim import MILLISECOND, SECOND, Process, Unsafe, World
-
-if TYPE_CHECKING:
-    from pyetcd.sim.application import Etcd
 
 CLUSTER_ID: Final = 0xC1
 # The wall-clock time at which simulations start, in nanoseconds since 1970
@@ -62,10 +62,29 @@ class WallClock:
         self.offset += nanoseconds
 
 
+class Surroundings(Protocol):
+    """What the members of a simulation share, and the checkers that they report to."""
+
+    world: World
+    load: Load
+    directory: Directory
+    clocks: dict[int, WallClock]
+    # Every member that has ever been added, by ID.
+    known: dict[int, Member]
+    history: History
+    v3_history: V3History
+
+    def added(self, member: Member) -> None:
+        """Start a member that was added."""
+
+    def retire(self, server_id: int) -> None:
+        """Shut down a member that was removed."""
+
+
 class SimulatedMember:
     """A running member. Implements `raft.sim.Machine`."""
 
-    def __init__(self, etcd: "Etcd", process: Process) -> None:
+    def __init__(self, etcd: Surroundings, process: Process) -> None:
         self.process = process
         self.clock = clock = etcd.clocks[process.server_id]
         self._etcd = etcd
@@ -220,7 +239,7 @@ class SimulatedMember:
         return self._fingerprint.take()
 
     def _learn(self, rights: Rights | None) -> None:
-        self._etcd.checker.history.learn(self.state.store, rights)
+        self._etcd.history.learn(self.state.store, rights)
 
 
 class SlowPasswords:
@@ -253,7 +272,7 @@ def _changes_auth(entry: Entry) -> bool:
     return entry.kind == NORMAL and type(decode(entry.data).command).__name__.endswith(_AUTH_NAMES)
 
 
-def _config(etcd: "Etcd", server_id: int) -> Config:
+def _config(etcd: Surroundings, server_id: int) -> Config:
     options = etcd.world.options
     arguments = ["-name", f"m{server_id:x}", "-data-dir", "/nowhere"]
     arguments += ["-advertise-client-urls", f"http://m{server_id:x}:2379"]

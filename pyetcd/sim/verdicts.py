@@ -6,21 +6,19 @@
 4. Once the faults are healed, all verdicts are healthy again.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from random import Random
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from pyetcd.errors import EtcdError
 from pyetcd.monitoring.quorum import Observed
 from pyetcd.monitoring.report import Report, Reporter
 from pyetcd.monitoring.verdict import HEALTHY, Verdict, judge
 from pyetcd.server.commands import SetVersion
+from pyetcd.sim.member import SimulatedMember
 from pyetcd.version import STORAGE_VERSION
-from raft.sim import MILLISECOND, SECOND, SimulatedCluster, Unsafe
-
-if TYPE_CHECKING:
-    from pyetcd.sim.application import Etcd
+from raft.sim import MILLISECOND, SECOND, SimulatedCluster, Unsafe, World
 
 # Maps each fault to the names of the health checks that may report it
 FAULTS: Final = {
@@ -46,13 +44,20 @@ _FOREVER_US: Final = 1_000 * SECOND
 class VerdictCheck:
     """Checks the health verdicts under lasting faults. The cluster must be healthy and idle."""
 
-    def __init__(self, etcd: "Etcd", cluster: SimulatedCluster, slow_us: int = _SLOW_US) -> None:
-        self._etcd = etcd
+    def __init__(
+        self,
+        world: World,
+        members: Mapping[int, SimulatedMember],
+        cluster: SimulatedCluster,
+        slow_us: int = _SLOW_US,
+    ) -> None:
+        self._world = world
+        self._members = members
         self._cluster = cluster
-        self._clock = etcd.world.clock
+        self._clock = world.clock
         # A write to a slow disk takes between half and twice this time.
-        etcd.world.options.slow_us = slow_us
-        self._configuration = etcd.world.facts.configuration
+        world.options.slow_us = slow_us
+        self._configuration = world.facts.configuration
 
     def run_random(self, rng: Random) -> None:
         """Call `run` with random faults on one or two random members."""
@@ -66,11 +71,11 @@ class VerdictCheck:
         If a verdict claims that the cluster can tolerate another failure, `next_victim` is killed
         to test the claim.
         """
-        self._etcd.world.trace(f"lasting faults: {faults}")
+        self._world.trace(f"lasting faults: {faults}")
         # Fill disks first, because that requires writes, which the other faults could block.
         in_order = sorted(faults.items(), key=lambda it: it[1] != "full disk")
         faults = {victim: fault for victim, fault in in_order if self._inject(victim, fault)}
-        if self._etcd.world.options.mixed_versions:
+        if self._world.options.mixed_versions:
             # Old-protocol heartbeats omit the disk state, so write once to expose disk faults.
             self._writers()
         self._wait(_NOTICE_US)
@@ -86,7 +91,7 @@ class VerdictCheck:
             if not self._writers():
                 raise Unsafe(f"with {faults}, writes stop without {next_victim:x}: {verdicts}")
         self._check_recovery()
-        self._etcd.world.count("verdicts checked")
+        self._world.count("verdicts checked")
 
     def _inject(self, victim: int, fault: str) -> bool:
         """Inject a fault, and return whether it has any effect."""
@@ -120,7 +125,7 @@ class VerdictCheck:
 
         Returns False, and undoes the fault, if that takes too many writes.
         """
-        disk, core = self._cluster.servers[victim].disk, self._etcd.members[victim].process.core
+        disk, core = self._cluster.servers[victim].disk, self._members[victim].process.core
         disk.is_full = True
         for _ in range(20):
             for _ in range(30):
@@ -134,7 +139,7 @@ class VerdictCheck:
     def _check_blame(self, verdict: Verdict, faults: dict[int, str]) -> None:
         is_partitioned = bool(self._cluster.network.blocked)
         for victim, fault in faults.items():
-            name = self._etcd.members[victim].server.name
+            name = self._members[victim].server.name
             # A partition can hide the member's actual fault, so also accept these generic checks.
             checks = FAULTS[fault] + (_UNREACHABLE if is_partitioned else ())
             if not any(it.check in checks and name in it.text for it in verdict.issues):
@@ -165,14 +170,14 @@ class VerdictCheck:
 
     def _verdicts(self) -> dict[int, Verdict]:
         reports = {
-            it: Reporter(self._etcd.members[it].server, list, lambda: iter(())).report()
+            it: Reporter(self._members[it].server, list, lambda: iter(())).report()
             for it in self._responding()
         }
         return {own.id: judge(own, self._observe(own, reports)) for own in reports.values()}
 
     def _observe(self, own: Report, reports: dict[int, Report]) -> Sequence[Observed]:
         """Return what `ClusterHealth` would collect over the peer ports."""
-        server, observed = self._etcd.members[own.id].server, []
+        server, observed = self._members[own.id].server, []
         for member in server.cluster.in_order():
             is_connected = member.id == own.id or server.transport.is_connected(member.id)
             report = reports.get(member.id) if is_connected else None
@@ -202,7 +207,7 @@ class VerdictCheck:
 
     def _write(self, member_id: int, succeeded: Callable[[], None]) -> None:
         """Propose a no-op as a test write, because the checkers only accept changes by clients."""
-        member = self._etcd.members[member_id]
+        member = self._members[member_id]
 
         def done(result: object) -> None:
             if not isinstance(result, EtcdError):

@@ -76,7 +76,7 @@ class Cluster(Startable):
 
     def link(self) -> ClientLink:
         """Return dedicated endpoints for one client, so that a test can crash it or cut it off."""
-        return ClientLink(self.members)
+        return ClientLink(member._link_target() for member in self.members)
 
     def start(self) -> None:
         """Start all stopped members, and wait until they serve requests."""

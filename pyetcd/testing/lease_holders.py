@@ -2,13 +2,18 @@
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, cast
+from dataclasses import dataclass
+from typing import Any, Literal, cast
 
 from pyetcd.testing.taps import TappedCall, tap_stream
 from pyetcd.v3.transport.call import Call, Methods, UnaryMethod
 
-if TYPE_CHECKING:
-    from pyetcd.testing.link import ClientLink
+
+@dataclass
+class LinkStatus:
+    """The current state of a `ClientLink`."""
+
+    state: Literal["connected", "cut", "crashed", "closed"] = "connected"
 
 
 class LeaseHolders:
@@ -16,11 +21,11 @@ class LeaseHolders:
 
     def __init__(self) -> None:
         # Maps (member name, source port) to the link that opened the connection.
-        self._connections: dict[tuple[str, str], ClientLink] = {}
-        self._holders: dict[int, ClientLink] = {}
+        self._connections: dict[tuple[str, str], LinkStatus] = {}
+        self._holders: dict[int, LinkStatus] = {}
 
     @contextmanager
-    def connection(self, member: str, port: int, link: "ClientLink") -> Iterator[None]:
+    def connection(self, member: str, port: int, link: LinkStatus) -> Iterator[None]:
         """Within the block, attribute the calls that `member` receives from `port` to `link`."""
         self._connections[member, str(port)] = link
         try:
@@ -30,11 +35,14 @@ class LeaseHolders:
 
     def connected(self) -> tuple[int, ...]:
         """Return the IDs of leases whose link is connected, possibly including revoked leases."""
-        return tuple(lease for lease, link in self._holders.copy().items() if link.is_connected)
+        return tuple(self._leases("connected"))
 
     def cut_off(self) -> list[int]:
         """Return the IDs of leases whose link is cut, possibly including revoked leases."""
-        return [lease for lease, link in self._holders.copy().items() if link._state == "cut"]
+        return self._leases("cut")
+
+    def _leases(self, state: str) -> list[int]:
+        return [lease for lease, link in self._holders.copy().items() if link.state == state]
 
     def clear(self) -> None:
         self._holders.clear()
@@ -43,7 +51,7 @@ class LeaseHolders:
         """Wrap a member's methods so that each grant or renewal records its link."""
         grant_lease = cast("UnaryMethod", methods["Lease.LeaseGrant"])
 
-        def link_of(call: Call) -> "ClientLink | None":
+        def link_of(call: Call) -> LinkStatus | None:
             return self._connections.get((member, call.remote_address.rpartition(":")[2]))
 
         def grant(request: Any, call: Call) -> None:
@@ -55,7 +63,7 @@ class LeaseHolders:
 
         return tap_stream(methods, "Lease.LeaseKeepAlive", on_renewal) | {"Lease.LeaseGrant": grant}
 
-    def _record(self, lease: int, link: "ClientLink | None") -> None:
+    def _record(self, lease: int, link: LinkStatus | None) -> None:
         if link is None:
             self._holders.pop(lease, None)
         else:

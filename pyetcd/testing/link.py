@@ -2,16 +2,27 @@
 
 import asyncio
 from asyncio import StreamReader
-from collections.abc import Coroutine, Iterable
-from typing import TYPE_CHECKING, Any, Literal, cast
+from collections.abc import Callable, Coroutine, Iterable
+from typing import Any, Literal, NamedTuple, cast
 from urllib.parse import urlsplit
 
+from pyetcd.testing.faults import Faults
+from pyetcd.testing.lease_holders import LeaseHolders, LinkStatus
 from pyetcd.testing.network import Port
 from pyetcd.testing.relay import Link, Relay, copy
 from raft.transport.addresses import close_ports
 
-if TYPE_CHECKING:
-    from pyetcd.testing.server import Server
+
+class Target(NamedTuple):
+    """A server, as far as a link needs to know it."""
+
+    name: str
+    url: str
+    holders: LeaseHolders
+    # The server's open routes, which add and remove themselves.
+    routes: list["Route"]
+    is_running: Callable[[], bool]
+    faults: Callable[[], Faults | None]
 
 
 class ClientLink:
@@ -21,9 +32,9 @@ class ClientLink:
     with any library or process, and with TLS.
     """
 
-    def __init__(self, servers: Iterable["Server"]) -> None:
+    def __init__(self, servers: Iterable[Target]) -> None:
         """Do not call this directly; use `Server.link` or `Cluster.link`."""
-        self._state: Literal["connected", "cut", "crashed", "closed"] = "connected"
+        self._status = LinkStatus()
         self._routes = [Route(self, server) for server in servers]
 
     @property
@@ -49,7 +60,7 @@ class ClientLink:
     @property
     def is_connected(self) -> bool:
         """Whether traffic passes through the link."""
-        return self._state == "connected"
+        return self._status.state == "connected"
 
     def crash(self) -> None:
         """Drop the client's connections and refuse new ones.
@@ -73,15 +84,15 @@ class ClientLink:
 
     def close(self) -> None:
         """Close the link. This happens automatically when its server is closed or the test ends."""
-        if self._state != "closed":
-            self._state = "closed"
+        if self._status.state != "closed":
+            self._status.state = "closed"
             for route in self._routes:
                 route.close()
 
     def _change(self, state: Literal["connected", "cut", "crashed"]) -> None:
-        if self._state == "closed":
+        if self._status.state == "closed":
             raise RuntimeError(f"the link {self.url} is closed; create another one with link()")
-        self._state = state
+        self._status.state = state
         for route in self._routes:
             route.update()
 
@@ -89,14 +100,13 @@ class ClientLink:
 class Route(Relay):
     """The part of a `ClientLink` that leads to one server."""
 
-    def __init__(self, link: ClientLink, server: "Server") -> None:
+    def __init__(self, link: ClientLink, server: Target) -> None:
         self.link = link
         self._target = server
         self._port = Port()
         self._flowing = asyncio.Event()
-        url = server._backend.url
-        super().__init__(url, f"{urlsplit(url).scheme}://{self._port.address}")
-        server._routes.append(self)
+        super().__init__(server.url, f"{urlsplit(server.url).scheme}://{self._port.address}")
+        server.routes.append(self)
         self.update()
 
     def update(self) -> None:
@@ -104,7 +114,7 @@ class Route(Relay):
         self._thread.call(self._update())
 
     def close(self) -> None:
-        self._target._routes.remove(self)
+        self._target.routes.remove(self)
         super().close()
         self._port.close()
 
@@ -113,9 +123,9 @@ class Route(Relay):
             self._flowing.set()
         else:
             self._flowing.clear()
-        if self.link._state == "crashed":
+        if self.link._status.state == "crashed":
             await self._close()
-        elif self.link.is_connected and not self._target.is_running:
+        elif self.link.is_connected and not self._target.is_running():
             # Refuse connections while the server is down, rather than accept and close them.
             # Clients retry a write on another member only if the connection was refused.
             await close_ports(self._listeners)
@@ -124,7 +134,7 @@ class Route(Relay):
 
     async def directions(self, link: Link) -> Iterable[Coroutine[Any, Any, None]]:
         link = link._replace(requests=self._gate(link.requests), answers=self._gate(link.answers))
-        if (faults := self._target._faults) is not None:
+        if (faults := self._target.faults()) is not None:
             copies = await faults.directions(link)
         else:
             copies = copy(link.requests, link.server), copy(link.answers, link.client)
@@ -135,7 +145,7 @@ class Route(Relay):
 
     async def _identify(self, port: int) -> None:
         """Attribute the connection from `port` to this link until the connection is closed."""
-        with self._target._backend.holders.connection(self._target.name, port, self.link):
+        with self._target.holders.connection(self._target.name, port, self.link._status):
             await asyncio.Event().wait()
 
 

@@ -10,7 +10,7 @@ from pyetcd.testing.certificates import certificates
 from pyetcd.testing.executable import Executable
 from pyetcd.testing.faults import Faults
 from pyetcd.testing.in_process import InProcess
-from pyetcd.testing.link import ClientLink, Route
+from pyetcd.testing.link import ClientLink, Route, Target
 from pyetcd.testing.next_write import Fault
 from pyetcd.testing.startable import Startable
 
@@ -107,7 +107,7 @@ class Server(Startable):
 
     def link(self) -> ClientLink:
         """Return a dedicated address for one client, so that a test can crash it or cut it off."""
-        return ClientLink([self])
+        return ClientLink([self._link_target()])
 
     # ------------------------------------------------------------------------------- start, stop
 
@@ -281,6 +281,16 @@ class Server(Startable):
     def _update_routes(self) -> None:
         for route in self._routes:
             route.update()
+
+    def _link_target(self) -> Target:
+        return Target(
+            self.name,
+            self._backend.url,
+            self._backend.holders,
+            self._routes,
+            is_running=lambda: self.is_running,
+            faults=lambda: self._faults,
+        )
 
     def _heal_links(self) -> None:
         for route in self._routes:

@@ -5,7 +5,7 @@ The production core, driver and storage all run in virtual time. Only the disk s
 
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from raft.codec import decode_envelopes
 from raft.consensus.config import CoreConfig
@@ -22,9 +22,6 @@ from raft.sim.world import World
 from raft.storage.disk import DiskStorage
 from raft.types import Configuration, Entry, SnapshotMeta
 
-if TYPE_CHECKING:
-    from raft.sim.server import SimulatedServer
-
 Action = Callable[[], None]
 
 # The maximum number of steps in which a process restores a snapshot.
@@ -36,6 +33,16 @@ class Machine(StateMachine, Protocol):
 
     def fingerprint(self) -> int:
         """Return a checksum of the state."""
+
+
+class Host(Protocol):
+    """The server on which a process runs."""
+
+    def transmit(self, envelopes: list[Envelope]) -> None:
+        """Send messages over the simulated network."""
+
+    def failed(self, process: "Process", error: OSError) -> None:
+        """Terminate a process because of a disk error."""
 
 
 class Process:
@@ -53,7 +60,7 @@ class Process:
         disk: DiskStorage,
         recovered: Recovered,
         machine: Callable[["Process"], Machine],
-        server: "SimulatedServer",
+        server: Host,
     ) -> None:
         self.server_id = config.server_id
         self.ended = False

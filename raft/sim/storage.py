@@ -4,7 +4,7 @@ One simulated thread writes the log, and another writes snapshots.
 """
 
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final, Protocol
 
 from raft.durations import DiskDurations
 from raft.interfaces import Write
@@ -12,9 +12,6 @@ from raft.sim.clock import SECOND
 from raft.storage.disk import DiskStorage
 from raft.storage.filesystem import NoRoom, is_full
 from raft.types import SnapshotMeta
-
-if TYPE_CHECKING:
-    from raft.sim.process import Process
 
 Done = Callable[[], None]
 
@@ -24,10 +21,28 @@ ROOM_US: Final = 1 * SECOND
 _HANG_US: Final = SECOND // 10
 
 
+class Owner(Protocol):
+    """The process that uses the storage, and determines when its steps run."""
+
+    def later(self, delay: int, action: Done) -> None: ...
+
+    def enter(self, step: Done) -> None: ...
+
+    def draw_write_us(self) -> int: ...
+
+    def begin_write(self, write: Write) -> None: ...
+
+    def end_write(self, write: Write) -> None: ...
+
+    def write_refused(self, write: Write) -> None: ...
+
+    def disk_filled(self, *, full: bool) -> None: ...
+
+
 class TimedStorage:
     """Implements `raft.interfaces.Storage`."""
 
-    def __init__(self, disk: DiskStorage, process: "Process") -> None:
+    def __init__(self, disk: DiskStorage, process: Owner) -> None:
         self.disk = disk
         self.durations = DiskDurations()
         # While this is set, writes to the log do not finish.

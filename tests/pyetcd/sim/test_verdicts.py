@@ -28,7 +28,7 @@ def check(*faults: str, loses: int = 0, slow_us: int = 220_000, **options: bool)
     world.clock.run_until(3 * SECOND)
     members = sorted(cluster.servers, key=lambda it: it != cluster.leader().server_id)
     victims = {member: fault for member, fault in zip(members, faults, strict=True) if fault}
-    VerdictCheck(etcd, cluster, slow_us).run(victims, members[loses])
+    VerdictCheck(etcd.world, etcd.members, cluster, slow_us).run(victims, members[loses])
 
 
 @pytest.mark.slow

@@ -192,7 +192,7 @@ class Outbox:
         """Abandon the large response, if any, and the messages held back behind it.
 
         Returns False if no large response is in progress. If a message is only partly written, the
-        stream is reset, because a status cannot follow a partial message.
+        stream is reset, because nothing else in the body can follow a partial message.
         """
         if self._deferred is None:
             return False

@@ -109,6 +109,9 @@ class StreamedResponse(Outbox):
         # Set this if the response can complete without further events. A half-closed client then
         # still receives the rest of the response, and a graceful shutdown waits for it.
         self.is_finite = False
+        # If set, a client that reads too slowly receives this as the end of the body, unless a
+        # message is incomplete. Otherwise, it only sees a broken stream.
+        self.too_slow_text = b""
 
     # --- called by handlers; these do nothing once the stream is closed ---
 
@@ -138,6 +141,18 @@ class StreamedResponse(Outbox):
 
     def finish(self) -> None:
         self.finish_with(LAST_CHUNK)
+
+    def on_too_slow(self) -> None:
+        self.break_off()
+        if self.too_slow_text and self.state == OPEN:
+            framed = chunk(self.too_slow_text) + LAST_CHUNK
+            self.write_piece(framed if self._chunked else self.too_slow_text)
+            notify, self.on_disconnect = self.on_disconnect, None
+            self.end_output()
+            if notify is not None:
+                notify()
+        else:
+            self.reset()
 
     def reset(self) -> None:
         """Abort the response, so that the client does not mistake it for a complete one."""

@@ -61,7 +61,6 @@ class Http2Stream(Outbox):
     """
 
     __slots__ = (
-        "_trailers",
         "headers",
         "id",
         "is_abandoned",
@@ -70,6 +69,7 @@ class Http2Stream(Outbox):
         "receive_window",
         "streams",
         "timeout",
+        "trailers",
         "window_change",
     )
 
@@ -90,7 +90,7 @@ class Http2Stream(Outbox):
         self.receive_window = STREAM_WINDOW
         # This stream's send window, relative to the initial window size
         self.window_change = 0
-        self._trailers: tuple[Field, ...] = ()
+        self.trailers: tuple[Field, ...] = ()
 
     @property
     def remote_address(self) -> str:
@@ -153,7 +153,7 @@ class Http2Stream(Outbox):
     def finish(self, trailers: tuple[Field, ...]) -> None:
         """Finish the response. `trailers` may be empty, or be the response's only header block."""
         if self.state == OPEN:
-            self._trailers = trailers
+            self.trailers = trailers
             self.end_output()
         elif self.is_abandoned:
             self.is_abandoned = False
@@ -194,8 +194,8 @@ class Http2Stream(Outbox):
 
     def on_delivered(self) -> None:
         streams = self.streams
-        if self._trailers:
-            streams.send(header_frames(END_STREAM, self.id, streams.encoder.encode(self._trailers)))
+        if self.trailers:
+            streams.send(header_frames(END_STREAM, self.id, streams.encoder.encode(self.trailers)))
         else:
             streams.send(frame(DATA, END_STREAM, self.id, b""))
         if not self.is_complete:

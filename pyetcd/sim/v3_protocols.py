@@ -1,7 +1,7 @@
 """The wire formats of v3 calls: gRPC, and the JSON gateway over HTTP/1.1 or HTTP/2.
 
-The decoders check that each response is a sequence of complete, valid messages. Only a reset or a
-lost connection may cut a message short.
+The decoders check that each response is a sequence of complete, valid messages. Only a reset, a
+lost connection or a gRPC error status may cut a message short.
 """
 
 import json
@@ -110,9 +110,10 @@ class GrpcRpc(Rpc):
             self._on_message(message)
 
     def on_end(self, headers: Headers) -> None:
-        if self._input or b"grpc-status" not in headers:
+        status = headers.get(b"grpc-status")
+        if status is None or (self._input and status == b"0"):
             raise self._invalid(f"it ends with {len(self._input)} bytes of a message and {headers}")
-        code = int(headers[b"grpc-status"])
+        code = int(status)
         self._on_end(V3Error(code, unquote(headers[b"grpc-message"])) if code else None)
 
 

@@ -12,7 +12,7 @@ from typing import Any, Final, Protocol, TypeAlias
 
 from pyetcd.http.budget import Account
 from pyetcd.scheduler import Client, Recipient
-from pyetcd.v3.errors import TOO_MANY_REQUESTS, V3Error
+from pyetcd.v3.errors import TOO_MANY_REQUESTS, UNAVAILABLE, V3Error
 from pyetcd.v3.messages import Message
 
 
@@ -101,6 +101,8 @@ StreamMethod: TypeAlias = Callable[[Call], Receiver]
 # The methods that a server offers, by their names in `METHODS`, such as "KV.Range"
 Methods: TypeAlias = dict[str, UnaryMethod | StreamMethod]
 
+# UNAVAILABLE tells the client that it can retry, for example by resuming its watch.
+READS_TOO_SLOWLY: Final = (UNAVAILABLE, "the client reads too slowly")
 # The memory charged per item for a list that only references existing objects
 REFERENCE_BYTES: Final = 16
 

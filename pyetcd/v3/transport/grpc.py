@@ -35,7 +35,14 @@ from pyetcd.v3.messages import DecodeError, Encoded, Message, Method, Parts
 from pyetcd.v3.messages.message import PREFIX_BYTES, prefixed
 from pyetcd.v3.messages.parts import binary_pieces, measure, messages_in
 from pyetcd.v3.messages.services import SERVICES
-from pyetcd.v3.transport.call import Methods, Receiver, StreamMethod, UnaryMethod, charge
+from pyetcd.v3.transport.call import (
+    READS_TOO_SLOWLY,
+    Methods,
+    Receiver,
+    StreamMethod,
+    UnaryMethod,
+    charge,
+)
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
 from pyetcd.v3.transport.pacing import send_paced, write_paced
@@ -235,17 +242,26 @@ class GrpcCall(Http2Stream):
     def fail(self, error: V3Error) -> None:
         self._count_end(error.code)
         self._cancel = None
+        self.finish(self._trailers_for(error))
+
+    def _trailers_for(self, error: V3Error) -> tuple[Field, ...]:
         status: tuple[Field, ...] = (
             (b"grpc-status", str(error.code).encode()),
             (b"grpc-message", quote(error.message[:_MAX_ERROR_CHARACTERS], _UNQUOTED).encode()),
         )
         if error.code == UNIMPLEMENTED:
             status += (_ENCODINGS,)
-        self.finish(status if self._has_sent_headers else _HEADERS + status)
+        return status if self._has_sent_headers else _HEADERS + status
 
     def on_too_slow(self) -> None:
-        # UNAVAILABLE tells the client that it can retry, for example by resuming its watch.
-        _stop(self, V3Error(UNAVAILABLE, "the client reads too slowly"))
+        _stop(self, V3Error(*READS_TOO_SLOWLY))
+
+    def reset(self) -> None:
+        """Drop the unread data, and send an error status, which needs no flow-control window."""
+        if not self.trailers or self.trailers == _OK:
+            self.trailers = self._trailers_for(V3Error(*READS_TOO_SLOWLY))
+        self.on_delivered()
+        self.cancel()
 
     def on_refused(self) -> None:
         _stop(self, V3Error(*TOO_MANY_REQUESTS))

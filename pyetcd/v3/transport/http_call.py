@@ -28,7 +28,7 @@ from pyetcd.v3.errors import (
 )
 from pyetcd.v3.messages import Message, Method, Parts
 from pyetcd.v3.messages.parts import json_pieces, release_pins
-from pyetcd.v3.transport.call import Receiver
+from pyetcd.v3.transport.call import READS_TOO_SLOWLY, Receiver
 from pyetcd.v3.transport.counts import CallCounts
 from pyetcd.v3.transport.deadline import timeout_seconds
 from pyetcd.v3.transport.json_lines import JsonLines
@@ -228,11 +228,8 @@ class HttpCall:
     def fail(self, error: V3Error) -> None:
         if not self._end(error.code):
             return
-        status = _status_of(error.code)
         if self._method.server_streams:
-            # Clients for etcd 3.5 and older expect the status codes inside the error object.
-            codes = {"grpc_code": error.code, "http_code": status}
-            self._start_lines(status).end(b'{"error":%b}\n' % _error_json(error, codes))
+            self._start_lines(_status_of(error.code)).end(_error_line(error))
         elif self._stream is None:
             respond_with_error(self._request, error)
         else:
@@ -279,6 +276,7 @@ class HttpCall:
     def _start_lines(self, status: int) -> JsonLines:
         if self._lines is None:
             stream, response = self._start_stream(status), self._method.response
+            stream.too_slow_text = _TOO_SLOW_LINE
             self._lines = JsonLines(
                 self._request, stream, response, self._scheduler, self._counts, self._count_sent
             )
@@ -293,7 +291,7 @@ class HttpCall:
 
     def _on_disconnect(self) -> None:
         """Cancel the call, because the client disconnected or the server is shutting down."""
-        if self._request.has_left:
+        if self.has_left:
             # Use CANCELED, because counting a disconnect as a server error could trigger an alert.
             self._stop(V3Error(CANCELED, "context canceled"))
         else:
@@ -324,3 +322,12 @@ def _error_json(error: V3Error, codes: Mapping[str, int] = MappingProxyType({}))
     # Clients for etcd 3.4 and older read `error` instead of `message`.
     content = {"error": error.message, "code": error.code, "message": error.message, **codes}
     return json.dumps(content, ensure_ascii=False, separators=(",", ":")).encode()
+
+
+def _error_line(error: V3Error) -> bytes:
+    # Clients for etcd 3.5 and older expect the status codes inside the error object.
+    codes = {"grpc_code": error.code, "http_code": _status_of(error.code)}
+    return b'{"error":%b}\n' % _error_json(error, codes)
+
+
+_TOO_SLOW_LINE: Final = _error_line(V3Error(*READS_TOO_SLOWLY))

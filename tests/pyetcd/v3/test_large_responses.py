@@ -7,6 +7,7 @@ import pytest
 from pyetcd.http.budget import STALLED_SECONDS
 from pyetcd.sim.link import Capacity
 from pyetcd.sim.v3_member_channel import Dialect, MemberChannel, Profile
+from pyetcd.v3.messages.maintenance import SnapshotRequest
 from pyetcd.v3.messages.rpc import (
     DeleteRangeRequest,
     PutRequest,
@@ -18,6 +19,7 @@ from pyetcd.v3.messages.rpc import (
     WatchCreateRequest,
     WatchRequest,
 )
+from pyetcd.v3.transport.call import READS_TOO_SLOWLY
 from raft.sim import SECOND
 from tests.pyetcd.server.cluster import SimulatedCluster
 
@@ -182,6 +184,33 @@ def test_burst_of_large_values_on_slow_connections_disconnects_nobody(dialect):
         reader.stream("KV.Range", RangeRequest(b"value"), lambda _: None, endings.append)
     cluster.run(10)
     assert endings == [None] * 40
+
+
+@pytest.mark.parametrize("kind", ["range", "watch"])
+def test_evicted_grpc_client_learns_the_reason(kind):
+    cluster, endings = start(400_000), []
+    channel = connect(cluster, Dialect.GRPC)
+    for _ in range(4):
+        channel.stream(*REQUESTS[kind], lambda _: None, endings.append, reads=False)
+    cluster.run(STALLED_SECONDS + 2)
+    assert {(error.code, error.message) for error in endings} == {READS_TOO_SLOWLY}
+
+
+@pytest.mark.parametrize("dialect", Dialect)
+def test_slow_client_of_a_stream_receives_whole_messages_and_then_the_reason(dialect):
+    cluster, messages, endings = start(64 << 20), [], []
+    channel, store = connect(cluster, dialect), cluster.leader.v3_state.store
+    channel.stream("Maintenance.Snapshot", SnapshotRequest(), messages.append, endings.append)
+    (link,) = channel.links()
+    link._has_hiccups = False
+    link.stall(is_stalled=True)
+    cluster.run(1)
+    store.drop_keys()
+    link.stall(is_stalled=False)
+    cluster.run(2)
+    assert messages[-1].remaining_bytes > 0
+    assert [(error.code, error.message) for error in endings] == [READS_TOO_SLOWLY]
+    assert (cluster.leader._listener.budget.unsent, store.reader_count) == (0, 0)
 
 
 def test_json_events_that_wait_before_a_large_one_are_sent_and_released():

@@ -658,14 +658,14 @@ def test_stalled_client_gets_whole_messages_and_then_the_status(patience: int) -
         assert trailers.endswith(b"the client reads too slowly")
 
 
-def test_complete_response_that_is_never_read_is_reset() -> None:
+def test_complete_response_that_is_never_read_ends_with_an_error() -> None:
     connection, call = open_watch()
     call.send(event(1, 1_000_000))
     call.end()
     pass_seconds(connection, UNREAD_SECONDS + 3)
-    *earlier, last = connection.frames()
-    assert (last.kind, last.payload) == (f.RST_STREAM, f.number(f.INTERNAL_ERROR))
-    assert not any(it.flags & f.END_STREAM for it in earlier if it.stream == 1)
+    *_, trailers, reset = connection.frames()
+    assert trailers.payload.endswith(b"the client reads too slowly")
+    assert (trailers.flags & f.END_STREAM, reset.kind) == (f.END_STREAM, f.RST_STREAM)
     assert connection.connections.budget.unsent == 0
 
 
@@ -719,7 +719,7 @@ def test_request_in_several_frames_does_not_disturb_a_large_response() -> None:
     assert response.encode() in read_everything(connection)[0]
 
 
-def test_stream_that_fails_within_a_message_is_reset() -> None:
+def test_stream_that_fails_within_a_message_ends_with_its_error() -> None:
     timers = Timers()
     connection, call = open_watch(timers)
     call.send_large(event(1, 5_000_000), lambda: None)
@@ -727,9 +727,9 @@ def test_stream_that_fails_within_a_message_is_reset() -> None:
     call.give_up("is slow")
     timers.run()
     connection.turn()
-    *earlier, last = connection.frames()
-    assert (last.kind, last.payload) == (f.RST_STREAM, f.number(f.INTERNAL_ERROR))
-    assert not any(it.flags & f.END_STREAM for it in earlier if it.stream == 1)
+    *_, trailers, reset = connection.frames()
+    assert trailers.payload.endswith(b"the client reads too slowly")
+    assert (trailers.flags & f.END_STREAM, reset.kind) == (f.END_STREAM, f.RST_STREAM)
     assert connection.connections.budget.used == CONNECTION_BYTES
 
 

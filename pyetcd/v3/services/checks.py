@@ -4,6 +4,7 @@ from functools import partial
 from typing import Any, Final
 
 from pyetcd.errors import EtcdError
+from pyetcd.http.budget import WINDOW_BYTES
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import (
     CANCELED,
@@ -18,8 +19,6 @@ from pyetcd.v3.row import Effect, Lifetime, Row, Served, Touches
 from pyetcd.v3.services.service import Context
 from pyetcd.v3.transport.call import Call, Receiver, StreamMethod, UnaryMethod, charge
 
-# How many bytes a client may send on a stream before the member has caught up
-_MAX_WAITING_BYTES: Final = 1024**2
 # The memory overhead of each buffered message
 _MESSAGE_BYTES: Final = 1_000
 
@@ -103,7 +102,7 @@ class _WaitingReceiver:
     def on_message(self, request: Any) -> None:
         if self._receiver is not None:
             self._receiver.on_message(request)
-        elif self._waiting_bytes < _MAX_WAITING_BYTES:
+        elif self._waiting_bytes < WINDOW_BYTES:
             size = _MESSAGE_BYTES + len(request.encode())
             charge(self._call, size)
             self._messages.append(request)

@@ -122,7 +122,7 @@ class ConnectionBudget:
     @property
     def allowance(self) -> int:
         """The bytes that large messages of one kind may take; see rule 2."""
-        return max(self.limit - self.used - WINDOW_BYTES, 0) // 3
+        return max(self.limit - self.used - WINDOW_BYTES, 0) // 4
 
     @property
     def is_congested(self) -> bool:

@@ -74,11 +74,10 @@ class RequestStream(Http2Stream):
         if self._incoming is not None:
             self._body += data
             received = len(self._body)
-            # An upload reserves twice the body size, because handlers keep a decoded copy.
             if received > self._shared.limits.body_bytes:
                 self._refuse(request_head.Refused(413))
             elif not self.hold(len(data)) or (
-                received > BACKLOG_BYTES and not self.count_upload(received, 2 * self._size)
+                received > BACKLOG_BYTES and not self.count_upload(received, self._size)
             ):
                 self.on_refused()
 

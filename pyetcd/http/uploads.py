@@ -1,7 +1,7 @@
 """Queues large requests, so that a burst of them fits in the connection budget.
 
 A request needs a slot once its first `BACKLOG_BYTES` have arrived, and holds the slot until the
-response is sent. All slots together may use only a quarter of the spare budget, because a request
+response is sent. All slots together may use only the budget's `allowance`, because a request
 is copied several times while it is processed. A queued request holds back only itself: an HTTP/2
 stream gets no more window, and an HTTP/1.1 connection is not read. Three rules prevent starvation:
 
@@ -12,12 +12,9 @@ stream gets no more window, and an HTTP/1.1 connection is not read. Three rules 
 """
 
 from collections.abc import Callable
-from typing import Final
 
-from pyetcd.http.budget import BACKLOG_BYTES, STALLED_SECONDS, Account, ConnectionBudget
+from pyetcd.http.budget import BACKLOG_BYTES, ORDINARY_BYTES, STALLED_SECONDS, Account, ConnectionBudget
 
-# The size assumed if the client announces none: the largest JSON write allowed by default
-_ASSUMED_BYTES: Final = 2 << 20
 
 
 class Uploads:
@@ -38,7 +35,7 @@ class Uploads:
 
     def has_room(self, size: int) -> bool:
         """Return whether a request of this size fits alongside those that hold a slot."""
-        return not self.slots or self.size + size <= self.budget.spare // 4
+        return not self.slots or self.size + size <= self.budget.allowance
 
     def advance(self) -> None:
         """Grant slots to queued requests, as far as they fit."""
@@ -76,9 +73,9 @@ class Upload:
         self._uploads = uploads
         self._account = account
         self._resume = resume
-        # Reserve at most an eighth of the budget. That is enough to make a second request of this
-        # size wait, and reserving more would only cause other requests to be refused.
-        self.size = min(size or _ASSUMED_BYTES, uploads.budget.limit // 8)
+        # A request that exceeds the allowance runs alone, and can count on the reserve. Reserving
+        # more would only cause other requests to be refused.
+        self.size = min(size or ORDINARY_BYTES, uploads.budget.reserve)
         self.is_queued = False
         self.is_complete = False
         # How many of the bytes reserved by this request's slot have not arrived yet

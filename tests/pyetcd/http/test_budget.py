@@ -80,7 +80,7 @@ def test_window_shrinks_to_one_piece_during_each_congestion() -> None:
     budget = ConnectionBudget(16 * MB)
     idle, busy = stream_with(budget, 0), stream_with(budget, 1)
     for _ in range(2):
-        other = stream_with(budget, 3_500_000)
+        other = stream_with(budget, 3_000_000)
         assert (idle.has_room, busy.has_room) == (True, True)
         other.write_large(bytes(500_000))
         assert (idle.has_room, busy.has_room) == (True, False)
@@ -174,7 +174,7 @@ def test_reservations_take_turns_whatever_their_size() -> None:
     second.release()
     for reservation in huge:
         assert reservation.acquire()
-        assert 3 * MB < budget.used < 4 * MB
+        assert 2 * MB < budget.used < 3 * MB
         reservation.release()
     assert (budget.used, budget.collectors) == (4 * CONNECTION_BYTES, 0)
 

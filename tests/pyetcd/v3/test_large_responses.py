@@ -90,7 +90,7 @@ def test_response_larger_than_the_budget_is_delivered_from_a_fixed_revision(kind
 @pytest.mark.parametrize("dialect", [Dialect.GRPC, Dialect.JSON_HTTP2])
 @pytest.mark.parametrize("kind", ["range", "sorted", "txn", "watch"])
 def test_stalled_readers_take_about_as_much_memory_as_they_are_charged(kind, dialect):
-    cluster = start(4 << 20)
+    cluster = start(6 << 20)
     channel, budget = connect(cluster, dialect), cluster.leader._listener.budget
     tracemalloc.start()
     try:

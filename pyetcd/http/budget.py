@@ -30,7 +30,7 @@ WINDOW_BYTES: Final[StepSize] = 512 << 10
 # A message above this size is large: it waits for memory, and is transferred in pieces while the
 # budget is congested. The value is what a socket buffers and the default HTTP/2 window allows, so
 # a smaller one would not save memory.
-BACKLOG_BYTES: Final = 64 << 10
+LARGE_BYTES: Final = 64 << 10
 # Up to this size, which is the default limit of gRPC clients, a message is ordinary. Ordinary
 # messages get through even while other clients have taken their full shares.
 ORDINARY_BYTES: Final = 4 << 20
@@ -327,7 +327,7 @@ class Account:
         if count := self.reservations:
             # Charge for each stream and for the socket before their buffers fill. Otherwise, a
             # burst of responses would all be admitted, and then overrun the budget.
-            unsent = max(unsent + count * _ENCODER_BYTES, (count + 1) * BACKLOG_BYTES)
+            unsent = max(unsent + count * _ENCODER_BYTES, (count + 1) * LARGE_BYTES)
         unsent += self._collected_bytes
         change, self.unsent = unsent - self.unsent, unsent
         self.budget.unsent += change

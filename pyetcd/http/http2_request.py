@@ -3,7 +3,7 @@
 from collections.abc import Callable
 
 from pyetcd.http import request_head
-from pyetcd.http.budget import BACKLOG_BYTES
+from pyetcd.http.budget import LARGE_BYTES
 from pyetcd.http.frames import INTERNAL_ERROR, PROTOCOL_ERROR, RST_STREAM, frame, number
 from pyetcd.http.hpack import TIMEOUT
 from pyetcd.http.outbox import FOREVER
@@ -77,7 +77,7 @@ class RequestStream(Http2Stream):
             if received > self._shared.limits.body_bytes:
                 self._refuse(request_head.Refused(413))
             elif not self.hold(len(data)) or (
-                received > BACKLOG_BYTES and not self.count_upload(received, self._size)
+                received > LARGE_BYTES and not self.count_upload(received, self._size)
             ):
                 self.on_refused()
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
 from pyetcd.certificates.tls import common_name
-from pyetcd.http.budget import BACKLOG_BYTES, DEFAULT_BUDGET_BYTES, Account, ConnectionBudget
+from pyetcd.http.budget import DEFAULT_BUDGET_BYTES, LARGE_BYTES, Account, ConnectionBudget
 from pyetcd.http.departures import Departures
 from pyetcd.http.flushes import Flushes
 from pyetcd.http.lingering import has_unsent, linger
@@ -78,7 +78,7 @@ class Pipeline:
     1. Responses are sent in request order.
     2. `_pending` holds the started requests. A request with an unsafe method is alone in it.
     3. `_backlog` holds the requests that have not started. Reading pauses when the backlog reaches
-       `Limits.pipelined` requests or BACKLOG_BYTES.
+       `Limits.pipelined` requests or LARGE_BYTES.
     4. After `on_connection_lost`, both queues are empty and `transport` is None.
     """
 
@@ -267,7 +267,7 @@ class Pipeline:
             self._backlog.append(request)
             self._backlog_bytes += len(request.body)
             limits = self._shared.limits
-            if len(self._backlog) >= limits.pipelined or self._backlog_bytes > BACKLOG_BYTES:
+            if len(self._backlog) >= limits.pipelined or self._backlog_bytes > LARGE_BYTES:
                 self.pause_reading()
 
     def defer(self, go_on: Callable[[], None]) -> bool:

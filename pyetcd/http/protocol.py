@@ -11,7 +11,7 @@ from typing import Protocol, cast
 
 from pyetcd.http import request_head as head
 from pyetcd.http.body import Body, ChunkedBody
-from pyetcd.http.budget import BACKLOG_BYTES, HEADER_FIELD_BYTES, REQUEST_BYTES, ConnectionBudget
+from pyetcd.http.budget import HEADER_FIELD_BYTES, LARGE_BYTES, REQUEST_BYTES, ConnectionBudget
 from pyetcd.http.lingering import linger
 from pyetcd.http.outbox import UNREAD_SECONDS
 from pyetcd.http.pipeline import Pipeline, Shared
@@ -233,7 +233,7 @@ class Connection:
             self._request = request
             body = ChunkedBody(limits.body_bytes) if headers.is_chunked else Body(length)
             self._body = body
-            if headers.is_chunked or length > BACKLOG_BYTES:
+            if headers.is_chunked or length > LARGE_BYTES:
                 self._begin_upload(length)
             position = self._read_body(data, end)
             is_waiting = not body.is_complete and position == len(data)

@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 from mypy_extensions import mypyc_attr
 
 from pyetcd.certificates.tls import common_name
-from pyetcd.http.budget import BACKLOG_BYTES, Account
+from pyetcd.http.budget import LARGE_BYTES, Account
 from pyetcd.http.flushes import Flushes
 from pyetcd.http.frames import (
     DATA,
@@ -40,7 +40,7 @@ from raft.transport.addresses import address_text, host_of
 
 # How much a client may send on a new stream, and so the most that a queued upload holds. The window
 # is first replenished when half of it is used, by which time a large request has asked for a slot.
-STREAM_WINDOW: Final = 2 * BACKLOG_BYTES
+STREAM_WINDOW: Final = 2 * LARGE_BYTES
 # The number of queued frames sent per write before other connections are served
 _FRAMES_PER_ITERATION: Final[StepSize] = 16
 # How many bytes may bypass the stream queues per iteration, even if the windows allow more

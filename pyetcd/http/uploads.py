@@ -1,6 +1,6 @@
 """Queues large requests, so that a burst of them fits in the connection budget.
 
-A request needs a slot once its first `BACKLOG_BYTES` have arrived, and holds the slot until the
+A request needs a slot once its first `LARGE_BYTES` have arrived, and holds the slot until the
 response is sent. All slots together may use only the budget's `allowance`, because a request
 is copied several times while it is processed. A queued request holds back only itself: an HTTP/2
 stream gets no more window, and an HTTP/1.1 connection is not read. Three rules prevent starvation:
@@ -8,13 +8,18 @@ stream gets no more window, and an HTTP/1.1 connection is not read. Three rules 
 1. If no request holds a slot, the next one gets a slot regardless of its size.
 2. Connections are served round-robin, however many requests each of them has queued.
 3. If the queue has not moved for `STALLED_SECONDS`, all slots and queue positions expire. A request
-   asks for a slot again only after another `BACKLOG_BYTES` arrive, so stalled requests drop out.
+   asks for a slot again only after another `LARGE_BYTES` arrive, so stalled requests drop out.
 """
 
 from collections.abc import Callable
 
-from pyetcd.http.budget import BACKLOG_BYTES, ORDINARY_BYTES, STALLED_SECONDS, Account, ConnectionBudget
-
+from pyetcd.http.budget import (
+    LARGE_BYTES,
+    ORDINARY_BYTES,
+    STALLED_SECONDS,
+    Account,
+    ConnectionBudget,
+)
 
 
 class Uploads:
@@ -81,7 +86,7 @@ class Upload:
         # How many of the bytes reserved by this request's slot have not arrived yet
         self.missing = 0
         self._received = 0
-        self._asks_after = BACKLOG_BYTES
+        self._asks_after = LARGE_BYTES
 
     def receive(self, received: int) -> bool:
         """Record how much of the request has arrived. Return False if it must be refused."""
@@ -121,7 +126,7 @@ class Upload:
     def withdraw(self) -> None:
         """Give up the slot or the queue position."""
         uploads = self._uploads
-        self._asks_after = self._received + BACKLOG_BYTES
+        self._asks_after = self._received + LARGE_BYTES
         if self in uploads.slots:
             del uploads.slots[self]
             uploads.size -= self.size

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Final, TypeVar
 
-from pyetcd.http.budget import BACKLOG_BYTES, ORDINARY_BYTES
+from pyetcd.http.budget import LARGE_BYTES, ORDINARY_BYTES
 from pyetcd.v3.messages import Message, Outer, Parts
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.parts import PIECE_BYTES
@@ -43,7 +43,7 @@ class _Keys(RangeResponse):
 
 def whole_bytes(call: Call) -> int:
     """Return the largest response size that this call encodes in one piece rather than in parts."""
-    return BACKLOG_BYTES if call.account.budget.is_congested else PAGE_BYTES
+    return LARGE_BYTES if call.account.budget.is_congested else PAGE_BYTES
 
 
 def divided(response: Message, limit: int) -> Message:

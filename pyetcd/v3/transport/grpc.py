@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Final, cast
 from urllib.parse import quote
 
-from pyetcd.http.budget import BACKLOG_BYTES
+from pyetcd.http.budget import LARGE_BYTES
 from pyetcd.http.frames import PROTOCOL_ERROR
 from pyetcd.http.hpack import Field
 from pyetcd.http.outbox import ABORTED
@@ -377,7 +377,7 @@ class UnaryCall(GrpcCall):
 
     def _count_large(self) -> bool:
         """Count a large message against the upload limit. Return False if it is rejected."""
-        if self._received_bytes <= BACKLOG_BYTES:
+        if self._received_bytes <= LARGE_BYTES:
             return True
         prefix = b"".join([piece[:PREFIX_BYTES] for piece in self._received[:PREFIX_BYTES]])
         size = min(_message_size(prefix), self._route.max_message_bytes)

@@ -4,7 +4,7 @@ import pytest
 
 from pyetcd.http import Limits, chunk
 from pyetcd.http import frames as f
-from pyetcd.http.budget import BACKLOG_BYTES, DEFAULT_BUDGET_BYTES, STALLED_SECONDS
+from pyetcd.http.budget import DEFAULT_BUDGET_BYTES, LARGE_BYTES, STALLED_SECONDS
 from pyetcd.http.protocol import Connections
 from pyetcd.http.streams import STREAM_WINDOW
 from pyetcd.scheduler import Scheduler
@@ -18,7 +18,7 @@ from tests.pyetcd.v3.fake_services import Timers
 
 BUDGET = 12 << 20
 BODY = bytes(500_000)
-READ_BYTES = BACKLOG_BYTES + 20_000
+READ_BYTES = LARGE_BYTES + 20_000
 PREFACE = f.PREFACE + f.frame(f.SETTINGS, 0, f.CONNECTION, b"")
 PING = f.frame(f.PING, 0, f.CONNECTION, bytes(8))
 PUT = (

@@ -2,8 +2,8 @@
 
 An `Outbox` owns the state of one stream, the bytes that its client has not read, and the decision
 to give up on that client. An outbox accepts data only while OPEN, and discards data only when
-ABORTED, which the client sees as a broken stream. A client therefore receives a prefix of the
-messages without gaps, and a final status only after every message.
+ABORTED, which the client sees as an error or a broken stream. A client therefore receives a prefix
+of the messages without gaps, and a successful status only after every message.
 
 Backpressure is per stream, and `budget.py` limits the total across streams. Client sockets do not
 use `TCP_USER_TIMEOUT`, because Linux would drop paused clients as well as unreachable ones.
@@ -18,9 +18,10 @@ from pyetcd.http.budget import STALLED_SECONDS, TOO_SLOW, Account, SharedCharge
 from pyetcd.http.uploads import Upload
 
 # The backlog at which a stream fails. Only producers that cannot pause, like v2 watches, reach it.
+# It lets a client catch up after a burst of about ten writes of the maximum size.
 MAX_BACKLOG_BYTES: Final = 16 << 20
-# How long a client may go without reading. The limit for v3 watches is FOREVER, because they can
-# catch up from the store's history.
+# How long a client may go without reading while nobody needs its memory: longer than any plausible
+# pause, but not so long that abandoned responses pile up. The limit for watches is FOREVER.
 UNREAD_SECONDS: Final = 600
 FOREVER: Final = 1 << 30
 
@@ -31,6 +32,16 @@ DELIVERED: Final = 2  # all data and the status have been passed to the connecti
 ABORTED: Final = 3  # the client has disconnected, or the server has reset the stream
 
 
+class _LargeResponse:
+    """A response that is being written in pieces, and the messages held back behind it."""
+
+    def __init__(self) -> None:
+        # How many bytes of its current message are still to be written
+        self.missing_bytes = 0
+        self.deferred: list[bytes] = []
+        self.deferred_bytes = 0
+
+
 @mypyc_attr(allow_interpreted_subclasses=True)
 class Outbox:
     """The sending side of one response. Each HTTP version has its own subclass.
@@ -38,16 +49,13 @@ class Outbox:
     Invariants:
     1. `queued_bytes` is the size of `_queue` from `_position` onward, or 0 if `_queue` is None.
     2. The outbox is in `account.waiting` while it has queued data.
-    3. `_deferred` is None unless a large response is being written.
-    4. In the DELIVERED and ABORTED states, nothing is charged to the account for this outbox.
+    3. In the DELIVERED and ABORTED states, nothing is charged to the account for this outbox.
     """
 
     __slots__ = (
-        "_deferred",
-        "_deferred_bytes",
         "_has_progress",
         "_held_bytes",
-        "_missing_bytes",
+        "_large",
         "_position",
         "_queue",
         "_shared_charge",
@@ -73,11 +81,7 @@ class Outbox:
         self._shared_charge: SharedCharge | None = None
         # Whether the client has read any of this stream since the last tick
         self._has_progress = False
-        # While a large response is being written: the messages held back behind it, their total
-        # size, and how many bytes of its current message are still to be written
-        self._deferred: list[bytes] | None = None
-        self._deferred_bytes = 0
-        self._missing_bytes = 0
+        self._large: _LargeResponse | None = None
 
     # --- implemented for each HTTP version ---
 
@@ -94,7 +98,7 @@ class Outbox:
         raise NotImplementedError
 
     def reset(self) -> None:
-        """Call `abort`, and make sure that the client sees a broken stream."""
+        """Call `abort`, and make sure that the client sees an error or a broken stream."""
         raise NotImplementedError
 
     def has_own_window(self) -> bool:
@@ -143,11 +147,11 @@ class Outbox:
         """Send a whole message, or queue it until the client can accept it."""
         if self.state != OPEN or not data:
             return
-        if self._deferred is not None:
-            self._deferred.append(data)
-            self._deferred_bytes += len(data)
+        if (large := self._large) is not None:
+            large.deferred.append(data)
+            large.deferred_bytes += len(data)
             self.account.add_collected(len(data))
-            if self._deferred_bytes > MAX_BACKLOG_BYTES:
+            if large.deferred_bytes > MAX_BACKLOG_BYTES:
                 self.give_up("has fallen too far behind")
             return
         queue = self._queue
@@ -163,19 +167,20 @@ class Outbox:
     def begin_large(self) -> None:
         """Begin a response that is written in pieces. Other messages wait for `end_large`."""
         if self.state == OPEN:
-            assert self._deferred is None, "two large responses at once"
-            self._deferred = []
+            assert self._large is None, "two large responses at once"
+            self._large = _LargeResponse()
 
     def begin_message(self, size: int) -> None:
         """Announce the size of the next message of the large response."""
-        self._missing_bytes = size
+        if self._large is not None:
+            self._large.missing_bytes = size
 
     def write_pieces(self, pieces: list[bytes]) -> None:
         """Send further pieces of the current message. The caller must wait for `has_room`."""
         for data in pieces:
-            if self.state == OPEN and data:
-                self._missing_bytes -= len(data)
-                assert self._missing_bytes >= 0, "a message is longer than announced"
+            if self._large is not None and data:
+                self._large.missing_bytes -= len(data)
+                assert self._large.missing_bytes >= 0, "a message is longer than announced"
                 self.write_piece(data)
 
     def write_piece(self, data: bytes) -> None:
@@ -184,9 +189,10 @@ class Outbox:
 
     def end_large(self) -> None:
         """Send the messages that were held back behind the large response."""
-        assert self.state != OPEN or not self._missing_bytes, "a message is shorter than announced"
-        for data in self._take_deferred():
-            self.write_data(data)
+        if (large := self._take_large()) is not None:
+            assert not large.missing_bytes, "a message is shorter than announced"
+            for data in large.deferred:
+                self.write_data(data)
 
     def break_off(self) -> bool:
         """Abandon the large response, if any, and the messages held back behind it.
@@ -194,12 +200,10 @@ class Outbox:
         Returns False if no large response is in progress. If a message is only partly written, the
         stream is reset, because nothing else in the body can follow a partial message.
         """
-        if self._deferred is None:
-            return False
-        self._take_deferred()
-        if self._missing_bytes:
+        large = self._take_large()
+        if large is not None and large.missing_bytes:
             self.reset()
-        return True
+        return large is not None
 
     def end_output(self) -> None:
         """Stop accepting data, and call `on_delivered` once the queue is empty."""
@@ -301,13 +305,11 @@ class Outbox:
         if self.stalled_seconds > patience and (self.state == ENDING or not self.has_room):
             self.give_up(f"has read nothing for {patience} s")
 
-    def _take_deferred(self) -> list[bytes]:
-        deferred, self._deferred = self._deferred, None
-        if deferred is None:
-            return []
-        self.account.add_collected(-self._deferred_bytes)
-        self._deferred_bytes = 0
-        return deferred
+    def _take_large(self) -> _LargeResponse | None:
+        large, self._large = self._large, None
+        if large is not None:
+            self.account.add_collected(-large.deferred_bytes)
+        return large
 
     def _close(self, state: int) -> None:
         """Enter a final state, and release everything that the stream holds."""
@@ -321,8 +323,8 @@ class Outbox:
         if self.upload is not None:
             self.upload.end()
             self.upload = None  # It refers back to this stream.
-        if self._deferred is not None:
-            self._take_deferred()
+        if self._large is not None:
+            self._take_large()
         if account.waiting:
             account.waiting.pop(self, None)
 

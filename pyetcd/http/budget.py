@@ -4,16 +4,15 @@ Each connection has an `Account`, which is charged for the connection itself, fo
 and whatever their handlers keep (such as watches), and for response bytes that the client has not
 read. Three rules keep the total within the budget without letting one client lock out the others:
 
-1. A connection may use three quarters of the memory that other connections leave free. Beyond that,
-   its requests are refused.
-2. Unread responses may use a quarter of the memory that is otherwise free. Beyond that, the budget
-   is *congested*: each stream buffers a single write instead of WINDOW_BYTES, and large responses
-   are queued (`reservation.py`). While any response is queued, stalled streams are reset.
-3. The last eighth of the budget is a reserve. While it is in use, stalled streams are reset and a
-   client must read its pending responses before it is sent more. If the reserve runs out,
-   connections are closed, starting with the largest ones from the host that holds the most memory.
+1. A connection's requests may use three quarters of the memory that other connections leave free.
+   Beyond that, they are refused.
+2. Large responses (`reservation.py`) and large requests (`uploads.py`) each have an *allowance* of
+   a quarter of the free memory, and then wait in a queue. Once responses have used theirs, the
+   budget is *congested*, and each stream buffers a single write instead of WINDOW_BYTES.
+3. The last eighth of the budget is a reserve. If that runs out too, connections are closed,
+   starting with the largest ones from the host that holds the most memory.
 
-Large requests are queued as well (`uploads.py`), so that a burst of them never reaches the reserve.
+Stalled streams are reset while a response is queued or the reserve is in use.
 """
 
 import logging
@@ -25,7 +24,8 @@ from pyetcd.system.throttled_log import ThrottledLog
 log = logging.getLogger(__name__)
 
 DEFAULT_BUDGET_BYTES: Final = 512 << 20
-# The number of unread bytes in a stream at which producers such as watches and ranges pause
+# The unread bytes in a stream at which its producer pauses. It is two encoding steps, so that one
+# is sent while the next is encoded.
 WINDOW_BYTES: Final[StepSize] = 512 << 10
 # A message above this size is large: it waits for memory, and is transferred in pieces while the
 # budget is congested. The value is what a socket buffers and the default HTTP/2 window allows, so
@@ -34,7 +34,8 @@ LARGE_BYTES: Final = 64 << 10
 # Up to this size, which is the default limit of gRPC clients, a message is ordinary. Ordinary
 # messages get through even while other clients have taken their full shares.
 ORDINARY_BYTES: Final = 4 << 20
-# A client that has read nothing for this long is stalled, and is evicted first if memory is short.
+# A client that has read nothing for this long is stalled. It outlasts a lost packet or a garbage
+# collection, yet frees the memory before the requests that wait for it time out.
 STALLED_SECONDS: Final = 3
 
 # The fixed overhead charged for a connection and for an open request
@@ -121,7 +122,10 @@ class ConnectionBudget:
 
     @property
     def allowance(self) -> int:
-        """The bytes that large messages of one kind may take; see rule 2."""
+        """The bytes that large requests, unread responses, or one list's collected keys may take.
+
+        It is only a quarter, because a request is copied several times while it is processed.
+        """
         return max(self.limit - self.used - WINDOW_BYTES, 0) // 4
 
     @property
@@ -132,6 +136,8 @@ class ConnectionBudget:
     @property
     def window(self) -> int:
         """The number of unread bytes in a stream beyond which its producer pauses."""
+        # A fixed large window would let a few stalled streams fill a small budget, and a fixed
+        # small one would slow down every list.
         return 0 if self.is_congested else WINDOW_BYTES
 
     @property
@@ -141,7 +147,7 @@ class ConnectionBudget:
 
     @property
     def is_crowded(self) -> bool:
-        """Whether unread responses hold more memory than is still free; see rule 2."""
+        """Whether unread responses hold more memory than is still free."""
         return self.unsent > self.limit - self.used
 
     @property
@@ -150,6 +156,7 @@ class ConnectionBudget:
 
     @property
     def reserve(self) -> int:
+        """The bytes kept for the requests and responses that arrive while others have to wait."""
         return self.limit // 8
 
     @property
@@ -254,7 +261,7 @@ class Account:
 
     @property
     def must_read_first(self) -> bool:
-        """Whether the client must read some responses before it is sent more; see rule 3."""
+        """Whether the client must read some responses before it is sent more."""
         return self._buffered_bytes > 0 and self.budget.is_exhausted
 
     def can_spare(self, size: int) -> bool:
@@ -272,6 +279,7 @@ class Account:
         """Charge for a request. If that would break rule 1, log a refusal and return False."""
         budget = self.budget
         held = self.used - self.unsent + size
+        # Three quarters of the default budget hold the documented 100,000 watch streams.
         # Ordinary requests are exempt, as far as the reserve can pay for them.
         if held > 3 * (budget.limit - budget.used - size) and (
             held > ORDINARY_BYTES or held > budget.reserve

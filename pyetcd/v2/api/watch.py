@@ -262,6 +262,7 @@ class _Stream:
     def _add_long(self, event: Event) -> None:
         if not self._long:
             self._watches.scheduler.add(self._send_long(), self._request)
+        # Allow twice the usual backlog, because an event holds both the new and the old value.
         is_behind = len(self._long) >= CAPACITY or self._long_size > 2 * MAX_BACKLOG_BYTES
         self._long.append((event.size, self._watches.pieces(event)))
         self._long_size += event.size

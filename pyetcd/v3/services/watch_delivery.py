@@ -98,7 +98,12 @@ class Delivery:
             if first is not None and first.is_within_revision and call.is_stalled:
                 if first.next_revision < self.service.store.compact_revision:
                     call.give_up("has stalled at a revision that is now compacted")
-        return self.has_room and (self._reservation is None or self._reservation.acquire())
+        if self._reservation is None:
+            return self.has_room
+        if not self.has_room and not self._reservation.is_acquired:
+            # Leave the queue, or stalled streams would be reset for memory that nobody can use.
+            self._release()
+        return self.has_room and self._reservation.acquire()
 
     def send_events(self, response: Encoded) -> None:
         if self.is_open:

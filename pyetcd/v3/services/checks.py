@@ -1,10 +1,11 @@
 """Checks that run before each method: readiness, learner status, leader and permissions."""
 
+from collections import deque
 from functools import partial
 from typing import Any, Final
 
 from pyetcd.errors import EtcdError
-from pyetcd.http.budget import WINDOW_BYTES
+from pyetcd.scheduler import Work
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import (
     CANCELED,
@@ -92,27 +93,25 @@ class _WaitingReceiver:
     def __init__(self, server: MemberServer, method: StreamMethod, call: Call) -> None:
         self._method = method
         self._call = call
-        self._messages: list[Any] = []
-        self._waiting_bytes = 0
+        self._scheduler = server.scheduler
+        # The waiting messages, and the bytes charged for each
+        self._messages: deque[tuple[Any, int]] = deque()
         self._has_ended = False
         self._has_left = False
         self._receiver: Receiver | None = None
         server.wait_ready(self._go_on)
 
     def on_message(self, request: Any) -> None:
-        if self._receiver is not None:
+        if self._receiver is not None and not self._messages:
             self._receiver.on_message(request)
-        elif self._waiting_bytes < WINDOW_BYTES:
+        else:
             size = _MESSAGE_BYTES + len(request.encode())
             charge(self._call, size)
-            self._messages.append(request)
-            self._waiting_bytes += size
-        else:
-            raise V3Error(UNAVAILABLE, "etcdserver: too many requests to a member that starts")
+            self._messages.append((request, size))
 
     def on_end(self) -> None:
         self._has_ended = True
-        if self._receiver is not None:
+        if self._receiver is not None and not self._messages:
             self._receiver.on_end()
 
     def on_cancel(self) -> None:
@@ -123,21 +122,29 @@ class _WaitingReceiver:
     def _go_on(self, refused: EtcdError | None) -> None:
         if self._has_left:
             return
-        if refused is not None:
+        if refused is None:
+            self._scheduler.begin(self._replay(), self._call)
+        else:
             self._call.fail(unavailable(refused))
+
+    def _replay(self) -> Work:
+        """Start the method, and pass it the waiting messages, one per step."""
+        if self._has_left:
             return
-        self._call.release(self._waiting_bytes)
         try:
             self._receiver = receiver = self._method(self._call)
-            for message in self._messages:
-                if not self._has_left:
-                    receiver.on_message(message)
+            while self._messages:
+                yield None
+                if self._has_left or self._call.is_closed:
+                    return
+                message, size = self._messages.popleft()
+                self._call.release(size)
+                receiver.on_message(message)
         except V3Error as error:
             if self._receiver is not None:
                 self._receiver.on_cancel()
             self._call.fail(error)
             return
-        self._messages = []
         if self._has_ended and not self._has_left:
             receiver.on_end()
 

@@ -2,15 +2,21 @@
 
 import pytest
 
+from pyetcd.scheduler import Scheduler
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, WatchCreateRequest, WatchRequest
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services.checks import checked_stream
+from tests.pyetcd.v3.fake_services import Timers
 
 
 class StartingServer:
     is_ready = False
     is_learner = False
+
+    def __init__(self):
+        self.timers = Timers()
+        self.scheduler = Scheduler(self.timers.call_later, float)
 
     def wait_ready(self, done):
         self.start = done
@@ -20,8 +26,13 @@ class Call(list):
     """Collects the messages that its receiver gets."""
 
     held_bytes = 0
+    budget_bytes = 1 << 20
+    is_closed = False
+    remote_address = ""
 
     def hold(self, size):
+        if self.held_bytes + size > self.budget_bytes:
+            return False
         self.held_bytes += size
         return True
 
@@ -32,6 +43,7 @@ class Call(list):
 class Receiver:
     def __init__(self, call):
         self.on_message = call.append
+        self.on_end = lambda: call.append("end")
 
 
 def fill(receiver, message):
@@ -52,7 +64,7 @@ def fill(receiver, message):
         (WatchRequest(WatchCreateRequest(bytes(500_000))), 3),
     ],
 )
-def test_waiting_messages_have_a_limit_and_are_delivered(message, most):
+def test_waiting_messages_count_towards_the_budget_and_are_delivered_in_order(message, most):
     server, received = StartingServer(), Call()
     receiver = checked_stream(server, METHODS["Watch.Watch"], Receiver)(received)
     count = fill(receiver, message)
@@ -61,5 +73,11 @@ def test_waiting_messages_have_a_limit_and_are_delivered(message, most):
     assert received.held_bytes > 1_000_000
     server.is_ready = True
     server.start(None)
+    assert not received, "they are handled in later time slices"
+    later = LeaseKeepAliveRequest(2)
+    received.budget_bytes *= 2
+    receiver.on_message(later)
+    receiver.on_end()
+    server.timers.run()
     assert received.held_bytes == 0
-    assert received == [message] * count
+    assert received == [*[message] * count, later, "end"]

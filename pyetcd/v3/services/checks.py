@@ -11,7 +11,6 @@ from pyetcd.v3.errors import (
     CANCELED,
     NOT_SENT,
     NOT_SUPPORTED_BY_LEARNERS,
-    UNAVAILABLE,
     V3Error,
     unavailable,
 )
@@ -135,7 +134,7 @@ class _WaitingReceiver:
             self._receiver = receiver = self._method(self._call)
             while self._messages:
                 yield None
-                if self._has_left or self._call.is_closed:
+                if self._call.is_closed:
                     return
                 message, size = self._messages.popleft()
                 self._call.release(size)

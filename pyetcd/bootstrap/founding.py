@@ -12,6 +12,7 @@ from collections.abc import Callable
 from random import Random, SystemRandom
 from typing import Final, NamedTuple, Protocol
 
+from pyetcd.bootstrap.branch_choice import Locations
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.remote import Finding
 from pyetcd.bootstrap.without_data import NewestBackup, Waiting, WithoutData
@@ -108,6 +109,9 @@ class Founding:
             return pages
         own = self._waiting.describe()
         creator = _choose_creator(pages)
+        if isinstance(creator, str):
+            self.withdraw()
+            return creator
         backup = creator.backup.path
         if backup and not creator.restores:
             self.withdraw()
@@ -216,15 +220,40 @@ def describe_failed_listing(error: BootstrapError) -> str:
     )
 
 
-def _choose_creator(pages: list[WithoutData]) -> WithoutData:
-    """Return the member that can restore the most recent state, or the first member in a tie.
+def _choose_creator(pages: list[WithoutData]) -> WithoutData | str:
+    """Return the member that can restore the most recent state, or the reason why that is open.
 
-    The newest backup file determines which history to restore. The member that saved that file is
-    not necessarily chosen, because it may have stopped shipping changes before the others did.
+    The member that saved the newest file is not necessarily chosen, because it may have stopped
+    shipping changes before the others did. In a tie, the first member is chosen.
     """
-    history = max(pages, key=lambda it: it.backup.path.rpartition("/")[2]).backup.history
-    holders = [it for it in pages if it.backup.path and it.backup.history == history]
-    return max(holders, key=lambda it: (it.backup.last_index, it.restores), default=pages[0])
+    newest = max(pages, key=lambda page: page.backup.path.rpartition("/")[2]).backup
+    if newest.history and all(page.backup.copies for page in pages if page.backup.history):
+        # Different machines use the same path, so name each location after its member.
+        owners = {f"{page.member.id:x}": page for page in pages}
+        copies = [
+            copy._replace(location=name)
+            for name, page in owners.items()
+            for copy in page.backup.copies
+        ]
+        branch, *rivals = Locations(copies).current()
+        if rivals:
+            found = " and ".join(
+                f"{copy.file} on {owners[copy.location].member.name}"
+                for copy, *_ in (branch, *rivals)
+            )
+            return (
+                f"all members are empty, but they have backups of several clusters: {found}; run"
+                " pyetcdctl snapshot restore with all their locations, and choose one with --from"
+            )
+        names = {copy.location for copy in branch}
+        holders = [page for name, page in owners.items() if name in names]
+    else:
+        # Follow the file names, as members of release 1.3 do. If the newest file is unreadable,
+        # its member restores only if that loses nothing.
+        holders = [
+            page for page in pages if page.backup.path and page.backup.history == newest.history
+        ]
+    return max(holders, key=lambda page: (page.backup.last_index, page.restores), default=pages[0])
 
 
 def _describe(member: Member) -> str:

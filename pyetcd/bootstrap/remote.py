@@ -15,6 +15,7 @@ from functools import partial
 from ssl import SSLContext
 from typing import Final, NamedTuple, TypeAlias
 
+from pyetcd.bootstrap.branch_choice import Copy
 from pyetcd.bootstrap.identity import Identity
 from pyetcd.bootstrap.without_data import NewestBackup, Waiting, WithoutData
 from pyetcd.config import Config
@@ -284,6 +285,8 @@ def _read_without_data(url: str, body: bytes) -> Finding:
 
 def _read_backup(value: object) -> NewestBackup:
     match value:
+        case [str(path), str(history), int(last_index), [*copies], *_]:
+            return NewestBackup(path, history, last_index, tuple(map(Copy.decode, copies)))
         case [str(path), str(history), int(last_index), *_]:
             return NewestBackup(path, history, last_index)
         case None:

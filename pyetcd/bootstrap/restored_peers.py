@@ -83,13 +83,14 @@ def _explain(records: dict[str, Ancestry]) -> str:
             f"{', '.join(names)} were restored from the same data, but as different clusters; stop"
             " all members, and restore each with the same flags before you start any"
         )
-    newest = max(names, key=lambda it: (records[it].revision, records[it].raft_index))
+    newest = max(names, key=lambda name: (records[name].revision, records[name].raft_index))
     listed = "; ".join(
-        f"{it} at revision {records[it].revision}, log entry {records[it].raft_index}"
-        for it in names
+        f"{name} at revision {records[name].revision}, log entry {records[name].raft_index}"
+        for name in names
     )
     return (
         f"the members were restored from different backups ({listed}), so they cannot form one"
-        f" cluster; the backup location of {newest} is the newest: stop all members, and restore"
-        " each from that location"
+        f" cluster; {newest} has the newest data. Their backup locations or their --at times"
+        ' differed, as happens with "10m ago": stop all members, restore one with all the locations'
+        " as arguments, and run the commands that it prints for the others"
     )

@@ -6,6 +6,7 @@
 import json
 from typing import Final, NamedTuple
 
+from pyetcd.bootstrap.branch_choice import Copy
 from pyetcd.parsers.urls import Urls
 from pyetcd.server.membership import Member
 
@@ -21,6 +22,8 @@ class NewestBackup(NamedTuple):
     history: str = ""
     # The index of the last entry that can be restored, including the changes after the backup.
     last_index: int = 0
+    # All readable histories in the location. Release 1.3 does not send these.
+    copies: tuple[Copy, ...] = ()
 
 
 class WithoutData(NamedTuple):

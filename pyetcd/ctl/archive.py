@@ -3,36 +3,38 @@
 Import this module lazily: it loads `pyetcd.maintenance`, which would slow `--help` and completion.
 """
 
-import errno
 import logging
 import math
+import os
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 import click
 
 from pyetcd.ctl.long_work import progress, text_of
 from pyetcd.ctl.v3.connection import bad_arguments
+from pyetcd.maintenance.archive.best_copy import list_locations, read_best
 from pyetcd.maintenance.archive.branches import Branches
-from pyetcd.maintenance.archive.catalog import Catalog, Name, list_files
+from pyetcd.maintenance.archive.catalog import Name, list_files
 from pyetcd.maintenance.archive.latecomer import find_awaiting
 from pyetcd.maintenance.archive.location import open_location
-from pyetcd.maintenance.archive.overview import describe_branches
-from pyetcd.maintenance.archive.replay import Restored, read_archive
-from pyetcd.maintenance.archive.verification import rehearse_restore, verify_changes
+from pyetcd.maintenance.archive.replay import Goal
 from pyetcd.maintenance.backup import digest_of, new_identities, skip_past
-from pyetcd.maintenance.errors import Archived, BackupError
+from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.etcd.files import Data
-from pyetcd.maintenance.reading import Progress, read
-from pyetcd.maintenance.status import Status, read_status
+from pyetcd.maintenance.reading import read
 from pyetcd.parsers.backup_location import S3Url, parse_backup_location
 from pyetcd.parsers.moment import parse_moment, show_moment, show_with_offset
 from pyetcd.parsers.urls import UrlsMap
 
 log = logging.getLogger("pyetcd.maintenance")
+
+PASS_ALL_LOCATIONS: Final = (
+    "if the members have separate backup locations, pass them all, because this one may be outdated"
+)
 
 
 class Found(NamedTuple):
@@ -47,6 +49,16 @@ class Found(NamedTuple):
     later_revisions: int
     # The highest revision in the backup location, or 0 if the source is not in one
     known_revision: int
+    # The locations that were consulted
+    listed: Sequence[Branches] = ()
+    # The flags that select the same data from these locations at any later time
+    flags: tuple[str, ...] = ()
+
+    @property
+    def state(self) -> tuple[int, int, int]:
+        """The cluster ID, the log index and the revision."""
+        last, _, v3 = self.data
+        return self.cluster_id, last.index, v3.store.revision
 
 
 def parse_source(text: str) -> Path | S3Url:
@@ -55,6 +67,30 @@ def parse_source(text: str) -> Path | S3Url:
         return parse_backup_location(text)
     except ValueError as error:
         raise bad_arguments(str(error)) from None
+
+
+def parse_sources(command: str, texts: Sequence[str]) -> list[Path | S3Url]:
+    """Parse one backup, or any number of backup locations. Raises Failed if they are invalid.
+
+    The result is sorted, and names each location once.
+    """
+    sources = sorted(map(parse_source, texts), key=str)
+    if not sources or (len(sources) > 1 and any(map(_is_one_backup, sources))):
+        raise bad_arguments(
+            f"snapshot {command} requires exactly one argument",
+            "pass one snapshot file or data directory, or any number of --backup-dir locations",
+        )
+    unique: dict[object, Path | S3Url] = {}
+    for source in sources:
+        unique.setdefault(os.path.realpath(source) if isinstance(source, Path) else source, source)
+    return list(unique.values())
+
+
+def _is_one_backup(source: Path | S3Url) -> bool:
+    """Return whether an argument names a file or a data directory."""
+    if isinstance(source, S3Url):
+        return is_file(source)
+    return os.path.isfile(source) or any(os.path.isdir(source / name) for name in ("member", "wal"))
 
 
 def is_file(source: Path | S3Url) -> bool:
@@ -87,73 +123,64 @@ def local_path(source: Path | S3Url, name: str = "") -> Iterator[Path]:
             raise BackupError(str(error).replace(str(path), f"{source}/{name}")) from None
 
 
-def read_source(source: Path | S3Url, at: str, start: str, *, skip_hash_check: bool) -> Found:
+def read_source(sources: Sequence[Path | S3Url], at: str, goal: Goal) -> Found:
     """Read the data to restore. Raises Failed, BackupError or OSError."""
+    source, *others = sources
     if is_file(source):
-        if at or start:
+        if at or goal.start:
             flag = "--at" if at else "--from"
             raise bad_arguments(
                 f"{flag} chooses a backup in a directory, and {source} is a file",
                 f"omit {flag}",
             )
-    elif at or start or isinstance(source, S3Url) or full_backups(source):
+    elif others or at or goal.start or isinstance(source, S3Url) or full_backups(source):
         with progress("reading") as reading:
-            restored = _read_location(source, at, start, reading, skip_hash_check=skip_hash_check)
-        cluster_id = restored.backup.name.cluster_id
-        later, known = restored.later_revisions, restored.known_revision
-        return Found(restored.data, restored.salt, cluster_id, later, known)
+            return _read_locations(sources, at, goal._replace(progress=reading))
     with local_path(source) as path, progress("reading", path) as reading:
-        data = read(path, skip_hash_check=skip_hash_check, progress=reading)
-        return Found(data, digest_of(path), *_place_of_file(source, data))
+        data = read(path, skip_hash_check=goal.skip_hash_check, progress=reading)
+        return _with_evidence(source, Found(data, digest_of(path), 0, 0, 0))
 
 
-def _place_of_file(source: Path | S3Url, data: Data) -> tuple[int, int, int]:
-    """Return a full backup's cluster ID, and the later and highest revisions in its location.
-
-    All are 0 if `source` is not named like a full backup. Raises BackupError or OSError.
-    """
+def _with_evidence(source: Path | S3Url, found: Found) -> Found:
+    """Add what a file's directory shows, if the file is named like a full backup."""
     parent, file = _split(source)
     if (name := Name.of_file(file)) is None:
-        return 0, 0, 0
-    location, (last, _, v3) = open_location(parent), data
+        return found
+    location, found = open_location(parent), found._replace(cluster_id=name.cluster_id)
     try:
-        branches = Branches(location, Catalog(location).read())
-        later = branches.revisions_after(name.cluster_id, last.index, v3.store.revision)
-        known = branches.highest_revision()
+        (branches,) = listed = list_locations([location])
+        return found._replace(
+            later_revisions=branches.revisions_after(*found.state),
+            known_revision=branches.highest_revision(),
+            listed=listed,
+        )
     except OSError as error:
-        later = known = 0  # Carry on, because a restore only needs the file itself.
+        # Carry on, because a restore only needs the file itself.
         log.warning(
-            "cannot read the other backups in %s: %s; if this one predates an earlier restore, pass"
-            " a --bump-revision that exceeds the lost cluster's revision",
+            "cannot read the other backups in %s: %s; only the clock will keep the new revisions"
+            " above theirs",
             location,
             error.strerror,
         )
-    return name.cluster_id, later, known
+        return found
 
 
-def later_revisions(
-    source: Path | S3Url, found: Found, name: str, urls_map: UrlsMap, token: str, step: int
-) -> int:
+def later_revisions(found: Found, name: str, urls_map: UrlsMap, token: str, step: int) -> int:
     """Return how many revisions beyond `found.data` the restored cluster must skip.
 
     The cluster ID depends on this number. So if other members have already restored this data and
     are waiting for member `name`, return the number that they used.
     """
 
-    def skipped_past(revision: int) -> int:
-        steps = (revision - found.data[2].store.revision) // step
-        return max(steps - 1, 0) * step
-
-    def id_at(revision: int) -> int:
-        _, salt = skip_past(skipped_past(revision), found.salt, step)
+    def id_of(later: int) -> int:
+        _, salt = skip_past(later, found.salt, step)
         return new_identities(urls_map, token, salt)[name].cluster_id
 
-    revision = None
     if name and found.later_revisions >= step:
-        location = open_location(_split(source)[0] if is_file(source) else source)
         with suppress(PermissionError):
-            revision = find_awaiting(location, name, id_at)
-    return found.later_revisions if revision is None else skipped_past(revision)
+            if (later := find_awaiting(found.listed, found.state, name, id_of)) is not None:
+                return later
+    return found.later_revisions
 
 
 def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
@@ -163,54 +190,7 @@ def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
     return S3Url(file.bucket, prefix), name
 
 
-def read_statuses(
-    source: Path | S3Url, names: list[str]
-) -> tuple[list[tuple[str, Status]], dict[str, str], int]:
-    """Read the status of each backup in `names`.
-
-    Returns the statuses, an error for each damaged backup, and the number of archived backups.
-    """
-    found, damaged, archived = [], {}, 0
-    for name in names:
-        try:
-            with local_path(source, name) as file, progress("reading", file) as reading:
-                found.append((name, read_status(file, reading)))
-        except (BackupError, OSError) as error:
-            if name and isinstance(error, Archived):
-                archived += 1  # Not an error, unless a restore would need this backup.
-            elif isinstance(source, S3Url) and getattr(error, "errno", 0) == errno.EIO:
-                raise  # The store has failed, so do not repeat the retries for every backup.
-            else:
-                damaged[name] = text_of(error)
-    return found, damaged, archived
-
-
-def check_location(
-    source: Path | S3Url, damaged: set[str], archived: int
-) -> tuple[list[str], list[str]]:
-    """Verify the change files, and return notes and problems. Raises BackupError or OSError.
-
-    `damaged` names the unreadable full backups, and `archived` counts those in archive storage.
-    """
-    location = open_location(source)
-    verified, problems = verify_changes(location, damaged)
-    notes = list(describe_branches(verified))
-    if verified.change_files:
-        notes.append(
-            "the revisions and key counts describe only the full backups; a restore also replays"
-            f" later writes (change files: {verified.change_files})"
-        )
-    if archived or verified.archived:
-        notes.append(
-            f"files not verified, because they are archived: {archived + verified.archived}"
-        )
-    problems += [f"a restore would fail: {it}" for it in rehearse_restore(location)]
-    return notes, problems
-
-
-def _read_location(
-    source: Path | S3Url, at: str, start: str, reading: Progress, *, skip_hash_check: bool
-) -> Restored:
+def _read_locations(sources: Sequence[Path | S3Url], at: str, goal: Goal) -> Found:
     """Read the state as of `at`, and print which backup it is based on.
 
     Raises Failed if `at` is invalid, and BackupError or OSError if the state cannot be read.
@@ -220,29 +200,51 @@ def _read_location(
         moment = parse_moment(at, now) if at else now
     except ValueError as error:
         raise bad_arguments(f"--at: {error}") from None
-    restored = read_archive(
-        open_location(source),
-        # Without --at, set no cutoff; otherwise a slow local clock would hide the newest backups.
-        moment if at else math.inf,
-        start=start.rpartition("/")[2],
-        skip_hash_check=skip_hash_check,
-        progress=reading,
-    )
+    listed = [branches for source in sources for branches in _list(source, len(sources) > 1)]
+    # Without --at, set no cutoff; otherwise a slow local clock would hide the newest backups.
+    restored = read_best(listed, goal._replace(moment=moment if at else math.inf))
     name, later = restored.backup.name, restored.next_backup
-    text = f"restoring {source}/{name.file}, which was saved {_duration(moment - name.time)}"
+    age = _duration(moment - name.time)
+    text = f"restoring {restored.location}/{name.file}, which was saved {age}"
     text += f" before {show_moment(moment)}" if at else " ago"
     if later is not None:
         text += f"; the next one was saved {_duration(later.name.time - moment)} after it"
     click.echo(text)
-    last, _, v3 = restored.data
     click.echo(
-        f"the data is as of {show_with_offset(restored.time)}: revision {v3.store.revision}, log"
-        f" entry {last.index}; entries replayed after the full backup: {restored.entries}",
+        f"the data is {restored.describe()}; entries replayed after the full backup:"
+        f" {restored.entries}",
         err=True,
     )
+    if len(sources) == 1 and goal.last_index is None:
+        click.echo(PASS_ALL_LOCATIONS, err=True)
     for problem in restored.problems:
         log.error("%s", problem)
-    return restored
+    flags = ("--at", show_with_offset(moment)) if at else ()
+    return Found(
+        restored.data,
+        restored.salt,
+        name.cluster_id,
+        restored.later_revisions,
+        restored.known_revision,
+        listed,
+        (*flags, "--from", name.file),
+    )
+
+
+def _list(source: Path | S3Url, is_one_of_several: bool) -> list[Branches]:
+    try:
+        listed = list_locations([open_location(source)])
+    except OSError as error:
+        if not is_one_of_several:
+            raise
+        raise BackupError(describe_unreadable(source, error)) from error
+    if is_one_of_several and not listed[0].listing.names:
+        log.warning("skipping %s, which has no backups", source)
+    return listed
+
+
+def describe_unreadable(source: Path | S3Url, error: Exception) -> str:
+    return f"{text_of(error)}; {source} may hold the newest backup, so omit it only if it is lost"
 
 
 def _duration(seconds: float) -> str:

@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from pyetcd.ctl.grammar import GoCommand, arguments, past_time, string, switch
+from pyetcd.ctl.grammar import GoCommand, past_time, raw_arguments, string, switch
 from pyetcd.ctl.long_work import Notes, progress, text_of
+from pyetcd.ctl.other_members import Outcome, advise_others
 from pyetcd.ctl.v3.connection import bad_arguments, failure
 from pyetcd.ctl.v3.output import counted
 from pyetcd.parsers.backup_location import S3Url
@@ -37,10 +38,15 @@ if TYPE_CHECKING:
 DEFAULT_NAME: Final = "default"
 DEFAULT_URLS: Final = "http://localhost:2380,http://localhost:7001"
 CLIENT_PORT: Final = 2379
+# The restore cannot add --backup-dir itself, because a staging copy must not share its source's.
+USUAL_FLAGS: Final = (
+    "add your usual flags or environment file to each start command, including --backup-dir, TLS"
+    " and quotas: without --backup-dir, the restored cluster saves no backups"
+)
 
 
 @click.command("restore", cls=GoCommand)
-@arguments("<file>", bad_arguments("snapshot restore requires exactly one argument"))
+@raw_arguments("<file> | <backup-dir>...")
 @string("--name", text="member to restore (default: all members)")
 @string("--data-dir", text="data directory (default: NAME.etcd), or the parent of several")
 @string("--wal-dir", text="WAL directory, if it is outside the data directory")
@@ -57,9 +63,10 @@ CLIENT_PORT: Final = 2379
 @string("--initial-memory-map-size", text="ignored; accepted for compatibility")
 @past_time("--at", text="restore the state at this time, from a --backup-dir")
 @click.option("--from", "start", default="", help="full backup to start from, in a --backup-dir")
+@string("--same-as", text="repeat the restore that printed this value, for another member")
 @interrupted_by_signals()
 def restore(
-    location: str,
+    args: tuple[str, ...],
     name: str,
     data_dir: str,
     wal_dir: str,
@@ -72,33 +79,47 @@ def restore(
     initial_memory_map_size: str,
     at: str,
     start: str,
+    same_as: str,
 ) -> None:
     """Create the data directories of a new cluster from a backup.
 
     The backup can be a snapshot file or a data directory from pyetcd, etcd 2 or etcd 3. It can also
     be a --backup-dir (a directory or s3://bucket/prefix), which is restored up to its last change.
+    If the members have separate locations, pass them all, and the most recent one is used.
     The new cluster has the backup's keys, TTLs and users, but new IDs and higher revisions.
     """
-    from pyetcd.ctl.archive import later_revisions, parse_source, read_source
+    from pyetcd.ctl.archive import later_revisions, parse_sources, read_source
+    from pyetcd.maintenance.archive.replay import Goal
     from pyetcd.maintenance.backup import check_targets, create_members, new_identities, skip_past
     from pyetcd.maintenance.errors import BackupError
 
+    sources = parse_sources("restore", args)
     step = _skipped_revisions(bump_revision, mark_compacted)
-    source = parse_source(location)
+    expected = Outcome.parse(same_as) if same_as else None
+    last_index = expected.last_index if expected else None
+    goal = Goal(
+        start=start.rpartition("/")[2], last_index=last_index, skip_hash_check=skip_hash_check
+    )
     urls_map = _new_cluster(name, initial_cluster, initial_advertise_peer_urls)
     if initial_advertise_peer_urls or len(urls_map) == 1:
         name = name or (DEFAULT_NAME if DEFAULT_NAME in urls_map else next(iter(urls_map)))
     targets = _targets(urls_map, name, data_dir, wal_dir)
     try:
-        if isinstance(source, Path):
-            source.stat()  # Report a missing backup before any other error.
+        if len(sources) == 1 and isinstance(sources[0], Path):
+            sources[0].stat()  # Report a missing backup before any other error.
         check_targets(targets, urls_map)
         with Notes() as seen:
-            found = read_source(source, at, start, skip_hash_check=skip_hash_check)
-            later = later_revisions(source, found, name, urls_map, initial_cluster_token, step)
+            found = read_source(sources, at, goal)
+            if expected is None:
+                later = later_revisions(found, name, urls_map, initial_cluster_token, step)
+            else:
+                later = expected.later_revisions
             skipped, salt = skip_past(later, found.salt, step)
             identities = new_identities(urls_map, initial_cluster_token, salt)
             members = [(target, identities[target.name]) for target in targets]
+            outcome = Outcome(members[0][1].cluster_id, found.data[0].index, later)
+            if expected is not None:
+                outcome.require(expected)
             with progress("restoring") as writing:
                 known = None if bump_revision else found.known_revision
                 summary = create_members(
@@ -111,7 +132,14 @@ def restore(
             f"added member {identity.member_id:x} ({target.name}) of cluster"
             f" {identity.cluster_id:x} in {target.data_dir}"
         )
-    click.echo(f"{_describe(summary, source)}; {_start_advice(targets, urls_map)}")
+    click.echo(f"{_describe(summary, sources)}; {_start_advice(targets, urls_map)}")
+    click.echo(USUAL_FLAGS, err=True)
+    if name and expected is None and len(urls_map) > 1:
+        flags = [*found.flags, "--same-as", str(outcome), "--initial-cluster", initial_cluster]
+        flags += ["--initial-cluster-token", initial_cluster_token]
+        flags += ["--bump-revision", bump_revision] if bump_revision else []
+        flags += ["--mark-compacted"] * mark_compacted + ["--skip-hash-check"] * skip_hash_check
+        click.echo(advise_others(sources, flags, targets[0], urls_map), err=True)
     if name and data_dir:
         _link_former_place(targets[0])
     seen.check()
@@ -172,13 +200,13 @@ def _resolved(urls: Urls) -> list[tuple[str, int]]:
     return sorted(found)
 
 
-def _describe(summary: "Summary", source: Path | S3Url) -> str:
+def _describe(summary: "Summary", sources: Sequence[Path | S3Url]) -> str:
     text = (
         f"restored {counted(summary.keys)} and {counted(summary.users, 'user')}"
         f" at revision {summary.revision}"
     )
     if not summary.keys and not summary.v2_keys:
-        text = f"there are no keys in {source}: {text}"
+        text = f"there are no keys in {' or '.join(map(str, sources))}: {text}"
     if summary.v2_keys or summary.v2_users:
         keys, users = counted(summary.v2_keys), counted(summary.v2_users, "user")
         text += f", and {keys} and {users} of the v2 API"

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from pyetcd.client import ClientError
-from pyetcd.ctl.grammar import GoGroup, arguments
+from pyetcd.ctl.grammar import GoGroup, arguments, raw_arguments
 from pyetcd.ctl.long_work import Notes, progress, text_of
+from pyetcd.ctl.prune import prune
 from pyetcd.ctl.restore import restore
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, find, receive
@@ -66,41 +67,31 @@ def save(settings: Settings, file: str) -> None:
 
 
 @snapshot.command("status")
-@arguments("<file>", bad_arguments("snapshot status requires exactly one argument"))
+@raw_arguments("<file> | <backup-dir>...")
 @pass_settings
-def status(settings: Settings, location: str) -> None:
-    """Verify a pyetcd or etcd backup, or all backups and changes in a --backup-dir.
+def status(settings: Settings, args: tuple[str, ...]) -> None:
+    """Verify a pyetcd or etcd backup, or all backups and changes in one or more --backup-dirs.
 
     Prints each backup's hash, revision, key count, size and format version. For a directory, each
-    line starts with the file name, and stderr shows which clusters the files come from and which
-    periods can be restored. Exits with status 1 if a file is damaged or missing, or if a restore
-    would fail.
+    line starts with the file name, and stderr shows which clusters the files come from, which
+    periods can be restored, and which location a restore would use. Exits with status 1 if a file
+    is damaged or missing, or if a restore would fail.
     """
-    from pyetcd.ctl import archive
+    from pyetcd.ctl.archive import parse_sources
+    from pyetcd.ctl.backup_status import Inspection
     from pyetcd.maintenance.errors import BackupError
 
-    source = archive.parse_source(location)
-    is_location = source.is_dir() if isinstance(source, Path) else not archive.is_file(source)
+    inspection = Inspection(parse_sources("status", args))
     try:
         with Notes():
-            names = archive.full_backups(source)
-            if is_location and not names:
-                raise failure(f"{source} has no backups that a member has saved (--backup-dir)")
-            found, damaged, archived = archive.read_statuses(source, names or [""])
-            if found:
+            if found := inspection.read_backups():
                 _show_status(settings, found)
-            problems = list(damaged.values())
-            if names:
-                notes, more = archive.check_location(source, set(damaged), archived)
-                # Ignore errors for backups that were deleted by retention after being listed.
-                remaining = archive.full_backups(source)
-                problems = [damaged[name] for name in remaining if name in damaged] + more
-                for note in notes:
-                    click.echo(note, err=True)
+            for note in inspection.check_locations():
+                click.echo(note, err=True)
     except (BackupError, OSError) as error:
         raise failure(text_of(error)) from error
-    if problems:
-        raise failure("\n".join(problems))
+    if inspection.problems:
+        raise failure("\n".join(inspection.problems))
 
 
 def _show_status(settings: Settings, found: "list[tuple[str, Status]]") -> None:
@@ -123,6 +114,7 @@ def _show_status(settings: Settings, found: "list[tuple[str, Status]]") -> None:
 
 
 snapshot.add_command(restore)
+snapshot.add_command(prune)
 COMMANDS: Final = (snapshot,)
 
 

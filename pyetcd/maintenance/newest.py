@@ -7,13 +7,16 @@ import logging
 from functools import partial
 from pathlib import Path
 from threading import Event
+from typing import Final
 
 from pyetcd.bootstrap import Identity, NewestBackup
+from pyetcd.bootstrap.branch_choice import Copy
 from pyetcd.maintenance.archive.branches import Branches
-from pyetcd.maintenance.archive.catalog import Catalog, last_index, newest_chain
+from pyetcd.maintenance.archive.catalog import Catalog, History, last_index, newest_chain
 from pyetcd.maintenance.archive.choice import current_histories
 from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.archive.replay import has_no_keys, read_archive
+from pyetcd.maintenance.archive.survey import describe_copy
 from pyetcd.maintenance.backup import create_members, skip_past
 from pyetcd.maintenance.creating import Target, require_empty
 from pyetcd.maintenance.errors import BackupError
@@ -22,6 +25,10 @@ from pyetcd.parsers.moment import show_with_offset
 from pyetcd.system.logs import NOTICE
 
 log = logging.getLogger(__name__)
+
+# A history with more changes than this is assumed to have keys, because waiting members describe
+# their backups every few seconds. If that is wrong, they merely ask the operator to choose.
+_MAX_REPLAYED_BYTES: Final = 1 << 20
 
 
 def find_newest(catalog: Catalog) -> NewestBackup:
@@ -33,12 +40,19 @@ def find_newest(catalog: Catalog) -> NewestBackup:
     current = current_histories(branches, partial(has_no_keys, branches))
     name = max([*listing.unreadable, *(it.name for history in current for it in history)])
     path = f"{location}/{name.file}"
+    copies = tuple(_describe(branches, history) for history in listing.histories)
     for history in listing.histories:
         if any(it.name == name for it in history):
             summary = history[-1].summary
             index = last_index(newest_chain(location, history), summary.position.index)
-            return NewestBackup(path, f"{name.cluster_id:x}-{summary.generation}", index)
-    return NewestBackup(path)
+            return NewestBackup(path, f"{name.cluster_id:x}-{summary.generation}", index, copies)
+    return NewestBackup(path, copies=copies)
+
+
+def _describe(branches: Branches, history: History) -> Copy:
+    size = sum(file.size for file in newest_chain(branches.location, history))
+    is_empty = size <= _MAX_REPLAYED_BYTES and has_no_keys(branches, history)
+    return describe_copy(branches, history)._replace(is_empty=is_empty)
 
 
 def restore_newest(

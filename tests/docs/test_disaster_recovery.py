@@ -62,7 +62,12 @@ def test_cluster_returns_from_a_directory_by_the_manual(reader: Reader) -> None:
     reader.read(
         backups["Verify backups"]
         + restore["Restore the cluster"].replace("**4. ", START)
-        + restore["Restore a snapshot or data directory"],
+        + restore["Restore a snapshot or data directory"]
+        + restore["Create a staging copy"]
+        + shell("pyetcdctl --endpoints 127.0.0.1:12379 cluster-health --wait")
+        + shell("pyetcdctl --endpoints 127.0.0.1:12379 get message | grep hello")
+        + shell("until pyetcdctl snapshot prune backup | grep 'would delete'; do sleep 0.2; done")
+        + backups["Delete replaced branches"],
         alone=True,
     )
 

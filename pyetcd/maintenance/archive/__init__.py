@@ -20,6 +20,9 @@ locks. Files are ordered by their position in the log, because wall clocks can b
     worker.py        runs blocking calls for `schedule.py` and `shipper.py`
     choice.py        chooses the full backup to restore
     replay.py        restores a full backup and applies the changes after it
+    survey.py        describes several locations for `pyetcd/bootstrap/branch_choice.py`
+    best_copy.py     restores from the best of several locations
+    replaced.py      deletes replaced branches
     latecomer.py     recognizes a member that is restored after the rest of its cluster
     survivor.py      compares the backups with a member that forces a new cluster
     ambiguity.py     warns if a restore would not choose this cluster's backups

@@ -42,6 +42,12 @@ class Branches:
         self.listing = listing
         self._chains: dict[tuple[int, int], list[ChangeFile]] = {}
 
+    def limited_to(self, histories: list[History]) -> "Branches":
+        """Return the relations that would hold if the location had only these histories."""
+        limited = Branches(self.location, self.listing._replace(histories=histories))
+        limited._chains = self._chains
+        return limited
+
     def end_of(self, history: History) -> End:
         newest = history[-1]
         indexes = [newest.summary.position.index, *(it.last.index for it in self._chain(history))]
@@ -58,7 +64,7 @@ class Branches:
         if later is earlier:
             return False
         if (beginning := beginning_of(later)) is None:
-            return self._ended_at(earlier) < later[0].name.time
+            return self.ended_at(earlier) < later[0].name.time
         end = self.end_of(earlier)
         return any(seen.includes(end) for seen in beginning.others)
 
@@ -143,7 +149,7 @@ class Branches:
             self._chains[history_id] = newest_chain(self.location, history)
         return self._chains[history_id]
 
-    def _ended_at(self, history: History) -> float:
+    def ended_at(self, history: History) -> float:
         """Return when the last file of a history was saved."""
         saved_at = history[-1].name.time
         for file in reversed(self._chain(history)):

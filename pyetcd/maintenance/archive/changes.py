@@ -17,6 +17,7 @@ import threading
 from collections import deque
 from collections.abc import Generator, Iterator, Sequence
 from concurrent.futures import Future
+from contextlib import suppress
 from itertools import islice, starmap
 from typing import Any, Final, NamedTuple
 
@@ -24,8 +25,10 @@ import msgpack
 from crc32c import crc32c
 
 from pyetcd.maintenance.archive.location import Location
+from pyetcd.server import commands
 from pyetcd.step_size import StepSize
-from raft import Entry
+from pyetcd.v3.machine.commands import SetClock
+from raft import NORMAL, Entry
 
 # The parent folder for change files. It has one subfolder per full backup.
 CHANGES: Final = "changes"
@@ -71,6 +74,18 @@ class Changes(NamedTuple):
             return None
         time = self.entries[count - 1].time if count else self.previous.time
         return self.entries[count:] if time == position.time else None
+
+
+def clock_offsets(changes: Changes) -> dict[int, int]:
+    """Map the index of each `SetClock` entry to its offset from cluster time to Unix time."""
+    # The first bytes of every encoded `SetClock`: the array header and the command's number
+    prefix, offsets = commands.encode(0, SetClock(0, 0))[:2], {}
+    for entry in changes.entries:
+        if entry.kind == NORMAL and entry.data.startswith(prefix):
+            with suppress(commands.BadCommand):
+                if isinstance(command := commands.decode(entry.data).command, SetClock):
+                    offsets[entry.index] = command.clock - entry.time
+    return offsets
 
 
 def list_changes(location: Location, folder: str, first_index: int = 0) -> list[ChangeFile]:

@@ -3,6 +3,7 @@
 import math
 from collections.abc import Callable
 
+from pyetcd.bootstrap.branch_choice import select_current
 from pyetcd.maintenance.archive.branches import Branches, began_at
 from pyetcd.maintenance.archive.catalog import Backup, History
 from pyetcd.maintenance.errors import BackupError
@@ -42,13 +43,21 @@ def choose(
     if len(histories) > 1:
         raise Ambiguous(f"{location} has backups of several clusters", histories)
     history = histories[0] if histories else min(listing.histories, key=began_at)
+    return history, backups_until(branches, history, moment, start)
+
+
+def backups_until(branches: Branches, history: History, moment: float, start: str) -> list[Backup]:
+    """Return the backups up to `moment` and `start`, newest first. Raises BackupError if none."""
     eligible = _until(history, start)
-    if backups := [it for it in eligible if it.name.time <= moment]:
-        return history, backups[::-1]
-    oldest = show_moment(min(it.name.time for it in eligible))
-    is_one_of_several = histories and len(listing.histories) > 1
+    if backups := [backup for backup in eligible if backup.name.time <= moment]:
+        return backups[::-1]
+    oldest = show_moment(min(backup.name.time for backup in eligible))
+    histories = branches.listing.histories
+    is_one_of_several = len(histories) > 1 and (start or min(map(began_at, histories)) <= moment)
     owner = f" of cluster {history[0].name.cluster_id:x}" if is_one_of_several else ""
-    raise BackupError(f"the oldest backup{owner} in {location} is from {oldest}, which is later")
+    raise BackupError(
+        f"the oldest backup{owner} in {branches.location} is from {oldest}, which is later"
+    )
 
 
 def current_histories(
@@ -56,10 +65,6 @@ def current_histories(
 ) -> list[History]:
     """Return the histories that had begun by `moment` and had not been replaced yet."""
     begun = [it for it in branches.listing.histories if began_at(it) <= moment]
-    left = [it for it in begun if not any(branches.replaces(other, it) for other in begun)]
-    # The heuristics for backups from earlier releases can contradict each other, making every
-    # history appear to have been replaced. In that case, keep all of the histories.
-    left = left or begun
 
     def is_false_start(history: History, other: History) -> bool:
         """Return whether `history` is an empty cluster that was started in place of `other`."""
@@ -67,9 +72,7 @@ def current_histories(
         is_in_its_place = is_same_cluster or branches.follows(history, other)
         return is_in_its_place and is_empty(history) and not is_empty(other)
 
-    return [
-        it for it in left if not any(is_false_start(it, other) for other in left if other is not it)
-    ]
+    return select_current(begun, branches.replaces, is_false_start)[0]
 
 
 def _until(history: History, start: str) -> History:

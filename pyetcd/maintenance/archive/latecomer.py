@@ -4,30 +4,40 @@ By then, the location also holds the new cluster's backups. A normal restore wou
 revisions too, giving the late member a different revision and cluster ID than its peers.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from pyetcd.maintenance.archive.branches import Branches
-from pyetcd.maintenance.archive.catalog import Catalog, History
-from pyetcd.maintenance.archive.choice import current_histories
-from pyetcd.maintenance.archive.location import Location
+from pyetcd.maintenance.archive.catalog import History
 from pyetcd.maintenance.archive.replay import newest_members
+from pyetcd.maintenance.archive.survey import Survey
 from pyetcd.maintenance.errors import BackupError
+from pyetcd.server.revision_floor import SKIPPED_REVISIONS
 
 
 def find_awaiting(
-    location: Location, name: str, id_at_revision: Callable[[int], int]
+    listed: Sequence[Branches], state: tuple[int, int, int], name: str, id_of: Callable[[int], int]
 ) -> int | None:
-    """Return the first known revision of the cluster that is waiting for member `name`, or None.
+    """Return the later revisions that the cluster waiting for member `name` skipped, or None.
 
-    `id_at_revision` maps a starting revision to the cluster ID that this restore would assign.
-    Raises OSError if the storage fails.
+    `state` is the cluster ID, log index and revision of the restored data. `id_of` maps a number of
+    later revisions to the cluster ID that this restore would assign. Raises OSError.
     """
-    branches = Branches(location, Catalog(location).read())
-    for history in current_histories(branches, lambda _: False):
-        revision = history[0].summary.revision
-        if id_at_revision(revision) == history[0].name.cluster_id:
-            return revision if _awaits(branches, history, name) else None
+    survey = Survey(listed)
+    for branch in survey.locations.current():
+        sources = [survey.source_of(copy) for copy in branch]
+        own = [history for _, history in sources]
+        later = max(_without(branches, own).revisions_after(*state) for branches in listed)
+        # The estimate has a margin for any change files that the omitted backups leave behind.
+        margin = 2 * SKIPPED_REVISIONS
+        for earlier in (later, max(later - margin, 0)):
+            if id_of(earlier) == branch[0].cluster_id:
+                return earlier if _awaits(*sources[0], name) else None
     return None
+
+
+def _without(branches: Branches, omitted: list[History]) -> Branches:
+    histories = branches.listing.histories
+    return branches.limited_to([history for history in histories if history not in omitted])
 
 
 def _awaits(branches: Branches, history: History, name: str) -> bool:

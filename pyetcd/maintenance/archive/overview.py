@@ -1,47 +1,41 @@
 """Describes the backup histories and their restorable time ranges for `snapshot status`."""
 
 from collections.abc import Iterator
-from functools import cache
 
-from pyetcd.maintenance.archive.branches import Branches, ancestry_of, began_at, beginning_of
+from pyetcd.bootstrap.branch_choice import Branch, Locations, began_at
+from pyetcd.maintenance.archive.branches import ancestry_of, beginning_of
 from pyetcd.maintenance.archive.catalog import History
-from pyetcd.maintenance.archive.choice import IsEmpty, current_histories
-from pyetcd.maintenance.archive.replay import has_no_keys
+from pyetcd.maintenance.archive.survey import Survey
 from pyetcd.maintenance.archive.verification import Period, Verified
 from pyetcd.parsers.moment import show_moment
 
 
-def describe_branches(verified: Verified) -> Iterator[str]:
-    """Yield lines describing each history, oldest first. Raises OSError if the storage fails."""
-    branches = verified.branches
-    histories = {it[0].history_id: it for it in branches.listing.histories}
-    is_empty_id = cache(lambda history_id: has_no_keys(branches, histories[history_id]))
+def describe_branches(verified: Verified, survey: Survey) -> Iterator[str]:
+    """Yield lines describing each history in one location, oldest first.
 
-    def is_empty(history: History) -> bool:
-        return is_empty_id(history[0].history_id)
-
-    current = current_histories(branches, is_empty)
-    for history_id, history in sorted(histories.items(), key=lambda it: began_at(it[1])):
-        periods = verified.periods[history_id]
-        if len(histories) == 1 and not periods:
+    The roles take all locations in `survey` into account.
+    """
+    locations, name = survey.locations, str(verified.branches.location)
+    copies = [(copy, branch) for branch in locations.branches for copy in branch]
+    for copy, branch in copies:
+        if copy.location != name:
+            continue
+        _, history = survey.source_of(copy)
+        periods = verified.periods[history[0].history_id]
+        if len(copies) == 1 and not periods:
             return
-        if history in current:
-            role = "current" if len(current) == 1 else "possibly current"
-        elif any(branches.replaces(it, history) for it in histories.values()):
-            role = "replaced"
-        else:
-            role = "ignored, because it is empty"
-        yield f"cluster {history_id[0]:x} ({role}){_origin(history)}"
-        yield f"  full backups: {history[0].name.file} to {history[-1].name.file}"
-        yield f"  last log entry: {branches.end_of(history).raft_index}"
+        yield f"cluster {copy.cluster_id:x} ({_role(locations, branch)}){_origin(history)}"
+        yield f"  full backups: {history[0].name.file} to {copy.file}"
+        yield f"  last log entry: {copy.end.raft_index}"
         for period in periods:
             line = f"  restorable: {show_moment(period.first)} to {show_moment(period.last)}"
-            if not _is_chosen(branches, history, period, is_empty):
-                line += f", with --from {history[-1].name.file}"
+            if not _is_chosen(locations, branch, period):
+                line += f", with --from {copy.file}"
             yield line
 
 
 def _origin(history: History) -> str:
+    """Return a clause that says how a history began, or "" for the first one in its location."""
     ancestry, beginning = ancestry_of(history), beginning_of(history)
     if ancestry is None:
         return ", started beside other backups" if beginning and beginning.others else ""
@@ -51,9 +45,16 @@ def _origin(history: History) -> str:
     return f", restored from {source} at revision {ancestry.revision}"
 
 
-def _is_chosen(branches: Branches, history: History, period: Period, is_empty: IsEmpty) -> bool:
-    """Return whether `--at` selects `history` at every moment of `period`, without `--from`."""
-    # The choice can change only when another history begins, so check just those moments.
-    others = map(began_at, branches.listing.histories)
-    moments = {period.first, *(it for it in others if period.first < it <= period.last)}
-    return all(current_histories(branches, is_empty, it) == [history] for it in moments)
+def _role(locations: Locations, branch: Branch) -> str:
+    current = locations.current()
+    if branch in current:
+        return "current" if len(current) == 1 else "possibly current"
+    return "ignored, because it is empty" if branch in locations.false_starts() else "replaced"
+
+
+def _is_chosen(locations: Locations, branch: Branch, period: Period) -> bool:
+    """Return whether `--at` selects `branch` at every moment of `period`, without `--from`."""
+    # The choice can change only when another branch begins, so check just those moments.
+    others = map(began_at, locations.branches)
+    moments = {period.first, *(time for time in others if period.first < time <= period.last)}
+    return all(locations.current(moment) == [branch] for moment in moments)

@@ -35,7 +35,7 @@ from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.etcd.files import Data, ignore
 from pyetcd.maintenance.reading import Progress, apply_entry
-from pyetcd.parsers.moment import show_moment
+from pyetcd.parsers.moment import show_moment, show_with_offset
 from pyetcd.server.membership import Member
 
 log = logging.getLogger(__name__)
@@ -48,8 +48,22 @@ _SECOND: Final = 1_000_000_000
 _RECENT_WRITES: Final = 10_000
 
 
+class Goal(NamedTuple):
+    """Which state to restore, and how to read it."""
+
+    # The state at the end of this Unix second
+    moment: float = math.inf
+    # The file name of the newest full backup to consider, or ""
+    start: str = ""
+    # The last entry to apply, if another machine has already made this restore
+    last_index: int | None = None
+    skip_hash_check: bool = False
+    progress: Progress = ignore
+
+
 class Restored(NamedTuple):
     data: Data
+    location: Location
     backup: Backup
     # The first full backup after the requested moment, if any
     next_backup: Backup | None
@@ -57,8 +71,14 @@ class Restored(NamedTuple):
     entries: int
     # Unix time of the last replayed entry, or of the full backup if no entries were replayed
     time: int
-    # Warnings about data that is missing or in doubt because of damage, gaps or clock errors
+    # When the last file that was applied in full had been saved
+    shipped_at: float
+    # Whether the location continues past the goal, which proves that nothing before it is missing
+    has_reached_goal: bool
+    # Errors about data that is missing or in doubt because of damage, gaps or clock errors
     problems: list[str]
+    # Remarks that do not make the restore fail
+    warnings: list[str]
     # An estimate of how far the highest backed-up revision is ahead of the restored revision
     later_revisions: int
     # The highest revision that the location shows, without any margin
@@ -70,28 +90,43 @@ class Restored(NamedTuple):
         last = self.data[0]
         return f"{self.backup.name.cluster_id:x}-{last.index}-{last.time}"
 
+    def describe(self) -> str:
+        last, _, v3 = self.data
+        time = show_with_offset(self.time)
+        return f"as of {time}: revision {v3.store.revision}, log entry {last.index}"
 
-def read_archive(
-    location: Location,
-    moment: float = math.inf,
-    *,
-    start: str = "",
-    skip_hash_check: bool = False,
-    progress: Progress = ignore,
-) -> Restored:
+    def log_warnings(self) -> None:
+        for warning in self.warnings:
+            log.warning("%s", warning)
+
+
+def read_archive(location: Location, moment: float = math.inf, *, start: str = "") -> Restored:
     """Return the state at the end of the Unix second `moment`, or the newest state by default.
 
     `start`, if given, names the newest full backup to consider. Raises BackupError if no backup can
     be restored, and OSError if the storage fails.
     """
-    branches = Branches(location, Catalog(location).read())
-    history, candidates = _choose(branches, moment, start)
+    return read_current(Branches(location, Catalog(location).read()), Goal(moment, start))
+
+
+def read_current(branches: Branches, goal: Goal) -> Restored:
+    """Choose a history in one location, and restore it. Raises BackupError or OSError."""
+    restored = read_history(branches, *_choose(branches, goal.moment, goal.start), goal)
+    restored.log_warnings()
+    return restored
+
+
+def read_history(
+    branches: Branches, history: History, candidates: list[Backup], goal: Goal
+) -> Restored:
+    """Restore the first usable backup among `candidates`. Raises BackupError or OSError."""
+    location, moment, start = branches.location, goal.moment, goal.start
     candidates = _prefer_continuous(location, candidates)
-    unusable = {} if start else _find_unusable(branches, candidates[0].name.cluster_id)
+    unusable = {} if start else find_unusable(branches, candidates[0].name.cluster_id)
     damaged = {name: reason for name, reason in unusable.items() if name.time <= moment}
     for backup in candidates:
         try:
-            replay = _Replay(location, backup, moment, progress, skip_hash_check=skip_hash_check)
+            replay = _Replay(location, backup, goal)
         except BackupError as error:
             damaged[backup.name] = str(error)
             continue
@@ -101,16 +136,14 @@ def read_archive(
     else:
         raise BackupError(next(damaged[it.name] for it in candidates if it.name in damaged))
     replay.run(*_change_files(branches, history, backup))
-    problems = replay.problems
+    problems, warnings = replay.problems, list[str]()
     if backup.summary.has_changes and not problems and not replay.has_reached_moment:
         last_second = replay.time - 1 if replay.position != backup.summary.position else 0
         last_second = max(last_second, history[-1].last_complete_second)
         if last_second < moment < math.inf:
-            log.warning(
-                "%s is past the end of the backups, which are complete up to %s; any later writes"
-                " may be missing",
-                show_moment(moment),
-                show_moment(last_second),
+            warnings.append(
+                f"{show_moment(moment)} is past the end of the backups, which are complete up to"
+                f" {show_moment(last_second)}; any later writes may be missing"
             )
     indexes = {it.name: it.summary.position.index for it in history}
     for name, reason in damaged.items():
@@ -120,7 +153,7 @@ def read_archive(
             is_covered = replay.shipped_at >= name.time
         else:
             continue
-        log.warning("%s; using the backup before it, %s/%s", reason, location, backup.name.file)
+        warnings.append(f"{reason}; using the backup before it, {location}/{backup.name.file}")
         if not is_covered:
             problems.append(f"changes that only {location}/{name.file} holds may be missing")
     last, v2, v3, _ = replay.state
@@ -138,10 +171,23 @@ def read_archive(
     count = last.index - backup.summary.position.index
     later = branches.revisions_after(backup.name.cluster_id, last.index, v3.store.revision)
     known = branches.highest_revision()
-    return Restored((meta, v2, v3), backup, following, count, replay.time, problems, later, known)
+    return Restored(
+        (meta, v2, v3),
+        location,
+        backup,
+        following,
+        count,
+        replay.time,
+        replay.shipped_at,
+        replay.has_reached_moment,
+        problems,
+        warnings,
+        later,
+        known,
+    )
 
 
-def _find_unusable(branches: Branches, cluster_id: int) -> dict[Name, str]:
+def find_unusable(branches: Branches, cluster_id: int) -> dict[Name, str]:
     """Map each unreadable backup, and each missing backup of another cluster, to an error."""
     location, names = branches.location, branches.listing.names
     return {
@@ -182,18 +228,22 @@ def _choose(branches: Branches, moment: float, start: str) -> tuple[History, lis
     try:
         chosen = choose(branches, moment, start, is_empty)
     except Ambiguous as error:
-        flags = " or ".join(_describe_choice(branches, it) for it in error.histories)
+        flags = " or ".join(describe_choice(branches, it) for it in error.histories)
         raise BackupError(f"{error}; choose one with {flags}") from None
     for history in empty:
-        log.warning(
-            "ignoring %s/%s, which the cluster saved after it was bootstrapped without data",
-            branches.location,
-            history[-1].name.file,
-        )
+        warn_of_false_start(branches, history)
     return chosen
 
 
-def _describe_choice(branches: Branches, history: History) -> str:
+def warn_of_false_start(branches: Branches, history: History) -> None:
+    log.warning(
+        "ignoring %s/%s, which the cluster saved after it was bootstrapped without data",
+        branches.location,
+        history[-1].name.file,
+    )
+
+
+def describe_choice(branches: Branches, history: History, *, show_location: bool = False) -> str:
     """Return the `--from` flag that selects a history, followed by a summary of its last state."""
     flag = f"--from {history[-1].name.file}"
     try:
@@ -202,11 +252,15 @@ def _describe_choice(branches: Branches, history: History) -> str:
         return f"{flag} (unreadable)"
     written = v3.revision_times.time_of(v3.store.revision)
     last_write = f", last write: {show_moment(written)}" if written else ""
-    return f"{flag} (keys: {count_keys(v2, v3)}, revision: {v3.store.revision}{last_write})"
+    urls = history[-1].summary.peer_urls
+    peers = f", peer URLs: {' '.join(urls)}" if urls else ""
+    place = f", location: {branches.location}" if show_location else ""
+    state = f"keys: {count_keys(v2, v3)}, revision: {v3.store.revision}"
+    return f"{flag} ({state}{last_write}{peers}{place})"
 
 
 def _replay_newest(branches: Branches, history: History) -> "_Replay":
-    replay = _Replay(branches.location, history[-1], math.inf, ignore, skip_hash_check=False)
+    replay = _Replay(branches.location, history[-1], Goal())
     replay.run(*_change_files(branches, history, history[-1]))
     return replay
 
@@ -253,21 +307,12 @@ def _change_files(
 class _Replay:
     """Loads a full backup and applies change files to it, up to a target time."""
 
-    def __init__(
-        self,
-        location: Location,
-        backup: Backup,
-        moment: float,
-        progress: Progress,
-        *,
-        skip_hash_check: bool,
-    ) -> None:
+    def __init__(self, location: Location, backup: Backup, goal: Goal) -> None:
         """Load the full backup. Raises BackupError if it is damaged."""
         self._location = location
         self._backup = backup
-        self._moment = moment
-        self._progress = progress
-        self._skip_hash_check = skip_hash_check
+        self._goal = goal
+        self._moment = goal.moment
         # If a clock correction shows that the replay went past the target time, these hold the
         # index of the last entry to apply and the corrected time of the entry after it.
         self._last_index, self._late_second = math.inf, 0
@@ -299,7 +344,7 @@ class _Replay:
             del self.state  # Free the memory before reloading the backup.
             self._load()
             damage = self._apply_files(files)
-        if self._next is not None and not self.problems:
+        if self._next is not None and not self.problems and self._goal.last_index is None:
             self._check_next(files[-1], *self._next)
         if self._next is None and self.position.index < known_index:
             reason = damage or f"the changes after entry {self.position.index} are missing"
@@ -309,10 +354,10 @@ class _Replay:
             )
 
     def _load(self) -> None:
-        name = self._backup.name
+        name, goal = self._backup.name, self._goal
         with self._location.local_copy(name.file) as path:
             try:
-                state = read_state(path, self._progress, skip_hash_check=self._skip_hash_check)
+                state = read_state(path, goal.progress, skip_hash_check=goal.skip_hash_check)
             except BackupError as error:
                 shown = str(error).replace(str(path), f"{self._location}/{name.file}")
                 raise BackupError(shown) from None
@@ -341,7 +386,7 @@ class _Replay:
                 except ValueError as error:
                     damage = str(error)  # An overlapping file may still have these entries.
                     continue
-                self._progress(file.size)
+                self._goal.progress(file.size)
                 entries = changes.after(self.position)
                 if entries is None:
                     damage = f"{self._location}/{file.name} belongs to another history"
@@ -356,6 +401,9 @@ class _Replay:
         for entry in entries:
             offset, revision = times.offset, store.revision
             second = int(shipped_at) if offset is None else (entry.time + offset) // _SECOND
+            if self._goal.last_index is not None and entry.index > self._goal.last_index:
+                self._next = entry, second
+                break
             if entry.index > self._last_index:
                 second = self._late_second
             if second > self._moment:

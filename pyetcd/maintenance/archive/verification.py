@@ -2,33 +2,28 @@
 
 import math
 from collections.abc import Callable, Container, Iterator
-from contextlib import suppress
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeVar
 
+from pyetcd.maintenance.archive.best_copy import list_locations, read_best
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Catalog, History, list_folders
 from pyetcd.maintenance.archive.changes import (
     UNSHIPPED,
     ChangeFile,
-    Changes,
+    clock_offsets,
     list_changes,
     read_ahead,
 )
 from pyetcd.maintenance.archive.location import Location
-from pyetcd.maintenance.archive.replay import read_archive
+from pyetcd.maintenance.archive.replay import Goal
 from pyetcd.maintenance.errors import Archived, BackupError
-from pyetcd.server.commands import BadCommand, decode, encode
-from pyetcd.v3.machine.commands import SetClock
-from raft import NORMAL
 
 T = TypeVar("T")
 
 _SECOND: Final = 1_000_000_000
 # The maximum number of attempts at a check, which can fail spuriously as files are added or deleted
 _MAX_ATTEMPTS: Final = 4
-# The first bytes of every encoded `SetClock`: the array header and the command's number
-_SET_CLOCK: Final = encode(0, SetClock(0, 0))[:2]
 
 
 class Period(NamedTuple):
@@ -55,16 +50,21 @@ def verify_changes(location: Location, damaged: Container[str] = ()) -> tuple[Ve
     return _until_stable(_Verification(location, damaged).run)
 
 
-def rehearse_restore(location: Location) -> list[str]:
-    """Restore the newest state in memory, and return the problems a real restore would hit."""
+def rehearse_restore(*locations: Location) -> tuple[str, list[str]]:
+    """Restore the newest state in memory. Return its description, and a real restore's problems.
 
-    def restore() -> tuple[None, list[str]]:
+    The description is empty if nothing can be restored. Raises OSError if a storage fails.
+    """
+
+    def restore() -> tuple[str, list[str]]:
         try:
-            return None, read_archive(location).problems
+            restored = read_best(list_locations(locations), Goal())
         except (BackupError, FileNotFoundError) as error:
-            return None, [str(error)]
+            return "", [str(error)]
+        cluster = f"cluster {restored.backup.name.cluster_id:x}"
+        return f"{restored.location}: {cluster} {restored.describe()}", restored.problems
 
-    return _until_stable(restore)[1]
+    return _until_stable(restore)
 
 
 def _until_stable(check: Callable[[], tuple[T, list[str]]]) -> tuple[T, list[str]]:
@@ -126,7 +126,10 @@ class _Verification:
         for file, content in read_ahead(self._location, unread):
             try:
                 changes = content.result()
-                self._shipped_at[file], self._offsets[file] = changes.shipped_at, _offsets(changes)
+                self._shipped_at[file], self._offsets[file] = (
+                    changes.shipped_at,
+                    clock_offsets(changes),
+                )
                 self._errors.pop(file, None)
             except ValueError as error:
                 self._errors[file] = str(error)
@@ -170,17 +173,6 @@ class _Verification:
         """
         second = math.floor(self._shipped_at[file])
         return (min(second, (file.last.time + offset) // _SECOND) if offset else second) - 1
-
-
-def _offsets(changes: Changes) -> dict[int, int]:
-    """Map the index of each `SetClock` entry to its offset from cluster time to Unix time."""
-    offsets = {}
-    for entry in changes.entries:
-        if entry.kind == NORMAL and entry.data.startswith(_SET_CLOCK):
-            with suppress(BadCommand):
-                if isinstance(command := decode(entry.data).command, SetClock):
-                    offsets[entry.index] = command.clock - entry.time
-    return offsets
 
 
 def _was_pending(history: History, first: int, last: int) -> bool:

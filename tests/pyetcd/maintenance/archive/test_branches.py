@@ -316,7 +316,8 @@ async def test_members_that_were_restored_from_different_locations_name_the_newe
             ctl("snapshot", "restore", locations[machine], site.initial_cluster, *target)
             machine.start()
         await asyncio.sleep(10)
-        assert caplog.text.count(f"the backup location of {newest.name} is the newest") >= 3
+        assert caplog.text.count(f"{newest.name} has the newest data") >= 3
+        assert "their --at times differed" in caplog.text
 
         await site.lose_all_disks()
         caplog.clear()
@@ -329,7 +330,7 @@ async def test_members_that_were_restored_from_different_locations_name_the_newe
 def test_log_entry_decides_between_locations_with_the_same_revision() -> None:
     """Writes of the v2 API, leases and users leave the revision unchanged."""
     records = {name: Ancestry(1, index, 1, 5) for name, index in {"a": 7, "b": 9, "c": 8}.items()}
-    assert "the backup location of b is the newest" in _explain(records)
+    assert "b has the newest data" in _explain(records)
 
 
 @pytest.mark.parametrize(

@@ -102,7 +102,9 @@ def test_status_says_that_changes_follow_an_empty_full_backup(
 
     copy = shutil.copytree(location, tmp_path / "copy", ignore=shutil.ignore_patterns("changes"))
     assert run(["snapshot", "status", str(copy)]) == 0
-    assert capsys.readouterr() == (shown.out, "")
+    without_changes = capsys.readouterr()
+    assert without_changes.out == shown.out
+    assert "describe only" not in without_changes.err
 
 
 @pytest.mark.slow

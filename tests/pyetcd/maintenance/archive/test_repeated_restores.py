@@ -98,7 +98,7 @@ async def test_members_compare_their_locations_by_the_cluster_that_is_restored(
         with_data = find_newest(catalog)
         await site.start("--if-backups-exist=ignore")
         await site.back_up()
-        assert find_newest(catalog) == with_data
+        assert find_newest(catalog)[:3] == with_data[:3]
 
 
 @virtual

@@ -237,9 +237,9 @@ def test_crash_at_any_moment_of_a_slow_full_backup_leaves_no_missing_changes() -
         assert verify_changes(storage)[1] == [], files[count - 1][0]
 
 
-@pytest.mark.parametrize("check", [lambda it: verify_changes(it)[1], rehearse_restore])
+@pytest.mark.parametrize("check", [verify_changes, rehearse_restore])
 def test_files_that_expire_during_a_check_are_not_reported(
-    check: Callable[[Storage], list[str]],
+    check: Callable[[Storage], tuple[object, list[str]]],
 ) -> None:
     with BackedUpCluster(1, interval=5, max_files=1) as cluster:
         cluster.write(4)
@@ -258,5 +258,5 @@ def test_files_that_expire_during_a_check_are_not_reported(
         return read(name, offset, size)
 
     storage.content, storage.read = before, read_during_retention
-    assert check(storage) == []
+    assert check(storage)[1] == []
     assert storage.content is after

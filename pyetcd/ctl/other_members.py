@@ -1,0 +1,75 @@
+"""The commands that repeat a restore on the other members' machines.
+
+The same arguments do not suffice: a relative time moves, the old cluster may still be saving
+changes, and the new one starts to save its own. `--same-as` therefore fixes the outcome.
+"""
+
+import re
+import shlex
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from pyetcd.ctl.v3.connection import bad_arguments, failure
+from pyetcd.parsers.backup_location import S3Url
+
+if TYPE_CHECKING:
+    from pyetcd.maintenance.creating import Target
+
+
+class Outcome(NamedTuple):
+    """What the restores of one cluster's members must agree on."""
+
+    cluster_id: int
+    last_index: int
+    later_revisions: int
+
+    def __str__(self) -> str:
+        return f"{self.cluster_id:x}-{self.last_index}-{self.later_revisions}"
+
+    @staticmethod
+    def parse(text: str) -> "Outcome":
+        """Parse the value of `--same-as`. Raises Failed if it is invalid."""
+        found = re.fullmatch("([0-9a-f]{1,16})-([0-9]{1,19})-([0-9]{1,19})", text)
+        if found is None:
+            raise bad_arguments(
+                f'invalid argument "{text}" for --same-as',
+                "copy the command that the first member's restore printed",
+            )
+        return Outcome(int(found[1], 16), int(found[2]), int(found[3]))
+
+    def require(self, expected: "Outcome") -> None:
+        """Raise Failed unless this restore gives the cluster that the first one created."""
+        if self != expected:
+            raise failure(
+                f"this restore gives cluster {self.cluster_id:x} at log entry {self.last_index},"
+                f" but --same-as expects cluster {expected.cluster_id:x} at log entry"
+                f" {expected.last_index}",
+                hint="use the same flags as for the first member, and a copy of the same backups",
+            )
+
+
+def advise_others(
+    sources: Sequence[Path | S3Url], flags: Sequence[str], own: "Target", names: Iterable[str]
+) -> str:
+    """Return a heading, and one command for each member except `own`."""
+    places = [str(source.absolute() if isinstance(source, Path) else source) for source in sources]
+    lines = ["restore the other members from the same backups, adjusting only the paths:"]
+    for name in names:
+        if name != own.name:
+            words = ["pyetcdctl", "snapshot", "restore", *places, *flags, "--name", name]
+            for flag, path in (("--data-dir", own.data_dir), ("--wal-dir", own.wal_dir)):
+                words += [] if path is None else [flag, _renamed(path, own.name, name)]
+            lines.append(shlex.join(words))
+    return "\n".join(lines)
+
+
+def _renamed(path: Path, old: str, new: str) -> str:
+    """Replace a member's name in the last part of a path that has it as a whole word."""
+    word = re.compile(rf"(?<![^\W_]){re.escape(old)}(?![^\W_])")
+    parts = list(path.parts)
+    for position in reversed(range(len(parts))):
+        if word.search(parts[position]):
+            parts[position] = word.sub(lambda _: new, parts[position], count=1)
+            break
+    return str(Path(*parts))

@@ -1,0 +1,181 @@
+"""Restores from the best of several backup locations.
+
+That is the location whose copy of the current branch reaches furthest. A listing cannot show
+damage, so the copies are tried in turn until none of the others can do better.
+"""
+
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
+
+from pyetcd.bootstrap.branch_choice import Branch, Copy
+from pyetcd.maintenance.archive.branches import Branches
+from pyetcd.maintenance.archive.catalog import Catalog, History, last_index
+from pyetcd.maintenance.archive.changes import list_changes
+from pyetcd.maintenance.archive.choice import backups_until
+from pyetcd.maintenance.archive.location import Location
+from pyetcd.maintenance.archive.replay import (
+    Goal,
+    Restored,
+    describe_choice,
+    find_unusable,
+    read_current,
+    read_history,
+    warn_of_false_start,
+)
+from pyetcd.maintenance.archive.survey import Survey
+from pyetcd.maintenance.errors import BackupError
+
+
+class _Score(NamedTuple):
+    """How good the result from one copy is. Higher is better."""
+
+    is_exact: bool
+    raft_index: int
+    is_intact: bool
+    has_no_warnings: bool
+
+
+def list_locations(locations: Iterable[Location]) -> list[Branches]:
+    """List each location once, in a fixed order. Raises OSError if one cannot be read."""
+    by_name = {str(location): location for location in locations}
+    return [Branches(by_name[name], Catalog(by_name[name]).read()) for name in sorted(by_name)]
+
+
+def read_best(listed: Sequence[Branches], goal: Goal) -> Restored:
+    """Return the requested state from the location that holds it best.
+
+    Raises BackupError if no backup can be restored or an operator has to choose one, and OSError if
+    a storage fails.
+    """
+    filled = [branches for branches in listed if branches.listing.names]
+    if not filled and len(listed) > 1:
+        raise BackupError("no location has backups that a member has saved (--backup-dir)")
+    if len(filled) > 1 and any(branches.listing.histories for branches in filled):
+        survey = Survey(filled)
+        restored = _read_branch(survey, _choose_branch(survey, goal), goal)
+    else:
+        restored = read_current((filled or listed)[0], goal)
+    last, _, v3 = restored.data
+    state = restored.backup.name.cluster_id, last.index, v3.store.revision
+    others = [branches for branches in listed if branches.location is not restored.location]
+    if not goal.start:
+        restored.problems.extend(_doubts(restored, listed, others, goal.moment))
+    return restored._replace(
+        later_revisions=max(branches.revisions_after(*state) for branches in listed),
+        known_revision=max(branches.highest_revision() for branches in listed),
+    )
+
+
+def _choose_branch(survey: Survey, goal: Goal) -> Branch:
+    locations = survey.locations
+    if goal.start:
+        found = [
+            branch
+            for branch in locations.branches
+            if any(_has_backup(survey.source_of(copy)[1], goal.start) for copy in branch)
+        ]
+        if not found:
+            raise BackupError(f"none of the locations has a readable backup named {goal.start}")
+    else:
+        # If no branch had begun yet, the oldest one explains that.
+        found = locations.current(goal.moment) or locations.branches[:1]
+    if len(found) > 1:
+        flags = " or ".join(
+            describe_choice(*survey.source_of(branch[0]), show_location=True) for branch in found
+        )
+        raise BackupError(
+            f"the locations have backups of several clusters; choose one with {flags}"
+        )
+    for branch in () if goal.start else locations.false_starts(goal.moment):
+        warn_of_false_start(*survey.source_of(branch[0]))
+    return found[0]
+
+
+def _read_branch(survey: Survey, branch: Branch, goal: Goal) -> Restored:
+    def read(copy: Copy) -> Restored:
+        branches, history = survey.source_of(copy)
+        start = goal.start if _has_backup(history, goal.start) else ""
+        candidates = backups_until(branches, history, goal.moment, start)
+        return read_history(branches, history, candidates, goal)
+
+    copies = _eligible(survey, branch, goal)
+    scores: dict[Copy, _Score] = {}
+    errors: list[str] = []
+    loaded: dict[Copy, Restored] = {}
+    for copy in copies:
+        best = max(scores.values(), default=_Score(False, 0, False, False))
+        # The changes after an unreadable backup may reach beyond the end that the listing shows.
+        has_unreadable = bool(survey.source_of(copy)[0].listing.unreadable)
+        has_more = has_unreadable or copy.end.raft_index > best.raft_index
+        if best.is_intact and best.has_no_warnings and (best.is_exact or not has_more):
+            continue
+        loaded.clear()  # Free the memory before loading the next copy.
+        try:
+            loaded[copy] = read(copy)
+        except BackupError as error:
+            errors.append(str(error))
+        else:
+            scores[copy] = _score(loaded[copy])
+    if not scores:
+        raise BackupError("; ".join(errors))
+    chosen = max(scores, key=scores.__getitem__)
+    if chosen not in loaded:
+        loaded.clear()
+    restored = loaded.get(chosen) or read(chosen)
+    restored.log_warnings()
+    furthest, score = copies[0], scores[chosen]
+    has_failed = furthest not in scores or not scores[furthest].is_intact
+    is_short = chosen.end.saved_at <= goal.moment and score.raft_index < furthest.end.raft_index
+    if has_failed and is_short and score.is_intact and not score.is_exact:
+        restored.problems.append(
+            f"{restored.location} ends at log entry {score.raft_index}, and the later changes in"
+            f" {furthest.location} are damaged or do not cover the requested time"
+        )
+    return restored
+
+
+def _score(restored: Restored) -> _Score:
+    is_intact = not restored.problems
+    is_exact = is_intact and restored.has_reached_goal
+    return _Score(is_exact, restored.data[0].index, is_intact, not restored.warnings)
+
+
+def _eligible(survey: Survey, branch: Branch, goal: Goal) -> list[Copy]:
+    """Return the copies that may be restored.
+
+    `--from` selects a branch, unless no changes continue the named backup. It then asks for the
+    state in that file, which other copies lack.
+    """
+    if not goal.start:
+        return branch
+    holders = [copy for copy in branch if _has_backup(survey.source_of(copy)[1], goal.start)]
+    is_continued = any(_is_continued(*survey.source_of(copy), goal.start) for copy in holders)
+    return branch if is_continued and goal.last_index is None else holders
+
+
+def _is_continued(branches: Branches, history: History, start: str) -> bool:
+    """Return whether changes lead from the backup `start` to the newest one in `history`."""
+    rest = history[[backup.name.file for backup in history].index(start) :]
+    files = [
+        file for backup in rest for file in list_changes(branches.location, backup.name.folder)
+    ]
+    reached = last_index(sorted(files), rest[0].summary.position.index)
+    return rest[0].summary.has_changes and reached >= rest[-1].summary.position.index
+
+
+def _has_backup(history: History, file: str) -> bool:
+    return any(backup.name.file == file for backup in history)
+
+
+def _doubts(
+    restored: Restored, listed: Sequence[Branches], others: Sequence[Branches], moment: float
+) -> list[str]:
+    """Describe the unusable backups in `others` that may be newer than the restored state."""
+    histories = [history for branches in listed for history in branches.listing.histories]
+    readable = {backup.name for history in histories for backup in history}
+    return [
+        f"{reason}; changes that only this backup holds may be missing"
+        for branches in others
+        for name, reason in find_unusable(branches, restored.backup.name.cluster_id).items()
+        if name not in readable and restored.shipped_at < name.time <= moment
+    ]

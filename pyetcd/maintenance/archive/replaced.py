@@ -1,0 +1,198 @@
+"""Deletes replaced branches from a backup location, without changing what a restore chooses."""
+
+from collections.abc import Container
+from functools import cache
+from typing import Final, NamedTuple
+
+from pyetcd.maintenance.archive.branches import Branches, began_at
+from pyetcd.maintenance.archive.catalog import Backup, History, Name, list_files, list_folders
+from pyetcd.maintenance.archive.changes import list_changes
+from pyetcd.maintenance.archive.choice import current_histories
+from pyetcd.maintenance.archive.location import Location
+from pyetcd.maintenance.archive.replay import Goal, has_no_keys, read_current
+from pyetcd.maintenance.errors import BackupError
+
+# An idle cluster needs up to this long to notice a copy of itself, and to show that it still runs.
+_NOTICE_SECONDS: Final = 300
+
+
+class Deletion(NamedTuple):
+    """The files of one branch."""
+
+    history: History
+    # The size of each file except the newest full backup, in the order of deletion
+    files: dict[str, int]
+    folders: list[str]
+
+    @property
+    def size(self) -> int:
+        return sum(self.files.values()) + self.history[-1].size
+
+    def run(self, location: Location) -> None:
+        """Delete the branch. Raises OSError.
+
+        The newest full backup goes last, so that what an interruption leaves is still a replaced
+        branch without gaps.
+        """
+        for file in self.files:
+            location.delete(file)
+        for folder in self.folders:
+            location.delete_folder(folder)
+        location.delete(self.history[-1].name.file)
+
+
+class Plan(NamedTuple):
+    current: History
+    # These must run in order.
+    deletions: list[Deletion]
+    # The replaced branches that cannot be deleted yet, each with the reason
+    postponed: list[tuple[History, str]]
+
+
+def plan_deletions(branches: Branches, named: list[str], now: float) -> Plan:
+    """Plan to delete the replaced branches that hold the `named` full backups, or else all of them.
+
+    Raises BackupError unless the current branch is certain and can be restored, and OSError if the
+    storage fails.
+    """
+    histories, current = branches.listing.histories, _restorable_history(branches)
+    successors = {
+        history[0].history_id: [other for other in histories if branches.replaces(other, history)]
+        for history in histories
+        if history is not current
+    }
+    replaced = [history for history in histories if successors.get(history[0].history_id)]
+    for file in named:
+        if not any(_holds(history, [file]) for history in replaced):
+            raise BackupError(f"{file} is not a backup of a replaced branch in {branches.location}")
+    plan, pending = Plan(current, [], []), []
+    for history in sorted(replaced, key=began_at):
+        if named and not _holds(history, named):
+            continue
+        if reason := _reason_to_wait(history, successors[history[0].history_id], current, now):
+            plan.postponed.append((history, reason))
+        else:
+            pending.append(history)
+    choice = _Choice(branches)
+    while history := next(filter(choice.survives_without, pending), []):
+        plan.deletions.append(_list_files(branches, history, current))
+        pending.remove(history)
+        choice.remove(history)
+    reason = "a restore needs it to rule out another branch"
+    plan.postponed.extend((history, reason) for history in pending)
+    return plan
+
+
+def _restorable_history(branches: Branches) -> History:
+    try:
+        restored = read_current(branches, Goal())
+        if restored.problems:
+            raise BackupError("; ".join(restored.problems))
+    except BackupError as error:
+        raise BackupError(f"nothing is deleted, because a restore would fail: {error}") from None
+    return next(history for history in branches.listing.histories if restored.backup in history)
+
+
+def _holds(history: History, files: Container[str]) -> bool:
+    return any(backup.name.file in files for backup in history)
+
+
+def _reason_to_wait(
+    history: History, successors: list[History], current: History, now: float
+) -> str:
+    urls = set(history[-1].summary.peer_urls)
+    if all(
+        urls.isdisjoint(other[-1].summary.peer_urls) and now < began_at(other) + _NOTICE_SECONDS
+        for other in successors
+    ):
+        return "it may still be running beside a copy that has just started; retry in five minutes"
+    if _last_time(history) > _last_time(current):
+        # After an interruption, a restore would take its remains for lost backups.
+        return "it has a backup dated after the current cluster's newest, because a clock was wrong"
+    return ""
+
+
+def _last_time(history: History) -> int:
+    return max(backup.name.time for backup in history)
+
+
+class _Choice:
+    """Predicts whether a restore chooses the same history as branches are deleted."""
+
+    def __init__(self, branches: Branches) -> None:
+        self._branches = branches
+        self._left = branches.listing.histories
+        by_id = {history[0].history_id: history for history in self._left}
+        self._is_empty = cache(lambda history_id: has_no_keys(branches, by_id[history_id]))
+        self._before = self._candidates(self._left)
+
+    def remove(self, history: History) -> None:
+        self._left = [other for other in self._left if other is not history]
+
+    def survives_without(self, history: History) -> bool:
+        """Return whether no other history becomes a candidate during or after the deletion."""
+        during = [other[-1:] if other is history else other for other in self._left]
+        after = [other for other in self._left if other is not history]
+        return all(self._candidates(histories) <= self._before for histories in (during, after))
+
+    def _candidates(self, histories: list[History]) -> set[tuple[str, tuple[int, int]]]:
+        """Return the IDs of the histories that this release and release 1.3 consider current."""
+        views = {
+            "this release": histories,
+            "1.3": [list(map(_without_first_revision, history)) for history in histories],
+        }
+        return {
+            (release, history[0].history_id)
+            for release, view in views.items()
+            for history in current_histories(
+                self._branches.limited_to(view), lambda one: self._is_empty(one[0].history_id)
+            )
+        }
+
+
+def _without_first_revision(backup: Backup) -> Backup:
+    ancestry = backup.summary.ancestry
+    ancestry = None if ancestry is None else ancestry._replace(first_revision=0)
+    return backup._replace(summary=backup.summary._replace(ancestry=ancestry))
+
+
+def _list_files(branches: Branches, history: History, current: History) -> Deletion:
+    location, newest = branches.location, history[-1].name
+    sizes = list_files(location)
+    folders = list_folders(location)
+    names = _own_names(branches, history, current, {*sizes, *folders})
+    # Older full backups go first, because the newest one requires the changes between them.
+    older = [*sorted(names & branches.listing.unreadable.keys()), *(one.name for one in history)]
+    files = {name.file: sizes.get(name, 0) for name in older if name != newest}
+    paths = [name.folder for name in folders if name in names]
+    changes = sorted(
+        (file for path in paths for file in list_changes(location, path)), reverse=True
+    )
+    files |= {file.name: file.size for file in changes}
+    for path in paths:
+        files |= {f"{path}/{name}": size for name, size in location.files(path).items()}
+    return Deletion(history, files, paths)
+
+
+def _own_names(
+    branches: Branches, history: History, current: History, names: set[Name]
+) -> set[Name]:
+    """Return the names of a history's full backups, including those that are unreadable or gone.
+
+    Forced branches share a cluster ID, so only their time tells whose such remains are.
+    """
+    cluster_id, began = history[0].name.cluster_id, began_at(history)
+    siblings = [
+        other
+        for other in branches.listing.histories
+        if other is not history and other[0].name.cluster_id == cluster_id
+    ]
+    later = [time for time in map(began_at, [*siblings, current]) if time >= began]
+    last = max(_last_time(history), min(later, default=0) - 1)
+    return {backup.name for backup in history} | {
+        name
+        for name in names
+        if name.cluster_id == cluster_id
+        and began <= name.time <= last
+        and not any(began_at(other) <= name.time <= _last_time(other) for other in siblings)
+    }

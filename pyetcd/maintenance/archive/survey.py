@@ -1,0 +1,71 @@
+"""Lists several backup locations, and describes their histories so that they can be compared."""
+
+import math
+from collections.abc import Iterable
+from contextlib import suppress
+
+from pyetcd.bootstrap.branch_choice import Copy, Locations, Mark
+from pyetcd.maintenance.archive.branches import Branches, ancestry_of, began_at, beginning_of
+from pyetcd.maintenance.archive.catalog import Backup, History, newest_chain
+from pyetcd.maintenance.archive.changes import clock_offsets, read_changes
+from pyetcd.maintenance.archive.replay import has_no_keys
+
+
+class Survey:
+    """The branches in a set of locations. Creating it blocks, and may raise OSError."""
+
+    def __init__(self, listed: Iterable[Branches]) -> None:
+        self._sources = {
+            describe_copy(branches, history): (branches, history)
+            for branches in listed
+            for history in branches.listing.histories
+        }
+        self.locations = Locations(list(self._sources))
+        # Finding out whether a copy is empty can take a replay, and only matters for a choice.
+        if len(self.locations.branches) > 1:
+            self._sources = {
+                copy._replace(is_empty=has_no_keys(*source)): source
+                for copy, source in self._sources.items()
+            }
+            self.locations = Locations(list(self._sources))
+
+    def source_of(self, copy: Copy) -> tuple[Branches, History]:
+        return self._sources[copy]
+
+
+def describe_copy(branches: Branches, history: History) -> Copy:
+    """Describe a history, assuming that it is not empty. Raises OSError."""
+    newest, ancestry, beginning = history[-1], ancestry_of(history), beginning_of(history)
+    chain = newest_chain(branches.location, history)
+    end = max([newest.summary.position, *(file.last for file in chain)])
+    offsets = {backup.summary.offset for backup in history}
+    if chain and not newest.summary.offset:
+        # A cluster's first backup can precede the entry that publishes its clock.
+        with suppress(ValueError, PermissionError):
+            offsets.update(clock_offsets(read_changes(branches.location, chain[0])).values())
+    predecessors = {other.cluster_id for other in beginning.others} if beginning else set()
+    predecessors.add(ancestry.cluster_id if ancestry else 0)
+    others = [other for other in branches.listing.histories if other is not history]
+    return Copy(
+        str(branches.location),
+        newest.name.file,
+        newest.summary.revision,
+        newest.summary.peer_urls,
+        newest.name.cluster_id,
+        ancestry,
+        began_at(history),
+        _mark(history[0]),
+        _mark(newest),
+        Mark(*end, math.ceil(branches.ended_at(history))),
+        tuple(sorted(offsets - {0})),
+        tuple(sorted(predecessors - {0})),
+        is_empty=False,
+        follows=tuple(other[-1].name.file for other in others if branches.follows(history, other)),
+        replaces=tuple(
+            other[-1].name.file for other in others if branches.replaces(history, other)
+        ),
+    )
+
+
+def _mark(backup: Backup) -> Mark:
+    return Mark(*backup.summary.position, backup.name.time)

@@ -1,0 +1,104 @@
+"""Which branch is current if each backup location knows only a part of the story."""
+
+import json
+from itertools import permutations
+from typing import Any
+
+import pytest
+
+from pyetcd.bootstrap.branch_choice import Copy, Locations, Mark
+from pyetcd.server.ancestry import Ancestry
+
+FLOOR = 10**12
+
+
+def copy(location: str, cluster: int, began: int, ended: int, **fields: Any) -> Copy:
+    """Return a copy with one full backup, of a cluster that wrote one entry a second."""
+    first, end = Mark(5, 5, began), Mark(5 + ended - began, 5 + ended - began, ended)
+    file, urls = f"{cluster}-{began}.db", (f"http://{cluster}",)
+    plain = Copy(
+        location, file, 1, urls, cluster, None, began, first, first, end, (), (), 0, (), ()
+    )
+    return plain._replace(**fields)
+
+
+def restored(location: str, cluster: int, began: int, parent: int = 1, **fields: Any) -> Copy:
+    first_revision = fields.pop("first_revision", FLOOR + began)
+    ancestry = Ancestry(parent, 4, cluster, 1, first_revision)
+    defaults = {"ancestry": ancestry, "revision": FLOOR + began, "predecessors": (parent,)}
+    return copy(location, cluster, began, began + 10, **defaults | fields)
+
+
+def current(*copies: Copy) -> list[str]:
+    """Return the best location of each current branch, which must not depend on the order."""
+    results = [Locations(order).current() for order in permutations(copies)]
+    assert all(result == results[0] for result in results)
+    return [branch[0].location for branch in results[0]]
+
+
+OLD = copy("old", 1, 100, 200)
+
+
+@pytest.mark.parametrize(
+    ("other", "expected"),
+    [
+        pytest.param(copy("new", 1, 100, 203), ["new"], id="longer copy"),
+        pytest.param(restored("new", 2, 300), ["new"], id="restored"),
+        pytest.param(restored("new", 1, 300), ["new"], id="forced"),
+        pytest.param(restored("new", 2, 300, first_revision=0), ["new"], id="restored by 1.3"),
+        pytest.param(
+            restored("new", 2, 300, parent=0, peer_urls=OLD.peer_urls), ["new"], id="from a file"
+        ),
+        pytest.param(restored("new", 2, 150), ["old", "new"], id="staging copy"),
+        pytest.param(restored("new", 2, 300, parent=9), ["old", "new"], id="restored stranger"),
+        pytest.param(restored("new", 2, 300, first_revision=1), ["old", "new"], id="low revision"),
+        pytest.param(copy("new", 2, 300, 310), ["old", "new"], id="started without data"),
+        pytest.param(copy("new", 1, 300, 900), ["old", "new"], id="started with the same ID"),
+        pytest.param(copy("new", 2, 300, 310, is_empty=True), ["old"], id="empty"),
+        pytest.param(copy("new", 1, 300, 900, is_empty=True), ["old"], id="empty, same ID"),
+        pytest.param(copy("new", 2, 150, 310, is_empty=True), ["old", "new"], id="empty stranger"),
+    ],
+)
+def test_choice_between_locations_that_never_saw_each_other(other: Copy, expected: object) -> None:
+    assert current(OLD, other) == expected
+
+
+def test_member_with_a_wrong_clock_holds_a_copy_of_the_same_branch() -> None:
+    ahead = copy("ahead", 1, 5000, 5050, offsets=(7,))
+    assert current(OLD._replace(offsets=(7,)), ahead) == ["old"]
+
+
+def test_repeated_restore_with_the_same_id_is_a_later_branch() -> None:
+    assert current(restored("a", 2, 300, end=Mark(90, 90, 390)), restored("b", 2, 400)) == ["b"]
+
+
+def test_ancestor_never_replaces_a_branch_of_release_1_3_whose_clock_was_behind() -> None:
+    parent = restored("a", 2, 300, first_revision=0)
+    assert current(parent, restored("b", 3, 100, parent=2, first_revision=0)) == ["b", "a"]
+
+
+def test_recorded_order_outweighs_a_wrong_clock_unless_the_old_cluster_ran_on() -> None:
+    seen, new = OLD._replace(location="new"), restored("new", 2, 50, replaces=(OLD.file,))
+    assert current(OLD, seen, new) == ["new"]
+    assert current(copy("old", 1, 100, 250), seen, new) == ["new", "old"]
+    idle = OLD._replace(newest=OLD.end._replace(saved_at=900), end=OLD.end._replace(saved_at=900))
+    assert current(idle, seen, new) == ["new", "old"]
+
+
+def test_clocks_do_not_overrule_a_location_that_saw_both_branches_run() -> None:
+    assert current(OLD, restored("old", 2, 300), restored("new", 2, 300)) == ["old", "new"]
+
+
+def test_branch_begins_with_its_earliest_copy() -> None:
+    late = restored("late", 2, 300, began_at=400)
+    locations = Locations([OLD, restored("new", 2, 300), late])
+    assert [locations.current(moment)[0][0].cluster_id for moment in (299, 300)] == [1, 2]
+
+
+def test_description_survives_json_and_rejects_anything_else() -> None:
+    original = restored("new", 2, 300, replaces=("a.db",), offsets=(1,))
+    encoded = json.loads(json.dumps(original))
+    assert Copy.decode([*encoded, "a later field"]) == original
+    for value in (None, {}, encoded[:-1], *([*encoded[:7], bad, *encoded[8:]] for bad in (1, "a"))):
+        with pytest.raises(ValueError, match="invalid"):
+            Copy.decode(value)

@@ -1,0 +1,149 @@
+"""`snapshot prune` deletes replaced branches, and never changes what a restore chooses."""
+
+import asyncio
+import errno
+import math
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import patch
+
+import pytest
+
+from pyetcd.maintenance.archive import replaced
+from pyetcd.maintenance.archive.best_copy import list_locations
+from pyetcd.maintenance.archive.branches import Branches
+from pyetcd.maintenance.archive.catalog import Listing
+from pyetcd.maintenance.archive.directory import Directory
+from pyetcd.maintenance.archive.replaced import plan_deletions
+from pyetcd.v3.messages.rpc import PutRequest
+from tests.pyetcd.maintenance.archive.machines import HOUR, BackedUpSite, ctl, without_threads
+from tests.pyetcd.maintenance.archive.simulated import Storage
+from tests.pyetcd.maintenance.archive.test_branches import (
+    restore,
+    restored_keys,
+    run_beside_a_copy,
+    write,
+)
+from tests.pyetcd.maintenance.archive.test_retention import backup, recorded
+from tests.virtual_time import virtual
+
+pytestmark = pytest.mark.slow
+
+KEYS = {b"first", b"restored", b"forced"}
+
+
+@pytest.fixture(autouse=True)
+def _virtual_backups() -> Iterator[None]:
+    with without_threads():
+        yield
+
+
+@pytest.fixture(scope="module")
+def three_branches(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a location with two full backups of each branch. The last two share a cluster ID."""
+    root = tmp_path_factory.mktemp("branches")
+
+    @virtual
+    async def run() -> None:
+        async with BackedUpSite(root, 1) as site:
+
+            async def live(key: bytes) -> None:
+                await write(site, key)
+                site.step_clocks(HOUR)
+                await site.back_up()
+                await write(site, key)
+                await asyncio.sleep(2)
+
+            await site.start()
+            await live(b"first")
+            await restore(site)
+            await live(b"restored")
+            await site.machines[0].kill()
+            await site.start("--force-new-cluster")
+            await live(b"forced")
+
+    with without_threads():
+        run()
+    return root / "backups"
+
+
+@pytest.fixture
+def location(three_branches: Path, tmp_path: Path) -> Path:
+    return shutil.copytree(three_branches, tmp_path / "backups")
+
+
+def files_in(location: Path) -> set[str]:
+    return {path.stem for path in (*location.glob("*.db"), *location.glob("changes/*"))}
+
+
+def test_only_replaced_branches_are_deleted_and_only_on_request(location: Path) -> None:
+    before = sorted(files_in(location))
+    preview = ctl("snapshot", "prune", location)
+    assert (preview.status, preview.out.count("would delete")) == (0, 2)
+    refused = ctl("snapshot", "prune", location, "--yes", "--branch", f"{before[-1]}.db")
+    assert "is not a backup of a replaced branch" in refused.err
+    assert sorted(files_in(location)) == before
+    ctl("snapshot", "prune", location, "--yes", "--branch", f"{before[2]}.db")
+    assert sorted(files_in(location)) == before[:2] + before[4:]
+    (location / f"{before[0]}.db").write_bytes(b"damaged")
+    assert ctl("snapshot", "prune", location, "--yes").status == 0
+    assert sorted(files_in(location)) == before[4:]
+    assert restored_keys(location) == KEYS
+
+
+def test_interruption_at_any_file_leaves_a_location_that_verifies(location: Path) -> None:
+    expected, delete, allowed = sorted(files_in(location))[4:], Directory.delete, []
+
+    def delete_one(directory: Directory, name: str) -> None:
+        if not allowed:
+            raise OSError(errno.EIO, "The storage is down")
+        allowed.clear()
+        delete(directory, name)
+
+    results = set()
+    with patch.object(Directory, "delete", delete_one):
+        while ctl("snapshot", "prune", location, "--yes").status:
+            status = ctl("snapshot", "status", location)
+            assert status.status == 0, status.err
+            results.add(status.err.partition("a restore would use")[2].splitlines()[0])
+            allowed.append(True)
+    assert len(results) == 1
+    assert sorted(files_in(location)) == expected
+
+
+def test_nothing_is_deleted_while_the_current_branch_is_damaged(location: Path) -> None:
+    before, last = files_in(location), max(location.glob("changes/*/*.changes"))
+    content = last.read_bytes()
+    last.write_bytes(b"damaged")
+    assert "nothing is deleted" in ctl("snapshot", "prune", location, "--yes").err
+    assert files_in(location) == before
+    last.write_bytes(content)
+    assert ctl("snapshot", "prune", location, "--yes").out.count("deleted cluster") == 2
+
+
+@virtual
+async def test_cluster_that_may_be_running_beside_a_copy_is_kept(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await run_beside_a_copy(site)
+        (branches,) = list_locations([Directory(site.location)])
+        assert not plan_deletions(branches, [], site.now).deletions
+        assert plan_deletions(branches, [], site.now + HOUR).deletions
+        await site.propose(PutRequest(b"later"))
+        await site.back_up()
+        assert "nothing is deleted" in ctl("snapshot", "prune", site.location, "--yes").err
+
+
+def test_branch_is_kept_while_it_proves_that_another_one_is_replaced(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    root = recorded(backup(HOUR))
+    link = recorded(backup(2 * HOUR, cluster=2), root, parent=1)
+    cousin = recorded(backup(3 * HOUR, cluster=3), root, parent=1)
+    parent = recorded(backup(4 * HOUR, cluster=4), root, link, parent=2)
+    current = [recorded(backup(5 * HOUR, cluster=5), root, link, cousin, parent, parent=4)]
+    branches = Branches(Storage(), Listing([[root], [link], [cousin], [parent], current], {}))
+    monkeypatch.setattr(replaced, "_restorable_history", lambda _: current)
+    assert not plan_deletions(branches, [link.name.file], math.inf).deletions
+    order = [deletion.history for deletion in plan_deletions(branches, [], math.inf).deletions]
+    assert order == [[root], [cousin], [link], [parent]]

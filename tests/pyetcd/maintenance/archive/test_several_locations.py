@@ -1,0 +1,264 @@
+"""Restores that choose among the backup locations of several members."""
+
+import asyncio
+import math
+import re
+import shlex
+import shutil
+import time
+from collections.abc import Iterator
+from itertools import permutations
+from pathlib import Path
+
+import pytest
+
+from pyetcd.maintenance.reading import read
+from pyetcd.v3.messages.rpc import PutRequest
+from tests.pyetcd.maintenance.archive.machines import (
+    BackedUpSite,
+    Outcome,
+    content_of,
+    ctl,
+    without_threads,
+)
+from tests.virtual_time import virtual
+
+pytestmark = pytest.mark.slow
+
+CLUSTER = "--initial-cluster=a=http://10.0.0.1:2380,b=http://10.0.0.2:2380"
+CURRENT = {b"good", b"restored", b"last"}
+
+
+@pytest.fixture(autouse=True)
+def _virtual_backups() -> Iterator[None]:
+    with without_threads():
+        yield
+
+
+async def start(site: BackedUpSite, locations: list[Path], *flags: str) -> None:
+    machines = site.machines[: len(locations)]
+    for machine, location in zip(machines, locations, strict=True):
+        machine.flags = [*site.flags, f"--backup-dir={location}", *flags]
+        machine.start()
+    await site.until(lambda: all(machine.is_voter for machine in machines))
+    await asyncio.sleep(8)
+
+
+async def write(site: BackedUpSite, *keys: bytes) -> int:
+    """Write the keys, and return a second by which all locations have them."""
+    for key in keys:
+        await site.propose(PutRequest(key))
+    await asyncio.sleep(4)
+    return math.floor(site.now) - 1
+
+
+@pytest.fixture(scope="module")
+def drill(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, int]]:
+    """Undo an accident while one member is down. Return the locations and each step's time."""
+    root, times = tmp_path_factory.mktemp("drill"), {}
+    locations = [root / "all" / name for name in ("current", "twin", "abandoned")]
+
+    @virtual
+    async def run() -> None:
+        async with BackedUpSite(root, 3) as site:
+            for location in locations:
+                location.mkdir(parents=True)
+            await start(site, locations)
+            times["good"] = await write(site, b"good")
+            shutil.copytree(locations[0], root / "all" / "early")
+            times["accident"] = await write(site, *[b"accident"] * 20)
+            await site.lose_all_disks()
+            site.restore(f"--at=@{times['good']}", source=locations[0])
+            await start(site, locations[:2])
+            times["restored"] = await write(site, b"restored")
+            shutil.copytree(locations[0], root / "all" / "behind")
+            await write(site, b"last")
+
+    with without_threads():
+        run()
+    return root / "all", times
+
+
+@pytest.fixture
+def times(
+    drill: tuple[Path, dict[str, int]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> dict[str, int]:
+    """Change to a directory with copies of the locations."""
+    monkeypatch.chdir(shutil.copytree(drill[0], tmp_path / "it's here"))
+    return drill[1]
+
+
+def restore(*arguments: object) -> tuple[Outcome, set[bytes]]:
+    shutil.rmtree("new", ignore_errors=True)
+    outcome = ctl("snapshot", "restore", *arguments, "--data-dir", "new")
+    return outcome, set(content_of(read(Path("new"))[2])) if Path("new").exists() else set()
+
+
+def newest(location: str, pattern: str = "*.db") -> Path:
+    return max(Path(location).glob(pattern))
+
+
+@pytest.mark.usefixtures("times")
+def test_furthest_copy_of_the_current_branch_is_restored_in_any_order() -> None:
+    Path("empty").mkdir()
+    results = set()
+    for order in permutations(["abandoned", "behind", "current"]):
+        outcome, keys = restore(*order, "empty", f"{order[0]}/../{order[0]}")
+        assert (outcome.status, keys) == (0, CURRENT)
+        assert outcome.out.startswith("restoring current/")
+        assert "skipping empty, which has no backups" in outcome.err
+        results.add(outcome.out.partition("\n")[2])
+    assert len(results) == 1
+
+
+def test_time_selects_the_branch_and_a_copy_that_reaches_it(times: dict[str, int]) -> None:
+    for step, expected in (("accident", {b"good", b"accident"}), ("restored", CURRENT - {b"last"})):
+        outcome, keys = restore("early", "abandoned", "behind", f"--at=@{times[step]}")
+        assert (outcome.status, keys) == (0, expected)
+
+
+def test_revisions_exceed_those_in_the_locations_that_are_not_used(times: dict[str, int]) -> None:
+    (old,) = Path("early").glob("*.db")
+    for file in Path("current").glob(f"*-{old.name.split('-')[1]}-*.db"):
+        file.unlink()
+    assert restore("early", "current", f"--at=@{times['good']}")[1] == {b"good"}
+    assert read(Path("new"))[2].store.revision > read(newest("current"))[2].store.revision + 10**8
+
+
+@pytest.mark.usefixtures("times")
+def test_named_backup_selects_a_branch_whose_furthest_copy_is_restored() -> None:
+    shutil.rmtree("current")
+    outcome, keys = restore("early", "twin", "--from", newest("early"))
+    assert (outcome.status, keys) == (0, {b"good", b"accident"})
+
+
+@pytest.mark.parametrize("damaged", ["current", "twin"])
+@pytest.mark.parametrize("pattern", ["*.db", "changes/*/*.changes"])
+@pytest.mark.usefixtures("times")
+def test_damaged_copy_gives_way_to_an_intact_one(damaged: str, pattern: str) -> None:
+    newest(damaged, pattern).write_bytes(b"damaged")
+    outcome, keys = restore("abandoned", "current", "twin")
+    assert (outcome.status, keys) == (0, CURRENT)
+
+
+@pytest.mark.parametrize(
+    ("pattern", "other"), [("*.db", "abandoned"), ("changes/*/*.changes", "behind")]
+)
+@pytest.mark.usefixtures("times")
+def test_writes_that_only_a_damaged_location_holds_are_reported(pattern: str, other: str) -> None:
+    newest("current", pattern).write_bytes(b"damaged")
+    outcome, _ = restore("current", other)
+    assert outcome.status == 1
+    assert "damaged" in outcome.err
+
+
+@pytest.mark.usefixtures("times")
+def test_missing_location_stops_a_restore_but_not_the_verification_of_the_others() -> None:
+    outcome, keys = restore("abandoned", "unmounted")
+    assert (outcome.status, keys) == (1, set())
+    assert "unmounted may hold the newest backup" in outcome.err
+    status = ctl("snapshot", "status", "abandoned", "unmounted")
+    assert status.status == 1
+    assert "a restore without the unreadable locations would use abandoned" in status.err
+
+
+@pytest.mark.usefixtures("times")
+def test_file_or_data_directory_is_not_skipped_like_an_empty_location() -> None:
+    restore("current")
+    for source in ("new", newest("current")):
+        assert ctl("snapshot", "restore", "abandoned", source).status == 128
+
+
+@pytest.mark.usefixtures("times")
+def test_status_judges_each_branch_by_all_locations() -> None:
+    alone = ctl("snapshot", "status", "abandoned")
+    assert re.search(
+        r"would use abandoned: cluster \w+ as of .*: revision 22, log entry", alone.err
+    )
+    assert "pass them all" in alone.err
+    status = ctl("snapshot", "status", "current", "abandoned")
+    assert status.status == 0
+    assert [line.partition("/")[0] for line in status.out.splitlines()][:2] == [
+        "abandoned",
+        "current",
+    ]
+    roles = re.findall(r"^cluster \w+ \((\w+)\)", status.err, re.MULTILINE)
+    assert roles == ["replaced", "replaced", "current"]
+    assert "a restore would use current: " in status.err
+
+
+@pytest.mark.parametrize("at", [False, True])
+def test_printed_command_gives_the_same_cluster_later_and_elsewhere(
+    times: dict[str, int], at: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    flags = [f"--at={time.time() - times['good'] - 0.1:.1f}s ago"] * at
+    first = ctl("snapshot", "restore", "early", CLUSTER, "--name=a", "--data-dir=d/a.etcd", *flags)
+    _, *arguments = shlex.split(first.err.splitlines()[-1])
+    assert bool(re.search(r"--at '\d{4}-.*[-+]\d\d:\d\d'", first.err)) == at
+    # Meanwhile, the old cluster saves more changes, and a new one starts.
+    shutil.copytree("current", "early", dirs_exist_ok=True)
+    monkeypatch.chdir("twin")
+    second = ctl(*arguments)
+    assert (first.status, second.status) == (0, 0)
+    assert len({*re.findall(r"of cluster (\w+)", first.out + second.out)}) == 1
+    assert set(content_of(read(Path("d/b.etcd"))[2])) == {b"good"}
+
+    shutil.rmtree("d")
+    shutil.rmtree("../early/changes")
+    third = ctl(*arguments)
+    assert "but --same-as expects cluster" in third.err
+    assert not Path("d").exists()
+
+
+@pytest.mark.usefixtures("times")
+def test_start_advice_asks_for_the_backup_flags() -> None:
+    assert "including --backup-dir" in restore("current")[0].err
+
+
+@pytest.mark.usefixtures("times")
+def test_automatic_restore_ignores_an_abandoned_branch_with_the_newest_file() -> None:
+    # Its member's clock was ahead.
+    old = newest("abandoned")
+    stem = f"2020{old.stem[4:]}"
+    old.rename(old.with_stem(stem))
+    Path("abandoned/changes", old.stem).rename(f"abandoned/changes/{stem}")
+    root = Path.cwd()
+
+    @virtual
+    async def run() -> None:
+        async with BackedUpSite(root, 3) as site:
+            locations = [root / name for name in ("abandoned", "behind", "current")]
+            await start(site, locations, "--if-backups-exist=restore")
+            assert set(content_of(site.leader.state)) == CURRENT
+
+    run()
+
+
+@virtual
+async def test_operator_chooses_between_production_and_a_staging_copy(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    locations = [tmp_path / "backups", tmp_path / "staging"]
+    async with BackedUpSite(tmp_path, 2) as site:
+        await start(site, locations[:1] * 2)
+        await write(site, b"common")
+        site.move()
+        site.restore()
+        locations[1].mkdir()
+        await start(site, locations[1:] * 2)
+        await write(site, b"trial")
+        await site.lose_all_disks()
+        site.move()
+        await write(site, b"later")
+        outcome, keys = restore(*locations)
+        assert (outcome.status, keys) == (1, set())
+        choices = re.findall(r"--from (\S+) \(.*?peer URLs: http://10.0.0.(\d)", outcome.err)
+        assert [restore(*locations, "--from", file)[1] for file, _ in choices] == [
+            {b"common", b"later"},
+            {b"common", b"trial"},
+        ]
+        await site.lose_all_disks()
+        with pytest.raises(AssertionError, match="no progress"):
+            await start(site, locations, "--if-backups-exist=restore")
+        assert "they have backups of several clusters" in caplog.text

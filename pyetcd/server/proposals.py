@@ -270,7 +270,9 @@ class Pending:
             if proposal.place is Place.PROPOSED and proposal.term < term
         ]
         for proposal in lost:
-            if self._is_worthwhile(proposal):
+            if proposal.is_abandoned:
+                self._refuse(proposal, _client_has_left())
+            else:
                 del waiters[proposal.request_id]
                 self._start(proposal)
 
@@ -359,18 +361,12 @@ class Pending:
         queued = (it for it in self._waiters.values() if it.place is Place.QUEUED)
         if self._reaches_leader():
             for proposal in list(queued):
-                if self._is_worthwhile(proposal):
+                if proposal.is_abandoned:
+                    self._refuse(proposal, _client_has_left())
+                else:
                     self._propose(proposal)
         elif (first := next(queued, None)) is not None:
             self._queue(first)
-
-    def _is_worthwhile(self, proposal: Proposal) -> bool:
-        """Return whether the proposal's client is still connected; if not, fail the proposal."""
-        client = proposal.client
-        if client is None or not client.has_left:
-            return True
-        self._refuse(proposal, _client_has_left())
-        return False
 
     def _confirm_read(self, request_id: int) -> None:
         self._unconfirmed_reads -= 1
@@ -409,10 +405,10 @@ class Pending:
     def _drop_abandoned(self) -> None:
         """Drop disconnected clients' proposals, which would pile up while nothing commits."""
         size = 0
-        for proposal in list(self._waiters.values()):
+        for proposal in [waiter for waiter in self._waiters.values() if waiter.is_abandoned]:
             if proposal.place is Place.QUEUED:
-                self._is_worthwhile(proposal)
-            elif proposal.client is not None and proposal.client.has_left:
+                self._refuse(proposal, _client_has_left())
+            else:
                 size += len(proposal.data)
                 if size > MAX_ABANDONED_BYTES:
                     self._refuse(proposal, self._timeouts.error())

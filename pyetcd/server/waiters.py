@@ -113,6 +113,10 @@ class Proposal(Waiter):
         self.budget: StateBudget | None = None
         self.reserved = 0
 
+    @property
+    def is_abandoned(self) -> bool:
+        return self.client is not None and self.client.has_left
+
     def answer(self, result: Result) -> None:
         if self.budget is not None:
             self.budget.in_flight -= self.reserved

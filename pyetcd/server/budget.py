@@ -7,13 +7,15 @@ loads.
     state     up to the quota; further writes are rejected
     history   up to `history_allowance`; the rest is compacted
 
-The versions that large responses have pinned enlarge the allowance by `pin_allowance`, as far as
-the memory limit permits. Within that, a slow reader neither shortens the history nor delays writes.
+All old versions share the allowance: both APIs' history, and whatever readers have pinned. The
+versions that large responses have pinned enlarge it by up to one quota, as far as the memory limit
+permits, so that a slow list of a full store neither shortens the history nor delays writes.
 
 Compaction takes time, and cannot free anything that a reader, a backup or a snapshot still needs,
 so the history may exceed its allowance by `slack`. The slack becomes available at a steady rate
 over `PACING_SECONDS`, and each write waits until there is enough for it (see `held_writes.py`).
-This gives readers time to finish while barely delaying small writes.
+Without this pacing, a burst of writes would use it up at once, and a slow list in a full container
+would fail.
 
 Writes in flight, which are proposed but not yet applied, reserve space in both budgets. A member
 cannot see the others' writes in flight, so it may only reserve its own share of the free space.
@@ -38,7 +40,9 @@ log = logging.getLogger(__name__)
 NO_SPACE: Final = "etcdserver: mvcc: database space exceeded"
 TOO_MANY_REQUESTS: Final = "etcdserver: too many requests"
 
-# The history limit is a quarter of the quota, within these bounds.
+# The history limit is a quarter of the quota, within these bounds. The minimum lets even a small
+# quota keep ten writes of the maximum size. The maximum bounds the v2 events and the writes in
+# flight if the quota is huge or disabled.
 MIN_HISTORY_BYTES: Final = 16 << 20
 MAX_HISTORY_BYTES: Final = 512 << 20
 # How often a member checks what changes without a write: the memory limit, the age of the history,

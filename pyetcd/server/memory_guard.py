@@ -25,12 +25,13 @@ from pyetcd.system.memory import anonymous_memory, keep_large_buffers, release_f
 log = logging.getLogger(__name__)
 
 # The minimum headroom, needed because even small containers get large requests. The headroom never
-# exceeds half the memory limit, however.
+# exceeds half the memory limit, however, or a container below 96 MiB could hold no data.
 MIN_HEADROOM_BYTES: Final = 64 << 20
 # The memory set aside for the process itself. It is deliberately a little less than an empty member
 # needs, because an overestimate would make the member reject data that fits.
 PROCESS_BYTES: Final = 24 << 20
-# The process is measured whenever data and history have grown by this much.
+# The process is measured whenever data and history have grown by this much, which is too little to
+# endanger the headroom, and spares small writes the cost of a measurement.
 MEASURED_BYTES: Final = 1 << 20
 
 

@@ -73,6 +73,7 @@ def keep_large_buffers(limit: int | None = None) -> None:
     # The 2 MiB mmap threshold is just above the size of the largest request. With a higher one,
     # large dictionaries would also live in the heap, and leave a hole there each time they grow.
     _call_glibc("mallopt", _M_MMAP_THRESHOLD, 2 << 20 if has_room else 512 << 10)
+    # Free memory at the top of the heap is kept too, but a small headroom cannot spare much.
     _call_glibc("mallopt", _M_TRIM_THRESHOLD, 16 << 20 if has_room else 4 << 20)
 
 

@@ -29,7 +29,7 @@ from pyetcd.v3.machine.state import V3State
 
 log = logging.getLogger(__name__)
 
-# How long deleted keys are protected from compaction
+# How long deleted keys are protected from compaction: time to notice a mistake and revert it
 PROTECTED_SECONDS: Final = 3600
 # The number of compactions per retention period. Each compaction adds a log entry.
 _STEPS: Final = 100
@@ -40,7 +40,7 @@ _EXAMINED_CHANGES: Final[StepSize] = 2000
 
 
 class AutoCompaction:
-    """Proposes compactions while this member is the leader, and frees compacted versions."""
+    """Proposes compactions, and frees compacted versions."""
 
     def __init__(self, server: MemberServer, state: V3State, config: Config) -> None:
         self._server = server
@@ -142,7 +142,10 @@ class AutoCompaction:
         return budget.history_allowance - (budget.history_size - self._state.history_size)
 
     def _recent_size(self) -> int:
-        """Return how much history pins cannot displace. Paginated lists and watches rely on it."""
+        """Return how much history pins cannot displace. Paginated lists and watches rely on it.
+
+        It is a small part of the slack, because writes need the rest while the pins fill the budget.
+        """
         return self._budget.slack // 4
 
     def _limit(self) -> int:

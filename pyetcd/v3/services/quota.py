@@ -93,6 +93,7 @@ class Quota:
         self.start()
         budget, state = self._budget, self._state
         # Require space for a maximum-size request, or the next write could raise the alarm again.
+        # A tiny quota may never have that much.
         needed = min(self._max_request_bytes, budget.quota // 2)
         has_space = budget.has_alarm and needed <= budget.room
         was_renewed = state.alarm_activations != self._activations

@@ -42,6 +42,15 @@ def test_follower_that_needs_evicted_entries_gets_a_new_snapshot():
     assert cluster.member(absent).v3_state.store.key_count == 20
 
 
+def test_log_is_evicted_in_batches():
+    cluster, bases = SimulatedCluster(1), set()
+    for _ in range(200):
+        propose(cluster.leader, PutRequest(b"a"))
+        cluster.run(0.01)
+        bases.add(cluster.leader.server.node.core.log.base.index)
+    assert 1 < len(bases) < 50
+
+
 def test_leader_keeps_what_a_responsive_follower_lacks():
     cluster = SimulatedCluster(3)
     leader, slow = cluster.leader, cluster.followers[0]

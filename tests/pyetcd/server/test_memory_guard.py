@@ -88,6 +88,7 @@ class Container:
     [
         (None, [], (2048, 512, 512)),
         (16 << 30, [], (2048, 512, 512)),
+        (None, ["--quota-backend-bytes=8589934592"], (8192, 512, 512)),
         (1 << 30, [], (744, 186, 500)),
         (256 * MIB, [], (168, 42, 116)),
         (256 * MIB, ["--quota-backend-bytes=0", "--quota-connection-bytes=0"], (168, 42, 116)),
@@ -245,6 +246,30 @@ def test_without_writes_no_amount_of_memory_changes_the_state(tiny):
     container.other_bytes = tiny
     cluster.run(3 * budget.CHECK_SECONDS)
     assert (client.store.compact_revision, client.member.v3_state.alarm_activations) == (-1, 0)
+
+
+def test_keys_can_still_be_overwritten_when_new_data_has_reached_the_ceiling(tiny):
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, tiny)
+    client = Client(cluster, cluster.leader)
+    container.other_bytes = 140_000
+    assert client.ask("KV.Put", PutRequest(b"a", bytes(10_000))).header
+    cluster.run(0.1)
+    assert container.budget.quota < 20_000
+    assert client.ask("KV.Put", PutRequest(b"a", bytes(1000))).header
+
+
+def test_history_stops_shrinking_once_the_process_has_stopped_growing(tiny):
+    """The process reuses what a compaction frees, so it stays at its peak size."""
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, tiny, "--auto-compaction-retention=0")
+    client = Client(cluster, cluster.leader)
+    for _ in range(30):
+        client.ask("KV.Put", PutRequest(b"a", bytes(2800)))
+    container.factor, container.other_bytes = 0, 155_000
+    for _ in range(30):
+        assert client.ask("KV.Put", PutRequest(b"a", bytes(2800))).header
+    assert client.store.history_size > 50_000
 
 
 def test_history_gives_way_to_data(tiny):

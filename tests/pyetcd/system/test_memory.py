@@ -50,3 +50,10 @@ def test_only_buffers_of_requests_leave_holes_and_only_under_a_high_limit(limit,
     command = [sys.executable, "-c", HOLES, str(limit), str(size)]
     output = subprocess.check_output(command, timeout=60)
     assert (int(output) > 20_000_000) == is_returned
+
+
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
+def test_free_top_of_the_heap_is_returned_under_a_low_limit():
+    program = HOLES.replace("del buffers[::2]", "del buffers")
+    command = [sys.executable, "-c", program, str(128 << 20), "200000"]
+    assert int(subprocess.check_output(command, timeout=60)) > 6_000_000

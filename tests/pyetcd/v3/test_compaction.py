@@ -79,6 +79,15 @@ def test_history_follows_a_small_quota():
     assert QUOTA // 8 < sizes.pop() <= QUOTA // 4
 
 
+def test_full_history_is_not_compacted_after_every_write():
+    client = start(SimulatedCluster(1), QUOTA, history_bytes=512 << 20)
+    compacted = set()
+    for _ in range(60):
+        client.ask("KV.Put", PutRequest(b"a", bytes(1500)))
+        compacted.add(client.store.compact_revision)
+    assert 2 < len(compacted) < 7
+
+
 @pytest.mark.parametrize("retention", [{"history_seconds": 9000}, {"history_revisions": 900}, {}])
 def test_retention_yields_to_the_budget_with_a_warning(retention, caplog):
     cluster = SimulatedCluster(1)

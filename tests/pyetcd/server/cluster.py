@@ -39,7 +39,8 @@ class SimulatedCluster:
         self.world = simulation.world
         # No failures, except those of the test.
         self.world.is_healed = True
-        simulation.application.checker.history = _NoHistory(lambda event: None)
+        application = simulation.application
+        application.history = application.checker.history = _NoHistory(lambda event: None)
         simulation.application.v3_history = _NoV3History(self.world)
         self.servers = simulation.cluster.servers
         self.network = simulation.cluster.network

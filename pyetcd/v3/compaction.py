@@ -144,7 +144,7 @@ class AutoCompaction:
     def _recent_size(self) -> int:
         """Return how much history pins cannot displace. Paginated lists and watches rely on it.
 
-        It is a small part of the slack, because writes need the rest while the pins fill the budget.
+        It is a small part of the slack, because writes need the rest while pins fill the budget.
         """
         return self._budget.slack // 4
 

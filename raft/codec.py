@@ -138,7 +138,9 @@ def _envelope(row: object) -> Envelope | None:
         name = layout.kind.__name__
         raise DecodeError(f"{name} has {len(fields)} fields, not {required}")
     # The field count varies by release. Extra fields are ignored, and missing ones get defaults.
-    message = layout.kind(*[check(it) for check, it in zip(layout.checks, fields, strict=False)])
+    message = layout.kind(
+        *[check(value) for check, value in zip(layout.checks, fields, strict=False)]
+    )
     envelope = Envelope(_positive(row[1]), _positive(row[2]), _positive(row[3]), message)
     if layout.check_all is not None:
         layout.check_all(envelope, message)
@@ -402,4 +404,6 @@ def _find_known(version: int) -> _Known:
     return known
 
 
-_KNOWN: Final = {it: _find_known(it) for it in range(OLDEST_VERSION, NEWEST_VERSION + 1)}
+_KNOWN: Final = {
+    version: _find_known(version) for version in range(OLDEST_VERSION, NEWEST_VERSION + 1)
+}

@@ -97,7 +97,7 @@ def check(configuration: Configuration) -> None:
 def find_fault(configuration: Configuration) -> str:
     """Describe the first violated invariant, or return "" if they all hold."""
     for ids in configuration:
-        if list(ids) != sorted(set(ids)) or not all(1 <= it <= _MAX_ID for it in ids):
+        if list(ids) != sorted(set(ids)) or not all(1 <= server_id <= _MAX_ID for server_id in ids):
             return f"ids out of order or range: {ids}"
     voters, outgoing, learners, learners_next = map(set, configuration)
     if not voters and any(configuration):

@@ -144,7 +144,9 @@ def _observe(core: Core, *, is_checked: bool) -> tuple[object, ...]:
     name, match_indexes = "follower", _NO_INDEXES
     if isinstance(role, Leader):
         name = "leader"
-        match_indexes = {it: progress.match_index for it, progress in role.progress.items()}
+        match_indexes = {
+            server_id: progress.match_index for server_id, progress in role.progress.items()
+        }
     elif isinstance(role, Candidate):
         name = "pre_candidate" if role.pre_vote else "candidate"
     return (

@@ -329,8 +329,8 @@ class Leader:
 
     def describe_followers(self) -> dict[int, FollowerStatus]:
         return {
-            server_id: self._describe(it)
-            for server_id, it in self.progress.items()
+            server_id: self._describe(progress)
+            for server_id, progress in self.progress.items()
             if server_id != self.state.config.server_id
         }
 
@@ -339,8 +339,8 @@ class Leader:
         state = self.state
         storing = {
             server_id
-            for server_id, it in self.describe_followers().items()
-            if self._is_presumed_up(server_id) and not it.is_impaired
+            for server_id, follower in self.describe_followers().items()
+            if self._is_presumed_up(server_id) and not follower.is_impaired
         }
         if not (state.disk_stalled or state.log.disk_full):
             storing.add(state.config.server_id)
@@ -350,9 +350,9 @@ class Leader:
         """See `Core.catch_up_indexes`."""
         base_index = self.state.log.base.index
         return {
-            server_id: it.catch_up_index
-            for server_id, it in self.progress.items()
-            if it.is_catching_up and it.catch_up_index >= base_index
+            server_id: progress.catch_up_index
+            for server_id, progress in self.progress.items()
+            if progress.is_catching_up and progress.catch_up_index >= base_index
         }
 
     def flush(self) -> None:
@@ -501,12 +501,12 @@ class Leader:
         state = self.state
         writers = {
             server_id
-            for server_id, it in self.progress.items()
-            if not it.lacks_room and self._is_presumed_up(server_id)
+            for server_id, progress in self.progress.items()
+            if not progress.lacks_room and self._is_presumed_up(server_id)
         }
         if state.log.disk_full:
             writers.discard(state.config.server_id)
-        self._lacks_room = any(it.lacks_room for it in self.progress.values())
+        self._lacks_room = any(progress.lacks_room for progress in self.progress.values())
         if not has_quorum(state.configuration, writers):
             raise ProposalDropped(NO_ROOM)
         if state.log.disk_full:
@@ -528,14 +528,14 @@ class Leader:
             return False
         able = [
             server_id
-            for server_id, it in servers
-            if not it.lacks_room or it.match_index >= self.noop_index
+            for server_id, progress in servers
+            if not progress.lacks_room or progress.match_index >= self.noop_index
         ]
         shared_index = joint_committed_index(configuration, self._match_index)
         voters = [
             server_id
-            for server_id, it in servers
-            if it.match_index <= shared_index and self._is_presumed_up(server_id)
+            for server_id, progress in servers
+            if progress.match_index <= shared_index and self._is_presumed_up(server_id)
         ]
         return not has_quorum(configuration, able) and has_quorum(configuration, voters)
 

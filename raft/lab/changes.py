@@ -42,6 +42,6 @@ def describe_changes(server: LabServer, before: View) -> list[str]:
         words.append(describe_configuration(after.configuration))
     for read in server.reads[before.reads :]:
         words.append(f"serves read {read.context} once it has applied entry {read.read_index}")
-    for it in server.rejected[before.rejected :]:
-        words.append(f"{describe_data(it.data)} was refused: {it.reason}")
+    for rejection in server.rejected[before.rejected :]:
+        words.append(f"{describe_data(rejection.data)} was refused: {rejection.reason}")
     return [f"{server.id}: {', '.join(words)}"] if words else []

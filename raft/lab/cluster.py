@@ -43,7 +43,9 @@ GIVEN: Final = b"given"
 _KINDS: Final = {"add": ADD_VOTER, "learner": ADD_LEARNER, "remove": REMOVE}
 # The settings that `cluster` accepts.
 _OPTIONS: Final = {
-    it.name: it.type for it in fields(CoreConfig) if it.name not in ("server_id", "tick_seconds")
+    option.name: option.type
+    for option in fields(CoreConfig)
+    if option.name not in ("server_id", "tick_seconds")
 }
 # `stabilize` gives up after this many messages, because a buggy core could send them forever.
 _MAX_DELIVERIES: Final = 3_000
@@ -167,7 +169,7 @@ class LabCluster:
             )
         disk = bootstrap_disk(self.voters)
         options = {
-            name: read_number(it) for name, it in read_pairs(words, ["term", "commit"]).items()
+            name: read_number(text) for name, text in read_pairs(words, ["term", "commit"]).items()
         }
         for index, term in enumerate(others, 2):
             disk.entries.append(Entry(index, term, NORMAL, GIVEN))
@@ -191,7 +193,7 @@ class LabCluster:
     @_command("tick S [N]", "advance S by N ticks; an election timeout is 10 to 19")
     def _tick(self, server: str, count: str = "1") -> list[str]:
         number = read_number(count, MAX_TICKS)
-        return self._show(self._running(server), lambda it: it.tick(number))
+        return self._show(self._running(server), lambda running: running.tick(number))
 
     @_command(
         "wait [N]", "advance all servers by N ticks, deliver all messages, and show the changes"
@@ -202,7 +204,7 @@ class LabCluster:
         try:
             for _ in range(read_number(count, MAX_TICKS)):
                 for server in list(self.servers.values()):
-                    lines += self._show(server, lambda it: it.tick())
+                    lines += self._show(server, lambda running: running.tick())
                 lines += self._stabilize()
         finally:
             self.shows_messages = True
@@ -215,8 +217,8 @@ class LabCluster:
     @_command("propose S TEXT ...", "propose entries on S")
     def _propose(self, server: str, text: str, *texts: str) -> list[str]:
         def propose(core: Core) -> None:
-            for it in (text, *texts):
-                core.propose(it.encode())
+            for proposal in (text, *texts):
+                core.propose(proposal.encode())
 
         return self._do(server, propose)
 
@@ -250,11 +252,11 @@ class LabCluster:
 
     @_command("deliver [FROM] [TO]", "deliver the messages in flight; * stands for any server")
     def _deliver(self, sender: str = "*", recipient: str = "*") -> list[str]:
-        return [line for it in self._take(sender, recipient) for line in self._pass(it)]
+        return [line for envelope in self._take(sender, recipient) for line in self._pass(envelope)]
 
     @_command("drop [FROM] [TO]", "drop the messages in flight; * stands for any server")
     def _drop(self, sender: str = "*", recipient: str = "*") -> list[str]:
-        return [line for it in self._take(sender, recipient) for line in self._lose(it)]
+        return [line for envelope in self._take(sender, recipient) for line in self._lose(envelope)]
 
     @_command("duplicate", "duplicate all messages in flight")
     def _duplicate(self) -> None:
@@ -291,7 +293,9 @@ class LabCluster:
 
     @_command("partition S,S S ...", "partition the network; messages between the groups are lost")
     def _partition(self, *parts: str) -> None:
-        self.parts = {self._known(it): i for i, part in enumerate(parts) for it in part.split(",")}
+        self.parts = {
+            self._known(server): i for i, part in enumerate(parts) for server in part.split(",")
+        }
 
     @_command("heal", "remove the partition")
     def _heal(self) -> None:
@@ -316,34 +320,37 @@ class LabCluster:
 
     @_command("flush S", "complete the pending writes of S, and stop stalling its disk")
     def _flush(self, server: str) -> list[str]:
-        it = self._running(server)
-        it.holds_writes = False
-        return self._show(it, lambda it: it.finish_write() if it.writing else [])
+        running = self._running(server)
+        running.holds_writes = False
+        return self._show(running, lambda target: target.finish_write() if target.writing else [])
 
     @_command("snapshot S", "save a snapshot on S")
     def _snapshot(self, server: str) -> list[str]:
-        it = self._running(server)
-        if it.core.applied_index <= it.core.snapshot_index:
-            raise LabError(f"the snapshot of {it.id} already has entry {it.core.applied_index}")
-        meta = it.save_snapshot()
-        self.snapshots[meta.id] = tuple(it.state)
-        return [f"{it.id} saved {meta.id} {describe_configuration(meta.configuration)}"]
+        running = self._running(server)
+        if running.core.applied_index <= running.core.snapshot_index:
+            raise LabError(
+                f"the snapshot of {running.id} already has entry {running.core.applied_index}"
+            )
+        meta = running.save_snapshot()
+        self.snapshots[meta.id] = tuple(running.state)
+        return [f"{running.id} saved {meta.id} {describe_configuration(meta.configuration)}"]
 
     @_command("compact S N", "remove the entries up to N from the log of S")
     def _compact(self, server: str, index: str) -> list[str]:
-        it, raft_index = self._running(server), read_number(index)
-        if raft_index > it.core.snapshot_index:
+        running, raft_index = self._running(server), read_number(index)
+        if raft_index > running.core.snapshot_index:
             raise LabError(
-                f"no snapshot of {it.id} has entry {raft_index}; run `snapshot {it.id}` first"
+                f"no snapshot of {running.id} has entry {raft_index}; "
+                f"run `snapshot {running.id}` first"
             )
-        it.compact(raft_index)
-        return [f"{it.id} log begins at {it.core.log.first_index}"]
+        running.compact(raft_index)
+        return [f"{running.id} log begins at {running.core.log.first_index}"]
 
     # ----------------------------------------------------------------------------------- views
 
     @_command("status [S ...]", "show the full Raft state of these servers")
     def _status(self, *servers: str) -> list[str]:
-        chosen = [self._running(it) for it in servers or map(str, sorted(self.servers))]
+        chosen = [self._running(server) for server in servers or map(str, sorted(self.servers))]
         return [line for server in chosen for line in self._describe(server)]
 
     @_command("log S", "show the entries of S")
@@ -356,23 +363,24 @@ class LabCluster:
     @_command("clock", "show the cluster time of the last entry of each server")
     def _clock(self) -> list[str]:
         return [
-            f"{it.id}: {it.core.log.last_time / 1e9:.1f} s at entry {it.core.log.last_id}"
-            for _, it in sorted(self.servers.items())
+            f"{server.id}: {server.core.log.last_time / 1e9:.1f} s at entry "
+            f"{server.core.log.last_id}"
+            for _, server in sorted(self.servers.items())
         ]
 
     @_command("expect S NAME=VALUE ...", "fail unless S has this role, term, leader or applied=a,b")
     def _expect(self, server: str, *words: str) -> None:
-        it = self._running(server)
+        running = self._running(server)
         found = {
-            "role": it.core.role,
-            "term": str(it.core.term),
-            "leader": str(it.core.leader),
-            "applied": ",".join(describe_data(e.data) for e in it.applied if e.kind == NORMAL),
+            "role": running.core.role,
+            "term": str(running.core.term),
+            "leader": str(running.core.leader),
+            "applied": ",".join(describe_data(e.data) for e in running.applied if e.kind == NORMAL),
         }
         for name, value in read_pairs(words, found).items():
             if found[name] != value:
                 raise Unexpected(
-                    f"{name} of server {it.id} is {found[name] or 'empty'}, not {value}"
+                    f"{name} of server {running.id} is {found[name] or 'empty'}, not {value}"
                 )
 
     # --------------------------------------------------------------------------------- helpers
@@ -411,9 +419,9 @@ class LabCluster:
         recipients = self.disks if recipient == "*" else [self._known(recipient)]
         taken: list[Envelope] = []
         left: list[Envelope] = []
-        for it in self.in_flight:
-            matches = it.sender in senders and it.recipient in recipients
-            (taken if matches else left).append(it)
+        for envelope in self.in_flight:
+            matches = envelope.sender in senders and envelope.recipient in recipients
+            (taken if matches else left).append(envelope)
         self.in_flight = left
         return taken
 
@@ -425,7 +433,7 @@ class LabCluster:
         if is_new:
             self.received.setdefault(recipient, deque(maxlen=_REPLAYED)).append(envelope)
         self.receiving = envelope
-        lines = self._show(server, lambda it: it.step(envelope))
+        lines = self._show(server, lambda running: running.step(envelope))
         self.receiving = None
         return lines + self._report(envelope, delivered=True)
 
@@ -439,16 +447,17 @@ class LabCluster:
         if not isinstance(envelope.message, InstallSnapshot) or sender is None:
             return []
         return self._show(
-            sender, lambda it: it.do(lambda core: core.report_snapshot(to, delivered=delivered))
+            sender,
+            lambda running: running.do(lambda core: core.report_snapshot(to, delivered=delivered)),
         )
 
     def _do(self, server: str, action: Callable[[Core], None]) -> list[str]:
         """Run an action on a server's core, turning a rejection into a line of output."""
-        it = self._running(server)
+        running = self._running(server)
         try:
-            return self._show(it, lambda it: it.do(action))
+            return self._show(running, lambda target: target.do(action))
         except (ProposalDropped, NotLeader) as error:
-            return [f"{it.id} refuses: {error}"]
+            return [f"{running.id} refuses: {error}"]
 
     def _show(self, server: LabServer, action: Callable[[LabServer], list[Envelope]]) -> list[str]:
         """Run an action on a server, and return lines that describe what changed."""
@@ -502,10 +511,10 @@ class LabCluster:
             f"leader={status.leader:x} last={log.last_id} commit={status.commit_index} "
             f"applied={status.applied_index} {describe_configuration(server.core.configuration)}"
         ]
-        for server_id, it in status.followers.items():
-            active = "" if it.recent_active else " silent"
+        for server_id, follower in status.followers.items():
+            active = "" if follower.recent_active else " silent"
             lines.append(
-                f"  {server_id:x} {it.state.value} match={it.match_index} next={it.next_index}"
-                f"{active}"
+                f"  {server_id:x} {follower.state.value} match={follower.match_index} "
+                f"next={follower.next_index}{active}"
             )
         return lines

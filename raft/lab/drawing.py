@@ -43,17 +43,21 @@ def draw(cluster: LabCluster, paper: Paper) -> list[str]:
     """Return the lines of the table, followed by the messages in flight."""
     if not cluster.disks:
         return []
-    heads, rows = zip(*(_row(cluster, it) for it in sorted(cluster.disks)), strict=True)
+    heads, rows = zip(
+        *(_row(cluster, server_id) for server_id in sorted(cluster.disks)), strict=True
+    )
     widths = _visible(rows, paper.width - len(heads[0]))
     first = min(widths, default=1)
-    lines = [" " * len(heads[0]) + "".join(f"  {it:^{width}}" for it, width in widths.items())]
+    lines = [
+        " " * len(heads[0]) + "".join(f"  {column:^{width}}" for column, width in widths.items())
+    ]
     lines = [paper.paint(line.rstrip(), _DIM) for line in lines]
     for head, cells in zip(heads, rows, strict=True):
-        is_cut = any(it < first for it in cells)
+        is_cut = any(cell_index < first for cell_index in cells)
         text = paper.paint(head, _BOLD if " leader" in head else "")
-        for it, width in widths.items():
-            cell = f"{cells.get(it, ''):^{width}}"
-            gap = "… " if it == first and is_cut else "  "
+        for index, width in widths.items():
+            cell = f"{cells.get(index, ''):^{width}}"
+            gap = "… " if index == first and is_cut else "  "
             text += gap + paper.paint(cell, _GREEN if "[" in cell else "")
         lines.append(text.rstrip())
     return lines + _in_flight(cluster, paper.width)
@@ -75,15 +79,15 @@ def _row(cluster: LabCluster, server_id: int) -> tuple[str, dict[int, str]]:
             role = "learner"
         entries = core.log.slice(core.log.first_index, 1 << 62)
         base = core.log.base.index
-    durable = {(it.index, it.term) for it in disk.entries}
+    durable = {(stored.index, stored.term) for stored in disk.entries}
     cells = {}
-    for it in entries:
-        if (it.index, it.term) not in durable:
-            cells[it.index] = f"({_text(it)})"
-        elif it.index <= commit_index:
-            cells[it.index] = f"[{_text(it)}]"
+    for entry in entries:
+        if (entry.index, entry.term) not in durable:
+            cells[entry.index] = f"({_text(entry)})"
+        elif entry.index <= commit_index:
+            cells[entry.index] = f"[{_text(entry)}]"
         else:
-            cells[it.index] = f" {_text(it)} "
+            cells[entry.index] = f" {_text(entry)} "
     if base:
         cells[base] = "snapshot"
     return f"{server_id} {role:<13} T{term:<2}", cells
@@ -100,17 +104,20 @@ def _text(entry: Entry) -> str:
 def _visible(rows: tuple[dict[int, str], ...], width: int) -> dict[int, int]:
     """Map log indexes to column widths for the latest entries that fit (always at least one)."""
     widths: dict[int, int] = {}
-    for it in sorted({it for cells in rows for it in cells}, reverse=True):
-        column = max(len(str(it)), *(len(cells.get(it, "")) for cells in rows))
+    for index in sorted({cell_index for cells in rows for cell_index in cells}, reverse=True):
+        column = max(len(str(index)), *(len(cells.get(index, "")) for cells in rows))
         width -= 2 + column
         if width < 0 and widths:
             break
-        widths[it] = column
+        widths[index] = column
     return dict(sorted(widths.items()))
 
 
 def _in_flight(cluster: LabCluster, width: int) -> list[str]:
-    names = [f"{it.sender}->{it.recipient} {type(it.message).__name__}" for it in cluster.in_flight]
+    names = [
+        f"{envelope.sender}->{envelope.recipient} {type(envelope.message).__name__}"
+        for envelope in cluster.in_flight
+    ]
     if not names:
         return []
     line = "in flight:"

@@ -14,7 +14,7 @@ _SCRIPTS: Final = files("raft.lab") / "scripts"
 
 
 def names() -> list[str]:
-    return sorted(it.name.removesuffix(".txt") for it in _SCRIPTS.iterdir())
+    return sorted(path.name.removesuffix(".txt") for path in _SCRIPTS.iterdir())
 
 
 def read(name: str) -> str:

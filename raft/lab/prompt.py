@@ -105,7 +105,7 @@ def _prepare_readline(session: Session) -> None:
 
     def complete(text: str, state: int) -> str | None:
         before = readline.get_line_buffer()[: readline.get_begidx()].rpartition(";")[2]
-        matches = [it for it in _candidates(session, before.split()) if it.startswith(text)]
+        matches = [word for word in _candidates(session, before.split()) if word.startswith(text)]
         return matches[state] if state < len(matches) else None
 
     readline.set_completer(complete)

@@ -103,7 +103,7 @@ class Invariants(Checks):
         log = server.core.log
         if log.disk_full or log.disk_is_slow or log.has_gap:
             return
-        durable = {EntryID(it.index, it.term) for it in server.disk.entries}
+        durable = {EntryID(stored.index, stored.term) for stored in server.disk.entries}
         assert (entry.index, entry.term) in durable, f"{entry} is applied before it is on disk"
 
     def forget(self) -> None:

@@ -214,8 +214,10 @@ class Session:
             yield f"    {known[command].help}"
             return
         for commands in (COMMANDS, self.tools):
-            for name, it in commands.items():
-                yield from wrap(f"{name:12}{it.help}", self.paper.width, subsequent_indent=" " * 12)
+            for name, definition in commands.items():
+                yield from wrap(
+                    f"{name:12}{definition.help}", self.paper.width, subsequent_indent=" " * 12
+                )
             yield ""
         yield from wrap(
             "S, FROM and TO are server IDs. `help COMMAND` shows a command's arguments, and `;`"

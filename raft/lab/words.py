@@ -69,7 +69,9 @@ def read_pairs(words: Iterable[str], names: Collection[str]) -> dict[str, str]:
     for word in words:
         name, equals, value = word.partition("=")
         if name not in names or not equals:
-            close = suggest(name, names) or f"; expected {', '.join(f'{it}=' for it in names)}"
+            close = (
+                suggest(name, names) or f"; expected {', '.join(f'{known}=' for known in names)}"
+            )
             raise LabError(f"invalid option {word!r}{close}")
         values[name] = value
     return values

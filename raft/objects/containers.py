@@ -33,7 +33,7 @@ class Counter(Handle[S_co]):
     @operation
     def get(self, *, timeout: float | None = None) -> Call[float]:
         """Return the total."""
-        return self._read(lambda it: it, 0, timeout)
+        return self._read(lambda total: total, 0, timeout)
 
 
 class Dict(Handle[S_co], Generic[V, S_co]):
@@ -80,7 +80,7 @@ class Dict(Handle[S_co], Generic[V, S_co]):
     def get(self, key: str, *, timeout: float | None = None) -> Call[V | None]:
         """Return the value of a key, or None if it is missing."""
         check_string(key, "key")
-        return self._read(lambda it: decode(it.get(key)), {}, timeout)
+        return self._read(lambda values: decode(values.get(key)), {}, timeout)
 
     @operation
     def keys(self, *, timeout: float | None = None) -> Call[list[str]]:
@@ -90,7 +90,9 @@ class Dict(Handle[S_co], Generic[V, S_co]):
     @operation
     def copy(self, *, timeout: float | None = None) -> Call[dict[str, V]]:
         """Return a copy of the contents as a plain `dict`."""
-        return self._read(lambda it: {key: decode(text) for key, text in it.items()}, {}, timeout)
+        return self._read(
+            lambda values: {key: decode(text) for key, text in values.items()}, {}, timeout
+        )
 
     async def _change_and_decode(self, action: str, *arguments: str, timeout: float | None) -> Any:
         return decode(await self._change(action, *arguments, timeout=timeout))

@@ -155,7 +155,7 @@ class Lock(Handle[S_co]):
     def _last_recovery(self) -> tuple[int, int]:
         entries = map(decode, self._server.application.state["queue"].get(_RECOVERIES, ()))
         # Owners of different locks may have recorded the same recovery. The first record wins.
-        index, offset = max(entries, key=lambda it: it[0], default=(0, 0))
+        index, offset = max(entries, key=lambda recovery: recovery[0], default=(0, 0))
         return index, offset
 
     async def _hold(self, action: str, deadline: float | None) -> int:

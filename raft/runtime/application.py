@@ -252,8 +252,8 @@ def _wants_context(apply: Any) -> bool:
     except (TypeError, ValueError):
         return False  # Some C functions have no signature.
     kinds = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
-    positional = [it for it in parameters if it.kind in kinds]
-    optional = [it for it in positional if it.default is not it.empty]
+    positional = [parameter for parameter in parameters if parameter.kind in kinds]
+    optional = [parameter for parameter in positional if parameter.default is not parameter.empty]
     if len(positional) == 2 and optional and "context" in str(optional[-1]).lower():
         log.warning(
             "apply receives no raft.Context, because its parameter %s has a default value;"

@@ -171,8 +171,8 @@ class ConsistencyCheck:
             oldest = min(self._answers)
             del self._answers[oldest]
             self._own.pop(oldest, None)
-        known = [it for it in answers.values() if it.server_id in voters]
-        same = [it.digests for it in known if it.version == answer.version]
+        known = [other for other in answers.values() if other.server_id in voters]
+        same = [other.digests for other in known if other.version == answer.version]
         differs = digests_differ(same)
         is_new = differs and answer.question > self._doubtful
         if is_new:
@@ -181,7 +181,9 @@ class ConsistencyCheck:
             if is_new:
                 self._warn(STATES_DIFFER)
             if answer.version == self._version:
-                self._compare_states(answer.question, Counter(it for _, it in same), len(voters))
+                self._compare_states(
+                    answer.question, Counter(digest for _, digest in same), len(voters)
+                )
         elif is_new and self._is_current():
             if self.is_live and not self._has_asked_for_states:
                 self._has_asked_for_states = True
@@ -192,7 +194,7 @@ class ConsistencyCheck:
             digests = self._digest_state()
             self._own[entry.index] = digests[1]
             self._answer(entry.index, is_state=True, digests=digests)
-        elif not differs and len({it.digests[0] for it in known} - {None}) > 1:
+        elif not differs and len({other.digests[0] for other in known} - {None}) > 1:
             self._warn(
                 "two versions of the program return different results for the same commands."
                 " `apply` must keep its old behaviour until `context.version` is the new version"
@@ -211,7 +213,7 @@ class ConsistencyCheck:
     def _were_equal(self) -> bool:
         """Return whether the last state comparison found no difference."""
         answers = self._answers.get(self._compared, {}).values()
-        were_equal = len({it.digests for it in answers}) == 1
+        were_equal = len({answer.digests for answer in answers}) == 1
         if were_equal:
             self._warn(INCOMPLETE_CAPTURE)
         return were_equal
@@ -269,5 +271,5 @@ def _shorten(result: object) -> object:
     parts = result.values() if isinstance(result, dict) else result
     for part in parts:
         if isinstance(part, _CONTAINERS) and len(part) > _MOST_ITEMS:
-            return [len(it) if isinstance(it, _CONTAINERS) else it for it in parts]
+            return [len(item) if isinstance(item, _CONTAINERS) else item for item in parts]
     return result

@@ -65,14 +65,14 @@ def remove_others(
             f"server {server_id} is not a member of its own cluster, because it was removed or has"
             " just joined: use the directory of another server"
         )
-    others = [it for it in configuration.servers if it != server_id]
+    others = [other for other in configuration.servers if other != server_id]
     singles = [Change(REMOVE, other) for other in others]
     if server_id in configuration.learners:
         # Promote this server first, because the cluster must always have a voter.
         singles.insert(0, Change(ADD_VOTER, server_id))
     if not singles:
         return others, None
-    changes += [ConfigChange((it,), context_of(it)) for it in singles]
+    changes += [ConfigChange((single,), context_of(single)) for single in singles]
     last = recovered.entries[-1] if recovered.entries else recovered.snapshot
     assert last is not None, "a log with servers is not empty"
     # Use a new term, so that no other log can have different entries with the same index and term.

@@ -72,7 +72,7 @@ def introduce(recovered: Recovered) -> str:
         parts.append(f"{_FOUNDERS}of backup {backup}")
     elif recovered.entries and recovered.entries[0].index == 1:
         founding = decode_change(recovered.entries[0].data)
-        founders = ", ".join(map(str, sorted(it.server_id for it in founding.changes)))
+        founders = ", ".join(map(str, sorted(change.server_id for change in founding.changes)))
         _, version = decode_urls(founding.context[KEY_BYTES:])
         parts.append(_FOUNDERS + founders + (f" and version {version}" if version else ""))
     return "; ".join(parts)
@@ -91,8 +91,8 @@ def find_release(hello: Hello) -> Release | None:
 def _split(introduction: str) -> tuple[str, str]:
     """Return an introduction's directory ID and founders, with "" for a missing part."""
     parts = introduction.split("; ")
-    directory_id = next((it for it in parts if it.startswith(_DIRECTORY)), "")
-    founders = next((it for it in parts if it.startswith(_FOUNDERS)), "")
+    directory_id = next((part for part in parts if part.startswith(_DIRECTORY)), "")
+    founders = next((part for part in parts if part.startswith(_FOUNDERS)), "")
     return directory_id.removeprefix(_DIRECTORY), founders
 
 
@@ -223,7 +223,9 @@ class Members:
                 f"server {server_id} is the last voter, so it cannot be removed: {error}"
             ) from error
         own = self._node.core.server_id
-        silent = [it for it in left if it != own and not self._transport.is_connected(it)]
+        silent = [
+            other for other in left if other != own and not self._transport.is_connected(other)
+        ]
         if server_id in configuration.voters and 2 * len(silent) >= len(left):
             raise InvalidRequest(
                 f"without server {server_id}, there would be no quorum, because"

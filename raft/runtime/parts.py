@@ -66,7 +66,7 @@ class Parts:
         self._commands.pop(command_id, None)
         if len(parts) < count:
             raise ProposalDropped("the parts of this command arrived too slowly")
-        return b"".join(parts[it] for it in range(count))
+        return b"".join(parts[position] for position in range(count))
 
     def forget_before(self, time: int) -> None:
         """Discard the incomplete commands that have expired by this cluster time."""

@@ -48,7 +48,9 @@ class KnownReleases:
         self._founders = founders
         names = [_NAME.fullmatch(path.name) for path in files.list_directory(directory)]
         # If a failed write has left two files for a server, assume the older release.
-        found = sorted((int(it[1]), Release(int(it[2]))) for it in names if it is not None)
+        found = sorted(
+            (int(match[1]), Release(int(match[2]))) for match in names if match is not None
+        )
         self._known = dict(reversed(found))
 
     def find(self, server_id: int) -> Release:

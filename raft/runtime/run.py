@@ -202,7 +202,9 @@ class Run:
         """See `Server.status`."""
         core, own = self.node.core, self._settings.server_id
         status, configuration = core.status(), core.configuration
-        positions = {it: follower.match_index for it, follower in status.followers.items()}
+        positions = {
+            server_id: follower.match_index for server_id, follower in status.followers.items()
+        }
         positions[own] = status.last_index
         return ServerStatus(
             role=status.role,
@@ -349,7 +351,7 @@ class Run:
     def _find_older(self, release: Release) -> list[int]:
         """Return the servers that may be running a release older than `release`."""
         others = self.state.urls.keys() - {self._settings.server_id}
-        return sorted(it for it in others if self._releases.find(it) < release)
+        return sorted(server_id for server_id in others if self._releases.find(server_id) < release)
 
     def _check_releases(self) -> None:
         if older := self._find_older(Release.CURRENT):

@@ -267,9 +267,9 @@ class StateCheck:
         majority = max(groups.values(), key=len, default=[])
         if 2 * len(majority) <= len(self.voters):
             return
-        if all(it.state.clearly_differs(own.state) for it in majority) and (
+        if all(other.state.clearly_differs(own.state) for other in majority) and (
             self._stop_on_divergence
-            or all(digests_differ((it.results, own.results)) for it in majority)
+            or all(digests_differ((other.results, own.results)) for other in majority)
         ):
             raise StatesDiffer(
                 f"the state of this server after entry {own.question} differs from the majority's. "

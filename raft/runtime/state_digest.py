@@ -26,7 +26,9 @@ _MAX_DEPTH: Final = 100
 _PRIME: Final = 2**61 - 1
 _ADLER_PRIME: Final = 65521
 # Bytes are mapped through these tables before they are summed, which makes collisions unlikely.
-_TABLES: Final = [bytes(zlib.crc32(bytes([it]), key) & 0xFF for it in range(256)) for key in (0, 1)]
+_TABLES: Final = [
+    bytes(zlib.crc32(bytes([byte]), key) & 0xFF for byte in range(256)) for key in (0, 1)
+]
 
 
 class StateDigests(NamedTuple):
@@ -77,7 +79,7 @@ class ByteSum:
 
     @property
     def value(self) -> int:
-        first, second = (it % _ADLER_PRIME for it in self._sums)
+        first, second = (total % _ADLER_PRIME for total in self._sums)
         return first << 16 | second
 
 

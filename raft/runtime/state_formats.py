@@ -125,7 +125,9 @@ def contents(value: object) -> tuple[Sequence[object], Collection[tuple[object, 
         case "NEWOBJ", [kind, Node(items=arguments), *items]:
             pairs = [(kind, None), *enumerate(arguments), *value.pairs]
             if isinstance(value.state, Node) and value.state.opcode == "EMPTY_DICT":
-                return [it for it in items if it is not value.state], pairs + value.state.pairs
+                return [
+                    item for item in items if item is not value.state
+                ], pairs + value.state.pairs
             return items, pairs
         case _:
             return value.items, value.pairs

@@ -48,16 +48,16 @@ class RecordDigester:
         items, pairs = contents(chunk)
         if len(items) <= _MAX_ITEMS and len(pairs) <= _MAX_KEYS:
             # The label identifies a chunk by its scalars, such as "users" in ["users", batch].
-            scalars = [it for it in items if not isinstance(it, _COLLECTIONS)]
-            scalars += [(key, it) for key, it in pairs if not isinstance(it, _COLLECTIONS)]
+            scalars = [item for item in items if not isinstance(item, _COLLECTIONS)]
+            scalars += [(key, item) for key, item in pairs if not isinstance(item, _COLLECTIONS)]
             label = _mix(self._digest(scalars))
-            nested = [it for it in items if isinstance(it, _COLLECTIONS)]
+            nested = [item for item in items if isinstance(item, _COLLECTIONS)]
             if scalars and len(nested) == 1 and not pairs:
                 # Hash ["users", batch] like {"users": batch}, so that the batches' digests add up
                 # to the digest of the whole set.
                 content = label * self._digest(nested[0], depth=1)
 
-            types = [type(it).__name__ for it in items]
+            types = [type(item).__name__ for item in items]
             keys = self._digest([key for key, _ in pairs])
             # Keys or mixed types suggest a record, since a set has no keys and usually one type.
             is_record = bool(pairs) or len(set(types)) > 1

@@ -56,7 +56,8 @@ def check_founders(
     if not isinstance(founders, Mapping):
         raise InvalidRequest(f"founders must be a dict of IDs and URLs, not {founders!r:.80}")
     checked = {
-        check_id(it): check_url(found, is_secure=is_secure) for it, found in founders.items()
+        check_id(founder): check_url(found, is_secure=is_secure)
+        for founder, found in founders.items()
     }
     if len(set(checked.values())) < len(checked):
         raise InvalidRequest(f"two servers in `founders` have the same URL: {checked}")

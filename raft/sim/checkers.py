@@ -104,7 +104,9 @@ class Facts:
             # snapshot get the placeholder term 0, which is never read.
             self.committed += [0] * log.base.index
             first_index = log.base.index + 1
-            self.committed += [log.term(it) for it in range(first_index, log.commit_index + 1)]
+            self.committed += [
+                log.term(index) for index in range(first_index, log.commit_index + 1)
+            ]
             self.committed_in = self.committed.copy()
         self._see_commit(log.base.index, core)
 

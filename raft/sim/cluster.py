@@ -103,7 +103,9 @@ class SimulatedCluster:
         leader = self.leader()
         if leader is None:
             return None
-        damaged = (it for it in leader.core.configuration.servers if self._is_damaged(it))
+        damaged = (
+            peer_id for peer_id in leader.core.configuration.servers if self._is_damaged(peer_id)
+        )
         server_id = next(damaged, 0)
         return (leader, server_id) if server_id else None
 

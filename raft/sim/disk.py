@@ -131,7 +131,9 @@ class SimulatedDisk:
     def _lacks(self, new_bytes: int) -> bool:
         if not self.size_bytes:
             return False
-        files = [file for it in self._directories.values() for file in it.names.values()]
+        files = [
+            file for directory in self._directories.values() for file in directory.names.values()
+        ]
         return sum(len(file.content) for file in files) + new_bytes > self.size_bytes
 
     # ------------------------------------------------------------------------------- reading

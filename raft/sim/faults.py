@@ -205,7 +205,9 @@ class FaultInjector:
 
     def _any_running(self) -> SimulatedServer | None:
         """Return a random running server, with a bias towards the leader."""
-        running = [it for it in self._cluster.servers.values() if it.process is not None]
+        running = [
+            server for server in self._cluster.servers.values() if server.process is not None
+        ]
         if (leader := self._cluster.leader()) and self._random.random() < 0.4:
             return self._cluster.servers[leader.server_id]
         return self._random.choice(running) if running else None

@@ -121,7 +121,7 @@ def read(kind: "type[DataclassInstance]", words: list[str]) -> dict[str, Any]:
     `words` is the output of `show`, split at spaces. Raises ValueError if a value is invalid.
     """
     values: dict[str, Any] = {}
-    defaults = {it.name: it.default for it in fields(kind)}
+    defaults = {field.name: field.default for field in fields(kind)}
     for word in list(words):
         name, _, value = word.partition("=")
         if name in defaults:

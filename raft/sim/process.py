@@ -272,7 +272,7 @@ class Process:
         oldest = now - 2 * self._world.options.election_ticks - 1
         if self._led[1] >= oldest:
             return
-        heard = [it for it, when in self._heard.items() if when >= oldest]
+        heard = [server_id for server_id, when in self._heard.items() if when >= oldest]
         if not has_quorum(configuration, [core.server_id, *heard]):
             raise Unsafe(f"{core.server_id:x} leads, but hears only {heard} of {configuration}")
 

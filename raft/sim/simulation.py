@@ -115,7 +115,7 @@ class Simulation:
     def _check_transfer(self) -> None:
         """Check that a leadership transfer makes the chosen voter the leader (thesis 3.10)."""
         leader = self._leader()
-        others = [it for it in leader.core.configuration.voters if it != leader.server_id]
+        others = [voter for voter in leader.core.configuration.voters if voter != leader.server_id]
         if others:
             transferee, term = others[-1], leader.core.term
             assert self.cluster.find(transferee) is not None, f"{transferee:x} is not running"
@@ -135,7 +135,7 @@ class Simulation:
     def _has_outsiders(self) -> bool:
         leader = self.cluster.leader()
         insiders = leader.core.configuration.voters if leader is not None else ()
-        return any(it.server_id not in insiders for it in self.cluster.running())
+        return any(server.server_id not in insiders for server in self.cluster.running())
 
     def _check_stable_leader(self) -> None:
         """Check that the leader does not change in the absence of faults."""

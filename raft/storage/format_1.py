@@ -32,7 +32,7 @@ def read_storage_1(config: StorageConfig) -> tuple[Recovered, Iterator[bytes]] |
     """
     files = _Files()
     segments = list_segments(files, config.wal_path)
-    if not segments or not any(_begins_with(it.path, _LOG_MAGIC) for it in segments):
+    if not segments or not any(_begins_with(segment.path, _LOG_MAGIC) for segment in segments):
         return None
     snapshot, chunks = _newest_snapshot(files, config)
     index = snapshot.index if snapshot is not None else 0

@@ -49,7 +49,7 @@ class Cluster(Generic[A]):
         self._program = make_application, options
         self._programs: dict[int, tuple[Callable[[], Any], dict[str, Any]]] = {}
         self._mistakes: list[str] = []
-        self._founders = {it: self.url(it) for it in range(1, servers + 1)}
+        self._founders = {server_id: self.url(server_id) for server_id in range(1, servers + 1)}
         self._computers: dict[int, Computer] = {}
         # Tasks that are cleaning up after killed servers.
         self._ending: set[asyncio.Task[None]] = set()
@@ -109,7 +109,9 @@ class Cluster(Generic[A]):
         """Keep snapshot threads slower than the disks, so that commands run during snapshots."""
         loop = asyncio.get_running_loop()
         if isinstance(loop, VirtualLoop):
-            loop.thread_seconds = 5 * max(it.write_seconds for it in self._computers.values())
+            loop.thread_seconds = 5 * max(
+                computer.write_seconds for computer in self._computers.values()
+            )
 
     def url(self, server_id: int) -> str:
         """Return a server's URL, even if that server does not exist yet."""
@@ -153,9 +155,11 @@ class Cluster(Generic[A]):
         while True:
             for server in self.servers.values():
                 status = server.status()
-                voters = [it for it, peer in status.servers.items() if peer.votes]
+                voters = [server_id for server_id, peer in status.servers.items() if peer.votes]
                 followers = [
-                    it for it, other in self.servers.items() if other.leader == status.leader
+                    server_id
+                    for server_id, other in self.servers.items()
+                    if other.leader == status.leader
                 ]
                 if status.role == "leader" and 2 * len({*followers} & {*voters}) > len(voters):
                     return server

@@ -91,7 +91,9 @@ def find_difference(states: dict[int, State]) -> str:
         mine, same, theirs = _load(*first), _load(*first), _load(*other)
         # Skip attributes that differ even when the same state is restored twice, such as objects
         # without `__eq__`.
-        names = [it for it in mine if it in theirs and mine[it] == same[it] != theirs[it]]
+        names = [
+            name for name in mine if name in theirs and mine[name] == same[name] != theirs[name]
+        ]
         if names:
             return f"servers {first_id} and {server_id} have different {', '.join(names)}"
     return ""

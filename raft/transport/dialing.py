@@ -111,7 +111,7 @@ async def open_protocol(
     async def connect(address: str) -> tuple[asyncio.Transport, P]:
         return await loop.create_connection(make_protocol, address, port)
 
-    transport, protocol = await _connect(connect, lambda it: it[0].abort(), host)
+    transport, protocol = await _connect(connect, lambda connection: connection[0].abort(), host)
     if tls is not None:
         await start_tls(transport, protocol, host, tls)
     return protocol
@@ -134,7 +134,7 @@ async def open_stream(
 ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Connect, and return a stream reader and writer. Raises OSError or ValueError on failure."""
     connect = partial(asyncio.open_connection, port=port)
-    reader, writer = await _connect(connect, lambda it: it[1].transport.abort(), host)
+    reader, writer = await _connect(connect, lambda streams: streams[1].transport.abort(), host)
     if tls is not None:
         async with _tls_handshake(writer.transport, host) as name:
             await writer.start_tls(tls, server_hostname=name)
@@ -192,7 +192,7 @@ async def _connect(
     begin_step("DNS lookup")
     addresses = await _look_up(host)
     begin_step("TCP connection")
-    return await race([partial(connect, it) for it in addresses], discard, overlap=True)
+    return await race([partial(connect, address) for address in addresses], discard, overlap=True)
 
 
 @asynccontextmanager
@@ -227,7 +227,9 @@ async def _look_up(host: str) -> list[str]:
     for family, _, _, _, (address, _, *flow_and_zone) in found:
         zone = f"%{flow_and_zone[1]}" if flow_and_zone and flow_and_zone[1] else ""
         by_family.setdefault(family, []).append(f"{address}{zone}")
-    return [it for it in chain.from_iterable(zip_longest(*by_family.values())) if it]
+    return [
+        resolved for resolved in chain.from_iterable(zip_longest(*by_family.values())) if resolved
+    ]
 
 
 def _start_lookup(host: str) -> Future[list[Any]]:

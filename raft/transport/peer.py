@@ -225,15 +225,17 @@ class Peer:
         The URLs are dialed concurrently, so that a dead one does not hold up the rest. Only one
         handshake runs at a time, because the peer closes its old stream when it accepts a new one.
         """
-        urls = sorted(self._urls, key=lambda it: it != self.url)
+        urls = sorted(self._urls, key=lambda peer_url: peer_url != self.url)
         failures: dict[str, str] = {}
         # Suspect our certificate only after two unanswered handshakes in a row: a peer that rejects
         # the certificate never responds, whereas one that is stopping may miss a single handshake.
         suspects, self._unanswered = self._unanswered, set()
-        while untried := [it for it in urls if it not in failures and it in self._urls]:
-            attempts = [partial(self._connect, it, failures) for it in untried]
+        while untried := [
+            peer_url for peer_url in urls if peer_url not in failures and peer_url in self._urls
+        ]:
+            attempts = [partial(self._connect, peer_url, failures) for peer_url in untried]
             try:
-                url, connection = await race(attempts, lambda it: it[1].close())
+                url, connection = await race(attempts, lambda opened: opened[1].close())
             except Exception:
                 break  # the errors are already recorded in `failures`
             with suppress(Exception), self._noting_failure(url, failures):
@@ -243,7 +245,7 @@ class Peer:
                 self._working_url = url
                 self._last_failure = ""
                 return self.route.add_direct(connection, url).stream
-        text = "; ".join(failures[it] for it in urls if it in failures)
+        text = "; ".join(failures[peer_url] for peer_url in urls if peer_url in failures)
         if text and text != self._last_failure:
             self._last_failure = text
             kind = "direct connection" if self.route.via else "connection"

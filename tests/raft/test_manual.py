@@ -37,7 +37,7 @@ def test_manual_server_counts(tmp_path: Path) -> None:
 
 def test_manual_loop_replicates_an_entry_to_three_cores() -> None:
     work = manual_code("work")
-    change = raft.ConfigChange(tuple(raft.Change(raft.ADD_VOTER, it) for it in (1, 2, 3)))
+    change = raft.ConfigChange(tuple(raft.Change(raft.ADD_VOTER, voter) for voter in (1, 2, 3)))
     first = raft.Entry(1, 1, raft.CONFIG, raft.encode_change(change))
     found = raft.Recovered(hard_state=raft.HardState(1, 0, 1), entries=[first])
     cores, applied = {}, {}

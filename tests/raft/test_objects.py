@@ -23,7 +23,7 @@ from tests.raft.runtime.old_releases import restart_as
 async def test_objects_are_the_same_on_all_servers() -> None:
     async with Cluster(Objects) as cluster:
         one, two, three = cluster.servers.values()
-        assert [await Counter(it, "visits").add(2) for it in (one, two, three)] == [2, 4, 6]
+        assert [await Counter(server, "visits").add(2) for server in (one, two, three)] == [2, 4, 6]
         assert await Counter(one, "visits").get() == 6
         assert await Counter(one, "other").get() == 0
         assert await Counter(one, "hours").add(0.5) == await Counter(two, "hours").get() == 0.5
@@ -36,7 +36,7 @@ async def test_objects_are_the_same_on_all_servers() -> None:
         assert await Dict(one, "settings").get("colors") is None
         assert await Dict(one, "settings").pop("colors") is None
 
-        assert [await Queue(one, "jobs").put(it) for it in ("a", "b")] == [1, 2]
+        assert [await Queue(one, "jobs").put(job) for job in ("a", "b")] == [1, 2]
         assert [await Queue(two, "jobs").take() for _ in range(3)] == ["a", "b", None]
         with pytest.raises(raft.CommandFailed, match="no action"):
             await one.propose(b'["token", "fly", "jobs"]')
@@ -112,9 +112,9 @@ async def test_each_call_has_one_effect_while_servers_fail() -> None:
                 await Queue(cluster.servers[1], "items").put(item)
                 taken.append(await Queue(cluster.servers[1], "items").take())
 
-        workers = [asyncio.create_task(work(it)) for it in (0, 10, 20)]
+        workers = [asyncio.create_task(work(start)) for start in (0, 10, 20)]
         rng = random.Random(3)
-        while not all(it.done() for it in workers):
+        while not all(worker.done() for worker in workers):
             server_id = rng.choice((2, 3))
             cluster.crash(server_id, lose_power=True)
             await asyncio.sleep(rng.random())
@@ -219,7 +219,7 @@ async def test_lock_is_free_after_a_call_that_was_cancelled() -> None:
 async def test_lock_ends_with_its_owner() -> None:
     async with Cluster(Objects) as cluster:
         leader = await cluster.leader()
-        lost, other = (it for it in cluster.servers.values() if it is not leader)
+        lost, other = (server for server in cluster.servers.values() if server is not leader)
         loop = asyncio.get_running_loop()
         lock = Lock(lost, "report", seconds=10)
         first = await lock.acquire()
@@ -255,7 +255,7 @@ async def test_objects_need_no_await_in_a_thread() -> None:
 @virtual_time
 async def test_conditional_and_bulk_operations_of_a_dictionary() -> None:
     async with Cluster(Objects) as cluster:
-        one, two, _ = (Dict[Any](it, "settings") for it in cluster.servers.values())
+        one, two, _ = (Dict[Any](server, "settings") for server in cluster.servers.values())
         assert await one.setdefault("size", {"a": 1, "b": 2}) == {"a": 1, "b": 2}
         assert await two.setdefault("size", 5) == {"a": 1, "b": 2}
         assert not await two.compare_and_set("size", None, 6)
@@ -287,9 +287,9 @@ async def test_new_operations_wait_until_no_server_runs_release_1_1() -> None:
         await asyncio.sleep(1)
         for _ in range(2):
             for call in (
-                lambda it: it.compare_and_set("new", None, 1, timeout=3),
-                lambda it: it.setdefault("new", 1, timeout=3),
-                lambda it: it.update({"new": 1}, timeout=3),
+                lambda values: values.compare_and_set("new", None, 1, timeout=3),
+                lambda values: values.setdefault("new", 1, timeout=3),
+                lambda values: values.update({"new": 1}, timeout=3),
             ):
                 with pytest.raises(raft.ProposalDropped, match="server 3 has not connected with"):
                     await call(Dict(cluster.servers[1], "d"))
@@ -314,10 +314,10 @@ async def test_new_operations_wait_until_no_server_runs_release_1_1() -> None:
 @virtual_time
 async def test_blocking_take_waits_for_an_item_without_log_entries() -> None:
     async with Cluster(Objects) as cluster:
-        one, two, three = (Queue[str | None](it, "jobs") for it in cluster.servers.values())
+        one, two, three = (Queue[str | None](server, "jobs") for server in cluster.servers.values())
         with pytest.raises(raft.TimedOut, match="no item arrived"):
             await one.take(block=True, timeout=3)
-        takers = [asyncio.create_task(it.take(block=True)) for it in (one, two, three)]
+        takers = [asyncio.create_task(queue.take(block=True)) for queue in (one, two, three)]
         await asyncio.sleep(12)
         last_index = cluster.servers[1].status().last_index
         await asyncio.sleep(5)
@@ -373,8 +373,8 @@ async def test_each_call_honors_its_timeout_without_quorum(timeout: float) -> No
 
         await asyncio.gather(
             *map(check, (values.keys, values.copy, jobs.take, jobs.size, count.add, count.get)),
-            *(check(it, "key") for it in (values.get, values.pop, jobs.put)),
-            *(check(it, "key", 1) for it in (values.set, values.setdefault)),
+            *(check(method, "key") for method in (values.get, values.pop, jobs.put)),
+            *(check(method, "key", 1) for method in (values.set, values.setdefault)),
             check(values.compare_and_set, "key", 1, 2),
             check(values.update, {}),
             check(Lock(server, "free").acquire, error=raft.TimedOut),
@@ -414,7 +414,9 @@ async def test_call_whose_answers_are_lost_is_applied_once(
 @virtual_time
 async def test_holder_learns_of_a_lost_lock_before_others_get_it() -> None:
     async with Cluster(Objects) as cluster:
-        first, second = (Lock(cluster.servers[it], "report", seconds=6) for it in (1, 2))
+        first, second = (
+            Lock(cluster.servers[server_id], "report", seconds=6) for server_id in (1, 2)
+        )
         held = [first.is_held]
         await first.acquire()
         await asyncio.sleep(20)
@@ -431,7 +433,9 @@ async def test_slow_response_does_not_extend_how_long_a_lock_counts_as_held(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async with Cluster(Objects) as cluster:
-        first, second = (Lock(cluster.servers[it], "report", seconds=30) for it in (1, 2))
+        first, second = (
+            Lock(cluster.servers[server_id], "report", seconds=30) for server_id in (1, 2)
+        )
         propose = cluster.servers[1].propose
 
         async def respond_late(command: bytes, timeout: float) -> Any:

@@ -362,13 +362,15 @@ class Adapter:
         if not isinstance(ready, Ready):
             raise Mistake(f"ready() returned {ready!r}, not a Ready")
         envelopes: list[object] = [*ready.messages, *(ready.write.messages if ready.write else [])]
-        for it in envelopes:
-            if not isinstance(it, Envelope) or it.sender != self.server_id:
-                raise Mistake(f"server {self.server_id} sends {it!r}, not an Envelope of its own")
-            if it.recipient == self.server_id:
-                raise Mistake(f"server {self.server_id} sends a message to itself: {it}")
-            self._check_content(it)
-            self._check_repeats(it)
+        for envelope in envelopes:
+            if not isinstance(envelope, Envelope) or envelope.sender != self.server_id:
+                raise Mistake(
+                    f"server {self.server_id} sends {envelope!r}, not an Envelope of its own"
+                )
+            if envelope.recipient == self.server_id:
+                raise Mistake(f"server {self.server_id} sends a message to itself: {envelope}")
+            self._check_content(envelope)
+            self._check_repeats(envelope)
         if ready.write is not None:
             if self._writing:
                 raise Mistake(
@@ -378,7 +380,7 @@ class Adapter:
                     "`written`.",
                 )
             self._writing = True
-            indexes = [it.index for it in ready.write.entries]
+            indexes = [entry.index for entry in ready.write.entries]
             if indexes != list(range(indexes[0], indexes[0] + len(indexes)) if indexes else []):
                 raise Mistake(
                     f"server {self.server_id} writes {describe_entries(ready.write.entries)}",
@@ -391,7 +393,7 @@ class Adapter:
                 rule="A server restores a snapshot only when it is written.",
             )
         restored = ready.restore.index if ready.restore else self.applied_index
-        committed = [it for it in self._waiting if it.index > restored] + ready.committed
+        committed = [entry for entry in self._waiting if entry.index > restored] + ready.committed
         must_wait = restored < self.snapshot_index
         ready.committed, self._waiting = ([], committed) if must_wait else (committed, [])
         return ready
@@ -426,7 +428,7 @@ class Adapter:
 
 def _is_complete(message: object) -> bool:
     return is_dataclass(message) and all(
-        getattr(message, it.name) is not None for it in fields(message)
+        getattr(message, field.name) is not None for field in fields(message)
     )
 
 

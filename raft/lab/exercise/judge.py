@@ -134,7 +134,7 @@ class Judge(Checks):
     def applies(self, server: LabServer, entry: Entry) -> None:
         if not self._checks_logs:
             return
-        last_index = max([server.core.applied_index, *(it.index for it in server.applied[-1:])])
+        last_index = max([server.core.applied_index, *(last.index for last in server.applied[-1:])])
         if entry.index != last_index + 1:
             raise Mistake(
                 f"server {server.id} applies {describe_entries([entry])} after entry {last_index}",
@@ -157,9 +157,15 @@ class Judge(Checks):
         term, vote, _ = found.hard_state
         # Forget the votes that never reached the disk, since they cannot have been sent.
         last = term if vote else term - 1
-        self._received = {it: end for it, end in self._received.items() if it[0] != server.id}
+        self._received = {
+            server_term: end
+            for server_term, end in self._received.items()
+            if server_term[0] != server.id
+        }
         self._votes = {
-            it: to for it, to in self._votes.items() if it[0] != server.id or it[1] <= last
+            voter_term: to
+            for voter_term, to in self._votes.items()
+            if voter_term[0] != server.id or voter_term[1] <= last
         }
         if (after.term, after.vote) != (term, vote):
             raise Mistake.of_bug(
@@ -238,7 +244,7 @@ class Judge(Checks):
         self._vote(server_id, term, server_id)
         if after.role != "leader" or self._leaders.get(term) == server_id:
             return
-        votes = [it for it in self._voters if self._votes.get((it, term)) == server_id]
+        votes = [voter for voter in self._voters if self._votes.get((voter, term)) == server_id]
         if 2 * len(votes) <= len(self._voters):
             raise Mistake.of_bug(
                 "win_with_half_of_the_votes",
@@ -320,9 +326,9 @@ class Judge(Checks):
                 "commit_entries_that_may_differ", f"{text}, but the leader has not committed it"
             )
         holders = [
-            it
-            for it in self._voters
-            if it in self._seen and self._seen[it].term_at(raft_index) == term
+            voter
+            for voter in self._voters
+            if voter in self._seen and self._seen[voter].term_at(raft_index) == term
         ]
         if 2 * len(holders) <= len(self._voters):
             raise Mistake.of_bug(

@@ -66,8 +66,8 @@ def _single_command(
     """Return a random command, or "" if the chosen one does not apply."""
     running = list(cluster.servers)
     crashed = sorted(cluster.disks.keys() - cluster.servers.keys())
-    held = [it for it in running if cluster.servers[it].holds_writes]
-    leaders = [it for it in running if cluster.servers[it].core.role == "leader"]
+    held = [number for number in running if cluster.servers[number].holds_writes]
+    leaders = [number for number in running if cluster.servers[number].core.role == "leader"]
     choices = ["campaign", "replay", *["tick"] * len(leaders)]
     if cluster.in_flight:
         choices += ["deliver"] * 6 + ["deliver all"] * 3
@@ -82,14 +82,14 @@ def _single_command(
     if step.has_snapshots and len(held) < len(running):
         choices += ["snapshot"] * 3
     # Always allow `campaign` while there is no leader; otherwise the run could stall.
-    choices = [it for it in choices if it not in omitted] + ["campaign"] * (not leaders)
+    choices = [choice for choice in choices if choice not in omitted] + ["campaign"] * (not leaders)
     match rng.choice(choices):
         case "deliver" | "drop" as name:
-            it = rng.choice(cluster.in_flight)
-            return f"{name} {it.sender} {it.recipient}"
+            envelope = rng.choice(cluster.in_flight)
+            return f"{name} {envelope.sender} {envelope.recipient}"
         case "deliver all":
-            it = rng.choice(cluster.in_flight)
-            return rng.choice((f"deliver {it.sender}", f"deliver * {it.recipient}"))
+            envelope = rng.choice(cluster.in_flight)
+            return rng.choice((f"deliver {envelope.sender}", f"deliver * {envelope.recipient}"))
         case "drop all":
             return "drop"
         case "cut" | "reverse" as name:
@@ -103,7 +103,7 @@ def _single_command(
         case "flush":
             return f"flush {rng.choice(held)}"
         case "snapshot":
-            return f"snapshot {rng.choice([it for it in running if it not in held])}"
+            return f"snapshot {rng.choice([number for number in running if number not in held])}"
         case "campaign" | "crash" | "hold" | "replay" as name:
             return f"{name} {rng.choice(running)}"
         case "restart":

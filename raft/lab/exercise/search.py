@@ -145,8 +145,9 @@ def _require_leader(
     while not leader:
         if ticks == _ELECTION_TICKS:
             roles = ", ".join(
-                f"{it.id} is a {it.core.role} of term {it.core.term} with leader {it.core.leader}"
-                for it in cluster.servers.values()
+                f"{server.id} is a {server.core.role} of term {server.core.term} with leader "
+                f"{server.core.leader}"
+                for server in cluster.servers.values()
             )
             raise Mistake(
                 f"after {ticks} ticks without faults, no leader is followed by all: {roles}",
@@ -161,7 +162,7 @@ def _require_leader(
     late = list(cluster.servers.values())
     for _ in range(0, _COMMIT_TICKS, 6):
         run("wait 6")
-        late = [it for it in late if not _has_applied(it, proposal)]
+        late = [server for server in late if not _has_applied(server, proposal)]
         if not late:
             return
     raise Mistake(

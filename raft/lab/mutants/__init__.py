@@ -13,11 +13,11 @@ from raft.lab.mutants.mutant import Mutant
 
 
 def find_mutants(module: ModuleType) -> dict[str, Mutant]:
-    return {name: it for name, it in vars(module).items() if isinstance(it, Mutant)}
+    return {name: value for name, value in vars(module).items() if isinstance(value, Mutant)}
 
 
 MUTANTS: Final = {
-    name: it
+    name: mutant
     for module in (elections, replication, membership, reads, storage)
-    for name, it in find_mutants(module).items()
+    for name, mutant in find_mutants(module).items()
 }

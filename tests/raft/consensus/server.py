@@ -35,7 +35,7 @@ def make_leader(server_id: int = 1, **options: Any) -> LabServer:
     """Return a server that has won the election and has sent its no-op."""
     server = make_server(server_id, **options)
     core = server.core
-    others = [it for it in core.configuration.servers if it != server_id]
+    others = [peer_id for peer_id in core.configuration.servers if peer_id != server_id]
     server.do(lambda core: core.campaign())
     for other in others:
         if core.role == "pre_candidate":

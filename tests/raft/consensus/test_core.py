@@ -170,7 +170,10 @@ def test_commit_of_a_configuration_change_is_written_at_once() -> None:
 
 
 def test_entries_are_applied_in_batches_of_limited_size() -> None:
-    entries = [Entry(1, 1, NORMAL, b""), *(Entry(it, 1, NORMAL, b"x" * 10) for it in range(2, 6))]
+    entries = [
+        Entry(1, 1, NORMAL, b""),
+        *(Entry(index, 1, NORMAL, b"x" * 10) for index in range(2, 6)),
+    ]
     found = Recovered(b"", HardState(1, 0, 5), None, entries)
     core = start(found, max_append_bytes=70, max_apply_bytes=70)
     batches = []

@@ -35,7 +35,7 @@ def fill(server: LabServer) -> LabServer:
 
 
 def sent(envelopes: list[Envelope], recipient: int = 2) -> list[Message]:
-    return [it.message for it in envelopes if it.recipient == recipient]
+    return [envelope.message for envelope in envelopes if envelope.recipient == recipient]
 
 
 # ---------------------------------------------------------------------------------- followers
@@ -124,7 +124,7 @@ def test_snapshot_replaces_entries_that_have_left_the_memory_of_a_full_follower(
     assert sent(server.receive(2, Append(4, 1, 4, [Entry(5, 1, NORMAL, b"d")]))) == [
         AppendResponse(5)
     ]
-    assert [it.index for it in server.disk.entries] == [5]
+    assert [entry.index for entry in server.disk.entries] == [5]
 
 
 def test_full_follower_reports_it_with_each_heartbeat() -> None:
@@ -143,7 +143,9 @@ def test_leader_sends_everything_to_a_follower_with_a_full_disk() -> None:
     leader = make_followed_leader(max_inflight_messages=1)
     for number in range(3):
         found = sent(leader.do(lambda core: core.propose(b"a")))
-        assert [len(it.entries) for it in found if isinstance(it, Append)] == [1], number
+        assert [len(message.entries) for message in found if isinstance(message, Append)] == [1], (
+            number
+        )
         leader.receive(2, AppendResponse(DISK_FULL))
     last_index = leader.core.log.last_index
     # Its restart may have removed the entries, so the leader asks for them with the commit index.

@@ -39,22 +39,38 @@ def win_without_transition(server: LabServer) -> None:
 @pytest.mark.parametrize(
     ("make", "corrupt", "problem"),
     [
-        (make_follower, lambda it: setattr(it.core.log, "commit_index", 9), "commit 9, last 3"),
-        (make_follower, lambda it: setattr(it.core._state, "term", 0), "in term 0"),
-        (make_follower, lambda it: setattr(it.core._state, "leader", 1), "leads itself"),
-        (make_candidate, win_without_transition, "goes on with"),
-        (make_leader, lambda it: setattr(it.core._state, "vote", 2), "has voted for 2"),
-        (make_leader, lambda it: leader_role(it).progress.pop(3), "of \\(1, 2, 3\\)"),
-        (make_leader, lambda it: setattr(leader_role(it), "uncommitted_bytes", 1), "1 counted"),
-        (make_follower, lambda it: it.core._state.send(1, Heartbeat(0, 0)), "sent to itself"),
         (
             make_follower,
-            lambda it: it.core._state.messages_after_write.append(
+            lambda server: setattr(server.core.log, "commit_index", 9),
+            "commit 9, last 3",
+        ),
+        (make_follower, lambda server: setattr(server.core._state, "term", 0), "in term 0"),
+        (make_follower, lambda server: setattr(server.core._state, "leader", 1), "leads itself"),
+        (make_candidate, win_without_transition, "goes on with"),
+        (make_leader, lambda server: setattr(server.core._state, "vote", 2), "has voted for 2"),
+        (make_leader, lambda server: leader_role(server).progress.pop(3), "of \\(1, 2, 3\\)"),
+        (
+            make_leader,
+            lambda server: setattr(leader_role(server), "uncommitted_bytes", 1),
+            "1 counted",
+        ),
+        (
+            make_follower,
+            lambda server: server.core._state.send(1, Heartbeat(0, 0)),
+            "sent to itself",
+        ),
+        (
+            make_follower,
+            lambda server: server.core._state.messages_after_write.append(
                 Envelope(1, 2, 0, AppendResponse(1))
             ),
             "waits for a write in term 1",
         ),
-        (make_follower, lambda it: it.core.log.compact(2), "log begins after 2@1, snapshot 0"),
+        (
+            make_follower,
+            lambda server: server.core.log.compact(2),
+            "log begins after 2@1, snapshot 0",
+        ),
     ],
     ids=["1", "2", "3-follower", "3-candidate", "4", "5", "6", "7-now", "7-after-write", "8"],
 )

@@ -22,7 +22,7 @@ def test_transferee_is_asked_when_it_has_the_whole_log() -> None:
     with pytest.raises(ProposalDropped, match="being transferred"):
         leader.core.propose(b"a")
     leader.receive(3, AppendResponse(3))
-    assert TimeoutNow() in [it.message for it in leader.receive(2, AppendResponse(3))]
+    assert TimeoutNow() in [envelope.message for envelope in leader.receive(2, AppendResponse(3))]
 
 
 def test_each_transfer_is_cancelled_after_an_election_timeout() -> None:
@@ -65,7 +65,7 @@ def test_transferee_campaigns_at_once_without_pre_votes() -> None:
     """The others still hear the leader and would refuse them."""
     server = make_server()
     sent = server.receive(2, TimeoutNow())
-    assert sent == [Envelope(1, it, 2, Vote(1, 1, True)) for it in (2, 3)]
+    assert sent == [Envelope(1, recipient, 2, Vote(1, 1, True)) for recipient in (2, 3)]
 
 
 def test_transferee_knows_its_predecessor_only_in_the_term_of_the_transfer() -> None:

@@ -6,7 +6,11 @@ from tests.raft.consensus.server import LabServer, make_followed_leader, make_le
 
 
 def active(leader: LabServer) -> set[int]:
-    return {it for it, follower in leader.core.status().followers.items() if follower.recent_active}
+    return {
+        server_id
+        for server_id, follower in leader.core.status().followers.items()
+        if follower.recent_active
+    }
 
 
 def test_follower_is_active_for_one_election_timeout_after_each_response() -> None:
@@ -38,7 +42,7 @@ def test_follower_stays_while_a_message_of_the_leader_arrives_and_says_so() -> N
     for _ in range(30):
         follower.tick(1)
         sent = follower.do(lambda core: core.report_receiving(1))
-        assert [it.message for it in sent] == [STILL_RECEIVING]
+        assert [envelope.message for envelope in sent] == [STILL_RECEIVING]
         assert follower.do(lambda core: core.report_receiving(1)) == []
     assert follower.core.leader == 1
     for _ in range(20):

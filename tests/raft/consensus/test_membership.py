@@ -112,7 +112,9 @@ def test_removed_server_learns_that_its_removal_is_committed() -> None:
     leader = make_followed_leader()
     propose(leader, make_change((REMOVE, 3)))
     sent = leader.receive(2, AppendResponse(3))
-    assert [it.message for it in sent if it.recipient == 3] == [Append(3, 2, 3, [])]
+    assert [envelope.message for envelope in sent if envelope.recipient == 3] == [
+        Append(3, 2, 3, [])
+    ]
 
 
 @pytest.mark.parametrize("is_probed", [True, False])
@@ -129,7 +131,7 @@ def test_removed_server_with_an_unknown_or_old_log_is_sent_nothing(is_probed: bo
     propose(leader, make_change((REMOVE, 3)))
     sent = leader.receive(2, AppendResponse(6))
     assert leader.core.configuration.voters == (1, 2)
-    assert [it for it in sent if it.recipient == 3] == []
+    assert [envelope for envelope in sent if envelope.recipient == 3] == []
 
 
 def test_joint_configuration_needs_two_majorities_and_ends_by_itself() -> None:
@@ -170,9 +172,13 @@ def test_removed_leader_stays_until_another_server_is_elected() -> None:
     assert leader.core.configuration.voters == (2, 3)
     with pytest.raises(ProposalDropped, match="has left the cluster"):
         leader.core.propose(b"a")
-    assert TimeoutNow() not in [it.message for it in leader.tick()], "no one has the whole log"
+    assert TimeoutNow() not in [envelope.message for envelope in leader.tick()], (
+        "no one has the whole log"
+    )
     leader.receive(3, AppendResponse(4))
     assert leader.core.log.commit_index == 3
-    assert [it.recipient for it in leader.tick() if it.message == TimeoutNow()] == [3]
+    assert [
+        envelope.recipient for envelope in leader.tick() if envelope.message == TimeoutNow()
+    ] == [3]
     leader.receive(3, HeartbeatResponse(0), term=3)
     assert leader.core.role == "follower"

@@ -16,7 +16,7 @@ CONFIGURATIONS = st.builds(
     voters=VOTERS,
     voters_outgoing=VOTERS,
     learners=st.sets(st.integers(8, 9)).map(lambda learners: tuple(sorted(learners))),
-).filter(lambda it: it.voters or not it.voters_outgoing)
+).filter(lambda configuration: configuration.voters or not configuration.voters_outgoing)
 
 
 def subsets(servers: Collection[int]) -> list[set[int]]:
@@ -36,7 +36,9 @@ def is_quorum(configuration: Configuration, servers: set[int]) -> bool:
 def test_committed_index_is_the_highest_that_a_quorum_has(
     configuration: Configuration, match: dict[int, int]
 ) -> None:
-    quorums = [it for it in subsets(configuration.servers) if is_quorum(configuration, it)]
+    quorums = [
+        subset for subset in subsets(configuration.servers) if is_quorum(configuration, subset)
+    ]
     expected = max((min(match[server] for server in quorum) for quorum in quorums), default=0)
     assert joint_committed_index(configuration, match.__getitem__) == expected
 

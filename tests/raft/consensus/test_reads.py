@@ -17,7 +17,7 @@ def test_reads_of_a_turn_wait_for_one_round_of_heartbeats() -> None:
     leader = make_followed_leader()
     leader.core.read_index(7)
     leader.core.read_index(8)
-    assert leader.run() == [Envelope(1, it, 2, Heartbeat(2, 1)) for it in (2, 3)]
+    assert leader.run() == [Envelope(1, recipient, 2, Heartbeat(2, 1)) for recipient in (2, 3)]
     assert leader.reads == []
     leader.receive(2, HeartbeatResponse(1))
     assert leader.reads == [ReadState(7, 2), ReadState(8, 2)]

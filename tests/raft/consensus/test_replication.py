@@ -32,12 +32,12 @@ def make_entries(first_index: int, *terms: int) -> list[Entry]:
 
 def entry_ids(server: LabServer) -> list[str]:
     log = server.core.log
-    return [f"{it.index}@{it.term}" for it in log.slice(log.first_index, 1 << 62)]
+    return [f"{entry.index}@{entry.term}" for entry in log.slice(log.first_index, 1 << 62)]
 
 
 def propose(leader: LabServer, *data: bytes) -> list[Envelope]:
-    for it in data:
-        leader.core.propose(it)
+    for proposal in data:
+        leader.core.propose(proposal)
     return leader.run()
 
 
@@ -117,7 +117,7 @@ def test_forged_commit_index_does_not_stop_a_leader() -> None:
 def test_follower_forwards_the_proposals_of_a_turn_together() -> None:
     server = make_server(max_append_bytes=60)
     server.receive(2, Heartbeat(1, 0))
-    assert [it.message for it in propose(server, b"a", b"b", b"c" * 90, b"d")] == [
+    assert [envelope.message for envelope in propose(server, b"a", b"b", b"c" * 90, b"d")] == [
         Propose([(NORMAL, b"a"), (NORMAL, b"b")]),
         Propose([(NORMAL, b"c" * 90)]),
         Propose([(NORMAL, b"d")]),
@@ -178,9 +178,11 @@ def test_leader_sends_the_proposals_of_a_turn_in_one_shared_message() -> None:
 
 def test_leader_splits_large_batches_and_limits_messages_in_flight() -> None:
     leader = make_followed_leader(max_append_bytes=60, max_inflight_messages=2)
-    sent = [it.message for it in propose(leader, *[b"abc"] * 6) if it.recipient == 2]
-    assert [len(it.entries) for it in sent if isinstance(it, Append)] == [2, 2]
-    assert [it.recipient for it in leader.receive(2, AppendResponse(4))] == [2]
+    sent = [
+        envelope.message for envelope in propose(leader, *[b"abc"] * 6) if envelope.recipient == 2
+    ]
+    assert [len(message.entries) for message in sent if isinstance(message, Append)] == [2, 2]
+    assert [envelope.recipient for envelope in leader.receive(2, AppendResponse(4))] == [2]
 
 
 def test_leader_detects_the_loss_of_all_messages_in_flight() -> None:
@@ -208,7 +210,7 @@ def test_leader_probes_an_unreachable_follower_with_one_message() -> None:
     propose(leader, b"a")
     sent = leader.do(lambda core: core.report_unreachable(2))
     assert sent == [Envelope(1, 2, 2, Append(2, 2, 2, [Entry(3, 2, NORMAL, b"a")]))]
-    assert [it.recipient for it in propose(leader, b"b")] == [3]
+    assert [envelope.recipient for envelope in propose(leader, b"b")] == [3]
     assert leader.do(lambda core: core.report_reachable(2)) == [Envelope(1, 2, 2, Heartbeat(2, 0))]
     (sent_again,) = leader.receive(2, HeartbeatResponse(0))
     assert isinstance(sent_again.message, Append)
@@ -292,8 +294,8 @@ def test_leader_returns_only_the_forwarded_proposals_that_it_rejects() -> None:
     leader = make_followed_leader()
     leader.core._state.check_proposal = check
     proposals = [(NORMAL, b"a"), (NOOP, b""), (CONFIG, b"?"), (NORMAL, b"bad"), (NORMAL, b"b")]
-    sent = [it.message for it in leader.receive(3, Propose(proposals))]
-    assert [it for it in sent if isinstance(it, ProposeReject)] == [
+    sent = [envelope.message for envelope in leader.receive(3, Propose(proposals))]
+    assert [message for message in sent if isinstance(message, ProposeReject)] == [
         ProposeReject("0 is not a valid proposal kind", [(NOOP, b"")]),
         ProposeReject("not a configuration change", [(CONFIG, b"?")]),
         ProposeReject("kind 1 cannot be applied", [(NORMAL, b"bad")]),

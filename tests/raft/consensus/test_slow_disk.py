@@ -195,7 +195,10 @@ def test_follower_that_responds_but_stores_nothing_is_behind() -> None:
     lead(leader, OVERDUE_TICKS - 2)
     assert not leader.core.status().followers[2].is_behind
     lead(leader, 2)
-    assert [it.is_behind for it in leader.core.status().followers.values()] == [True, False]
+    assert [follower.is_behind for follower in leader.core.status().followers.values()] == [
+        True,
+        False,
+    ]
     leader.receive(2, AppendResponse(3))
     lead(leader, 2)
     assert not leader.core.status().followers[2].is_behind

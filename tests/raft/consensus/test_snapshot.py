@@ -93,9 +93,9 @@ def test_leader_sends_a_snapshot_and_then_only_heartbeats() -> None:
     meta = SnapshotMeta(4, 2, Configuration((1, 2, 3)))
     sent = leader.receive(3, AppendReject(1, 0, 0))
     assert sent == [Envelope(1, 3, 2, InstallSnapshot(meta))]
-    assert [it.recipient for it in leader.do(lambda core: core.propose(b"c"))] == [2]
+    assert [envelope.recipient for envelope in leader.do(lambda core: core.propose(b"c"))] == [2]
     sent = leader.receive(3, AppendResponse(4))
-    assert [it.message for it in sent] == [Append(4, 2, 4, [Entry(5, 2, NORMAL, b"c")])]
+    assert [envelope.message for envelope in sent] == [Append(4, 2, 4, [Entry(5, 2, NORMAL, b"c")])]
 
 
 def test_leader_sends_no_snapshot_to_a_silent_follower() -> None:
@@ -108,7 +108,7 @@ def test_leader_sends_no_snapshot_to_a_silent_follower() -> None:
     leader.compact(3)
     assert leader.do(lambda core: core.report_unreachable(3)) == []
     sent = leader.receive(3, HeartbeatResponse(0))
-    assert [type(it.message) for it in sent] == [InstallSnapshot]
+    assert [type(envelope.message) for envelope in sent] == [InstallSnapshot]
 
 
 @pytest.mark.parametrize("delivered", [True, False])
@@ -119,6 +119,6 @@ def test_leader_sends_a_lost_snapshot_again(delivered: bool) -> None:
     leader.do(lambda core: core.report_snapshot(3, delivered=delivered))
     sent = leader.receive(3, HeartbeatResponse(0))
     if delivered:
-        assert [it.message for it in sent] == [Append(4, 2, 4, [])]
+        assert [envelope.message for envelope in sent] == [Append(4, 2, 4, [])]
         sent = leader.receive(3, AppendReject(4, 1, 1))
-    assert [type(it.message) for it in sent] == [InstallSnapshot]
+    assert [type(envelope.message) for envelope in sent] == [InstallSnapshot]

@@ -61,12 +61,12 @@ def replacements(node: ast.AST) -> Iterator[str]:
             yield show(ast.Compare(middle, operators[1:], [right]))
         case ast.BoolOp(operator, values):
             for dropped in values:
-                kept = [it for it in values if it is not dropped]
+                kept = [operand for operand in values if operand is not dropped]
                 yield f"({show(ast.BoolOp(operator, kept))})"
         case ast.BinOp(left, ast.Add() | ast.Sub(), _):
             yield f"({show(left)})"
         case ast.Call(ast.Name("min" | "max"), arguments):
-            yield from (f"({show(it)})" for it in arguments)
+            yield from (f"({show(argument)})" for argument in arguments)
         case ast.Constant(bool(value)):
             yield str(not value)
         case ast.Constant(int(value)):
@@ -74,7 +74,7 @@ def replacements(node: ast.AST) -> Iterator[str]:
         case ast.Assign([ast.Tuple(targets)], ast.Tuple(values)):
             pairs = [(show(a), show(b)) for a, b in zip(targets, values, strict=True)]
             for dropped in pairs:
-                names, kept = zip(*(it for it in pairs if it is not dropped), strict=True)
+                names, kept = zip(*(pair for pair in pairs if pair is not dropped), strict=True)
                 yield f"{', '.join(names)} = {', '.join(kept)}"
         case ast.Assign() | ast.AugAssign() | ast.Expr(ast.Call()) | ast.Return(None):
             yield "pass"
@@ -85,7 +85,10 @@ def replacements(node: ast.AST) -> Iterator[str]:
 
 def changes(function: ast.FunctionDef) -> Iterator[tuple[ast.AST, str]]:
     patterns = {
-        part for it in ast.walk(function) if isinstance(it, ast.pattern) for part in ast.walk(it)
+        part
+        for pattern in ast.walk(function)
+        if isinstance(pattern, ast.pattern)
+        for part in ast.walk(pattern)
     }
     for node in ast.walk(function):
         if node not in patterns:
@@ -131,7 +134,9 @@ def check(code: str) -> Mistake | None:
 
 def main() -> int:
     wants_harmless = "--harmless" in sys.argv
-    chosen = {name: it for name, it in mutants().items() if (name in HARMLESS) == wants_harmless}
+    chosen = {
+        name: mutant for name, mutant in mutants().items() if (name in HARMLESS) == wants_harmless
+    }
     wrong = 0
     for name, code in chosen.items():
         mistake = check(code)

@@ -166,7 +166,9 @@ class Core:
                 return
         for entry in message.entries:
             if entry.index > self.commit_index and self.term_at(entry.index) != entry.term:
-                self.log = [it for it in self.log if it.index < entry.index] + [entry]
+                self.log = [earlier for earlier in self.log if earlier.index < entry.index] + [
+                    entry
+                ]
                 self.disk_index = min(self.disk_index, entry.index - 1)
         last_new = message.prev_index + len(message.entries)
         self.commit_index = max(self.commit_index, min(message.commit, last_new))
@@ -174,7 +176,8 @@ class Core:
 
     def commit(self):
         matches = sorted(
-            self.disk_index if it == self.id else self.match_index[it] for it in self.voters
+            self.disk_index if voter == self.id else self.match_index[voter]
+            for voter in self.voters
         )
         index = matches[(len(matches) - 1) // 2]
         if index > self.commit_index and self.term_at(index) == self.term:
@@ -233,7 +236,7 @@ class Core:
         ready.restore, self.restore = self.restore, None
         if self.can_apply():
             ready.committed = [
-                it for it in self.log if self.applied_index < it.index <= self.commit_index
+                entry for entry in self.log if self.applied_index < entry.index <= self.commit_index
             ]
         return ready
 

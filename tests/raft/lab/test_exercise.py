@@ -313,7 +313,8 @@ QUICK = ("votes twice", "counts half of the votes", "never tries earlier entries
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
-    "name", [it if it in QUICK else pytest.param(it, marks=pytest.mark.slow) for it in BROKEN]
+    "name",
+    [name if name in QUICK else pytest.param(name, marks=pytest.mark.slow) for name in BROKEN],
 )
 def test_mistake_is_found_with_a_short_trace(name: str, tmp_path: Path) -> None:
     before, after, rule, count = BROKEN[name]

@@ -96,7 +96,7 @@ class World:
 
     def send(self, envelopes: list[Envelope]) -> None:
         self.messages += envelopes
-        self.notes.append(("send", [type(it.message).__name__ for it in envelopes]))
+        self.notes.append(("send", [type(envelope.message).__name__ for envelope in envelopes]))
 
     # ---- raft.interfaces.StateMachine
 
@@ -193,7 +193,9 @@ class World:
 
     def sent(self, kind: type) -> list[Message]:
         """Return the sent messages of a kind."""
-        return [it.message for it in self.messages if isinstance(it.message, kind)]
+        return [
+            envelope.message for envelope in self.messages if isinstance(envelope.message, kind)
+        ]
 
 
 def append(world: World, *entries: Entry, commit: int = 0) -> Append:

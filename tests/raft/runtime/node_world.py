@@ -213,8 +213,8 @@ class World:
 
     async def applies(self, *data: bytes) -> None:
         """Propose data and wait until it is applied."""
-        for it in data:
-            self.node.propose(it)
+        for proposal in data:
+            self.node.propose(proposal)
         await self.until(lambda: set(data) <= set(self.machine.applied))
 
     async def saves_snapshot(self) -> None:

@@ -26,7 +26,7 @@ async def restart_as(cluster: Cluster[Any], server_id: int, release: Release) ->
 
     if server_id in cluster.servers:
         await cluster.stop(server_id)
-    urls = {it: cluster.url(it) for it in (1, 2, 3)}
+    urls = {founder: cluster.url(founder) for founder in (1, 2, 3)}
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(run, "introduce", introduce)
         patch.setattr(run, "Transport", connect)

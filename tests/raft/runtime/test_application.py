@@ -69,7 +69,7 @@ def test_chunks_of_any_size_are_restored_as_they_were(
 ) -> None:
     monkeypatch.setattr(application, "MAX_CHUNK_BYTES", 10)
     stored = captured(Chunks(chunks))
-    assert all(0 < len(it) <= 20 for it in stored)
+    assert all(0 < len(chunk) <= 20 for chunk in stored)
     restored = Chunks()
     Runner(restored).restore(stored)
     assert restored.chunks == chunks

@@ -136,4 +136,6 @@ async def test_function_without_asyncio_runs_in_virtual_time() -> None:
         other = next(iter(cluster.servers))
         assert await cluster.call_in_thread(other, count) == 5
         with pytest.raises(raft.InvalidRequest):
-            await cluster.call_in_thread(other, lambda it: it.run(it.server.remove_server(9)))
+            await cluster.call_in_thread(
+                other, lambda blocking: blocking.run(blocking.server.remove_server(9))
+            )

@@ -144,7 +144,7 @@ async def test_results_may_differ_while_the_states_are_equal(
             await cluster.start(server_id)
             await cluster.servers[server_id].propose(b"1")
         await asyncio.sleep(1)
-        assert {it.total for it in cluster.applications.values()} == {6}
+        assert {application.total for application in cluster.applications.values()} == {6}
         assert "the states of the servers differ" not in caplog.text
         assert "`capture` omits part of the state" in caplog.text
 

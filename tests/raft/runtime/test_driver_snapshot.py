@@ -44,7 +44,7 @@ def test_snapshot_contains_state_of_its_start():
     recovered = world.disk.recover()
     assert recovered.snapshot == SnapshotMeta(2, 2, Configuration(voters=(1,)))
     assert list(world.disk.read_snapshot(recovered.snapshot)) == [b"state at 2"]
-    assert [it.index for it in recovered.entries] == [3]
+    assert [stored.index for stored in recovered.entries] == [3]
 
 
 def test_snapshot_keeps_recent_entries_for_slow_followers():
@@ -107,7 +107,7 @@ def send_snapshot_to_3() -> World:
     assert write_and_snapshot(world) == 3
     world.core.report_unreachable(3)
     world.receive(3, HeartbeatResponse(0))
-    assert [it.meta.index for it in world.sent(InstallSnapshot)] == [3]
+    assert [message.meta.index for message in world.sent(InstallSnapshot)] == [3]
     return world
 
 

@@ -67,12 +67,12 @@ async def test_bad_command_costs_its_caller_an_error() -> None:
 @virtual_time
 async def test_many_bad_commands_keep_their_order() -> None:
     async with Cluster(Counter) as cluster:
-        commands = [b"five" if it % 3 == 0 else b"1" for it in range(90)]
+        commands = [b"five" if number % 3 == 0 else b"1" for number in range(90)]
         results = await asyncio.gather(
-            *(cluster.servers[2].propose(it) for it in commands), return_exceptions=True
+            *(cluster.servers[2].propose(command) for command in commands), return_exceptions=True
         )
-        assert [it for it in results if isinstance(it, int)] == list(range(1, 61))
-        assert sum(isinstance(it, CommandFailed) for it in results) == 30
+        assert [result for result in results if isinstance(result, int)] == list(range(1, 61))
+        assert sum(isinstance(result, CommandFailed) for result in results) == 30
         await cluster.servers[3].read_barrier()
         assert cluster.applications[3].total == 60
 

@@ -25,8 +25,8 @@ async def test_reads_work_after_a_crash_while_most_disks_are_full(
             # More than the log files can hold.
             writes = [cluster.servers[1].propose(b"1".ljust(20_000), timeout=3) for _ in range(30)]
             results = await asyncio.gather(*writes, return_exceptions=True)
-            confirmed += sum(isinstance(it, int) for it in results)
-        assert any(isinstance(it, RaftError) for it in results)
+            confirmed += sum(isinstance(result, int) for result in results)
+        assert any(isinstance(result, RaftError) for result in results)
         for server_id in crashed:
             cluster.crash(server_id, lose_power=True)
         for server_id in crashed:

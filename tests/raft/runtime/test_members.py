@@ -36,7 +36,7 @@ async def test_new_server_has_the_state_when_it_votes() -> None:
         new = await cluster.start(4)
         progress: list[tuple[int, int]] = []
         await cluster.servers[2].add_server(
-            4, cluster.url(4), on_progress=lambda *it: progress.append(it)
+            4, cluster.url(4), on_progress=lambda *report: progress.append(report)
         )
         assert progress == sorted(progress)
         assert progress[-1][0] > 40
@@ -61,16 +61,18 @@ async def test_call_before_the_state_arrives_waits_for_it() -> None:
 async def test_mistyped_url_costs_nothing() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
-        await cluster.stop(next(it for it in (1, 2, 3) if it != leader.server_id))
+        await cluster.stop(
+            next(server_id for server_id in (1, 2, 3) if server_id != leader.server_id)
+        )
         with pytest.raises(TimedOut, match=r"refused\. Start it first, and check the URL"):
             await leader.add_server(4, "http://nowhere:7001")
         with pytest.raises(InvalidRequest, match=r"this is server \d, not 4"):
             await leader.add_server(4, cluster.url(next(iter(cluster.servers))))
-        running = next(it for it in cluster.servers if it != leader.server_id)
+        running = next(server_id for server_id in cluster.servers if server_id != leader.server_id)
         with pytest.raises(TimedOut, match="so nothing was changed"):
             await leader.add_server(running, "http://nowhere:7001")
         assert await leader.propose(b"1") == 1
-        assert leader.urls == {it: cluster.url(it) for it in (1, 2, 3)}
+        assert leader.urls == {server_id: cluster.url(server_id) for server_id in (1, 2, 3)}
         await cluster.start(4)
         await leader.add_server(4, cluster.url(4))
 
@@ -156,7 +158,7 @@ async def test_removed_server_ends_and_cannot_return() -> None:
 async def test_impossible_removals_are_refused_at_once() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
-        followers = [it for it in (1, 2, 3) if it != leader.server_id]
+        followers = [server_id for server_id in (1, 2, 3) if server_id != leader.server_id]
         with pytest.raises(InvalidRequest, match="9 is not in the cluster, which has 1, 2, 3"):
             await leader.remove_server(9)
         with pytest.raises(InvalidRequest, match="0 is not a valid server ID"):
@@ -191,7 +193,7 @@ async def test_refusal_is_no_longer_named_once_the_server_is_reachable() -> None
 async def test_server_can_remove_itself_although_others_know_it_first() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
-        server = next(it for it in cluster.servers.values() if it is not leader)
+        server = next(other for other in cluster.servers.values() if other is not leader)
         cluster.slow_down_disk(server.server_id, 1)
         await server.remove_server(server.server_id)
         with pytest.raises(MemberRemoved):
@@ -275,7 +277,7 @@ async def test_servers_that_have_moved_are_found_again() -> None:
         await cluster.start(3, url="http://server3:7002")
         assert await cluster.servers[3].propose(b"1") == 2
         # If all move, only the program knows where they are.
-        new = {it: f"http://server{it}:7003" for it in (1, 2, 3)}
+        new = {number: f"http://server{number}:7003" for number in (1, 2, 3)}
         for server_id in new:
             await cluster.stop(server_id)
         for server_id, url in new.items():
@@ -319,7 +321,9 @@ async def test_url_of_a_moved_server_is_stored() -> None:
             await cluster.stop(server_id)
             await cluster.start(server_id, url=f"http://server{server_id}:7002", founders=None)
             await asyncio.sleep(10)
-        assert cluster.servers[1].urls == {it: f"http://server{it}:7002" for it in (1, 2, 3)}
+        assert cluster.servers[1].urls == {
+            number: f"http://server{number}:7002" for number in (1, 2, 3)
+        }
         # A server may name itself in a way that others cannot use.
         await cluster.stop(1)
         await cluster.start(1, url="http://nowhere:7002", listen="server1:7002")

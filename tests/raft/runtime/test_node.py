@@ -48,7 +48,10 @@ def in_loop(test: Callable[P, Coroutine[None, None, None]]) -> Callable[P, None]
 
 def pair(directory: Path) -> list[World]:
     """Return two nodes that start no election on their own, even if a disk write is slow."""
-    return [World(directory, server_id=it, voters=(1, 2), election_ticks=100_000) for it in (1, 2)]
+    return [
+        World(directory, server_id=server_id, voters=(1, 2), election_ticks=100_000)
+        for server_id in (1, 2)
+    ]
 
 
 def connect(*worlds: World) -> None:
@@ -107,14 +110,18 @@ async def test_message_is_answered_at_once_unless_batch_waits(tmp_path: Path):
     await world.until(lambda: world.node.leadership.leader == 2)
     world.sent.clear()
     world.node.receive([Envelope(2, 1, 1, Heartbeat(0, 7))])
-    assert [it.message for it in world.sent] == [HeartbeatResponse(7)]
+    assert [envelope.message for envelope in world.sent] == [HeartbeatResponse(7)]
     world.sent.clear()
     world.node.propose(b"x")
     world.node.receive([Envelope(2, 1, 1, Heartbeat(0, 8))])
     world.node.propose(b"y")
     assert world.sent == []
     await world.until(lambda: len(world.sent) > 1)
-    proposals = [it.message.proposals for it in world.sent if isinstance(it.message, Propose)]
+    proposals = [
+        envelope.message.proposals
+        for envelope in world.sent
+        if isinstance(envelope.message, Propose)
+    ]
     assert proposals == [[(1, b"x"), (1, b"y")]]
     await world.stop()
 
@@ -149,7 +156,7 @@ async def test_leadership_is_reported_before_its_first_entry(tmp_path: Path):
 async def test_campaign_requests_votes_at_once(tmp_path: Path):
     world = await World(tmp_path, voters=(1, 2, 3), election_ticks=100_000).start()
     world.node.campaign()
-    await world.until(lambda: [type(it.message) for it in world.sent] == [PreVote] * 2)
+    await world.until(lambda: [type(envelope.message) for envelope in world.sent] == [PreVote] * 2)
     assert world.leaderships == [Leadership(1, 0, "pre_candidate")]
     await world.stop()
 
@@ -160,7 +167,7 @@ async def test_election_begins_soon_after_leader_disconnects(tmp_path: Path):
     world.node.receive([Envelope(2, 1, 1, Heartbeat(0, 0))])
     await world.until(lambda: world.node.leadership.leader == 2)
     world.node.report_leader_lost()
-    await world.until(lambda: any(isinstance(it.message, PreVote) for it in world.sent))
+    await world.until(lambda: any(isinstance(envelope.message, PreVote) for envelope in world.sent))
     await world.stop()
 
 
@@ -282,8 +289,8 @@ async def test_snapshot_from_leader_is_restored_and_replaces_own(tmp_path: Path)
     await world.until(lambda: world.machine.restored == [b"a", b"b"])
     assert world.machine.configuration.voters == (2,)
     await world.until(lambda: world.snapshot_files() == [name])
-    for it in (leader, world):
-        await it.stop()
+    for server in (leader, world):
+        await server.stop()
 
 
 @in_loop

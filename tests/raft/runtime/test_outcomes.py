@@ -10,8 +10,11 @@ COMMAND = 5
 
 
 def reports(raised: list[int], applied: list[int]) -> list[Entry]:
-    data = [REPORT_KEY + pack((COMMAND, it, it in raised)) for it in raised + applied]
-    return [Entry(index, 1, NORMAL, it) for index, it in enumerate(data, COMMAND + 1)]
+    data = [
+        REPORT_KEY + pack((COMMAND, server_id, server_id in raised))
+        for server_id in raised + applied
+    ]
+    return [Entry(index, 1, NORMAL, report) for index, report in enumerate(data, COMMAND + 1)]
 
 
 @pytest.mark.parametrize(

@@ -96,7 +96,7 @@ class Run:
         places = {name: place for place, name in enumerate(order, start=1)}
         assert len(places) == len(order), "a command was applied twice"
         latest = 0.0
-        for call in sorted(self.calls, key=lambda it: places.get(it.name, 0)):
+        for call in sorted(self.calls, key=lambda invocation: places.get(invocation.name, 0)):
             if call.place is None:
                 assert call.name not in places
             elif call.place > 0:

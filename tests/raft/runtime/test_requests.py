@@ -179,12 +179,12 @@ async def test_calls_without_majority_end_soon() -> None:
         began_at = loop.time()
         calls = [leader.propose(b"1") for _ in range(2_200)]
         errors = await asyncio.gather(*calls, return_exceptions=True)
-        assert {type(it) for it in errors} <= {OutcomeUnknown, ProposalDropped}
+        assert {type(error) for error in errors} <= {OutcomeUnknown, ProposalDropped}
         assert loop.time() - began_at < 12
         with pytest.raises(TimedOut, match="no response from a quorum within 5 s"):
             await leader.read_barrier()
         cluster.heal()
-        dropped = sum(isinstance(it, ProposalDropped) for it in errors)
+        dropped = sum(isinstance(error, ProposalDropped) for error in errors)
         assert await leader.propose(b"0") <= 2_200 - dropped
 
 
@@ -207,7 +207,7 @@ async def test_leadership_is_reported_and_transferred() -> None:
     leaders: list[int] = []
     async with Cluster(Counter, on_leader=leaders.append) as cluster:
         leader = await cluster.leader()
-        (other, third) = [it for it in cluster.servers.values() if it is not leader]
+        (other, third) = [server for server in cluster.servers.values() if server is not leader]
         with pytest.raises(NotLeader, match=f"the leader is {leader.server_id}"):
             await other.transfer_leadership(third.server_id)
         with pytest.raises(ProposalDropped, match="9 is not a voter"):
@@ -223,7 +223,9 @@ async def test_leadership_is_reported_and_transferred() -> None:
 async def test_a_transfer_fails_if_a_different_server_becomes_the_leader(cause: str) -> None:
     async with Cluster(Counter, 5) as cluster:
         leader = await cluster.leader()
-        down, *others = [it for it in cluster.servers if it != leader.server_id]
+        down, *others = [
+            server_id for server_id in cluster.servers if server_id != leader.server_id
+        ]
         cluster.crash(down)
         transfer = asyncio.create_task(leader.transfer_leadership(down, timeout=60))
         await asyncio.sleep(0.1)
@@ -247,8 +249,8 @@ async def test_status_shows_how_far_each_server_is() -> None:
         assert status.role == "leader"
         assert status.leader == leader.server_id
         assert status.applied_index == status.commit_index == status.last_index
-        assert {it.last_index for it in status.servers.values()} == {status.last_index}
-        assert all(it.votes and it.is_connected for it in status.servers.values())
+        assert {peer.last_index for peer in status.servers.values()} == {status.last_index}
+        assert all(peer.votes and peer.is_connected for peer in status.servers.values())
         assert await leader.save_snapshot() == status.last_index
         assert leader.status().snapshot_index == status.last_index
 

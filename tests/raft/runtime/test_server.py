@@ -63,7 +63,7 @@ class Cluster:
             counter,
             self.directory / str(server_id),
             self.urls[server_id],
-            founders={it: self.urls[it] for it in founders},
+            founders={founder: self.urls[founder] for founder in founders},
             snapshot_entries=20,
             snapshot_bytes=1000,
             heartbeat_seconds=0.02,
@@ -124,7 +124,9 @@ async def test_proposals_during_loss_of_leader_are_applied_once(tmp_path: Path) 
     async with running(tmp_path, 1, 2, 3) as cluster:
         await cluster.servers[1].propose(b"0")
         leader = cluster.servers[1].leader
-        follower = next(server for it, server in cluster.servers.items() if it != leader)
+        follower = next(
+            server for server_id, server in cluster.servers.items() if server_id != leader
+        )
         proposals = [asyncio.ensure_future(follower.propose(b"1")) for _ in range(50)]
         await asyncio.sleep(0)
         await cluster.stop(leader)

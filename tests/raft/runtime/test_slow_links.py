@@ -38,10 +38,12 @@ async def test_large_commands_on_a_slow_link_cause_no_election(is_forwarded: boo
         leader = await cluster.leader()
         await leader.propose(b"0")
         term = leader.status().term
-        followers = [it for it in cluster.servers.values() if it is not leader]
+        followers = [server for server in cluster.servers.values() if server is not leader]
         command = b"1".ljust(1_900_000)
         proposers = followers if is_forwarded else [leader, leader]
-        totals = await asyncio.gather(*(it.propose(command, timeout=60) for it in proposers))
+        totals = await asyncio.gather(
+            *(server.propose(command, timeout=60) for server in proposers)
+        )
         assert sorted(totals) == [1, 2]
         await asyncio.sleep(5)
         assert (leader.status().role, leader.status().term) == ("leader", term)

@@ -29,10 +29,10 @@ class Store:
         self.values.append(command.decode())
 
     def capture(self) -> Iterable[bytes]:
-        return (json.dumps([it]).encode() for it in self.values)
+        return (json.dumps([value]).encode() for value in self.values)
 
     def restore(self, chunks: Iterable[bytes]) -> None:
-        self.values = [json.loads(it)[0] for it in chunks]
+        self.values = [json.loads(chunk)[0] for chunk in chunks]
 
 
 class Upper(Store):
@@ -52,8 +52,8 @@ async def stop_all(cluster: Cluster[Any]) -> None:
 
 
 def problems(caplog: pytest.LogCaptureFixture) -> list[str]:
-    records = [it for it in caplog.records if it.name.endswith("_check")]
-    return [it.getMessage() for it in records if it.levelno >= logging.WARNING]
+    records = [record for record in caplog.records if record.name.endswith("_check")]
+    return [record.getMessage() for record in records if record.levelno >= logging.WARNING]
 
 
 @pytest.mark.slow
@@ -361,7 +361,9 @@ async def test_commands_during_a_check_cause_no_false_alarm(
     async with Cluster(Store, snapshot_entries=50, stop_on_divergence=True) as cluster:
         await add_reader(cluster, Copied)
         for number in range(25):
-            await asyncio.gather(*(it.propose(b"%d" % number) for it in cluster.servers.values()))
+            await asyncio.gather(
+                *(server.propose(b"%d" % number) for server in cluster.servers.values())
+            )
             cluster.servers[1]._find_run()._states.ask()
         await asyncio.sleep(12)
         assert problems(caplog) == []

@@ -37,11 +37,11 @@ ENCODINGS: list[Callable[[Any], bytes]] = [
     as_json,
     msgpack.packb,
     pickle.dumps,
-    lambda it: pickle.dumps(it, protocol=2),
-    lambda it: gzip.compress(as_json(it), mtime=id(it) % 2**32),
-    lambda it: zlib.compress(pickle.dumps(it)),
-    lambda it: bz2.compress(as_json(it), 1),
-    lambda it: lzma.compress(as_json(it), preset=0),
+    lambda state: pickle.dumps(state, protocol=2),
+    lambda state: gzip.compress(as_json(state), mtime=id(state) % 2**32),
+    lambda state: zlib.compress(pickle.dumps(state)),
+    lambda state: bz2.compress(as_json(state), 1),
+    lambda state: lzma.compress(as_json(state), preset=0),
 ]
 
 
@@ -104,7 +104,7 @@ def test_hostile_chunks_run_no_code_and_need_no_time(capsys: pytest.CaptureFixtu
         pickle.dumps(cycle),
         pickle.dumps(doubled),
     ]
-    assert len({digests(it).content for it in chunks}) == len(chunks)
+    assert len({digests(chunk).content for chunk in chunks}) == len(chunks)
     assert capsys.readouterr().out == ""
 
 

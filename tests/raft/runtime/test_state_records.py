@@ -44,20 +44,22 @@ def generate(rng: random.Random, depth: int) -> Any:
 
 def rebuilt(value: Any, as_list: Callable[..., Any], as_dict: Callable[..., Any]) -> Any:
     if isinstance(value, dict):
-        return as_dict([(key, rebuilt(it, as_list, as_dict)) for key, it in value.items()])
+        return as_dict([(key, rebuilt(item, as_list, as_dict)) for key, item in value.items()])
     if isinstance(value, list):
-        return as_list([rebuilt(it, as_list, as_dict) for it in value])
+        return as_list([rebuilt(item, as_list, as_dict) for item in value])
     return value
 
 
 def shuffled(rng: random.Random, value: Any) -> Any:
     return rebuilt(
-        value, lambda it: rng.sample(it, len(it)), lambda it: dict(rng.sample(it, len(it)))
+        value,
+        lambda items: rng.sample(items, len(items)),
+        lambda pairs: dict(rng.sample(pairs, len(pairs))),
     )
 
 
 def canonical(value: Any) -> Any:
-    return rebuilt(value, lambda it: sorted(it, key=repr), lambda it: dict(sorted(it)))
+    return rebuilt(value, lambda items: sorted(items, key=repr), lambda pairs: dict(sorted(pairs)))
 
 
 def places(value: Any, path: str = "") -> Iterator[tuple[str, Any, Any]]:
@@ -74,9 +76,9 @@ def places(value: Any, path: str = "") -> Iterator[tuple[str, Any, Any]]:
         as_json,
         msgpack.packb,
         pickle.dumps,
-        lambda it: gzip.compress(as_json(it)),
-        lambda it: pickle.dumps(rebuilt(it, tuple, lambda pairs: Thing(**dict(pairs)))),
-        lambda it: pickle.dumps(rebuilt(it, deque, OrderedDict), protocol=2),
+        lambda state: gzip.compress(as_json(state)),
+        lambda state: pickle.dumps(rebuilt(state, tuple, lambda pairs: Thing(**dict(pairs)))),
+        lambda state: pickle.dumps(rebuilt(state, deque, OrderedDict), protocol=2),
     ],
 )
 def test_states_are_equal_exactly_if_only_the_order_of_items_differs(encode: Any) -> None:
@@ -144,57 +146,63 @@ def batches(items: Any, size: int) -> list[Any]:
 
 
 def mixed(names: list[str]) -> list[Any]:
-    return [int(it[1:]) if it < "n2" else it for it in names]
+    return [int(name[1:]) if name < "n2" else name for name in names]
 
 
 # Each one captures a set, in batches of the given size if it has any.
 RECOGNIZED_SETS: list[Callable[[list[str], int], list[bytes]]] = [
-    lambda names, _: [it.encode() for it in names],
-    lambda names, _: [as_json({"name": it, "tags": names}) for it in names],
+    lambda names, _: [name.encode() for name in names],
+    lambda names, _: [as_json({"name": name, "tags": names}) for name in names],
     lambda names, _: [",".join(names).encode(), " ".join(names).encode()],
     lambda names, _: [repr({"admins": names, "ages": dict.fromkeys(names, 1)}).encode()],
-    lambda names, _: [pickle.dumps([tuple(names), [Account({1}, len(it)) for it in names]])],
-    lambda names, size: ["\n".join(it).encode() for it in batches(names, size)],
+    lambda names, _: [pickle.dumps([tuple(names), [Account({1}, len(name)) for name in names]])],
+    lambda names, size: ["\n".join(batch).encode() for batch in batches(names, size)],
     lambda names, size: batches(as_json(mixed(names)), size),
-    lambda names, size: [as_json(it) for it in batches(names, size)],
-    lambda names, size: [as_json(it) for it in batches([[it, 1] for it in names], size)],
-    lambda names, size: [as_json(dict.fromkeys(it, 1)) for it in batches(names, size)],
-    lambda names, size: [as_json({"users": {"admins": it}}) for it in batches(names, size)],
-    lambda names, size: [as_json({"kind": "admins", "items": it}) for it in batches(names, size)],
-    lambda names, size: [msgpack.packb(["admins", it]) for it in batches(names, size)],
-    lambda names, size: [pickle.dumps(Thing(names=set(it))) for it in batches(names, size)],
+    lambda names, size: [as_json(batch) for batch in batches(names, size)],
+    lambda names, size: [as_json(batch) for batch in batches([[name, 1] for name in names], size)],
+    lambda names, size: [as_json(dict.fromkeys(batch, 1)) for batch in batches(names, size)],
+    lambda names, size: [as_json({"users": {"admins": batch}}) for batch in batches(names, size)],
+    lambda names, size: [
+        as_json({"kind": "admins", "items": batch}) for batch in batches(names, size)
+    ],
+    lambda names, size: [msgpack.packb(["admins", batch]) for batch in batches(names, size)],
+    lambda names, size: [pickle.dumps(Thing(names=set(batch))) for batch in batches(names, size)],
 ]
 AMBIGUOUS_SETS: list[Callable[[list[str], int], list[bytes]]] = [
     lambda names, _: [as_json([{"row": row, "job": name} for row, name in enumerate(names)])],
     lambda names, _: [as_json({"row": row, "job": name}) for row, name in enumerate(names)],
     lambda names, _: [as_json(dict(enumerate(names)))],
     lambda names, size: [as_json({"pages": batches(names, size)})],
-    lambda names, _: ["".join(it[1:].zfill(2) for it in names).encode()],
+    lambda names, _: ["".join(name[1:].zfill(2) for name in names).encode()],
     lambda names, _: [as_json({"admins": ",".join(names)})],
     lambda names, _: [pickle.dumps([bytearray(",".join(names).encode())], protocol=5)],
     lambda names, _: [gzip.compress(b"\0".join(map(str.encode, names)))],
     # Some of these batches happen to be valid msgpack.
-    lambda names, size: batches(bytes(int(it[1:]) % 2 * 0x8F + int(it[1:]) for it in names), size),
+    lambda names, size: batches(
+        bytes(int(name[1:]) % 2 * 0x8F + int(name[1:]) for name in names), size
+    ),
     lambda names, size: batches(",".join(names).encode(), size),
-    lambda names, size: [as_json([",".join(it)]) for it in batches(names, size)],
-    lambda names, size: [as_json(it) for it in batches(mixed(names), size)],
-    lambda names, size: [as_json(it) for it in enumerate(batches(names, size))],
+    lambda names, size: [as_json([",".join(batch)]) for batch in batches(names, size)],
+    lambda names, size: [as_json(batch) for batch in batches(mixed(names), size)],
+    lambda names, size: [as_json(numbered) for numbered in enumerate(batches(names, size))],
     lambda names, size: [
-        as_json({"part": at, "items": dict.fromkeys(it, 1)})
-        for at, it in enumerate(batches(names, size))
+        as_json({"part": at, "items": dict.fromkeys(batch, 1)})
+        for at, batch in enumerate(batches(names, size))
     ],
     lambda names, size: [
-        as_json(dict.fromkeys(it, value)) for value in (1, 2) for it in batches(names, size)
+        as_json(dict.fromkeys(batch, value)) for value in (1, 2) for batch in batches(names, size)
     ],
-    lambda names, size: [pickle.dumps(set(it), protocol=2) for it in batches(names, size)],
-    lambda names, size: [pickle.dumps(SimpleNamespace(names=it)) for it in batches(names, size)],
+    lambda names, size: [pickle.dumps(set(batch), protocol=2) for batch in batches(names, size)],
+    lambda names, size: [
+        pickle.dumps(SimpleNamespace(names=batch)) for batch in batches(names, size)
+    ],
 ]
 
 
 @pytest.mark.parametrize("capture", RECOGNIZED_SETS + AMBIGUOUS_SETS)
 def test_order_of_a_set_stops_no_server(capture: Callable[[list[str], int], list[bytes]]) -> None:
     rng = random.Random(1)
-    names = [f"n{it}" for it in range(22)]
+    names = [f"n{number}" for number in range(22)]
     for size in (2, 3, 4, 5, 10, 21):
         chunks, others = capture(names, size), capture(shuffled(rng, names), size)
         assert verdict(chunks, others) != STOPS
@@ -205,7 +213,7 @@ def test_order_of_a_set_stops_no_server(capture: Callable[[list[str], int], list
 
 def test_order_within_a_chunk_is_no_difference() -> None:
     """Each chunk is a set with values of several types."""
-    chunks = [as_json(it) for it in ([1, "a"], [2, "b"], ["c", 3])]
+    chunks = [as_json(record) for record in ([1, "a"], [2, "b"], ["c", 3])]
     assert verdict(chunks, [chunks[0], as_json(["b", 2]), chunks[2]]) == EQUAL
     assert verdict(chunks, [as_json(["a", 1]), chunks[1], as_json([3, "c"])]) == EQUAL
     rng = random.Random(1)

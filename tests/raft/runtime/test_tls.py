@@ -42,10 +42,10 @@ async def test_servers_need_certificates_of_the_same_authority(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     authority = trustme.CA()
-    urls = {it: f"https://127.0.0.1:{free_port()}" for it in (1, 2, 3)}
-    tls = {it: issue(authority, tmp_path / f"tls{it}") for it in (1, 2)}
+    urls = {server_id: f"https://127.0.0.1:{free_port()}" for server_id in (1, 2, 3)}
+    tls = {server_id: issue(authority, tmp_path / f"tls{server_id}") for server_id in (1, 2)}
     tls[3] = issue(trustme.CA(), Path("tls3"))
-    one, two, stranger = (make(it, urls, tls[it], tmp_path) for it in urls)
+    one, two, stranger = (make(server_id, urls, tls[server_id], tmp_path) for server_id in urls)
     async with one, two, stranger:
         assert await one.propose(b"5") == 5
         with pytest.raises(ProposalDropped):

@@ -45,8 +45,8 @@ async def test_new_version_begins_at_the_same_command_on_all_servers() -> None:
             await cluster.stop(server_id)
             await cluster.start(server_id, version=server_id + 1)
         await until_version(cluster.servers[1], 2)
-        assert [it.version for it in cluster.servers[1].status().servers.values()] == [2, 3, 4]
-        results = [await it.propose(b"1") for it in cluster.servers.values()]
+        assert [peer.version for peer in cluster.servers[1].status().servers.values()] == [2, 3, 4]
+        results = [await server.propose(b"1") for server in cluster.servers.values()]
         assert results == [5, 7, 9]
         # Each server applies another part of the log again.
         await cluster.servers[2].save_snapshot()
@@ -157,7 +157,7 @@ async def start_upgrade(cluster: Cluster[Any], old: Release) -> None:
 
 
 def versions_of(cluster: Cluster[Any]) -> set[int]:
-    return {it._find_run().state.version for it in cluster.servers.values()}
+    return {server._find_run().state.version for server in cluster.servers.values()}
 
 
 @pytest.mark.parametrize("is_down", [False, True])

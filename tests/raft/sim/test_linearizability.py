@@ -86,8 +86,8 @@ def test_search_agrees_with_brute_force(seed: int) -> None:
 
 
 def any_order_explains(history: list[Operation]) -> bool:
-    answered = [it for it in history if it.answered != NEVER]
-    unknown = [it for it in history if it.answered == NEVER]
+    answered = [operation for operation in history if operation.answered != NEVER]
+    unknown = [operation for operation in history if operation.answered == NEVER]
     for count in range(len(unknown) + 1):
         for happened in itertools.combinations(unknown, count):
             for order in itertools.permutations([*answered, *happened]):

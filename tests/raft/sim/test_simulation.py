@@ -147,7 +147,7 @@ def test_voter_with_an_old_configuration_is_stranded_unless_a_leader_knows_the_n
     simulation.world.clock.run_until(5 * SECOND)
     leader = cluster.leader()
     assert leader is not None
-    follower, other = [it for it in cluster.running() if it is not leader]
+    follower, other = [server for server in cluster.running() if server is not leader]
     old = Configuration(tuple(sorted((follower.server_id, other.server_id))))
     follower.core._state.configuration = old
     cluster.servers[other.server_id].is_spoiled = True

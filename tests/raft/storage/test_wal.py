@@ -68,7 +68,7 @@ def test_batch_that_changes_nothing_reaches_the_disk_but_leaves_the_file_as_it_i
     before, flushes = path.read_bytes(), []
     assert before.endswith(b"\xff") == is_full
     write = UnflushedFiles.write_durably
-    monkeypatch.setattr(UnflushedFiles, "write_durably", lambda *it: flushes.append(write(*it)))
+    monkeypatch.setattr(UnflushedFiles, "write_durably", lambda *args: flushes.append(write(*args)))
     wal.write(Batch(None, [], hard_state))
     wal.close()
     assert (len(flushes), path.read_bytes()) == (1, before)

@@ -37,7 +37,10 @@ class Resolver:
         addresses = [name] if name.startswith("127.") else self.names.get(name)
         if addresses is None:
             raise socket.gaierror(socket.EAI_NONAME, "unknown")
-        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (it, port or 0)) for it in addresses]
+        return [
+            (socket.AF_INET, socket.SOCK_STREAM, 6, "", (address, port or 0))
+            for address in addresses
+        ]
 
 
 @pytest.fixture
@@ -209,4 +212,4 @@ async def test_race_discards_a_second_result_and_raises_the_first_error() -> Non
     await asyncio.sleep(0.01)
     assert sorted([winner, *discarded]) == ["a", "b"]
     with pytest.raises(ConnectionRefusedError, match="a"):
-        await race([partial(attempt, it, up_at=1e9, refuses=True) for it in "ab"], pytest.fail)
+        await race([partial(attempt, name, up_at=1e9, refuses=True) for name in "ab"], pytest.fail)

@@ -17,7 +17,7 @@ TUNING = Tuning(last_backoff_seconds=30)
 
 def pair(tuning: Tuning = TUNING) -> tuple[Member, Member, MemoryNetwork]:
     network = MemoryNetwork(1)
-    a, b = (Member(it, tuning=tuning, network=network) for it in (1, 2))
+    a, b = (Member(member_id, tuning=tuning, network=network) for member_id in (1, 2))
     return a, b, network
 
 

@@ -28,9 +28,9 @@ def test_members_tell_each_other_their_command_versions(run: Run) -> None:
         a, b, c = Member(1, command_version=4), Member(2, command_version=5), Member(3)
         async with cluster(a, b, c):
             await until(lambda: a.introduced == [2] and b.introduced == [1])
-            assert [a.transport.command_version(it) for it in (2, 3, 9)] == [5, 0, 0]
+            assert [a.transport.command_version(peer_id) for peer_id in (2, 3, 9)] == [5, 0, 0]
             await until(lambda: sorted(c.introduced) == [1, 2])
-            assert [c.transport.command_version(it) for it in (1, 2)] == [4, 5]
+            assert [c.transport.command_version(peer_id) for peer_id in (1, 2)] == [4, 5]
             assert a.envelopes == b.envelopes == c.envelopes == []
 
     run(scenario())

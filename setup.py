@@ -225,19 +225,22 @@ class ParallelBuild(build_ext):
     def build_extensions(self):
         cores = os.sched_getaffinity(0) if hasattr(os, "sched_getaffinity") else ()
         self.parallel = len(cores) or os.cpu_count() or 1
-        folders = {folder for it in self.extensions for folder in it.include_dirs}
+        folders = {folder for module in self.extensions for folder in module.include_dirs}
         compiler = [
             *self.compiler.compiler_so,
             *self.extensions[0].extra_compile_args,
-            *(f"-I{it}" for it in [*sorted(folders), *self.compiler.include_dirs]),
+            *(f"-I{folder}" for folder in [*sorted(folders), *self.compiler.include_dirs]),
         ]
-        uses = Counter(path for it in self.extensions for path in it.sources)
+        uses = Counter(path for module in self.extensions for path in module.sources)
         # Both packages link mypyc's runtime library, which is small and hot enough for -O2.
         flags = {path: ["-O2"] if count > 1 else [] for path, count in uses.items()}
         with ThreadPoolExecutor(self.parallel) as pool:
             compile_all(pool, compiler, flags)
-        for it in self.extensions:
-            it.extra_objects, it.sources = [f"{path}.o" for path in it.sources], []
+        for extension in self.extensions:
+            extension.extra_objects, extension.sources = (
+                [f"{path}.o" for path in extension.sources],
+                [],
+            )
         report("linking")
         super().build_extensions()
 
@@ -253,7 +256,10 @@ def compile_all(pool, compiler, sources):
         # gcc can crash if a header was precompiled with other flags.
         if not sources[path]:
             by_includes[includes].append(path)
-    commands = {it: [*compiler, *sources[it], "-c", it, "-o", f"{it}.o"] for it in sources}
+    commands = {
+        source: [*compiler, *sources[source], "-c", source, "-o", f"{source}.o"]
+        for source in sources
+    }
 
     def precompile(includes, paths):
         header = Path(f"{paths[0]}.h")

@@ -69,5 +69,5 @@ number, path, *ports = sys.argv[1:]
 if ports[0] == "--join":
     asyncio.run(main(int(number), Path(path), f"http://127.0.0.1:{ports[1]}", {}))
 else:
-    urls = {it: f"http://127.0.0.1:{port}" for it, port in enumerate(ports, start=1)}
+    urls = {server_id: f"http://127.0.0.1:{port}" for server_id, port in enumerate(ports, start=1)}
     asyncio.run(main(int(number), Path(path), urls[int(number)], urls))

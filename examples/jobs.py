@@ -48,7 +48,7 @@ class Jobs:
         elif action == "done":
             self.jobs.pop(job, None)
         else:
-            job = next((it for it, taken_until in self.jobs.items() if taken_until <= now), "")
+            job = next((name for name, taken_until in self.jobs.items() if taken_until <= now), "")
             if not job:
                 return None
             self.jobs[job] = now + 30

@@ -50,7 +50,9 @@ async def lead(client: AsyncClient, term: Lock) -> None:
     ):
         while True:
             changed.clear()
-            shards = assign(shard_count(config), sorted(it.decode() for it in workers.values()))
+            shards = assign(
+                shard_count(config), sorted(worker.decode() for worker in workers.values())
+            )
             log.info("assigning %s", shards)
             # A deposed leader may not know it yet, so etcd checks the leadership with each write.
             result = await client.txn([term.condition], [Put("assignment", json.dumps(shards))])

@@ -32,7 +32,9 @@ async def test_each_job_is_done_once_while_servers_fail():
             await asyncio.sleep(1)
 
     async with Cluster(Jobs, seed=1, snapshot_entries=50) as cluster:
-        await asyncio.gather(*(call(cluster.servers[1], "add", f"{it}") for it in range(100)))
+        await asyncio.gather(
+            *(call(cluster.servers[1], "add", f"{number}") for number in range(100))
+        )
         workers = [asyncio.create_task(work(cluster, 1)) for _ in range(5)]
         for server_id in (2, 3, 2, 3):
             cluster.crash(server_id, lose_power=True)
@@ -42,4 +44,4 @@ async def test_each_job_is_done_once_while_servers_fail():
             await asyncio.sleep(5)
             cluster.heal()
         await asyncio.gather(*workers)
-    assert sorted(done) == sorted(f"{it}" for it in range(100))
+    assert sorted(done) == sorted(f"{number}" for number in range(100))

@@ -53,8 +53,13 @@ def main() -> None:
         for number in range(options.rounds):
             plain.append(throughput(options.members, options.seconds, ""))
             backed_up.append(throughput(options.members, options.seconds, location(str(number))))
-        rates = [statistics.median(it.value for it in each) for each in (plain, backed_up)]
-        costs = [statistics.median(it.cpu_seconds for it in each) for each in (plain, backed_up)]
+        rates = [
+            statistics.median(figures.value for figures in each) for each in (plain, backed_up)
+        ]
+        costs = [
+            statistics.median(figures.cpu_seconds for figures in each)
+            for each in (plain, backed_up)
+        ]
         for name, speed, cost in zip(("without", "with"), rates, costs, strict=True):
             print(f"{name} backups: {speed:,.0f} puts/s, {cost * 1e6:.1f} µs of CPU for each")
         print(f"continuous backup costs {1 - rates[1] / rates[0]:.1%} of the throughput")
@@ -69,7 +74,10 @@ def throughput(members: int, seconds: int, location: str) -> Figure:
         if location:
             wait_until_shipped(leader)
         create = v3.put(v3.MANY)
-        clients = [create(address(leader), keys[it::CONNECTIONS], {}) for it in range(CONNECTIONS)]
+        clients = [
+            create(address(leader), keys[connection::CONNECTIONS], {})
+            for connection in range(CONNECTIONS)
+        ]
         run_part(clients, 0)
         figure = rate(cluster, clients, lambda: run(clients, seconds))
         if location:
@@ -84,7 +92,7 @@ def restore(megabytes: int, changes: int, location: str, directory: Path) -> Non
     with running_cluster(COMMAND) as cluster:
         (member,) = cluster.members
         value, count = bytes(LARGE_VALUE_BYTES), megabytes * 10**6 // LARGE_VALUE_BYTES
-        puts = (framed(PutRequest(b"large/%d" % it, value)) for it in range(count))
+        puts = (framed(PutRequest(b"large/%d" % number, value)) for number in range(count))
         run([Calls(address(member), headers(v3.PUT), puts, v3.MANY)])
         member.terminate()
         member.flags += [f"--backup-dir={location}", ONE_FULL_BACKUP]
@@ -111,7 +119,7 @@ def wait_until_shipped(member: Member) -> None:
     def is_shipped() -> bool:
         with urlopen(f"{member.client_url}/metrics") as page:
             name = b"pyetcd_backup_changes_last_success_timestamp_seconds "
-            return any(float(it.split()[1]) >= now for it in page if it.startswith(name))
+            return any(float(line.split()[1]) >= now for line in page if line.startswith(name))
 
     while not is_shipped():
         if time.time() > now + PATIENCE_SECONDS:

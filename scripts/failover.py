@@ -113,7 +113,7 @@ def check(cluster: Cluster, written: Iterable[str], prefix: str) -> None:
     keys = {"key": encoded(f"{prefix}/"), "range_end": encoded(f"{prefix}0")}
     for member in cluster.members:
         found = ask(member, "kv/range", **keys, keys_only=True).get("kvs", [])
-        lost = {*written} - {base64.b64decode(it["key"]).decode() for it in found}
+        lost = {*written} - {base64.b64decode(kv["key"]).decode() for kv in found}
         if lost:
             raise AssertionError(f"{member.name} has lost {len(lost)} writes: {sorted(lost)[:5]}")
     ask(cluster.members[0], "kv/deleterange", **keys)
@@ -150,7 +150,9 @@ class Scene(NamedTuple):
     def choose_follower(self) -> Member:
         """Return a running member that does not lead."""
         leader = find_leader(self.cluster)
-        return self.random.choice([it for it in self.cluster.answering() if it is not leader])
+        return self.random.choice(
+            [member for member in self.cluster.answering() if member is not leader]
+        )
 
 
 # Ends the leader, and returns the moment before.

@@ -177,7 +177,7 @@ class Target:
         ]
         for at in range(0, len(puts), 16 * size):
             page = range(at, min(at + 16 * size, len(puts)), size)
-            calls = [self.start("KV.Txn", success=puts[it : it + size]) for it in page]
+            calls = [self.start("KV.Txn", success=puts[first : first + size]) for first in page]
             for call in calls:
                 call.result()
 
@@ -301,7 +301,7 @@ def _many_values(target: Target, closing: ExitStack) -> Callable[[], object]:
 @kind("500 lists of 200 keys at once")
 def _lists(target: Target, closing: ExitStack) -> Callable[[], object]:
     target.fill()
-    requests = [(b"k/%06d" % (200 * it), END, 200) for it in range(500)]
+    requests = [(b"k/%06d" % (200 * page), END, 200) for page in range(500)]
     return lambda: target.call_all("KV.Range", requests)
 
 
@@ -388,7 +388,7 @@ _call(
 _call("Put that 10,000 JSON watches receive", "KV.Put", FIRST, VALUE, watches=[ALL] * WATCHES)
 _txn(
     "Txn of 128 puts beside 10,000 watches of ranges",
-    *(RequestOp(request_put=PutRequest(b"k/%06d" % it, VALUE)) for it in range(OPERATIONS)),
+    *(RequestOp(request_put=PutRequest(b"k/%06d" % number, VALUE)) for number in range(OPERATIONS)),
     watches=[
         {"key": text(b"k/%06d" % number), "range_end": text(b"k/%06d" % (number + 5))}
         for number in range(20_000, 20_000 + WATCHES)
@@ -419,12 +419,12 @@ def _progress(target: Target, closing: ExitStack) -> Callable[[], object]:
 @kind("2,000 clients that wait for a lock")
 def _locks(target: Target, closing: ExitStack) -> Callable[[], object]:
     leases = range(1, 2001)
-    target.call_all("Lease.LeaseGrant", [(600, it) for it in leases])
+    target.call_all("Lease.LeaseGrant", [(600, lease) for lease in leases])
     closing.callback(_revoke_all, target, leases)
 
     def lock() -> None:
         is_owned = threading.Event()
-        calls = [target.start("Lock.Lock", b"lock", it) for it in leases]
+        calls = [target.start("Lock.Lock", b"lock", lease) for lease in leases]
         for call in calls:
             call.add_done_callback(lambda _: is_owned.set())
         is_owned.wait()
@@ -456,7 +456,7 @@ def _permissions(target: Target, closing: ExitStack) -> Callable[[], object]:
     target.call("Auth.RoleAdd", "large")
     closing.callback(target.call, "Auth.RoleDelete", "large")
     permissions = [Permission(Type.READ, b"k/%06d" % number) for number in range(3000)]
-    requests = [("large", it) for it in permissions]
+    requests = [("large", permission) for permission in permissions]
     return lambda: target.call_all("Auth.RoleGrantPermission", requests)
 
 
@@ -498,7 +498,7 @@ def _revoke_all(target: Target, leases: Iterable[int]) -> None:
 def _leases(target: Target, closing: ExitStack) -> Callable[[], object]:
     for at in range(0, 20_000, 1000):
         ids = range(1000 + at, 2000 + at)
-        target.call_all("Lease.LeaseGrant", [(60, it) for it in ids])
+        target.call_all("Lease.LeaseGrant", [(60, lease_id) for lease_id in ids])
         closing.callback(_revoke_all, target, ids)
     return lambda: target.call("Lease.LeaseLeases")
 
@@ -726,7 +726,7 @@ def main() -> None:
     parser.add_argument("--only", default="", metavar="TEXT", help="measure rows with this text")
     options = parse(parser)
     require_rows("--only", options.only, [*KINDS])
-    names = [it for it in KINDS if is_chosen(it, options.only)]
+    names = [candidate for candidate in KINDS if is_chosen(candidate, options.only)]
     commands = [COMMAND, *([[options.etcd]] if options.etcd else [])]
     print(f"{'milliseconds: request, longest wait':62} {'pyetcd':>14}", end="")
     print(f" {'etcd':>14}" if options.etcd else "")

@@ -216,7 +216,9 @@ class LocalCluster:
 
     def running(self) -> dict[str, asyncio.subprocess.Process]:
         """Return the processes that have not exited."""
-        return {name: it for name, it in self.processes.items() if it.returncode is None}
+        return {
+            name: process for name, process in self.processes.items() if process.returncode is None
+        }
 
     def client_url(self, name: str) -> str:
         return f"http://127.0.0.1:{self.ports[name]}"

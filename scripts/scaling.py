@@ -140,9 +140,12 @@ def watches(cluster: Cluster, size: int) -> Figures:
 
 TENFOLD: Final = (1, 10, 100, 1_000, 10_000)
 SWEEPS: Final[dict[str, tuple[Callable[[Cluster, int], Figures], tuple[int, ...]]]] = {
-    "connections": (lambda it, size: put_and_range(it, connections=size, streams=1), TENFOLD),
+    "connections": (
+        lambda cluster, size: put_and_range(cluster, connections=size, streams=1),
+        TENFOLD,
+    ),
     "streams of a connection": (
-        lambda it, size: put_and_range(it, connections=1, streams=size),
+        lambda cluster, size: put_and_range(cluster, connections=1, streams=size),
         TENFOLD,
     ),
     "bytes in a value": (value_bytes, (64, 512, 4_096, 32_768, 262_144)),

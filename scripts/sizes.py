@@ -34,12 +34,12 @@ def call(member: Member, path: str, requests: Iterable[bytes]) -> None:
 
 def keys(member: Member, size: int) -> None:
     """Write keys of 32 bytes with values of 256 bytes."""
-    call(member, v3.PUT, (framed(PutRequest(b"%032d" % it, VALUE)) for it in range(size)))
+    call(member, v3.PUT, (framed(PutRequest(b"%032d" % number, VALUE)) for number in range(size)))
 
 
 def leases(member: Member, size: int) -> None:
     """Grant leases without keys."""
-    call(member, GRANT, (framed(LeaseGrantRequest(3600, it + 1)) for it in range(size)))
+    call(member, GRANT, (framed(LeaseGrantRequest(3600, number + 1)) for number in range(size)))
 
 
 def watches(member: Member, size: int) -> None:

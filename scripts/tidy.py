@@ -73,8 +73,16 @@ def dead_names(root: Path) -> Iterator[str]:
         for number, line in enumerate(path.read_text().splitlines(), start=1):
             quoted = [word for code in QUOTED.findall(line) for word in code.split()]
             dead = [link for link in LINK.findall(line) if not link_exists(path, link)]
-            dead += [it for it in quoted if PROJECT_PATH.fullmatch(it) and not (root / it).exists()]
-            dead += [it for it in quoted if re.fullmatch(r"test_\w+", it) and it not in known_tests]
+            dead += [
+                word
+                for word in quoted
+                if PROJECT_PATH.fullmatch(word) and not (root / word).exists()
+            ]
+            dead += [
+                word
+                for word in quoted
+                if re.fullmatch(r"test_\w+", word) and word not in known_tests
+            ]
             dead += [
                 f"{name} in {file}"
                 for file, name in NAMED.findall(line)
@@ -85,7 +93,7 @@ def dead_names(root: Path) -> Iterator[str]:
                 for name, link in LINKED.findall(line)
                 if link_exists(path, link) and name not in (path.parent / link).read_text()
             ]
-            dead += [f"make {it}" for it in MAKE.findall(line) if it not in targets]
+            dead += [f"make {target}" for target in MAKE.findall(line) if target not in targets]
             for name in dead:
                 yield f"{path.relative_to(root)}:{number}: {name} does not exist"
 
@@ -102,7 +110,9 @@ def link_exists(document: Path, link: str) -> bool:
     if not path.exists():
         return False
     headings = re.findall(r"^#+ +(.*)$", path.read_text(), re.MULTILINE) if anchor else []
-    anchors = {re.sub(r"[^\w\- ]", "", it).strip().lower().replace(" ", "-") for it in headings}
+    anchors = {
+        re.sub(r"[^\w\- ]", "", heading).strip().lower().replace(" ", "-") for heading in headings
+    }
     return not anchor or anchor in anchors
 
 

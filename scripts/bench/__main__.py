@@ -91,7 +91,12 @@ def measure_members(etcd: str | None, text: str, sizes: Sizes, rounds: int) -> N
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     version = version_of(etcd) if etcd else None
-    rows = [row for workloads in TABLES.values() for it in workloads for row in it.rows(sizes)]
+    rows = [
+        row
+        for workloads in TABLES.values()
+        for workload in workloads
+        for row in workload.rows(sizes)
+    ]
     require_rows("--rows", text, rows)
     print(machine(), end="\n\n")
     for api, workloads in TABLES.items():
@@ -119,7 +124,11 @@ def builds() -> dict[str, list[str]]:
 
 def select(workloads: Iterable[Workload], text: str, sizes: Sizes) -> list[Workload]:
     """Return the workloads with this text in a row."""
-    return [it for it in workloads if any(is_chosen(row, text) for row in it.rows(sizes))]
+    return [
+        workload
+        for workload in workloads
+        if any(is_chosen(row, text) for row in workload.rows(sizes))
+    ]
 
 
 def machine() -> str:

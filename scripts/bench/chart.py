@@ -20,7 +20,9 @@ COLORS: Final = {"compiled": "#0969da", "uncompiled": "#afb8c1"}
 def ratios(build: str) -> list[float]:
     """Return the throughput of a build as a multiple of etcd's, for each of `ROWS`."""
     lines = (DOCS / "performance.md").read_text().splitlines()
-    header, *rows = [[it.strip() for it in line.split("|")] for line in lines if line[:1] == "|"]
+    header, *rows = [
+        [cell.strip() for cell in line.split("|")] for line in lines if line[:1] == "|"
+    ]
     column = header.index(f"{build} / etcd")
     return [next(float(row[column]) for row in rows if row[1] == name) for name in ROWS]
 

@@ -46,7 +46,8 @@ def find_leader(cluster: Cluster) -> Member:
             return None
         leaders = {leader for _, leader in known}
         return next(
-            (it for it, (own, _) in zip(running, known, strict=True) if {own} == leaders), None
+            (member for member, (own, _) in zip(running, known, strict=True) if {own} == leaders),
+            None,
         )
 
     return wait_for(find, START_SECONDS, "a leader that all members follow")
@@ -69,7 +70,7 @@ def cpu_seconds(cluster: Cluster) -> float:
 
 def memory_bytes(member: Member, field: str = "VmRSS") -> int:
     """Return the resident memory of a member; its peak with the field "VmHWM"."""
-    [line] = [it for it in _status(member, "status").splitlines() if it.startswith(field)]
+    [line] = [row for row in _status(member, "status").splitlines() if row.startswith(field)]
     return int(line.split()[1]) * 1024
 
 

@@ -71,7 +71,9 @@ def table(
                     error.add_note(f"This was {name}: {workload.rows(sizes)[0]}")
                     raise
         for row, *results in zip(
-            workload.rows(sizes), *(zip(*it, strict=True) for it in rounds_of_all), strict=True
+            workload.rows(sizes),
+            *(zip(*own_rounds, strict=True) for own_rounds in rounds_of_all),
+            strict=True,
         ):
             yield _line(row, results, len(ratios))
 
@@ -84,7 +86,8 @@ def _line(name: str, results: Sequence[Sequence[Figure]], ratios: int) -> str:
     cells += [f"{value / medians[-1]:.2f}" for value in medians[:ratios]]
     cells.append(", ".join(filter(None, map(_latencies, results))))
     times = [
-        [it.cpu_seconds for it in figures if it.cpu_seconds is not None] for figures in results
+        [measured.cpu_seconds for measured in figures if measured.cpu_seconds is not None]
+        for figures in results
     ]
     cells.append(", ".join(f"{median(them) * 1e6:,.0f} µs" for them in times if them))
     return f"| {' | '.join(cells)} |"

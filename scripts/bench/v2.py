@@ -93,8 +93,8 @@ def streaming(command: list[str], sizes: Sizes) -> Iterator[Figure]:
 
         def send() -> None:
             for _ in range(0, sizes.writes, BATCH):
-                for it in streams:
-                    it.expect(BATCH)
+                for stream in streams:
+                    stream.expect(BATCH)
                 writer = Requests(at, islice(requests, BATCH))
                 run_part([*streams, writer])
                 close([writer])

@@ -142,10 +142,10 @@ def contents(member: Member) -> Values:
     found = Values()
     start = b"\0"
     while True:
-        key, end = (base64.b64encode(it).decode() for it in (start, b"\0"))
+        key, end = (base64.b64encode(bound).decode() for bound in (start, b"\0"))
         answer = call(member.client_url, "kv/range", key=key, range_end=end, limit=PAGE)
-        for it in answer.get("kvs", []):
-            found[base64.b64decode(it["key"])] = base64.b64decode(it["value"])
+        for kv in answer.get("kvs", []):
+            found[base64.b64decode(kv["key"])] = base64.b64decode(kv["value"])
         if not answer.get("more"):
             return found
         start = max(found) + b"\0"
@@ -164,8 +164,8 @@ def watching(command: list[str], sizes: Sizes) -> Iterator[Figure]:
             for _ in range(sizes.watches // WATCHES_OF_A_STREAM)
         ]
         run_part(watches)
-        for it in watches:
-            it.expect(sizes.writes)
+        for watch in watches:
+            watch.expect(sizes.writes)
         writer = put_once(at, some_keys(sizes.writes), Values())
         yield rate(cluster, watches, lambda: run([*watches, writer]))
 
@@ -204,9 +204,11 @@ def compacting(command: list[str], sizes: Sizes) -> Iterator[Figure]:
             Calls(
                 at,
                 headers(RANGE, PUT),
-                until_compacted(mixed(reads(keys), writes(PutRequest, keys[it::8], values), 1)),
+                until_compacted(
+                    mixed(reads(keys), writes(PutRequest, keys[connection::8], values), 1)
+                ),
             )
-            for it in range(8)
+            for connection in range(8)
         ]
         run([*clients, compaction])
         check(API, cluster, values)

@@ -41,7 +41,9 @@ def main() -> int:
         for scenario in (survive_kills, migrate_from_etcd) if only != "chart" else ():
             with ExitStack() as stack:
                 place = directory / scenario.__name__
-                scenario([stack.enter_context(closing(Host(it, place, network))) for it in NODES])
+                scenario(
+                    [stack.enter_context(closing(Host(name, place, network))) for name in NODES]
+                )
         if only != "kubeadm":
             operate_chart(directory / "chart", network)
     shutil.rmtree(directory)
@@ -85,7 +87,7 @@ def operate_chart(directory: Path, network: Network) -> None:
 
 
 def kill_during_rollout(hosts: list[Host], workload: Workload, image: str) -> None:
-    say(f"killing the member on {', '.join(it.name for it in hosts)} during a rolling update")
+    say(f"killing the member on {', '.join(other.name for other in hosts)} during a rolling update")
     workload.begin_rollout(image)
     time.sleep(1)
     for host in hosts:
@@ -98,7 +100,11 @@ def kill_during_rollout(hosts: list[Host], workload: Workload, image: str) -> No
 
 def leader(hosts: list[Host]) -> Host:
     statuses = {host: status(host) for host in hosts}
-    return next(host for host, it in statuses.items() if it["leader"] == it["header"]["member_id"])
+    return next(
+        host
+        for host, response in statuses.items()
+        if response["leader"] == response["header"]["member_id"]
+    )
 
 
 def status(host: Host) -> Any:

@@ -27,7 +27,7 @@ class Api:
         user = config["users"][0]["user"]
         pem = first.directory / "admin.pem"
         fields = ("client-certificate-data", "client-key-data")
-        pem.write_bytes(b"".join(base64.b64decode(user[it]) for it in fields))
+        pem.write_bytes(b"".join(base64.b64decode(user[field]) for field in fields))
         self._tls = ssl.create_default_context(cafile=first.kubernetes_dir / "pki" / "ca.crt")
         self._tls.load_cert_chain(pem)
         self._url = f"https://{host.address}:6443"

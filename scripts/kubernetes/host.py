@@ -126,7 +126,7 @@ def command_of(pod: Any) -> list[str]:
     if program != "etcd":
         return ["setpriv", "--pdeathsig=KILL", program, *flags]
     if "pyetcd" not in container["image"]:
-        flags = [it for it in flags if not it.startswith(NOT_IN_ETCD_3_5)]
+        flags = [flag for flag in flags if not flag.startswith(NOT_IN_ETCD_3_5)]
         return ["setpriv", "--pdeathsig=KILL", str(ETCD), *flags]
     user = container.get("securityContext", {}).get("runAsUser", IMAGE_USER)
     command = ["env", *IMAGE_VARIABLES, "pyetcd", *flags]

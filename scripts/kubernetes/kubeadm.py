@@ -9,7 +9,7 @@ from scripts.kubernetes.host import ROOT, Host
 from tests.docs.page import blocks
 
 _BLOCKS: Final = blocks((ROOT / "docs" / "containers.md").read_text().partition("kubeadm\n")[2])
-PATCH, STOP_API_SERVER, SAVE_SNAPSHOT, REPLACE_MEMBER = (it.text for it in _BLOCKS)
+PATCH, STOP_API_SERVER, SAVE_SNAPSHOT, REPLACE_MEMBER = (block.text for block in _BLOCKS)
 PATCHES: Final = "--patches=/etc/kubernetes/patches"
 # The phases that need a real kubelet or container runtime.
 SKIPPED_IN_INIT: Final = (
@@ -55,10 +55,12 @@ def publish_member(api: Api, host: Host) -> None:
 def migrate(hosts: list[Host]) -> None:
     for host in hosts:
         host.run(STOP_API_SERVER)
-    wait_for(lambda: not any(it.is_running("kube-apiserver") for it in hosts), "the API servers")
+    wait_for(
+        lambda: not any(other.is_running("kube-apiserver") for other in hosts), "the API servers"
+    )
     hosts[0].run(SAVE_SNAPSHOT)
     for host in hosts[1:]:
         shutil.copy(hosts[0].directory / "etcd.snapshot", host.directory)
-    peers = ",".join(f"{it.name}=https://{it.address}:2380" for it in hosts)
+    peers = ",".join(f"{other.name}=https://{other.address}:2380" for other in hosts)
     for host in hosts:
         host.run(f"PEERS={peers}\n{REPLACE_MEMBER}")

@@ -26,7 +26,7 @@ class Workload:
         self._apis = apis
         self._stopping = threading.Event()
         jobs = ((self._write, 0.3), (run_pods, 1), (send_heartbeats, 5))
-        self._threads = [threading.Thread(target=self._repeat, args=it) for it in jobs]
+        self._threads = [threading.Thread(target=self._repeat, args=job) for job in jobs]
 
     def __enter__(self) -> Self:
         for number in range(NODE_COUNT):
@@ -50,7 +50,9 @@ class Workload:
 
         def is_done() -> bool:
             pods = self._apis[0].get(PODS)["items"]
-            states = [(it["spec"]["containers"][0]["image"], it["status"]["phase"]) for it in pods]
+            states = [
+                (pod["spec"]["containers"][0]["image"], pod["status"]["phase"]) for pod in pods
+            ]
             return states == [(image, "Running")] * REPLICAS
 
         wait_for(is_done, f"the rollout of {image}")
@@ -82,7 +84,9 @@ def run_pods(api: Api) -> None:
         path = f"{PODS}/{pod['metadata']['name']}"
         if "deletionTimestamp" in pod["metadata"]:
             api.attempt("DELETE", f"{path}?gracePeriodSeconds=0")
-        elif not any(READY.items() <= it.items() for it in pod["status"].get("conditions", [])):
+        elif not any(
+            READY.items() <= condition.items() for condition in pod["status"].get("conditions", [])
+        ):
             pod["status"] |= {"phase": "Running", "conditions": [READY]}
             api.attempt("PUT", f"{path}/status", pod)
 

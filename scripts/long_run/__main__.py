@@ -56,7 +56,11 @@ def main() -> int:
     finally:
         cluster.close()
         network.close()
-    problems = [f"{it.log_path} has a traceback" for it in cluster.members if "Traceback" in it.log]
+    problems = [
+        f"{member.log_path} has a traceback"
+        for member in cluster.members
+        if "Traceback" in member.log
+    ]
     if len(samples) >= trends.MIN_ROUNDS:
         problems += trends.still_growing(samples)
         trends.plot(samples, directory / "long-run.png")
@@ -75,7 +79,7 @@ async def run(
     load = Load(cluster.connect())
     samples: list[trends.Sample] = []
     async with asyncio.TaskGroup() as group:
-        clients = [group.create_task(it) for it in load.clients()]
+        clients = [group.create_task(coroutine) for coroutine in load.clients()]
         await asyncio.sleep(SETUP_SECONDS)
         revision, _ = await verify(load)
         began = time.monotonic()
@@ -111,7 +115,7 @@ async def verify(load: Load) -> tuple[int, int]:
     writes = set(load.acknowledged)
     load.acknowledged.clear()
     listed, revision = await list_pages(load.channels.retry, PREFIX)
-    assert all(it.revision <= revision for it in writes), f"revision {revision} is stale"
+    assert all(write.revision <= revision for write in writes), f"revision {revision} is stale"
     async with asyncio.timeout(RECOVERY_SECONDS):
         while any(cache.received_revision < revision for cache in load.caches):  # noqa: ASYNC110
             await asyncio.sleep(0.1)

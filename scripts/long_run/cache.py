@@ -28,7 +28,7 @@ class Cache:
 
     def __init__(self, listed: Iterable[Version], revision: int) -> None:
         self.received_revision = revision
-        self._versions = {it.key: it for it in listed}
+        self._versions = {kv.key: kv for kv in listed}
         self._pending: deque[tuple[Version, Version | None]] = deque()
         self._applied: set[Version] = set()
 

@@ -61,7 +61,7 @@ class Cluster:
     def connect(self) -> Channels:
         """Return gRPC channels to all members, with the API server's certificate."""
         cert, key = self._client_files
-        files = [Path(it).read_bytes() for it in (self._authority.path, key, cert)]
+        files = [Path(path).read_bytes() for path in (self._authority.path, key, cert)]
         return Channels(Clock(), HOSTS, random.Random(), tls=grpc.ssl_channel_credentials(*files))
 
     async def start(self) -> None:
@@ -76,7 +76,7 @@ class Cluster:
             await asyncio.to_thread(member.wait_serving)
 
     def enable_auth(self) -> None:
-        with Client([it.client_url for it in self.members], tls=self._tls) as client:
+        with Client([member.client_url for member in self.members], tls=self._tls) as client:
             for user in (USER, API_SERVER):
                 client.user_add(user, PASSWORD)
                 client.role_add(user)
@@ -97,7 +97,7 @@ class Cluster:
         self.close()
         for member in self.members:
             shutil.rmtree(member.data_dir)
-        peers = ",".join(f"{it.name}={it.peer_url}" for it in self.members)
+        peers = ",".join(f"{peer.name}={peer.peer_url}" for peer in self.members)
         self._snapshot_command("status")
         self._snapshot_command("restore", f"--initial-cluster={peers}")
         await self.start()

@@ -68,7 +68,7 @@ class Load:
         ]
 
     async def _update_pods(self, namespace: int) -> None:
-        names = (b"%s%d/pod-%d" % (PODS, namespace, it) for it in itertools.count())
+        names = (b"%s%d/pod-%d" % (PODS, namespace, number) for number in itertools.count())
         revisions = dict.fromkeys(itertools.islice(names, PODS_PER_NAMESPACE), 0)
 
         async def update(key: bytes) -> None:
@@ -86,7 +86,7 @@ class Load:
             await update(next(names))
 
     async def _record_events(self) -> None:
-        names = (b"%sevents/%d" % (PREFIX, it) for it in itertools.count())
+        names = (b"%sevents/%d" % (PREFIX, number) for number in itertools.count())
         while True:
             lease = await self._grant()
             for key in itertools.islice(names, EVENTS_PER_LEASE):

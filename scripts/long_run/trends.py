@@ -52,7 +52,7 @@ def plot(samples: Sequence[Sample], path: Path) -> None:
     minutes = [sample["minute"] for sample in samples]
     panels = figure.subplots(2, 2, sharex=True).flat
     for axes, (quantity, title) in zip(panels, PANELS.items(), strict=True):
-        columns = [it for it in samples[0] if it.startswith(quantity)]
+        columns = [heading for heading in samples[0] if heading.startswith(quantity)]
         for position, column in enumerate(columns):
             name = column.split()[1]
             values = [sample[column] for sample in samples]

@@ -50,13 +50,17 @@ def reference(name: str) -> Iterator[str]:
     """Yield the directives that document the classes and functions which a module exports."""
     module = import_module(name)
     yield f"## `{name}`"
-    fixtures = [it for it, value in vars(module).items() if hasattr(value, "_fixture_function")]
+    fixtures = [
+        attribute
+        for attribute, value in vars(module).items()
+        if hasattr(value, "_fixture_function")
+    ]
     for exported in fixtures or module.__all__:
         # Some names are imported lazily, so only the object itself knows where it is defined.
         value = getattr(module, exported)
         if getattr(value, "__name__", "") == exported:
             yield f"::: {value.__module__}.{exported}"
-    yield from (f"::: {name}.{it}" for it in UNEXPORTED.get(name, []))
+    yield from (f"::: {name}.{member}" for member in UNEXPORTED.get(name, []))
 
 
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:
@@ -79,8 +83,8 @@ def flag_sections(table: re.Match[str]) -> str:
         names, *default, description = (cell.strip() for cell in row.strip("|").split("|"))
         for name in re.findall(r"`--[^`]+`", names):
             sections += [f"### {name}", description[0].upper() + description[1:]]
-            sections += [f"Short form: {it}" for it in re.findall(r"`-\w`", names)]
-            sections += [f"Default: {it}" for it in default if it]
+            sections += [f"Short form: {flag}" for flag in re.findall(r"`-\w`", names)]
+            sections += [f"Default: {value}" for value in default if value]
     return "\n\n".join(sections) + "\n"
 
 

@@ -56,7 +56,9 @@ class Bystanders:
     async def _read_terms(self) -> list[int]:
         """Return Raft's term on each member."""
         channels = self._channels.all
-        answers = [await it.call("Maintenance.Status", StatusRequest()) for it in channels]
+        answers = [
+            await channel.call("Maintenance.Status", StatusRequest()) for channel in channels
+        ]
         return [answer.raftTerm for answer in answers]
 
     async def _renew(self, lease: int) -> None:

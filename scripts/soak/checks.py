@@ -159,7 +159,11 @@ def watches(segments: Iterable[Segment], writes: Mapping[int, tuple[str, str]]) 
             seen.add(index)
             if known.setdefault(index, (key, value)) != (key, value):
                 problems.append(f"event {index} is {key}={value}, elsewhere {known[index]}")
-        missing = [it for it in indexes if segment.after < it <= segment.last and it not in seen]
+        missing = [
+            expected
+            for expected in indexes
+            if segment.after < expected <= segment.last and expected not in seen
+        ]
         if missing:
             problems.append(f"a watch from {segment.after} to {segment.last} missed {missing[:5]}")
     return problems

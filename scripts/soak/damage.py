@@ -59,7 +59,7 @@ def snapshots(data_dir: Path) -> list[Path]:
 
 def segments(data_dir: Path) -> list[Path]:
     """Return the log files, oldest first."""
-    return [it.path for it in list_segments(DiskFiles(), data_dir / "member" / "wal")]
+    return [segment.path for segment in list_segments(DiskFiles(), data_dir / "member" / "wal")]
 
 
 def flip_bit(place: Place, rng: random.Random) -> int:

@@ -112,7 +112,9 @@ class FaultyFiles(DiskFiles):
     def rename(self, source: Path, target: Path) -> None:
         with self._lock:
             self._do("write", "rename", source, target)
-            self._paths = {it: target if at == source else at for it, at in self._paths.items()}
+            self._paths = {
+                descriptor: target if at == source else at for descriptor, at in self._paths.items()
+            }
 
     def remove(self, path: Path) -> None:
         self._do("write", "remove", path)

@@ -106,7 +106,7 @@ class GrpcChannel:
             if not METHODS[name][1].client_streams:
                 function = self._function(name, decode)
                 return await function(request, timeout=seconds, metadata=self._metadata)
-            (response,) = [it async for it in self.stream(name, _once(request), seconds)]
+            (response,) = [message async for message in self.stream(name, _once(request), seconds)]
             return response
         except grpc.aio.AioRpcError as error:
             raise V3Error(error.code().value[0], error.details() or "") from None

@@ -23,7 +23,7 @@ async def end(scene: Scene, members: list[Member], how: str) -> None:
     """End some members at the same time. `how` is "kill" or "terminate"."""
     scene.note(f"{how} {', '.join(member.name for member in members)}")
     ending = [member for member in members if member.process.running]
-    await asyncio.gather(*(asyncio.to_thread(getattr(it.process, how)) for it in ending))
+    await asyncio.gather(*(asyncio.to_thread(getattr(member.process, how)) for member in ending))
 
 
 async def end_some(scene: Scene, how: str, whose: str) -> None:

@@ -68,7 +68,7 @@ async def send_large(scene: Scene) -> None:
 def _puts(prefix: bytes, first: int, lease: int = 0, value: bytes = b"small") -> TxnRequest:
     """Return a transaction that puts `OPERATIONS` keys. Every other one gets the lease."""
     numbers = range(first, first + OPERATIONS)
-    puts = [PutRequest(prefix + b"%d" % it, value, lease * (it % 2)) for it in numbers]
+    puts = [PutRequest(prefix + b"%d" % number, value, lease * (number % 2)) for number in numbers]
     return TxnRequest(success=[RequestOp(request_put=put) for put in puts])
 
 

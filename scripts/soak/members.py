@@ -110,10 +110,10 @@ class Cluster:
 
     def __init__(self, directory: Path, network: Network, size: int) -> None:
         self.network = network
-        self.members = [Member(FIRST_NODE + it, directory, network) for it in range(size)]
+        self.members = [Member(FIRST_NODE + number, directory, network) for number in range(size)]
         # For a member that joins while all others stay.
         self.guest = Member(FIRST_NODE + size, directory, network)
-        processes = [it.process for it in self.members]
+        processes = [peer.process for peer in self.members]
         for member in self.members:
             member.process.set_cluster(processes, "new", TOKEN, FLAGS)
 
@@ -220,7 +220,7 @@ class Cluster:
         """Return the IDs of all members by peer URL."""
         question = partial(self.ask_any, "GET", "/v2/members")
         answer = await self.until(question, "the list of members")
-        return {it["peerURLs"][0]: it["id"] for it in answer["members"]}
+        return {member["peerURLs"][0]: member["id"] for member in answer["members"]}
 
     async def agree(self) -> list[str]:
         """Wait until all members have the same keys. Return a problem if they differ."""
@@ -289,8 +289,8 @@ class Cluster:
 
     async def start_added(self, member: Member) -> None:
         """Start a new member that the cluster already knows."""
-        others = [it.process for it in (*self.members, self.guest)]
+        others = [peer.process for peer in (*self.members, self.guest)]
         known = await self.ids()
-        present = [it for it in others if it.peer_url in known]
+        present = [other for other in others if other.peer_url in known]
         member.process.set_cluster(present, "existing", TOKEN, FLAGS)
         member.process.start()

@@ -117,7 +117,7 @@ async def lose_each(scene: Scene) -> None:
     They come back with `-initial-cluster-state auto`.
     """
     cluster = scene.cluster
-    processes = [it.process for it in cluster.members]
+    processes = [peer.process for peer in cluster.members]
     for member in scene.random.sample(cluster.members, len(cluster.members)):
         await asyncio.to_thread(member.process.kill)
         shutil.rmtree(member.process.data_dir)
@@ -137,7 +137,7 @@ async def _votes(scene: Scene, member: Member) -> bool:
         members = await scene.cluster.ask(member, "GET", "/members")
     except (NoAnswer, ValueError):
         return False
-    urls = [url for it in members if not it.get("isLearner") for url in it["peerURLs"]]
+    urls = [url for listed in members if not listed.get("isLearner") for url in listed["peerURLs"]]
     return member.process.peer_url in urls
 
 

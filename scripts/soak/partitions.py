@@ -34,7 +34,7 @@ async def disturb(
         await check_service(scene)
     # On links that are merely unreliable, a test write fails or succeeds by chance.
     if link.loss == CUT.loss:
-        members = [it for it in scene.cluster.members if it.node in blamed]
+        members = [member for member in scene.cluster.members if member.node in blamed]
         cause = "relays" if is_relayed else "one-way" if link.inbound_only else ""
         await check_verdict(scene, members, cause)
     scene.network.heal()
@@ -65,7 +65,7 @@ async def isolate_all(scene: Scene) -> None:
 async def one_way(scene: Scene) -> None:
     """Drop all packets to one node, or all packets from it."""
     node = scene.choose().node
-    others = [it for it in scene.cluster.nodes if it != node]
+    others = [other for other in scene.cluster.nodes if other != node]
     ends = ([node], others) if scene.random.random() < 0.5 else (others, [node])
     scene.note(f"no packets from {ends[0]} to {ends[1]}")
     await disturb(scene, *ends, CUT, blamed=[node])
@@ -112,7 +112,7 @@ async def loss(scene: Scene) -> None:
 async def black_hole(scene: Scene, *, inbound_only: bool = False) -> None:
     """Drop all packets of the peer protocol to one node, or only those to its own peer port."""
     node = scene.choose().node
-    others = [it for it in scene.cluster.nodes if it != node]
+    others = [other for other in scene.cluster.nodes if other != node]
     scene.note(f"black hole at the peer port of {node}")
     link = Link(loss=1.0, peer_port_only=True, inbound_only=inbound_only)
     await disturb(scene, others, [node], link, blamed=[node])

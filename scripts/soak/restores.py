@@ -40,7 +40,7 @@ async def restore(scene: Scene) -> None:
     if saved_revision < revision:
         scene.problems.append(f"the backup lacks the revisions up to {revision}")
     members = [_member(scene, node, directory) for node in scene.cluster.nodes]
-    urls = ",".join(f"{it.name}={it.peer_url}" for it in members)
+    urls = ",".join(f"{peer.name}={peer.peer_url}" for peer in members)
     flags = ["--initial-cluster", urls, "--initial-cluster-token", "restored"]
     await _ctl("snapshot", "restore", str(file), "--data-dir", str(directory), *flags)
     try:
@@ -126,7 +126,7 @@ async def _check_v2(scene: Scene, writes: dict[str, str]) -> None:
         return answer.status == 200
 
     await scene.cluster.until(is_read, "the restored cluster")
-    scene.problems += [f"restored: {it}" for it in checks.lost_writes(writes, found)]
+    scene.problems += [f"restored: {problem}" for problem in checks.lost_writes(writes, found)]
 
 
 async def _check_v3(scene: Scene, revision: int) -> None:

@@ -143,11 +143,17 @@ class Round:
             await checker.retry("DELETE", f"/v2/keys/soak/{old}?recursive=true")
 
     def _add_up(self, faults: list[Fault], totals: Totals) -> None:
-        operations = [it for history in self.registers.histories.values() for it in history]
-        writes = [it for it in operations if it.kind != READ]
+        operations = [
+            operation for history in self.registers.histories.values() for operation in history
+        ]
+        writes = [operation for operation in operations if operation.kind != READ]
         histories = len(self.registers.histories) + len(self.writers.segments)
         unknown = [job for job in self.queues.jobs if not job.key]
-        reads = [it for it in operations if it.kind == READ and it.answered != NEVER]
+        reads = [
+            operation
+            for operation in operations
+            if operation.kind == READ and operation.answered != NEVER
+        ]
         # Not `+=`, which would remove the zeros.
         totals.counts.update(
             {
@@ -156,11 +162,13 @@ class Round:
                 ACKNOWLEDGED: len(self.writers.acknowledged)
                 + len(self.queues.jobs)
                 - len(unknown)
-                + sum(it.answered != NEVER for it in writes),
+                + sum(write.answered != NEVER for write in writes),
                 "writes of unknown outcome": len(unknown)
-                + sum(it.answered == NEVER for it in writes),
+                + sum(write.answered == NEVER for write in writes),
                 "quorum reads checked": len(reads),
-                "watch events checked": sum(len(it.events) for it in self.writers.segments),
+                "watch events checked": sum(
+                    len(segment.events) for segment in self.writers.segments
+                ),
                 "histories checked": histories,
                 **self.v3_keys.counts,
                 "v3 locks held": len(self.v3_locks.holds),
@@ -172,6 +180,6 @@ class Round:
 def usage(cluster: Cluster) -> str:
     """Return the memory and the open descriptors of the running members."""
     processes = [member.process for member in cluster.running()]
-    megabytes = " ".join(f"{memory_bytes(it) // 1_000_000}" for it in processes)
-    descriptors = " ".join(f"{len(it.descriptors())}" for it in processes)
+    megabytes = " ".join(f"{memory_bytes(process) // 1_000_000}" for process in processes)
+    descriptors = " ".join(f"{len(process.descriptors())}" for process in processes)
     return f"{megabytes} MB, {descriptors} descriptors"

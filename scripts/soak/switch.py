@@ -197,4 +197,6 @@ def _deliver(devices: dict[int, int], target: int, packet: bytes) -> None:
 
 
 if __name__ == "__main__":
-    main({int(number): int(fd) for number, fd in (it.split(":") for it in sys.argv[1:])})
+    main(
+        {int(number): int(fd) for number, fd in (argument.split(":") for argument in sys.argv[1:])}
+    )

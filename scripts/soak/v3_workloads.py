@@ -59,7 +59,7 @@ class V3Keys:
 
     async def _run(self) -> None:
         choose = self.channels.choose
-        watches = [(lambda it=channel: it, EVERYTHING) for channel in self.channels.all]
+        watches = [(lambda chosen=channel: chosen, EVERYTHING) for channel in self.channels.all]
         watches += [(choose, key_range) for key_range in RANGES]
         self._watchers += [
             # The headers of the last release, which takes part in upgrades, can be ahead.
@@ -100,7 +100,7 @@ class V3Keys:
         last = await self.channels.retry("KV.Range", RangeRequest(ALL, ALL))
         revision = last.header.revision
         deadline = time.monotonic() + SETTLE_SECONDS
-        while slow := [it for it in self._watchers if it.next_revision <= revision]:
+        while slow := [watcher for watcher in self._watchers if watcher.next_revision <= revision]:
             if time.monotonic() > deadline:
                 raise Unsafe(f"{len(slow)} watches have not received revision {revision}")
             await asyncio.sleep(0.05)

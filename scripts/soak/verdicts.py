@@ -34,7 +34,7 @@ async def check_verdict(scene: Scene, blamed: Sequence[Member] = (), cause: str 
     except Unhealthy as error:
         scene.problems.append(f"{error}, but {problem}: {verdicts}")
         return
-    if any(it["failure_tolerance"] > 0 for it in verdicts):
+    if any(verdict["failure_tolerance"] > 0 for verdict in verdicts):
         await _check_tolerance(scene)
 
 
@@ -49,13 +49,13 @@ def _contradiction(
     informed = [
         verdict
         for verdict in verdicts
-        if not any(it["check"] in ("no_quorum", "no_leader") for it in verdict["issues"])
+        if not any(issue["check"] in ("no_quorum", "no_leader") for issue in verdict["issues"])
     ]
     for verdict in informed or verdicts:
-        texts = [it["text"] for it in verdict["issues"] if cause in it["text"]]
+        texts = [issue["text"] for issue in verdict["issues"] if cause in issue["text"]]
         for member in blamed:
             is_cut_off_itself = not informed and verdict["member"] == member.name
-            if not is_cut_off_itself and not any(member.name in it for it in texts):
+            if not is_cut_off_itself and not any(member.name in text for text in texts):
                 return f"{verdict['member']} does not name {member.name} with {cause!r}"
     return ""
 
@@ -85,6 +85,6 @@ async def _ask_all(scene: Scene, method: str, path: str) -> dict[str, Any]:
         except NoAnswer:
             return None
 
-    members = [it for it in scene.cluster.running() if not it.process.paused]
+    members = [member for member in scene.cluster.running() if not member.process.paused]
     responses = zip(members, await asyncio.gather(*map(ask, members)), strict=True)
     return {member.name: response for member, response in responses if response}

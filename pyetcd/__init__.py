@@ -82,7 +82,7 @@ class _MovedModules:
     def exec_module(self, module: ModuleType) -> None:
         for place in MOVED[module.__name__.partition(".")[2]].split():
             names = vars(import_module(f"{__name__}.{place}"))
-            vars(module).update({it: names[it] for it in names if not it.startswith("__")})
+            vars(module).update({name: names[name] for name in names if not name.startswith("__")})
 
 
 sys.meta_path.append(_MovedModules())

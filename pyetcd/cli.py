@@ -301,7 +301,7 @@ async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> 
     else:
         notify_service_manager("READY=1")
         duties = [send_signs_of_life(os.environ, None)]
-    tasks = [asyncio.create_task(it) for it in duties]
+    tasks = [asyncio.create_task(duty) for duty in duties]
     while not ended.is_set():
         # On Windows, signals do not wake the event loop, so wake it periodically.
         with suppress(TimeoutError):

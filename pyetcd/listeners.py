@@ -167,7 +167,11 @@ class Listeners:
         for url in config.listen_client_urls:
             log.info("listening for client requests on %s", url)
         if config.ui != "off":
-            for url in [it for it in config.advertise_client_urls if it.startswith("http")][:1]:
+            for url in [
+                advertised
+                for advertised in config.advertise_client_urls
+                if advertised.startswith("http")
+            ][:1]:
                 log.info("serving the web UI at %s/ui/", url)
         for url in config.listen_metrics_urls:
             log.info("serving metrics and health checks on %s", url)

@@ -88,7 +88,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Import the server early, before fixtures can patch the modules that the server uses."""
-    if any(_FIXTURES.intersection(getattr(it, "fixturenames", ())) for it in session.items):
+    if any(_FIXTURES.intersection(getattr(item, "fixturenames", ())) for item in session.items):
         import_module("pyetcd.testing")
 
 

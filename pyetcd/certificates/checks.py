@@ -93,7 +93,7 @@ class CheckedContext(ssl.SSLContext):
     def _is_news(self, text: str) -> bool:
         """Return whether to log a rejection, suppressing the repeats that retries cause."""
         now = time.monotonic()
-        self._logged = {it: until for it, until in self._logged.items() if until > now}
+        self._logged = {logged: until for logged, until in self._logged.items() if until > now}
         if text in self._logged or len(self._logged) >= _MAX_LOGGED:
             return False
         self._logged[text] = now + REPEAT_SECONDS

@@ -221,7 +221,9 @@ class Endpoints:
                     silent.append(url)
             else:
                 self._alive.add(url)
-                has_begun = answer.status < 400 or all(it not in answer.body for it in _NOT_BEGUN)
+                has_begun = answer.status < 400 or all(
+                    text not in answer.body for text in _NOT_BEGUN
+                )
                 is_usable = answer.status < 500 or any(text in answer.body for text in _REFUSALS)
                 if is_usable and (has_begun or not is_careful):
                     if urls is self._urls:

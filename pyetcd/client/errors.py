@@ -106,8 +106,10 @@ class Unavailable(ClientError):
     def lines(self) -> list[str]:
         """The lines of the message: etcd's usual summary, each endpoint's error, and any advice."""
         lines = ["client: etcd cluster is unavailable or misconfigured"]
-        lines += (f"error #{number}: {it.reason}" for number, it in enumerate(self.attempts))
-        if any(text in it.reason for it in self.attempts for text in _QUORUM_SYMPTOMS):
+        lines += (
+            f"error #{number}: {attempt.reason}" for number, attempt in enumerate(self.attempts)
+        )
+        if any(text in attempt.reason for attempt in self.attempts for text in _QUORUM_SYMPTOMS):
             lines.append(NO_QUORUM)
         if self.maybe_done:
             lines.append("the write may have been applied")

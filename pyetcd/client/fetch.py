@@ -142,6 +142,6 @@ def _login(header: str, url: str) -> dict[str, str]:
     """Build a Basic authentication `header` from a URL's credentials. Return {} if it has none."""
     parts = urlsplit(url)
     user, password = (
-        unquote(it or "", errors="surrogateescape") for it in (parts.username, parts.password)
+        unquote(part or "", errors="surrogateescape") for part in (parts.username, parts.password)
     )
     return {header: Credentials(user, password).header()} if user or password else {}

@@ -212,7 +212,9 @@ class Connection(Generic[S]):
         # If the request body was withheld, don't reuse the connection: the server would mistake the
         # next request for that body.
         self._is_last |= not self.has_sent
-        codings = [it for it in _tokens(fields, "transfer-encoding") if it != "identity"]
+        codings = [
+            coding for coding in _tokens(fields, "transfer-encoding") if coding != "identity"
+        ]
         if status in (204, 304):
             self._end_body()
         elif codings == ["chunked"]:

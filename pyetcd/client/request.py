@@ -104,7 +104,7 @@ def error_object(answer: Answer) -> dict[str, Any]:
     except NotEtcd:
         from http import HTTPStatus  # Imported late, because pyetcdctl starts faster without it.
 
-        phrase = next((it.phrase for it in HTTPStatus if it == answer.status), "")
+        phrase = next((known.phrase for known in HTTPStatus if known == answer.status), "")
         status = f"HTTP {answer.status} {phrase}".rstrip()
         if answer.status < 400 or answer.status == 404:
             raise NotEtcd(status) from None

@@ -263,7 +263,9 @@ class Settings:
             elif not self._is_changed(name):
                 continue
             elif row.support is Support.WORKS:
-                needed = next((it for it, names in _DEPENDENT.items() if name in names.split()), ())
+                needed = next(
+                    (flag for flag, names in _DEPENDENT.items() if name in names.split()), ()
+                )
                 if needed and not any(map(self._is_changed, needed)):
                     others = " or --".join(needed)
                     self.note(logging.WARNING, f"--{name} has no effect without --{others}")

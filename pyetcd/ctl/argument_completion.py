@@ -37,7 +37,11 @@ def proposals(ctx: click.Context, param: click.Parameter, word: str) -> list[Com
     if isinstance(param, click.Option) or "file" in usage or "directory>" in usages:
         return [CompletionItem(word, type="file")]
     if "|" in usage:
-        return [CompletionItem(it) for it in usage.strip("<>").split("|") if it.startswith(word)]
+        return [
+            CompletionItem(choice)
+            for choice in usage.strip("<>").split("|")
+            if choice.startswith(word)
+        ]
     flags = ctx.find_root().params
     # Global flags may also appear after the command.
     given = {
@@ -64,7 +68,9 @@ def proposals(ctx: click.Context, param: click.Parameter, word: str) -> list[Com
     except (Failed, ClientError):
         return []
     # Bash replaces only the text after the last word-break character (listed in COMP_BREAKS).
-    begin = max((word.rfind(it) + 1 for it in os.environ.get("COMP_BREAKS", "")), default=0)
+    begin = max(
+        (word.rfind(separator) + 1 for separator in os.environ.get("COMP_BREAKS", "")), default=0
+    )
     # Omit names with control characters: completions are passed one per line, so a newline could
     # inject a bogus entry. Also omit names with a leading dash, which would look like flags.
     return [
@@ -99,7 +105,7 @@ async def _others(cluster: ClusterClient, usage: str) -> Mapping[str, str | None
 
     if usage == "<memberID>":
         members = (await cluster.execute(MemberListRequest())).members
-        return {f"{it.ID:x}": it.name for it in members}
+        return {f"{member.ID:x}": member.name for member in members}
     if usage == "<user>":
         return dict.fromkeys((await cluster.execute(AuthUserListRequest())).users)
     if usage == "<role>":

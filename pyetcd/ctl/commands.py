@@ -114,7 +114,9 @@ class Commands(MutableMapping[str, click.Command]):
     def __getitem__(self, name: str) -> click.Command:
         if name not in self._loaded:
             module = import_module(f"pyetcd.ctl.{self.modules[name]}")
-            self._loaded.update((it.name, it) for it in module.COMMANDS if it.name == name)
+            self._loaded.update(
+                (command.name, command) for command in module.COMMANDS if command.name == name
+            )
         return self._loaded[name]
 
     def __setitem__(self, name: str, command: click.Command) -> None:

@@ -65,7 +65,9 @@ class GoCommand(click.Command):
             above = [flag for flag in flags if flag.partition("=")[0] not in own]
             if above:
                 ctx.obj = ctx.obj._replace(**_given(top, above))
-        return super().parse_args(ctx, [*(it for it in flags if it not in above), "--", *arguments])
+        return super().parse_args(
+            ctx, [*(flag for flag in flags if flag not in above), "--", *arguments]
+        )
 
 
 class GoGroup(click.Group):
@@ -341,7 +343,9 @@ def _given(command: click.Command, flags: list[str]) -> dict[str, Any]:
     ctx = click.Context(command)
     click.Command.parse_args(command, ctx, [*flags])
     given = ParameterSource.COMMANDLINE
-    return {name: it for name, it in ctx.params.items() if ctx.get_parameter_source(name) is given}
+    return {
+        name: value for name, value in ctx.params.items() if ctx.get_parameter_source(name) is given
+    }
 
 
 def _switched_on(option: click.Option, value: str) -> bool:
@@ -404,7 +408,7 @@ def _not_parsed(param: click.Parameter, text: str, reason: str, hint: str) -> Mi
 
 
 def _not_parsed_in_v3(param: click.Parameter, text: str, reason: str) -> str:
-    short = [f"{it}, " for it in param.opts if len(it) == 2][:1]
+    short = [f"{option}, " for option in param.opts if len(option) == 2][:1]
     return f'invalid argument "{text}" for "{"".join(short)}--{_longest(param)}" flag: {reason}'
 
 

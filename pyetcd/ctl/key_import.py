@@ -68,7 +68,7 @@ def import_(
             plan = (Planned(kv.key, current.get(kv.key), kv) for kv in changed)
             preview(settings, plan, with_diff=with_diff)
         elif changed:
-            batches = [Batch([_put(it, current) for it in part]) for part in parts(changed)]
+            batches = [Batch([_put(kv, current) for kv in part]) for part in parts(changed)]
             folder = common_folder([kv.key for kv in changed])
             where = f"into {quoted(folder) if folder else 'the top level'}"
             await apply(cluster, batches, "imported", where)

@@ -67,7 +67,11 @@ class Root(Program):
     def _usual(self, names: list[str]) -> list[str]:
         """Return the names that are also etcdctl 3 commands, or all names if none are."""
         modules = _COMMANDS.modules
-        usual = [it for it in names if it not in _OWN and not modules.get(it, "").startswith("v2.")]
+        usual = [
+            name
+            for name in names
+            if name not in _OWN and not modules.get(name, "").startswith("v2.")
+        ]
         return usual or names
 
     def resolve_command(
@@ -152,7 +156,9 @@ _COMMANDS: Final = Commands(V3, V2, SHARED)
 @click.option(
     *("--output", "--write-out", "-o", "-w"),
     default="simple",
-    shell_complete=lambda _ctx, _param, word: [it for it in _formats() if it.startswith(word)],
+    shell_complete=lambda _ctx, _param, word: [
+        name for name in _formats() if name.startswith(word)
+    ],
     help="output format: simple, json, fields, table or protobuf; v2: simple, extended or json",
 )
 @switch("--hex", text="print keys and values in hexadecimal")

@@ -19,9 +19,12 @@ def quote(word: str) -> str:
     if _PLAIN.fullmatch(word):
         return word
     if word.isprintable():
-        return _PIECES.sub(lambda it: f"\\{it[1]}" if it[1] else f"'{it[0]}'", word) or "''"
+        return (
+            _PIECES.sub(lambda match: f"\\{match[1]}" if match[1] else f"'{match[0]}'", word)
+            or "''"
+        )
     data = word.encode(errors="surrogateescape")
-    escaped = (chr(it) if _PLAIN.fullmatch(chr(it)) else f"\\x{it:02x}" for it in data)
+    escaped = (chr(byte) if _PLAIN.fullmatch(chr(byte)) else f"\\x{byte:02x}" for byte in data)
     return f"$'{''.join(escaped)}'"
 
 

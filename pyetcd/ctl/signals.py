@@ -9,7 +9,9 @@ from typing import Final
 from pyetcd.ctl.settings import Failed
 
 # Windows has no SIGHUP.
-_SIGNALS: Final = [it for it in signal.Signals if it.name in ("SIGINT", "SIGTERM", "SIGHUP")]
+_SIGNALS: Final = [
+    number for number in signal.Signals if number.name in ("SIGINT", "SIGTERM", "SIGHUP")
+]
 # Shells report death by a signal as this value plus the signal number.
 _EXIT_BASE: Final = 128
 
@@ -34,8 +36,10 @@ def deferred_signals() -> Iterator[Callable[[], None]]:
 
     is_main = threading.current_thread() is threading.main_thread()
     # Leave ignored signals alone, such as SIGHUP under nohup.
-    handled = [it for it in _SIGNALS if is_main and signal.getsignal(it) is not signal.SIG_IGN]
-    previous = {it: signal.signal(it, receive) for it in handled}
+    handled = [
+        signum for signum in _SIGNALS if is_main and signal.getsignal(signum) is not signal.SIG_IGN
+    ]
+    previous = {signum: signal.signal(signum, receive) for signum in handled}
     try:
         yield check
     finally:

@@ -122,16 +122,16 @@ class ClusterHealth:
     async def _page(self) -> bytes:
         server = self._server
         members = server.cluster.in_order()
-        others = [it for it in members if it.id != server.member_id]
+        others = [member for member in members if member.id != server.member_id]
         observed = await self._observe_until_disks_are_known(others)
         own = self._reporter.report()
         # A joining member is not in its own member list yet, and counts as a learner.
         is_learner = server.is_learner or len(others) == len(members)
         observed.append(Observed(own.id, server.name, is_learner, own))
-        verdict = judge(own, sorted(observed, key=lambda it: it.label))
+        verdict = judge(own, sorted(observed, key=lambda member: member.label))
         content = verdict._asdict() | {
             "links": [_describe(link) for link in verdict.links],
-            "issues": [it._asdict() for it in verdict.issues],
+            "issues": [issue._asdict() for issue in verdict.issues],
             "facts": dict(verdict.facts),
             "member": server.name,
             "member_id": f"{server.member_id:x}",

@@ -63,6 +63,6 @@ def _family(metric: Metric | Histogram) -> Family:
 
 def _buckets(durations: Durations, units: int) -> list[tuple[str, float]]:
     # Format whole numbers without a decimal point, as Go does.
-    texts = [floatToGoString(it * units) for it in durations.bounds]  # type: ignore[no-untyped-call]
+    texts = [floatToGoString(bound * units) for bound in durations.bounds]  # type: ignore[no-untyped-call]
     bounds = [text.removesuffix(".0") for text in texts]
     return list(zip([*bounds, "+Inf"], accumulate(durations.counts), strict=True))

@@ -174,5 +174,8 @@ def _peer_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
         "etcd_network_peer_round_trip_time_seconds",
         "Time until a follower has made a write durable, as measured by the leader.",
         ("To",),
-        [((f"{peer:x}",), it.durations) for peer, it in sorted(server.traffic.latencies.items())],
+        [
+            ((f"{peer:x}",), latency.durations)
+            for peer, latency in sorted(server.traffic.latencies.items())
+        ],
     )

@@ -63,23 +63,32 @@ class Quorum(NamedTuple):
 
 def assess(own: Report, members: Sequence[Observed]) -> Quorum:
     """Return the state of the quorum, as seen by the member whose report is `own`."""
-    reports = [own, *(it.report for it in members if it.report is not None)]
+    reports = [own, *(member.report for member in members if member.report is not None)]
     # Use the best-informed report: this member may be cut off from the leader while a peer is not.
-    newest = max(reports, key=lambda it: (it.term, it.leader == it.id, _leader_of(it)))
+    newest = max(
+        reports, key=lambda report: (report.term, report.leader == report.id, _leader_of(report))
+    )
     leader = _leader_of(newest)
     if leader == newest.id:
         up = newest.reached
     else:
-        up = {it.id for it in members if it.is_connected and (it.report or it.is_outdated)}
+        up = {
+            member.id
+            for member in members
+            if member.is_connected and (member.report or member.is_outdated)
+        }
         up.add(leader)
     may_time_out = not all(report.waits_for_votes for report in reports)
     quorum = Quorum(
         newest,
         leader,
-        voters={it.id for it in members if not it.is_learner},
+        voters={member.id for member in members if not member.is_learner},
         up=up,
-        full={*newest.full, *(it.id for it in reports if it.id in it.full)},
-        stalled={*newest.stalled, *(it.id for it in reports if it.id in it.stalled)},
+        full={*newest.full, *(report.id for report in reports if report.id in report.full)},
+        stalled={
+            *newest.stalled,
+            *(report.id for report in reports if report.id in report.stalled),
+        },
         behind=set(newest.lagging),
         too_slow={report.id for report in reports if may_time_out and report.is_too_slow_to_vote},
         links=[*broken_links([member.id for member in members], reports)],

@@ -109,7 +109,7 @@ class Report:
         if not isinstance(values, dict):
             return None
         report = Report()
-        for name in values.keys() & {it.name for it in fields(Report)}:
+        for name in values.keys() & {declared.name for declared in fields(Report)}:
             value = values[name]
             if not _is_valid(value, type(getattr(report, name))):
                 return None
@@ -141,7 +141,11 @@ class Reporter:
         server, budget = self._server, self._server.budget
         core, transport, now = server.node.core, server.transport, server.wall_clock()
         members, alarms = observe_members(server), sorted(self._alarms())
-        rows = {it.name: list(it.rows) for it in self._metrics() if isinstance(it, Metric)}
+        rows = {
+            metric.name: list(metric.rows)
+            for metric in self._metrics()
+            if isinstance(metric, Metric)
+        }
 
         def backup(name: str) -> float:
             return float(sum(value for _, value in rows.get(f"pyetcd_backup_{name}", [])))
@@ -164,9 +168,9 @@ class Reporter:
             lagging=sorted(members.behind),
             relayed=[[peer, relay] for peer, relay in members.relays.items()],
             one_way=[
-                it
-                for it in transport.peer_ids
-                if transport.hears(it) and not transport.is_connected(it)
+                peer_id
+                for peer_id in transport.peer_ids
+                if transport.hears(peer_id) and not transport.is_connected(peer_id)
             ],
             alarms=sorted({name for name, _ in alarms}),
             alarm_owners=[f"{name} {member_id:x}" for name, member_id in alarms],

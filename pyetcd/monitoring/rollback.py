@@ -33,11 +33,11 @@ class RollbackPage:
         if request.answered:
             return
         server = self._server
-        members = sorted(server.cluster.in_order(), key=lambda it: it.name)
-        versions = [self._version_of(it.id) for it in members]
+        members = sorted(server.cluster.in_order(), key=lambda member: member.name)
+        versions = [self._version_of(member.id) for member in members]
         release, understood = PREVIOUS_RELEASE, PREVIOUS_COMMAND_VERSION
         feature = server.cluster.used_feature
-        if any(_minor(it) > _minor(VERSION) for it in versions):
+        if any(_minor(version) > _minor(VERSION) for version in versions):
             # A peer runs a newer release, so a rollback would return to this member's release. That
             # release clearly understands every entry that this member has already applied.
             release, understood = major_minor(VERSION), server.cluster.used_version
@@ -51,8 +51,8 @@ class RollbackPage:
             "release": release,
             "reason": reason,
             "members": [
-                {"id": f"{it.id:x}", "name": it.name, "version": version}
-                for it, version in zip(members, versions, strict=True)
+                {"id": f"{member.id:x}", "name": member.name, "version": version}
+                for member, version in zip(members, versions, strict=True)
             ],
             "member": server.name,
             "member_id": f"{server.member_id:x}",

@@ -53,21 +53,22 @@ class Members(NamedTuple):
 def observe_members(server: MemberServer) -> Members:
     transport, core, own = server.transport, server.node.core, {server.member_id}
     followers = core.status().followers.items()
-    connected = {it for it in transport.peer_ids if transport.is_connected(it)}
-    responsive = connected - {id for id, it in followers if not it.recent_active}
+    connected = {peer_id for peer_id in transport.peer_ids if transport.is_connected(peer_id)}
+    responsive = connected - {id for id, follower in followers if not follower.recent_active}
     return Members(
         responsive=responsive | own,
-        full={id for id, it in followers if it.lacks_room} | (own if core.disk_full else set()),
-        stalled={id for id, it in followers if it.disk_stalled}
+        full={id for id, follower in followers if follower.lacks_room}
+        | (own if core.disk_full else set()),
+        stalled={id for id, follower in followers if follower.disk_stalled}
         | (own if core.disk_stalled else set()),
-        behind={id for id, it in followers if it.is_behind},
+        behind={id for id, follower in followers if follower.is_behind},
         relays={peer: relay for peer in sorted(responsive) if (relay := transport.relay_to(peer))},
     )
 
 
 def tolerance_metrics(server: MemberServer) -> Iterator[Metric]:
     transport, core = server.transport, server.node.core
-    voters = {it.id for it in server.cluster.in_order() if not it.is_learner}
+    voters = {member.id for member in server.cluster.in_order() if not member.is_learner}
     working = voters & observe_members(server).working
     broken = transport.relayed_links + [
         (server.member_id, peer)

@@ -69,7 +69,7 @@ class Verdict(NamedTuple):
 
 def judge(own: Report, members: Sequence[Observed]) -> Verdict:
     """Return the verdict as seen by the member whose report is `own`."""
-    reports = [it.report for it in members if it.report is not None]
+    reports = [observed.report for observed in members if observed.report is not None]
     quorum = assess(own, members)
     newest, up = quorum.newest, quorum.up
     labels = _Labels({member.id: member.label for member in members})
@@ -86,13 +86,13 @@ def judge(own: Report, members: Sequence[Observed]) -> Verdict:
                 found += _replication_issues(member, quorum, labels)
         if member.report is not None:
             found += [*_resource_issues(name, member.report), *_backup_issues(name, member.report)]
-        issues += [it._replace(member=name) for it in found]
+        issues += [issue._replace(member=name) for issue in found]
     issues += _relay_issues(quorum.links, labels)
     if "NOSPACE" not in newest.alarms:
         issues += _quota_issues(members)
     issues += _restore_issues(members)
     issues += _clock_issues(members)
-    issues.sort(key=lambda it: it.severity != CRITICAL)
+    issues.sort(key=lambda issue: issue.severity != CRITICAL)
 
     worst = issues[0].severity if issues else HEALTHY
     return Verdict(
@@ -160,10 +160,10 @@ def _cluster_issues(quorum: Quorum, own_name: str) -> Iterator[Issue]:
 
 def _alarm_issues(newest: Report, members: Sequence[Observed]) -> Iterator[Issue]:
     for alarm in newest.alarms:
-        owners = [it for it in members if f"{alarm} {it.id:x}" in newest.alarm_owners]
+        owners = [member for member in members if f"{alarm} {member.id:x}" in newest.alarm_owners]
         text = f"The alarm {alarm} is active."
         if owners:
-            text += f" It was raised for {', '.join(it.label for it in owners)}."
+            text += f" It was raised for {', '.join(member.label for member in owners)}."
         for owner in owners:
             if alarm == "NOSPACE" and (report := owner.report) and report.memory_limit:
                 quota, limit = size_text(report.quota_bytes), size_text(report.memory_limit)
@@ -176,7 +176,7 @@ def _down_issue(
     member: Observed, members: Sequence[Observed], quorum: Quorum, labels: _Labels
 ) -> Issue:
     has_quorum = quorum.is_reachable
-    peers = [it.label for it in members if it.report and member.id in it.report.reached]
+    peers = [other.label for other in members if other.report and member.id in other.report.reached]
     who = f"The learner {member.label}" if member.is_learner else member.label
     remove = f"`pyetcdctl member remove {member.id:x}`"
     lost = [(link.source, link.target) for link in quorum.links if not link.relay]
@@ -271,9 +271,11 @@ def _version_issues(members: Sequence[Observed]) -> Iterator[Issue]:
             version = member.report.version if member.report else "an earlier release"
             names.setdefault(version, []).append(member.label)
     if len(names) > 1:
-        listed = "; ".join(f"{version} on {', '.join(it)}" for version, it in sorted(names.items()))
+        listed = "; ".join(
+            f"{version} on {', '.join(labels)}" for version, labels in sorted(names.items())
+        )
         remedy = "Finish the upgrade."
-        if any(it.is_outdated for it in members):
+        if any(observed.is_outdated for observed in members):
             remedy += " Until then, the earlier members are only checked for being up."
         yield Issue(WARNING, "mixed_versions", f"The versions differ: {listed}.", remedy)
 
@@ -343,7 +345,9 @@ def _backup_issues(name: str, report: Report) -> Iterator[Issue]:
 
 
 def _restore_issues(members: Sequence[Observed]) -> Iterator[Issue]:
-    if names := [it.label for it in members if it.report and it.report.is_restore_ambiguous]:
+    if names := [
+        member.label for member in members if member.report and member.report.is_restore_ambiguous
+    ]:
         yield Issue(
             WARNING,
             "ambiguous_restore",
@@ -356,7 +360,10 @@ def _restore_issues(members: Sequence[Observed]) -> Iterator[Issue]:
 
 def _clock_issues(members: Sequence[Observed]) -> Iterator[Issue]:
     """Compare each member's clock with the median, allowing for network latency."""
-    clocks = sorted((it for it in members if it.report), key=lambda it: sum(it.clock_ahead))
+    clocks = sorted(
+        (observed for observed in members if observed.report),
+        key=lambda observed: sum(observed.clock_ahead),
+    )
     for member in clocks:
         median = clocks[len(clocks) // 2]
         ahead = member.clock_ahead[0] - median.clock_ahead[1]
@@ -376,15 +383,19 @@ def _facts(reports: Sequence[Report], tolerance: int) -> Iterator[tuple[str, str
     yield "Failure tolerance", str(tolerance) if tolerance >= 0 else "none"
     fullest = max(reports, key=_quota_share)
     yield "Data", _usage(fullest.data_bytes, fullest.quota_bytes)
-    largest = max(reports, key=lambda it: it.memory_bytes)
+    largest = max(reports, key=lambda report: report.memory_bytes)
     if largest.memory_bytes:
         yield "Memory", _usage(largest.memory_bytes, largest.memory_limit)
-    times = [(it.now, max(it.backup_time, it.changes_time)) for it in reports if it.backup_interval]
+    times = [
+        (report.now, max(report.backup_time, report.changes_time))
+        for report in reports
+        if report.backup_interval
+    ]
     if ages := [now - time for now, time in times if time]:
         yield "Last backup", f"{_duration(max(min(ages), 0))} ago"
     else:
         yield "Last backup", "none yet" if times else "not scheduled"
-    if left := [it.certificate_expiry - it.now for it in reports if it.certificate]:
+    if left := [report.certificate_expiry - report.now for report in reports if report.certificate]:
         yield "Certificate", _expiry(min(left))
 
 

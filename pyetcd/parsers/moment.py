@@ -70,7 +70,7 @@ def _parse(text: str, now: float) -> float:
     if text.startswith("@"):
         return float(text[1:])
     if (found := _TIME_OF_DAY.fullmatch(text)) is not None:
-        hour, minute, second = (int(it or 0) for it in found.groups()[1:])
+        hour, minute, second = (int(part or 0) for part in found.groups()[1:])
         today = _local(now).replace(tzinfo=None, hour=hour, minute=minute, second=second)
         if not found[1] and _resolve(today, now, most_recent=True) <= now:
             return _resolve(today, now, most_recent=True)
@@ -86,11 +86,11 @@ def _resolve(local: datetime, now: float, *, most_recent: bool) -> float:
 
     Raises _UnclearTime if the clock skipped `local`, or showed it twice and `most_recent` is false.
     """
-    past = [it for it in _occurrences(local) if it <= now]
+    past = [moment for moment in _occurrences(local) if moment <= now]
     if len(past) == 1 or (past and most_recent):
         return past[-1]
     if past:
-        choices = " or ".join(f'"{show_with_offset(it)}"' for it in past)
+        choices = " or ".join(f'"{show_with_offset(moment)}"' for moment in past)
         raise _UnclearTime(f"is ambiguous because daylight saving time ended: use {choices}")
     if local.timestamp() <= now:
         raise _UnclearTime("does not exist in this time zone because daylight saving time began")
@@ -101,4 +101,4 @@ def _occurrences(local: datetime) -> list[float]:
     """Return the zero, one or two Unix times at which the local clock shows `local`."""
     candidates = sorted({local.replace(fold=fold).timestamp() for fold in (0, 1)})
     shown = local.replace(microsecond=0)
-    return [it for it in candidates if _local(it).replace(tzinfo=None) == shown]
+    return [moment for moment in candidates if _local(moment).replace(tzinfo=None) == shown]

@@ -163,7 +163,7 @@ class JournalHandler(LineHandler):
         text = line.partition(" | ")[2].rstrip("\n").encode(errors="backslashreplace")
         if len(text) > _MAX_JOURNAL_BYTES:
             text = b"%b... (%d bytes)" % (text[:_MAX_JOURNAL_BYTES], len(text))
-        priority = next((it for it, lowest in _PRIORITIES if level >= lowest), 7)
+        priority = next((candidate for candidate, lowest in _PRIORITIES if level >= lowest), 7)
         name = Path(sys.argv[0]).name
         head = b"PRIORITY=%d\nSYSLOG_IDENTIFIER=%b\n" % (priority, os.fsencode(name))
         # Use the length-prefixed encoding, because the message may span several lines.

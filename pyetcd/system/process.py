@@ -111,7 +111,7 @@ def interrupted_by_signals() -> Iterator[None]:
     if threading.current_thread() is not threading.main_thread():
         signals = []
     # Leave alone any signal that the program handles itself or ignores, as under `nohup`.
-    signals = [it for it in signals if signal.getsignal(it) is signal.SIG_DFL]
+    signals = [number for number in signals if signal.getsignal(number) is signal.SIG_DFL]
     for signum in signals:
         signal.signal(signum, interrupt)
     try:

@@ -48,7 +48,7 @@ def _send(method: str, url: str, body: bytes = b"", token: str = "") -> Any:
     try:
         reason = json.loads(answer.body)["message"]
     except (ValueError, TypeError, KeyError):
-        reason = next((it.phrase for it in HTTPStatus if it == answer.status), "")
+        reason = next((status.phrase for status in HTTPStatus if status == answer.status), "")
     raise HTTPError(url, answer.status, reason, Message(), None)
 
 
@@ -76,7 +76,7 @@ def count_keys(url: str) -> int:
 
 def members(url: str) -> frozenset[str]:
     """Return the IDs of all members."""
-    return frozenset(it["ID"] for it in call(url, "cluster/member/list")["members"])
+    return frozenset(member["ID"] for member in call(url, "cluster/member/list")["members"])
 
 
 def delete_all(url: str, password: str, first_members: frozenset[str]) -> None:

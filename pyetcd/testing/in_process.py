@@ -181,7 +181,9 @@ class InProcess:
 
     def membership(self) -> object:
         cluster = self._member.server.cluster
-        members = [(it.id, it.peer_urls, it.is_learner) for it in cluster.in_order()]
+        members = [
+            (member.id, member.peer_urls, member.is_learner) for member in cluster.in_order()
+        ]
         return members, sorted(cluster.removed)
 
     def reset(self) -> None:
@@ -286,4 +288,4 @@ class InProcess:
         renewal = RenewLeases(connected)
         server.node.propose(encode(0, renewal, server.applier.auth_revision(renewal)))
         leases = filter(None, map(self._v3.store.leases.get, connected))
-        return min((it.ttl for it in leases), default=math.inf) * 1e9 / 2
+        return min((lease.ttl for lease in leases), default=math.inf) * 1e9 / 2

@@ -44,7 +44,7 @@ class LeakCheck:
         """Return warnings about the test's leaks, or postpone them if `has_program` is true."""
 
         def new() -> list[Resource]:
-            return [it for it in self._find(self._server.watched) if it not in self._before]
+            return [leak for leak in self._find(self._server.watched) if leak not in self._before]
 
         if not has_program:
             return _warnings(lambda: dict.fromkeys(new(), test))
@@ -57,7 +57,7 @@ class LeakCheck:
 
         def remaining() -> dict[Resource, str]:
             found = self._find(self._server._backend.ever_watched)
-            return {it: test for it, test in self._suspects.items() if it in found}
+            return {leak: test for leak, test in self._suspects.items() if leak in found}
 
         return _warnings(remaining)
 
@@ -66,7 +66,9 @@ class LeakCheck:
         if self._server.is_running and not self._server.is_paused:
             with suppress(SkipTest):  # Only in-process servers can list their watches.
                 found += watched()
-        found += [it for it in threading.enumerate() if not it.name.startswith(_OTHER_THREADS)]
+        found += [
+            thread for thread in threading.enumerate() if not thread.name.startswith(_OTHER_THREADS)
+        ]
         return found
 
 
@@ -79,8 +81,8 @@ def _warnings(find: Callable[[], dict[Resource, str]]) -> list[str]:
         polls_left -= 1
         sleep(_POLL_SECONDS)
     by_test: dict[str, list[str]] = {}
-    for it, test in leaks.items():
-        name = f"a watch of {it!r}" if isinstance(it, str) else f"the thread {it.name!r}"
+    for leak, test in leaks.items():
+        name = f"a watch of {leak!r}" if isinstance(leak, str) else f"the thread {leak.name!r}"
         by_test.setdefault(test, []).append(name)
     return [
         f"{test} did not end {', '.join(names)}; use clients in a with block, or call close()"

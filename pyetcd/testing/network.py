@@ -118,4 +118,6 @@ class _LossyTransport:
 
     def send(self, envelopes: list[Envelope]) -> None:
         connects = self._network.connects
-        self._transport.send([it for it in envelopes if connects(it.sender, it.recipient)])
+        self._transport.send(
+            [envelope for envelope in envelopes if connects(envelope.sender, envelope.recipient)]
+        )

@@ -111,7 +111,7 @@ def _written(request: Any) -> Iterable[bytes]:
         yield request.key
         return
     operations: list[RequestOp] = [*request.success, *request.failure]
-    for it in operations:
-        change = it.request_put or it.request_delete_range or it.request_txn
+    for operation in operations:
+        change = operation.request_put or operation.request_delete_range or operation.request_txn
         if change is not None:
             yield from _written(change)

@@ -299,7 +299,7 @@ class Server(Startable):
                 route.link.heal()
 
     def _close_links(self, keep: Collection[Route] = ()) -> None:
-        for route in [it for it in self._routes if it not in keep]:
+        for route in [address for address in self._routes if address not in keep]:
             route.link.close()
 
     def _set_password(self, password: str) -> None:

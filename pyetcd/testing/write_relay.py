@@ -28,7 +28,7 @@ _REQUESTS: Final = {
     name: method.request
     for path, method in SERVICES.items()
     if method.name in WRITES
-    for name in (path, *(it.removeprefix("/v3").encode() for it in method.http_paths))
+    for name in (path, *(http_path.removeprefix("/v3").encode() for http_path in method.http_paths))
 }
 
 

@@ -56,7 +56,9 @@ class Files:
             "hasButtons": self.has_buttons,
             "memberUrls": list(self.member_urls()),
         }
-        lines = (f"export const {name} = {json.dumps(it)};\n" for name, it in settings.items())
+        lines = (
+            f"export const {name} = {json.dumps(value)};\n" for name, value in settings.items()
+        )
         request.respond(200, _HEAD % _MEDIA_TYPES["js"], "".join(lines).encode())
 
     def file(self, request: Request) -> None:

@@ -111,8 +111,14 @@ class Live:
             "commitIndex": status.commit_index,
             "appliedIndex": status.applied_index,
             "timeout": round(status.timeout_progress, 2),
-            "connected": [_member(it) for it in transport.peer_ids if transport.is_connected(it)],
-            "messages": [[_member(it), kind, n] for (it, kind), n in self._messages.items()],
+            "connected": [
+                _member(peer_id)
+                for peer_id in transport.peer_ids
+                if transport.is_connected(peer_id)
+            ],
+            "messages": [
+                [_member(peer_id), kind, n] for (peer_id, kind), n in self._messages.items()
+            ],
             "steps": self._steps,
             "waiting": pending.count,
             "diskFull": node.core.disk_full,

@@ -270,7 +270,7 @@ def _key_range(key: str, is_prefix: bool) -> Json:
 
 def _alarms_from(answer: Json) -> tuple[Alarm, ...]:
     alarms = messages_of(answer, "alarms")
-    return tuple(Alarm(integer_of(it, "memberID"), text_of(it, "alarm")) for it in alarms)
+    return tuple(Alarm(integer_of(alarm, "memberID"), text_of(alarm, "alarm")) for alarm in alarms)
 
 
 def _member_from(fields: object) -> Member:

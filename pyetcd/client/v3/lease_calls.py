@@ -64,10 +64,10 @@ class LeaseCalls:
         remaining = integer_of(answer, "TTL")
         if remaining < 0:
             return None
-        keys = sorted(kv_from({"key": it}).key for it in texts_of(answer, "keys"))
+        keys = sorted(kv_from({"key": key}).key for key in texts_of(answer, "keys"))
         return LeaseStatus(id_of(lease), integer_of(answer, "grantedTTL"), remaining, tuple(keys))
 
     async def lease_list(self) -> tuple[int, ...]:
         """Return the IDs of all leases in the cluster."""
         answer = await self._gateway.call("lease/leases", {}, idempotent=True)
-        return tuple(integer_of(it, "ID") for it in messages_of(answer, "leases"))
+        return tuple(integer_of(lease, "ID") for lease in messages_of(answer, "leases"))

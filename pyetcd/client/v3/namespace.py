@@ -30,11 +30,13 @@ class Namespace(GatewayClient):
         answer = await self._outer.call(path, self._add_prefix(fields), **options)
         # Filter the responses of these two methods, which can list keys outside the namespace.
         if path == "lease/timetolive":
-            keys = (self._relative(a2b_base64(it)) for it in texts_of(answer, "keys"))
+            keys = (self._relative(a2b_base64(key)) for key in texts_of(answer, "keys"))
             return answer | {"keys": [encoded(key) for key in keys if key]}
         if path == "auth/role/get":
             permissions = map(self._overlap, messages_of(answer, "perm"))
-            return answer | {"perm": [it for it in permissions if it is not None]}
+            return answer | {
+                "perm": [permission for permission in permissions if permission is not None]
+            }
         self._remove_prefix(answer)
         return answer
 
@@ -57,7 +59,7 @@ class Namespace(GatewayClient):
     def _add_prefix(self, request: Any) -> Any:
         """Return a copy of a request (or part of one) with the prefix added to every key."""
         if isinstance(request, list):
-            return [self._add_prefix(it) for it in request]
+            return [self._add_prefix(item) for item in request]
         if not isinstance(request, dict):
             return request
         fields = {name: self._add_prefix(value) for name, value in request.items()}

@@ -128,9 +128,11 @@ class Past:
     async def _revert(self, request: Json, revision: int) -> Reverted:
         request = {**request, "revision": counted("revision", revision, 1)}
         answer = await self._gateway.call("history/revert", request)
-        put, deleted, left_out = (integer_of(answer, it) for it in ("put", "deleted", "left_out"))
-        keys = (bytes_of(it, "key") for it in messages_of(answer, "keys")[:left_out])
-        names = tuple(it.decode(errors="surrogateescape") for it in keys)
+        put, deleted, left_out = (
+            integer_of(answer, name) for name in ("put", "deleted", "left_out")
+        )
+        keys = (bytes_of(listed, "key") for listed in messages_of(answer, "keys")[:left_out])
+        names = tuple(key.decode(errors="surrogateescape") for key in keys)
         return Reverted(revision_of(answer), put, deleted, left_out, names)
 
 

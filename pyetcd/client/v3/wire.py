@@ -68,9 +68,9 @@ class _Keyed:
     def __repr__(self) -> str:
         """Show the fields, omitting keyword options that have their default value."""
         shown = (
-            f"{it.name}={getattr(self, it.name)!r}"
-            for it in sorted(dataclasses.fields(self), key=lambda it: bool(it.kw_only))
-            if not it.kw_only or getattr(self, it.name) != it.default
+            f"{declared.name}={getattr(self, declared.name)!r}"
+            for declared in sorted(dataclasses.fields(self), key=lambda other: bool(other.kw_only))
+            if not declared.kw_only or getattr(self, declared.name) != declared.default
         )
         return f"{type(self).__name__}({', '.join(shown)})"
 
@@ -258,7 +258,7 @@ class Txn:
 
     def to_json(self) -> Json:
         parts = {"compare": self.compare, "success": self.then, "failure": self.otherwise}
-        return {"request_txn": {name: [it.to_json() for it in parts[name]] for name in parts}}
+        return {"request_txn": {name: [part.to_json() for part in parts[name]] for name in parts}}
 
 
 Operation: TypeAlias = Get | Put | Delete | Txn

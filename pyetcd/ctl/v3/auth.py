@@ -122,7 +122,7 @@ def add_user(
         if not colon:
             password = _new_password(name, interactive)
     request = auth_service.AuthUserAddRequest(name, password, UserAddOptions(no_password))
-    with_cluster(settings, lambda it: _change(it, request, f"User {name} created"))
+    with_cluster(settings, lambda cluster: _change(cluster, request, f"User {name} created"))
 
 
 @user.command("passwd")
@@ -133,7 +133,7 @@ def passwd(settings: Settings, name: str, interactive: bool) -> None:
     """Change a user's password."""
     password = _new_password(name, interactive)
     request = auth_service.AuthUserChangePasswordRequest(name, password)
-    with_cluster(settings, lambda it: _change(it, request, "Password updated"))
+    with_cluster(settings, lambda cluster: _change(cluster, request, "Password updated"))
 
 
 def _new_password(name: str, interactive: bool) -> str:
@@ -295,7 +295,7 @@ def revoke_permission(
     what = f"range {range_text(encoded(keys[0]), end)}" if end else f"key {keys[0]}"
     line = f"Permission of {what} is revoked from role {name}"
     request = auth_service.AuthRoleRevokePermissionRequest(name, key, end)
-    with_cluster(settings, lambda it: _change(it, request, line))
+    with_cluster(settings, lambda cluster: _change(cluster, request, line))
 
 
 COMMANDS: Final = (auth, user, role)

@@ -49,10 +49,10 @@ class Batch:
 
     def operations(self, *, with_values: bool = True) -> list[rpc.RequestOp]:
         """Return the operations. If `with_values` is false, the puts contain only their keys."""
-        puts = self.puts if with_values else [rpc.PutRequest(it.key) for it in self.puts]
+        puts = self.puts if with_values else [rpc.PutRequest(put.key) for put in self.puts]
         return [
-            *(rpc.RequestOp(request_put=it) for it in puts),
-            *(rpc.RequestOp(request_delete_range=it) for it in self.deletions),
+            *(rpc.RequestOp(request_put=put) for put in puts),
+            *(rpc.RequestOp(request_delete_range=deletion) for deletion in self.deletions),
         ]
 
 
@@ -120,7 +120,7 @@ async def _write(
         has_undo = await _has_undo(cluster, batches[0].puts[0].key, revisions[0])
     finally:
         if revisions:
-            total = sum(len(it.puts) for it in batches)
+            total = sum(len(planned.puts) for planned in batches)
             count = counted(total) if done == total else f"only {done} of {counted(total)}"
             click.echo(f"in total, {verb} {count} {where}", err=True)
             undo = f"to undo this: {_undo(cluster.settings, scopes, revisions)}"
@@ -140,7 +140,7 @@ def common_folder(keys: Sequence[bytes]) -> bytes:
 
 def _common_prefix(keys: Sequence[bytes]) -> bytes:
     pairs = zip(min(keys), max(keys), strict=False)
-    return bytes(byte for byte, _ in takewhile(lambda it: it[0] == it[1], pairs))
+    return bytes(byte for byte, _ in takewhile(lambda pair: pair[0] == pair[1], pairs))
 
 
 async def _validate(cluster: ClusterClient, batches: Sequence[Batch]) -> None:
@@ -180,7 +180,9 @@ async def _undo_scopes(cluster: ClusterClient, batches: Sequence[Batch]) -> list
     """Return the keys or prefixes that an undo must revert, one for each undo command."""
     written = [put.key for batch in batches for put in batch.puts]
     # The first and last key of each deleted range. `range_end` is the last key plus a zero byte.
-    deleted = [key for it in batches for d in it.deletions for key in (d.key, d.range_end[:-1])]
+    deleted = [
+        key for batch in batches for d in batch.deletions for key in (d.key, d.range_end[:-1])
+    ]
     settings = cluster.settings
     scope = _scope(deleted + written)
     if not (settings.user or settings.cert or settings.auth_jwt_token):

@@ -116,7 +116,9 @@ def _fields(each: Member) -> list[tuple[str, object]]:
 def add(settings: Settings, args: tuple[str, ...], peer_urls: str, learner: bool) -> None:
     """Add a member, and print the environment variables to start it with."""
     if len(args) != 1:
-        urls = [f", did you mean --peer-urls={it}" for it in args if it.lower().startswith("http")]
+        urls = [
+            f", did you mean --peer-urls={arg}" for arg in args if arg.lower().startswith("http")
+        ]
         raise bad_arguments(
             f"too many arguments{''.join(urls)}" if args else "member name not provided"
         )
@@ -259,7 +261,7 @@ def move_leader(settings: Settings, id_or_name: str) -> None:
         target = member_id(id_or_name)
     except ValueError as error:
         wrong = str(error)
-        with_cluster(settings, lambda it: _refuse_name(it, id_or_name, wrong))
+        with_cluster(settings, lambda cluster: _refuse_name(cluster, id_or_name, wrong))
 
     async def action() -> None:
         errors: dict[str, Exception] = {}

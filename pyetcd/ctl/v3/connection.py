@@ -157,7 +157,7 @@ class ClusterClient:
             try:
                 return await attempt()
             except Unavailable as error:
-                is_refused = all("connection refused" in it.reason for it in error.attempts)
+                is_refused = all("connection refused" in failed.reason for failed in error.attempts)
                 if not is_refused or time.monotonic() >= self._connects_until:
                     raise
             await self.sleep(_RETRY_SECONDS)

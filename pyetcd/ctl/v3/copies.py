@@ -68,9 +68,11 @@ async def _copy(
     if not literal:
         target = _target_prefix(source, target, kvs) if prefix else _target_key(source, target)
     copies = [
-        KeyValue(target + it.key[len(source) :], value=it.value, lease=it.lease) for it in kvs
+        KeyValue(target + kv.key[len(source) :], value=kv.value, lease=kv.lease) for kv in kvs
     ]
-    if source == target or (is_move and any(kvs[0].key <= it.key <= kvs[-1].key for it in copies)):
+    if source == target or (
+        is_move and any(kvs[0].key <= duplicate.key <= kvs[-1].key for duplicate in copies)
+    ):
         raise bad_arguments(f"{quoted(target)} is the same as {quoted(source)}, or overlaps it")
     if is_move and prefix and target.startswith(source):
         raise bad_arguments(f"{quoted(target)} is the same as {quoted(source)}, or inside")
@@ -79,12 +81,16 @@ async def _copy(
         request = rpc.RangeRequest(copies[0].key, copies[-1].key + b"\0", revision=revision)
         request.keys_only = not with_diff
         existing = {kv.key: kv for kv in (await cluster.call(request, rpc.RangeResponse)).kvs}
-    if not overwrite and (taken := next((it for it in copies if it.key in existing), None)):
+    if not overwrite and (
+        taken := next((duplicate for duplicate in copies if duplicate.key in existing), None)
+    ):
         hint = "to replace existing keys, add --overwrite"
         raise failure(f"{quoted(taken.key)} exists already", hint=hint)
     if dry_run or with_diff:
-        plan = [Planned(it.key, existing.get(it.key), it) for it in copies]
-        plan += [Planned(it.key, it, None) for it in kvs] if is_move else []
+        plan = [
+            Planned(duplicate.key, existing.get(duplicate.key), duplicate) for duplicate in copies
+        ]
+        plan += [Planned(kv.key, kv, None) for kv in kvs] if is_move else []
         preview(cluster.settings, plan, with_diff=with_diff)
         return
     batches = [*_batches(kvs, copies, revision, is_move=is_move, overwrite=overwrite)]
@@ -125,7 +131,7 @@ def _batches(
     """Divide a copy into transactions that fail if the keys have changed after `revision`."""
     originals = iter(kvs)
     for part in parts(copies):
-        batch = Batch([rpc.PutRequest(it.key, it.value, it.lease) for it in part])
+        batch = Batch([rpc.PutRequest(kv.key, kv.value, kv.lease) for kv in part])
         if not overwrite:
             batch.conditions.append(_unchanged(part[0].key, part[-1].key, revision))
         if is_move:

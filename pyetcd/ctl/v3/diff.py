@@ -36,10 +36,10 @@ def diff(settings: Settings, *keys: str, prefix: bool, start: str, end: str) -> 
     """
     if len(keys) == 1 and not start:
         raise bad_arguments("--from is missing", f"pass {EXAMPLES}, or a second key to compare")
-    names = [encoded(it) for it in keys]
+    names = [encoded(key) for key in keys]
 
     async def action(cluster: ClusterClient) -> None:
-        revisions = [await find_revision(cluster, it or "now") for it in (start, end)]
+        revisions = [await find_revision(cluster, moment or "now") for moment in (start, end)]
         if len(names) == 1:
             await _compare_moments(cluster, selected(names[0], prefix=prefix), revisions)
         else:
@@ -57,7 +57,11 @@ async def _compare_moments(
         )
     except (Refused, NotEtcd) as error:
         raise not_offered(error, *NO_PAST) from error
-    lines = [line for it in response.differences for line in _changed(it, cluster.settings.hex)]
+    lines = [
+        line
+        for difference in response.differences
+        for line in _changed(difference, cluster.settings.hex)
+    ]
     if response.count > len(response.differences):
         lines.append(f"and {response.count - len(response.differences)} more keys")
     show(cluster.settings, response, lines)
@@ -75,7 +79,7 @@ def _changed(difference: Difference, as_hex: bool) -> Iterator[str]:
 async def _compare_names(
     cluster: ClusterClient, names: list[bytes], revisions: list[int], *, prefix: bool
 ) -> None:
-    names = [as_folder(it) for it in names] if prefix else names
+    names = [as_folder(argument) for argument in names] if prefix else names
     sides: list[dict[bytes, KeyValue]] = []
     header: ResponseHeader | None = None
     for name, revision in zip(names, revisions, strict=True):
@@ -88,9 +92,15 @@ async def _compare_names(
             raise failure(f"there is no key {quoted(name)}", hint=hint)
         header = found.header
         sides.append({kv.key[len(name) :]: kv for kv in found.kvs})
-    pairs = ((sides[0].get(it), sides[1].get(it)) for it in sorted({*sides[0], *sides[1]}))
+    pairs = (
+        (sides[0].get(suffix), sides[1].get(suffix)) for suffix in sorted({*sides[0], *sides[1]})
+    )
     differences = [Difference(a, b) for a, b in pairs if not a or not b or a.value != b.value]
-    lines = [line for it in differences for line in _differing(it, names, cluster.settings.hex)]
+    lines = [
+        line
+        for difference in differences
+        for line in _differing(difference, names, cluster.settings.hex)
+    ]
     show(cluster.settings, CompareResponse(header, differences, len(differences)), lines)
 
 

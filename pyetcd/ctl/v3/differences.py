@@ -19,11 +19,15 @@ def value_diff(
         if before.lease != after.lease:
             yield "  only its lease has changed"
         return
-    values = [None if it is None else text(it.value, as_hex) for it in (before, after)]
-    split = [it and (with_line_breaks(it) or it) for it in values] if splits_json else values
+    values = [None if kv is None else text(kv.value, as_hex) for kv in (before, after)]
+    split = (
+        [value and (with_line_breaks(value) or value) for value in values]
+        if splits_json
+        else values
+    )
     if split[0] != split[1]:
         values = split
-    old, new = ([] if it is None else it.splitlines() or [""] for it in values)
+    old, new = ([] if value is None else value.splitlines() or [""] for value in values)
     if old == new:
         yield "  only its line ends have changed"
     # Skip the file headers and the first hunk header.

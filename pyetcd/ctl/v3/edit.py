@@ -102,7 +102,7 @@ def _write(settings: Settings, name: str, revision: int, value: str) -> rpc.TxnR
         [rpc.RequestOp(request_put=put)],
         [rpc.RequestOp(request_range=rpc.RangeRequest(key))],
     )
-    return with_cluster(settings, lambda it: it.call(request, rpc.TxnResponse))
+    return with_cluster(settings, lambda cluster: cluster.call(request, rpc.TxnResponse))
 
 
 @contextmanager

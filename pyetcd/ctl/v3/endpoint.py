@@ -80,7 +80,7 @@ def status(settings: Settings, cluster: bool) -> None:
         maintenance.StatusRequest(),
         ("Status", "get the status of endpoint {}"),
         [*_status_columns("", StatusResponse())],
-        lambda found: [[*_status_columns(url, it).values()] for url, it in found],
+        lambda found: [[*_status_columns(url, response).values()] for url, response in found],
         _status_fields,
     )
 
@@ -145,12 +145,14 @@ def hash_kv(settings: Settings, cluster: bool, rev: int) -> None:
         maintenance.HashKVRequest(rev),
         ("HashKV", "get the hash of endpoint {}"),
         ("ENDPOINT", "HASH", "HASH REVISION"),
-        lambda found: [[url, str(it.hash), str(it.hash_revision)] for url, it in found],
-        lambda url, it: [
-            *header_fields(it),
+        lambda found: [
+            [url, str(response.hash), str(response.hash_revision)] for url, response in found
+        ],
+        lambda url, response: [
+            *header_fields(response),
             ("Endpoint", url),
-            ("Hash", it.hash),
-            ("HashRevision", it.hash_revision),
+            ("Hash", response.hash),
+            ("HashRevision", response.hash_revision),
             ("", ""),
         ],
     )
@@ -170,7 +172,8 @@ def slow(settings: Settings, cluster: bool) -> None:
         ("ENDED AT", "TOOK", "KIND", "KEYS", "WAITED FOR", "CLIENT", "ENDPOINT"),
         # Sort the requests of all members together, newest first.
         lambda found: sorted(
-            (_slow_row(url, each) for url, it in found for each in it.requests), reverse=True
+            (_slow_row(url, each) for url, response in found for each in response.requests),
+            reverse=True,
         ),
     )
 
@@ -197,7 +200,7 @@ def health(settings: Settings, cluster: bool) -> None:
     with ThreadPoolExecutor(_MAX_CHECKS) as threads:
         replies = [*threads.map(check, targets)]
     _show_health(settings, replies)
-    if any(it.error for it in replies):
+    if any(reply.error for reply in replies):
         raise failure("unhealthy cluster")
 
 
@@ -289,8 +292,8 @@ def _report(
             is_complete = False
         else:
             found.append((url, answer))
-    json = [{"Endpoint": url, purpose[0]: go_fields(it)} for url, it in found]
-    listed = None if fields is None else [each for it in found for each in fields(*it)]
+    json = [{"Endpoint": url, purpose[0]: go_fields(response)} for url, response in found]
+    listed = None if fields is None else [each for result in found for each in fields(*result)]
     show_report(settings, json, listed, titles, rows(found))
     if not is_complete:
         raise Failed(Exit.ERROR)
@@ -300,7 +303,7 @@ def ask_endpoints(settings: Settings, is_cluster: bool, request: Message) -> Ite
     """Send a request to each endpoint in turn. If `is_cluster`, use all advertised endpoints."""
     targets, user = _find_targets(settings, is_cluster)
     for target in targets:
-        yield _ask(settings, target, user, lambda it: it.execute(request))
+        yield _ask(settings, target, user, lambda cluster: cluster.execute(request))
 
 
 class _Target(NamedTuple):

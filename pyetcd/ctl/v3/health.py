@@ -46,7 +46,7 @@ def _best_verdict(settings: Settings) -> dict[str, Any]:
         settings,
         "/health/cluster",
         "failure_tolerance",
-        lambda it: _sees_leader(it) and "writable" in it,
+        lambda verdict: _sees_leader(verdict) and "writable" in verdict,
     )
     if verdicts:
         return max(verdicts, key=_credibility)
@@ -62,7 +62,7 @@ def _best_verdict(settings: Settings) -> dict[str, Any]:
 
 
 def _sees_leader(verdict: dict[str, Any]) -> bool:
-    return not any(it["check"] in ("no_quorum", "no_leader") for it in verdict["issues"])
+    return not any(issue["check"] in ("no_quorum", "no_leader") for issue in verdict["issues"])
 
 
 def _credibility(verdict: dict[str, Any]) -> tuple[bool, bool, bool, int]:

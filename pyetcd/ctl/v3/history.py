@@ -50,7 +50,7 @@ async def history(
     if end:
         request.max_revision = await find_revision(cluster, end)
     try:
-        found = [it async for it in _newest_changes(cluster, request)][::-1]
+        found = [change async for change in _newest_changes(cluster, request)][::-1]
     except (Refused, NotEtcd) as error:
         refusal = not_offered(error, "shows the history of single keys only", "")
         if prefix or start or end or (isinstance(error, Refused) and error.status != 404):
@@ -63,7 +63,7 @@ async def history(
     if with_diff:
         lines = [line async for line in _diff_lines(cluster, found)]
     else:
-        lines = [_line(it, cluster.settings.hex, has_key=prefix) for it in found]
+        lines = [_line(change, cluster.settings.hex, has_key=prefix) for change in found]
     show(cluster.settings, ChangesResponse(events=found), lines)
 
 
@@ -80,7 +80,7 @@ async def _newest_changes(
         if not answer.more or left == 0:
             return
         last = answer.events[-1].kv.mod_revision
-        count = sum(it.kv.mod_revision == last for it in answer.events)
+        count = sum(event.kv.mod_revision == last for event in answer.events)
         request.skip = count + (request.skip if last == request.max_revision else 0)
         request.max_revision = last
         request.limit = max(left, 0)

@@ -201,6 +201,6 @@ def _show(
     if cluster.settings.output == "json":
         show_json({**go_fields(header_of(answer)), **json})
         return
-    named = [(name, LeaseId(it) if name == "ID" else it) for name, it in fields.items()]
+    named = [(name, LeaseId(value) if name == "ID" else value) for name, value in fields.items()]
     shown = [*header_fields(answer), *named, *listed]
     show(cluster.settings, answer, lines, fields=shown)

@@ -26,9 +26,9 @@ async def list_(cluster: ClusterClient, folder: str = "") -> None:
 
     Subfolders end with a slash. Without an argument, print the top level.
     """
-    names = [it async for it in children(cluster, as_folder(encoded(folder)))]
-    response = RangeResponse(kvs=[KeyValue(it) for it in names], count=len(names))
-    show(cluster.settings, response, (key_text(it, cluster.settings.hex) for it in names))
+    names = [name async for name in children(cluster, as_folder(encoded(folder)))]
+    response = RangeResponse(kvs=[KeyValue(name) for name in names], count=len(names))
+    show(cluster.settings, response, (key_text(name, cluster.settings.hex) for name in names))
 
 
 async def children(

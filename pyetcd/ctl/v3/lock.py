@@ -63,7 +63,9 @@ def lock(settings: Settings, args: tuple[str, ...], ttl: int, kill_on_loss: bool
         except (OSError, ValueError) as error:
             raise failure(error) from error
 
-    _with_signals(settings, lambda it: _own(it, name, None, ttl, run if program else None))
+    _with_signals(
+        settings, lambda cluster: _own(cluster, name, None, ttl, run if program else None)
+    )
 
 
 @click.command("elect", cls=GoCommand)
@@ -89,7 +91,7 @@ def elect(settings: Settings, name: str, value: str | None = None, *, listen: bo
     if listen:
         _with_signals(settings, observe)
     else:
-        _with_signals(settings, lambda it: _own(it, name, value, _TTL_SECONDS))
+        _with_signals(settings, lambda cluster: _own(cluster, name, value, _TTL_SECONDS))
 
 
 COMMANDS: Final = (lock, elect)
@@ -177,7 +179,9 @@ async def _run(program: list[str], variables: dict[str, str], lock: Lock) -> int
 def _with_signals(
     settings: Settings, act: Callable[[ClusterClient], Coroutine[None, None, None]]
 ) -> None:
-    with_cluster(settings, lambda it: _until_signal(act(it)), limited=False, needs_loop=True)
+    with_cluster(
+        settings, lambda cluster: _until_signal(act(cluster)), limited=False, needs_loop=True
+    )
 
 
 async def _until_signal(work: Coroutine[None, None, None]) -> None:

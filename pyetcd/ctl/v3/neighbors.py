@@ -48,6 +48,6 @@ async def warn_about_neighbors(
     with suppress(Refused):
         if needs_folder and not (await read(*selected(as_folder(prefix), prefix=True))).kvs:
             return
-        found = [await read(*it) for it in ranges]
-        if keys := [kv.key for it in found for kv in it.kvs]:
-            warn_about(prefix, verb, keys, sum(it.count for it in found))
+        found = [await read(*bounds) for bounds in ranges]
+        if keys := [kv.key for response in found for kv in response.kvs]:
+            warn_about(prefix, verb, keys, sum(response.count for response in found))

@@ -109,8 +109,8 @@ def show_fields(fields: Fields, as_hex: bool = False) -> None:
 
 def _width(text: str) -> int:
     """Return the display width of a string in terminal columns."""
-    marks = sum(unicodedata.category(it) in ("Mn", "Me", "Cf") for it in text)
-    wide = sum(unicodedata.east_asian_width(it) in ("W", "F") for it in text)
+    marks = sum(unicodedata.category(char) in ("Mn", "Me", "Cf") for char in text)
+    wide = sum(unicodedata.east_asian_width(char) in ("W", "F") for char in text)
     return len(text) - marks + wide
 
 

@@ -105,7 +105,9 @@ async def revert(
     is_empty = not (answer.put or answer.deleted or answer.left_out)
     if is_empty and not prefix and await _is_folder(cluster, key):
         click.echo("Warning: this selects a single key; for the folder, add --prefix", err=True)
-    is_partial = answer.left_out if request.only else any(it.renamed_from for it in answer.keys)
+    is_partial = (
+        answer.left_out if request.only else any(reverted.renamed_from for reverted in answer.keys)
+    )
     if is_partial and not request.dry_run:
         names = f"{counted(answer.left_out)}, such as" if answer.left_out > 1 else "the key"
         raise failure(f"the revert is incomplete: it left out {names} {quoted(answer.keys[0].key)}")
@@ -122,8 +124,14 @@ async def _check_neighbors(cluster: ClusterClient, prefix: bytes, request: Rever
         found = await _preview(cluster, request, key_range)
         # Count renamed keys too. This dry run covers only part of the prefix and may leave them
         # out, whereas the real revert may restore their old names and so undo the renames.
-        keys += [it.key for it in found.keys if it.outcome not in _REASONS or it.renamed_from]
-        count += found.put + found.deleted + sum(bool(it.renamed_from) for it in found.keys)
+        keys += [
+            reverted.key
+            for reverted in found.keys
+            if reverted.outcome not in _REASONS or reverted.renamed_from
+        ]
+        count += (
+            found.put + found.deleted + sum(bool(reverted.renamed_from) for reverted in found.keys)
+        )
     if not count:
         return
     if not await _is_folder(cluster, prefix):
@@ -162,7 +170,7 @@ async def _diffs(
     cluster: ClusterClient, request: RevertRequest, response: RevertResponse
 ) -> dict[bytes, list[str]]:
     """Return a diff for each key that a dry run reports as changed."""
-    keys = [it.key for it in response.keys if it.outcome not in _REASONS]
+    keys = [reverted.key for reverted in response.keys if reverted.outcome not in _REASONS]
     now = header_of(response).revision
     current = await read_each(cluster, keys, now)
     restored = await read_each(cluster, keys, request.revision or request.only[0] - 1)
@@ -173,11 +181,14 @@ async def _diffs(
         for key in keys:
             changes = ChangesRequest(key, min_revision=request.only[0], keys_only=True)
             events = (await cluster.call(changes, ChangesResponse)).events
-            if kept := {it.kv.mod_revision for it in events} - undone:
+            if kept := {event.kv.mod_revision for event in events} - undone:
                 restored.pop(key, None)
                 restored |= await read_each(cluster, [key], max(kept))
     as_hex = cluster.settings.hex
-    return {it: [*value_diff(current.get(it), restored.get(it), as_hex=as_hex)] for it in keys}
+    return {
+        changed: [*value_diff(current.get(changed), restored.get(changed), as_hex=as_hex)]
+        for changed in keys
+    }
 
 
 def _reverted(
@@ -187,16 +198,16 @@ def _reverted(
     settings: Settings,
     diffs: dict[bytes, list[str]],
 ) -> Iterator[str]:
-    for it in answer.keys:
-        outcome, key = Outcome(it.outcome), key_text(it.key, settings.hex)
-        if it.renamed_from:
-            old = key_text(it.renamed_from, settings.hex)
+    for reverted in answer.keys:
+        outcome, key = Outcome(reverted.outcome), key_text(reverted.key, settings.hex)
+        if reverted.renamed_from:
+            old = key_text(reverted.renamed_from, settings.hex)
             yield f"left out {key}: it has the value of {old}, which was not restored"
         elif outcome in _REASONS:
             yield f"left out {key}: {_REASONS[outcome]}"
         elif request.dry_run:
             yield f"{outcome.name.lower()} {key}"
-            yield from diffs.get(it.key, ())
+            yield from diffs.get(reverted.key, ())
     changes = f"{answer.put} put, {answer.deleted} deleted, {answer.left_out} left out"
     if request.dry_run:
         yield f"would change: {changes}"

@@ -26,17 +26,17 @@ def ask_members(
     of the cluster is queried too, in case the given endpoints are partitioned or on an old release.
     """
     found = _ask_all(settings, find_now(settings)[0], path, field)
-    pages = [it for it in found.values() if isinstance(it, dict)]
-    reached = [url for url, it in found.items() if isinstance(it, dict | NotEtcd)]
+    pages = [result for result in found.values() if isinstance(result, dict)]
+    reached = [url for url, result in found.items() if isinstance(result, dict | NotEtcd)]
     if reached and not any(map(is_enough, pages)):
         members = _advertised_urls(settings, reached[0])
         anonymous = settings._replace(auth_jwt_token="")
-        for url, it in _ask_all(anonymous, members.keys() - found.keys(), path, field).items():
+        for url, page in _ask_all(anonymous, members.keys() - found.keys(), path, field).items():
             # Check the member ID, because from this machine a URL such as localhost may lead to a
             # different cluster.
-            if isinstance(it, dict) and it["member_id"] == members[url]:
-                pages.append(it)
-    return pages, {url: it for url, it in found.items() if isinstance(it, Exception)}
+            if isinstance(page, dict) and page["member_id"] == members[url]:
+                pages.append(page)
+    return pages, {url: error for url, error in found.items() if isinstance(error, Exception)}
 
 
 def _ask_all(
@@ -58,7 +58,9 @@ def _advertised_urls(settings: Settings, url: str) -> dict[str, str]:
     with suppress(ClientError, TimeoutError, KeyError, TypeError, ValueError):
         members = _get(settings, url, "/members")
         return {
-            each: f"{it['id']:x}" for it in members for each in dict(it).get("clientURLs") or ()
+            each: f"{member['id']:x}"
+            for member in members
+            for each in dict(member).get("clientURLs") or ()
         }
     return {}
 

@@ -48,14 +48,14 @@ def top(settings: Settings, cluster: bool, sort_by: str, depth: int, limit: int)
         else:
             found[response.member_id] = response
     if found:
-        clients = (row for it in found.values() for row in it.clients)
-        prefixes = (row for it in found.values() for row in it.prefixes)
+        clients = (row for report in found.values() for row in report.clients)
+        prefixes = (row for report in found.values() for row in report.prefixes)
         _show(
             settings,
             _merged(clients, attrgetter("user", "host"), order)[:limit],
             _merged(prefixes, attrgetter("prefix"), order)[:limit],
         )
-        members = max(it.members for it in found.values())
+        members = max(report.members for report in found.values())
         if len(found) < members:
             hint = "" if cluster else "; add --cluster for all of them"
             click.echo(f"This covers {len(found)} of {members} members{hint}.", err=True)
@@ -81,10 +81,12 @@ def _show(settings: Settings, clients: list[TopRow], prefixes: list[TopRow]) -> 
         show_json({"clients": [*map(go_fields, clients)], "prefixes": [*map(go_fields, prefixes)]})
         return
     click.echo("Clients in the last minute")
-    rows = [[_name(it.user), it.host or "-", *_figures(it), _name(it.prefix)] for it in clients]
+    rows = [
+        [_name(row.user), row.host or "-", *_figures(row), _name(row.prefix)] for row in clients
+    ]
     show_table(["USER", "ADDRESS", *_TITLES, "BUSIEST PREFIX"], rows)
     click.echo("\nKey prefixes in the last minute")
-    show_table(["PREFIX", *_TITLES], [[_name(it.prefix), *_figures(it)] for it in prefixes])
+    show_table(["PREFIX", *_TITLES], [[_name(row.prefix), *_figures(row)] for row in prefixes])
 
 
 def _name(name: str | bytes) -> str:

@@ -71,8 +71,12 @@ async def change(
 def count_deleted(response: TxnResponse) -> int:
     """Return the number of keys deleted by a transaction, including its nested transactions."""
     results = response.responses
-    deleted = sum(it.response_delete_range.deleted for it in results if it.response_delete_range)
-    return deleted + sum(count_deleted(it.response_txn) for it in results if it.response_txn)
+    deleted = sum(
+        result.response_delete_range.deleted for result in results if result.response_delete_range
+    )
+    return deleted + sum(
+        count_deleted(result.response_txn) for result in results if result.response_txn
+    )
 
 
 async def read_keys(cluster: ClusterClient, key: bytes, *, prefix: bool) -> RangeResponse:

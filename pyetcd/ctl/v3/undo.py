@@ -73,6 +73,6 @@ def parse_revisions(text: str) -> list[int]:
 
 
 def _format_revisions(ordered: list[int]) -> str:
-    runs = groupby(enumerate(ordered), key=lambda it: it[1] - it[0])
+    runs = groupby(enumerate(ordered), key=lambda pair: pair[1] - pair[0])
     spans = ([revision for _, revision in run] for _, run in runs)
-    return ",".join(f"{it[0]}-{it[-1]}" if len(it) > 1 else str(it[0]) for it in spans)
+    return ",".join(f"{span[0]}-{span[-1]}" if len(span) > 1 else str(span[0]) for span in spans)

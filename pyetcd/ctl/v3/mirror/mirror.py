@@ -282,7 +282,7 @@ class Mirror:
         changes, revision = step.changes, step.progress.revision
         operations = nested([*map(self._operation, changes.items())], self._max_operations)
         if operations is None:
-            puts = [self._operation(it) for it in changes.items() if it[1] is not None]
+            puts = [self._operation(change) for change in changes.items() if change[1] is not None]
             deleted = sorted(name for name, value in changes.items() if value is None)
             ranges = await self._deleted_ranges(deleted, revision)
             operations = nested([*puts, *ranges], self._max_operations)
@@ -326,8 +326,13 @@ class Mirror:
             wanted, source_end = await self._source.read(start, progress.revision)
             found, destination_end = await self._destination.read(start)
             # Compare only the range of names that both pages cover.
-            end = min((it for it in (source_end, destination_end) if it is not None), default=None)
-            names = (it for it in sorted(wanted.keys() | found.keys()) if end is None or it < end)
+            end = min(
+                (bound for bound in (source_end, destination_end) if bound is not None),
+                default=None,
+            )
+            names = (
+                key for key in sorted(wanted.keys() | found.keys()) if end is None or key < end
+            )
             steps = [
                 Step({name: wanted.get(name)}, replace(progress, copied_to=name + b"\0"))
                 for name in names

@@ -471,7 +471,15 @@ def test_user_of_the_image_is_a_number() -> None:
 
 def test_manual_stays_short_enough_to_read() -> None:
     words = sum(len(path.read_text().split()) for path in (ROOT / "docs").glob("*.md"))
-    assert words <= 41_500, "cut as many words from docs as you have added"
+    assert words <= 41_300, "cut as many words from docs as you have added"
+
+
+def test_only_upgrade_instructions_mention_earlier_releases() -> None:
+    release = re.compile(r"(?:[Rr]eleases?|pyetcd|newer than|older than)\s+[01]\.\d")
+    for path in (ROOT / "docs").glob("*.md"):
+        for section in re.split(r"^#+ ", path.read_text(), flags=re.MULTILINE):
+            if path.name != "upgrades.md" and not section.startswith("Upgrade"):
+                assert not release.search(section), path.name
 
 
 def test_index_leads_to_every_page() -> None:

@@ -25,13 +25,38 @@ addEventListener("message", ({ data: request }) => {
 
 const respond = postMessage.bind(self);
 
-// The theme shows only the best section of each page, so a heading that equals the query must win.
+/** Returns whether a section is for pyetcd's developers, or about Raft although the query is not. */
+function isOffTopic(section, query) {
+  const page = section.location.split("#")[0];
+  if (page.startsWith("repository/")) return !/^repository\/(index|SECURITY)\./.test(page);
+  if (page.includes("raft")) return !/\braft\b/.test(query);
+  return page === "decisions.html";
+}
+
+/** Returns the priority of a section, which counts for more than any difference in score. */
+function priority(section, query) {
+  const isPhrase = query.includes(" ");
+  const isNamed = words(section.title) === query;
+  const hasPhrase = (text) => isPhrase && ` ${words(text)}`.includes(` ${query}`);
+  // Single words, such as "Snapshots" or the method `lock`, are headings on all kinds of pages.
+  if (isOffTopic(section, query)) {
+    const isPage = !section.location.includes("#");
+    return isNamed && (isPhrase || isPage) ? 2 : 0;
+  }
+  if (section.location.startsWith("api/")) return isNamed && /[_A-Z]/.test(typed) ? 5 : 1;
+  if (isNamed) return 5;
+  if (hasPhrase(section.title)) return 4;
+  return hasPhrase(section.text) ? 3 : 1;
+}
+
+// The theme shows only the best section of each page, so the order within a page matters too.
 self.postMessage = (response) => {
   const pages = response.data?.items ?? [];
-  const best = pages[0]?.[0].score;
+  const query = words(typed);
   for (const sections of pages) {
-    for (const section of sections) {
-      if (words(section.title) === words(typed)) section.score += best;
+    // A score of 0 marks a page that is listed only because one of its sections matches.
+    for (const section of sections.filter(({ score }) => score)) {
+      section.score = priority(section, query) + section.score / (1 + section.score);
     }
     sections.sort((a, b) => b.score - a.score);
   }

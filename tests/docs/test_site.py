@@ -1,6 +1,7 @@
 """The site that `make site` has built, in a real browser."""
 
 import functools
+import re
 import threading
 from collections.abc import Iterator
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
@@ -27,7 +28,22 @@ BEST = {
     "--write-out": "pyetcdctl.html#--write-out",
     "pagination": "python-client.html#paginate-a-range",
     "add member": "members.html#add-a-member",
+    "ls": "pyetcdctl.html#list-keys-ls-and-count-them",
+    "--count-only": "pyetcdctl.html#list-keys-ls-and-count-them",
+    "atomic counter": "python-client.html#optimistic-transactions-stm-and-atomic-counters",
+    "too many open files": "errors.html#other-recurring-log-messages",
+    "delete wal files": "recovery.html#can-i-delete-wal-files",
+    "which client": "compatibility.html#which-client-library-to-use",
+    "two nodes": "data-model.html#cluster-size-are-two-nodes-enough",
+    "back to etcd": "migration.html#from-pyetcd-back-to-etcd",
+    "support policy": "install.html#support-policy",
+    "telemetry": "security.html#telemetry-and-outside-services",
+    "dependencies": "install.html#dependencies",
+    "mutation testing": "faults.html#mutation-testing",
+    "raft library": "raft-library.html",
 }
+# The pages that a query about using pyetcd must list last
+OFF_TOPIC = re.compile(r"raft|decisions|repository/(?!index|SECURITY)")
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
 
@@ -44,22 +60,39 @@ def site() -> Iterator[str]:
         server.shutdown()
 
 
-def test_search_leads_to_the_section_that_was_asked_for(site: str, page: "Page") -> None:  # noqa: F811
-    page.goto(f"{site}/index.html")
+def search(page: "Page", query: str) -> None:  # noqa: F811
+    """Type a query into the search box, and wait for its results."""
     box = page.get_by_role("textbox", name="Search")
     status = page.locator(".md-search-result__meta")
     box.click()
+    for text, shown in ("", "Type to start"), (query, "matching"):
+        box.fill(text)
+        box.press("End")  # The theme reacts to keys, not to input events.
+        status.get_by_text(shown).wait_for()
+    assert "No matching" not in status.inner_text(), query
+
+
+def test_search_leads_to_the_right_section_and_prefers_pages_for_users(
+    site: str,
+    page: "Page",  # noqa: F811
+) -> None:
+    page.goto(f"{site}/index.html")
     found = {}
     for query in BEST:
-        for text, shown in ("", "Type to start"), (query, "matching"):
-            box.fill(text)
-            box.press("End")  # The theme reacts to keys, not to input events.
-            status.get_by_text(shown).wait_for()
-        assert "No matching" not in status.inner_text(), query
-        link = page.locator(".md-search-result__item > a[href*='#']").first.get_attribute("href")
-        assert link is not None
-        found[query] = f"{link.partition('?')[0].rpartition('/')[2]}#{link.partition('#')[2]}"
+        search(page, query)
+        # A result links to its page, and then to the best section unless that is the introduction.
+        link = page.locator(".md-search-result__item:first-child > a").last
+        found[query] = link.evaluate("link => link.pathname.split('/').pop() + link.hash")
     assert found == BEST
+
+    # Each of these is prominent in a document for developers, or on a page about Raft.
+    for query in ("snapshots", "faults", "leader election"):
+        search(page, query)
+        pages = page.locator(".md-search-result__item > a:first-child")
+        links = pages.evaluate_all("links => links.map(link => link.pathname)")
+        off_topic = [bool(OFF_TOPIC.search(link)) for link in links]
+        assert off_topic == sorted(off_topic), (query, links)
+        assert not off_topic[0], (query, links)
 
 
 def test_link_to_a_flag_shows_its_whole_description_on_a_phone(site: str, page: "Page") -> None:  # noqa: F811

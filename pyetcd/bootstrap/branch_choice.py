@@ -208,16 +208,11 @@ def _is_same_branch(one: Copy, other: Copy) -> bool:
     """
     if one.location == other.location or one.cluster_id != other.cluster_id:
         return False
-    if one.ancestry is not None and other.ancestry is not None:
-        if not one.ancestry.matches(other.ancestry):
-            return False
+    if not (one.ancestry.matches(other.ancestry) if one.ancestry else other.ancestry is None):
+        return False
     # The members' clocks may disagree, so consult them only if nothing better is known.
     shares_offset = not set(one.offsets).isdisjoint(other.offsets)
     for left, right in ((one, other), (other, one)):
-        # Release 1.2 saves no ancestry, but a log that begins before a fork is the predecessor's.
-        if left.ancestry is not None and right.ancestry is None:
-            if right.first.raft_index <= left.ancestry.raft_index:
-                return False
         if left.newest.raft_index <= right.newest.raft_index and left.revision > right.revision:
             return False
         for low, high in product(_marks(left), _marks(right)):

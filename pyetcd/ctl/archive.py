@@ -40,6 +40,8 @@ PASS_ALL_LOCATIONS: Final = (
 class Found(NamedTuple):
     """The data read from a restore source."""
 
+    # The file or location that the data came from
+    source: Path | S3Url
     data: Data
     # A fingerprint of the data, from which the new cluster's IDs are derived
     salt: str
@@ -51,7 +53,7 @@ class Found(NamedTuple):
     known_revision: int
     # The locations that were consulted
     listed: Sequence[Branches] = ()
-    # The flags that select the same data from these locations at any later time
+    # The flags that select the same data from `source` at any later time
     flags: tuple[str, ...] = ()
 
     @property
@@ -138,7 +140,7 @@ def read_source(sources: Sequence[Path | S3Url], at: str, goal: Goal) -> Found:
             return _read_locations(sources, at, goal._replace(progress=reading))
     with local_path(source) as path, progress("reading", path) as reading:
         data = read(path, skip_hash_check=goal.skip_hash_check, progress=reading)
-        return _with_evidence(source, Found(data, digest_of(path), 0, 0, 0))
+        return _with_evidence(source, Found(source, data, digest_of(path), 0, 0, 0))
 
 
 def _with_evidence(source: Path | S3Url, found: Found) -> Found:
@@ -221,6 +223,7 @@ def _read_locations(sources: Sequence[Path | S3Url], at: str, goal: Goal) -> Fou
         log.error("%s", problem)
     flags = ("--at", show_with_offset(moment)) if at else ()
     return Found(
+        next(source for source in sources if str(source) == str(restored.location)),
         restored.data,
         restored.salt,
         name.cluster_id,

@@ -22,21 +22,23 @@ class Outcome(NamedTuple):
 
     cluster_id: int
     last_index: int
+    # The evidence from all locations, so that the other machines need only the one that was used
     later_revisions: int
+    known_revision: int
 
     def __str__(self) -> str:
-        return f"{self.cluster_id:x}-{self.last_index}-{self.later_revisions}"
+        return f"{self.cluster_id:x}-{self.last_index}-{self.later_revisions}-{self.known_revision}"
 
     @staticmethod
     def parse(text: str) -> "Outcome":
         """Parse the value of `--same-as`. Raises Failed if it is invalid."""
-        found = re.fullmatch("([0-9a-f]{1,16})-([0-9]{1,19})-([0-9]{1,19})", text)
+        found = re.fullmatch("([0-9a-f]{1,16})" + 3 * "-([0-9]{1,18})", text)
         if found is None:
             raise bad_arguments(
                 f'invalid argument "{text}" for --same-as',
                 "copy the command that the first member's restore printed",
             )
-        return Outcome(int(found[1], 16), int(found[2]), int(found[3]))
+        return Outcome(int(found[1], 16), *map(int, found.groups()[1:]))
 
     def require(self, expected: "Outcome") -> None:
         """Raise Failed unless this restore gives the cluster that the first one created."""
@@ -50,14 +52,14 @@ class Outcome(NamedTuple):
 
 
 def advise_others(
-    sources: Sequence[Path | S3Url], flags: Sequence[str], own: "Target", names: Iterable[str]
+    source: Path | S3Url, flags: Sequence[str], own: "Target", names: Iterable[str]
 ) -> str:
     """Return a heading, and one command for each member except `own`."""
-    places = [str(source.absolute() if isinstance(source, Path) else source) for source in sources]
+    place = str(source.absolute() if isinstance(source, Path) else source)
     lines = ["restore the other members from the same backups, adjusting only the paths:"]
     for name in names:
         if name != own.name:
-            words = ["pyetcdctl", "snapshot", "restore", *places, *flags, "--name", name]
+            words = ["pyetcdctl", "snapshot", "restore", place, *flags, "--name", name]
             for flag, path in (("--data-dir", own.data_dir), ("--wal-dir", own.wal_dir)):
                 words += [] if path is None else [flag, _renamed(path, own.name, name)]
             lines.append(shlex.join(words))

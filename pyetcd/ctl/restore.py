@@ -112,18 +112,19 @@ def restore(
             found = read_source(sources, at, goal)
             if expected is None:
                 later = later_revisions(found, name, urls_map, initial_cluster_token, step)
+                known = found.known_revision
             else:
-                later = expected.later_revisions
+                later, known = expected.later_revisions, expected.known_revision
             skipped, salt = skip_past(later, found.salt, step)
             identities = new_identities(urls_map, initial_cluster_token, salt)
             members = [(target, identities[target.name]) for target in targets]
-            outcome = Outcome(members[0][1].cluster_id, found.data[0].index, later)
+            outcome = Outcome(members[0][1].cluster_id, found.data[0].index, later, known)
             if expected is not None:
                 outcome.require(expected)
             with progress("restoring") as writing:
-                known = None if bump_revision else found.known_revision
+                evidence = None if bump_revision else known
                 summary = create_members(
-                    found.data, members, skipped, writing, found.cluster_id, known
+                    found.data, members, skipped, writing, found.cluster_id, evidence
                 )
     except (BackupError, OSError) as error:
         raise failure(text_of(error)) from error
@@ -132,14 +133,14 @@ def restore(
             f"added member {identity.member_id:x} ({target.name}) of cluster"
             f" {identity.cluster_id:x} in {target.data_dir}"
         )
-    click.echo(f"{_describe(summary, sources)}; {_start_advice(targets, urls_map)}")
+    click.echo(f"{_describe(summary, found.source)}; {_start_advice(targets, urls_map)}")
     click.echo(USUAL_FLAGS, err=True)
     if name and expected is None and len(urls_map) > 1:
         flags = [*found.flags, "--same-as", str(outcome), "--initial-cluster", initial_cluster]
         flags += ["--initial-cluster-token", initial_cluster_token]
         flags += ["--bump-revision", bump_revision] if bump_revision else []
         flags += ["--mark-compacted"] * mark_compacted + ["--skip-hash-check"] * skip_hash_check
-        click.echo(advise_others(sources, flags, targets[0], urls_map), err=True)
+        click.echo(advise_others(found.source, flags, targets[0], urls_map), err=True)
     if name and data_dir:
         _link_former_place(targets[0])
     seen.check()
@@ -200,13 +201,13 @@ def _resolved(urls: Urls) -> list[tuple[str, int]]:
     return sorted(found)
 
 
-def _describe(summary: "Summary", sources: Sequence[Path | S3Url]) -> str:
+def _describe(summary: "Summary", source: Path | S3Url) -> str:
     text = (
         f"restored {counted(summary.keys)} and {counted(summary.users, 'user')}"
         f" at revision {summary.revision}"
     )
     if not summary.keys and not summary.v2_keys:
-        text = f"there are no keys in {' or '.join(map(str, sources))}: {text}"
+        text = f"there are no keys in {source}: {text}"
     if summary.v2_keys or summary.v2_users:
         keys, users = counted(summary.v2_keys), counted(summary.v2_users, "user")
         text += f", and {keys} and {users} of the v2 API"

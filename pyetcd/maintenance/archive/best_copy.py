@@ -178,4 +178,5 @@ def _doubts(
         for branches in others
         for name, reason in find_unusable(branches, restored.backup.name.cluster_id).items()
         if name not in readable and restored.shipped_at < name.time <= moment
+        if not (restored.has_reached_goal and name.cluster_id == restored.backup.name.cluster_id)
     ]

@@ -68,6 +68,13 @@ def test_member_with_a_wrong_clock_holds_a_copy_of_the_same_branch() -> None:
     assert current(OLD._replace(offsets=(7,)), ahead) == ["old"]
 
 
+def test_forced_branch_is_no_copy_of_the_longer_log_that_it_replaced() -> None:
+    lost = copy("lost", 1, 100, 200, offsets=(7,))
+    assert current(lost, restored("forced", 1, 300, offsets=(7,), newest=Mark(9, 9, 305))) == [
+        "forced"
+    ]
+
+
 def test_repeated_restore_with_the_same_id_is_a_later_branch() -> None:
     assert current(restored("a", 2, 300, end=Mark(90, 90, 390)), restored("b", 2, 400)) == ["b"]
 

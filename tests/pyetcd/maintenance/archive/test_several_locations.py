@@ -5,15 +5,18 @@ import math
 import re
 import shlex
 import shutil
-import time
 from collections.abc import Iterator
 from itertools import permutations
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
-from pyetcd.maintenance.reading import read
+from pyetcd.ctl import archive
+from pyetcd.maintenance.etcd.files import ignore
+from pyetcd.maintenance.reading import read, read_member
 from pyetcd.v3.messages.rpc import PutRequest
+from raft import StorageConfig
 from tests.pyetcd.maintenance.archive.machines import (
     BackedUpSite,
     Outcome,
@@ -118,9 +121,7 @@ def test_time_selects_the_branch_and_a_copy_that_reaches_it(times: dict[str, int
 
 
 def test_revisions_exceed_those_in_the_locations_that_are_not_used(times: dict[str, int]) -> None:
-    (old,) = Path("early").glob("*.db")
-    for file in Path("current").glob(f"*-{old.name.split('-')[1]}-*.db"):
-        file.unlink()
+    assert ctl("snapshot", "prune", "current", "--yes").status == 0
     assert restore("early", "current", f"--at=@{times['good']}")[1] == {b"good"}
     assert read(Path("new"))[2].store.revision > read(newest("current"))[2].store.revision + 10**8
 
@@ -191,7 +192,8 @@ def test_status_judges_each_branch_by_all_locations() -> None:
 def test_printed_command_gives_the_same_cluster_later_and_elsewhere(
     times: dict[str, int], at: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    flags = [f"--at={time.time() - times['good'] - 0.1:.1f}s ago"] * at
+    flags = ["--at=10m ago"] * at
+    monkeypatch.setattr(archive, "time", SimpleNamespace(time=lambda: times["good"] + 600.5))
     first = ctl("snapshot", "restore", "early", CLUSTER, "--name=a", "--data-dir=d/a.etcd", *flags)
     _, *arguments = shlex.split(first.err.splitlines()[-1])
     assert bool(re.search(r"--at '\d{4}-.*[-+]\d\d:\d\d'", first.err)) == at
@@ -208,6 +210,17 @@ def test_printed_command_gives_the_same_cluster_later_and_elsewhere(
     third = ctl(*arguments)
     assert "but --same-as expects cluster" in third.err
     assert not Path("d").exists()
+
+
+def test_other_machines_need_only_the_location_that_was_used(times: dict[str, int]) -> None:
+    assert ctl("snapshot", "prune", "current", "--yes").status == 0
+    flags = CLUSTER, "--name=a", f"--at=@{times['accident']}"
+    first = ctl("snapshot", "restore", "abandoned", "current", *flags)
+    shutil.rmtree("current")
+    assert ctl(*shlex.split(first.err.splitlines()[-1])[1:]).status == 0
+    a, b = (read_member(StorageConfig(Path(f"{name}.etcd")), ignore) for name in "ab")
+    assert (a[2].ancestry, a[4].store.revision) == (b[2].ancestry, b[4].store.revision)
+    assert ctl("snapshot", "restore", "abandoned", "--same-as=1-2").status == 128
 
 
 @pytest.mark.usefixtures("times")

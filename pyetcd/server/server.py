@@ -358,7 +358,7 @@ class MemberServer:
             return
         budget, row = self.budget, DECLARED[type(command)]
         space = row.space
-        size = 0 if space is None else max(space(command), growth)
+        size = 0 if space is None else space(command) + growth
         if size and client is not None:
             if size > budget.room or (budget.has_alarm and row.blocked_by is NOSPACE):
                 budget.refuse(size, client, done)

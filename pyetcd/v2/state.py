@@ -18,7 +18,7 @@ from pyetcd.server.sizes import text_size
 from pyetcd.v2 import commands
 from pyetcd.v2.commands import Ttl, ttl_expiration
 from pyetcd.v2.store import Event, Expiration, Store
-from pyetcd.v2.store.node import NODE_BYTES, parent_path
+from pyetcd.v2.store.node import NODE_BYTES
 from pyetcd.v2.store.tree import MAX_DEPTH
 from pyetcd.v2.users import AuthError, BadAuth, V2Auth, size_of
 
@@ -195,11 +195,12 @@ def _unless_refresh(command: Any) -> int:
 
 
 def _with_parents(command: Any) -> int:
-    """Return the size of a new key and of its directories, each of which stores its whole path."""
+    """Return the most that a key adds with its directories, each of which stores its path."""
     parents: int = command.path.count("/") - 1
-    if not 0 < parents < MAX_DEPTH:
-        return _key_size(command)
-    return _key_size(command) + parents * (NODE_BYTES + text_size(parent_path(command.path)))
+    path_size = text_size(command.path)
+    # A path that is too deep creates nothing, and must not raise NOSPACE.
+    directories = parents * (NODE_BYTES + path_size) if parents < MAX_DEPTH else 0
+    return directories + path_size + text_size(command.value)
 
 
 # fmt: off

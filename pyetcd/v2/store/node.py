@@ -65,11 +65,15 @@ class KeyNode:
     @property
     def size(self) -> int:
         """The approximate number of bytes that the node needs in memory."""
-        return NODE_BYTES + text_size(self.path) + text_size(self.value or "")
+        path, value = self.path, self.value or ""
+        if path.isascii() and value.isascii():  # the usual case, without further calls
+            return NODE_BYTES + len(path) + len(value)
+        return NODE_BYTES + text_size(path) + text_size(value)
 
     @property
     def overcounted_size(self) -> int:
-        return overcount(self.path) + overcount(self.value or "")
+        path, value = self.path, self.value or ""
+        return 0 if path.isascii() and value.isascii() else overcount(path) + overcount(value)
 
     def escaped_path(self) -> str:
         path = self.path

@@ -117,7 +117,7 @@ class HistoryService(WaitingService):
             elif plan.size > MAX_REVERTED:
                 raise _too_many(f"{plan.size} keys would change")
             elif not _needs_transaction(plan, command):
-                response = await self.apply(request, call, command, plan.growth)
+                response = await self.apply(request, call, command, max(plan.growth, 0))
             elif (await self.apply(request, call, plan.transaction())).succeeded:
                 response = plan.response()
             else:

@@ -313,6 +313,15 @@ def test_commands_reserve_the_overhead_of_everything_that_they_create(make_comma
     assert 60_000 < server.budget.size <= 100_000
 
 
+def test_v2_path_that_is_too_deep_raises_no_alarm():
+    cluster, results = SimulatedCluster(1), []
+    set_quota(cluster.leader, 100_000)
+    command = put("/a" * 1000)
+    cluster.leader.server.propose(command, results.append, client=RecordedCall(PutRequest, {}))
+    cluster.run(0.1)
+    assert "at most 256 parts" in results[0].cause
+
+
 def test_concurrent_writes_do_not_overshoot_the_history_budget():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, quota_bytes=10_000_000)

@@ -32,7 +32,7 @@ export function replace(root, ...children) {
   if (!focused) return;
   const label = (element) => element.getAttribute("aria-label") ?? element.textContent;
   const candidates = [focused, ...root.querySelectorAll(focused.localName)];
-  candidates.find((it) => it.isConnected && label(it) === label(focused))?.focus();
+  candidates.find((candidate) => candidate.isConnected && label(candidate) === label(focused))?.focus();
 }
 
 // Sets an element's text only if it has changed, so that screen readers don't announce it repeatedly.

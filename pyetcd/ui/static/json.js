@@ -40,7 +40,7 @@ const onOneLine = (text, blank) =>
 // that, so that only the edited parts of the value change.
 export function editable(text) {
   const shown = withLineBreaks(text);
-  const blank = ["", " "].find((it) => onOneLine(shown, it) === text);
+  const blank = ["", " "].find((separator) => onOneLine(shown, separator) === text);
   if (shown === text || blank === undefined) return { shown: text, toText: (edited) => edited };
   return { shown, toText: (edited) => onOneLine(edited, blank) };
 }

@@ -106,7 +106,7 @@ const VALUES = {
 // Returns an object such as {apiVersion, kind, metadata}, or null if the bytes are not a Kubernetes object. With
 // `isFolded`, unknown fields are omitted; otherwise they follow the known ones as field_NUMBER.
 export function readKubernetes(bytes, { isFolded = false } = {}) {
-  if (!MAGIC.split("").every((it, index) => bytes[index] === it.charCodeAt(0))) return null;
+  if (!MAGIC.split("").every((character, index) => bytes[index] === character.charCodeAt(0))) return null;
   const { 1: [type] = [], 2: [raw] = [] } = byNumber(readFields(bytes.subarray(MAGIC.length)) ?? []);
   if (!type || !raw) return null;
   const { 1: [version] = [], 2: [name] = [] } = byNumber(readFields(type) ?? []);
@@ -117,7 +117,9 @@ export function readKubernetes(bytes, { isFolded = false } = {}) {
 }
 
 function toObject(fields, type, isFolded) {
-  const known = new Map(type.split(" ").map((it) => it.split(":")).map(([number, ...it]) => [number, it]));
+  const known = new Map(
+    type.split(" ").map((field) => field.split(":")).map(([number, ...description]) => [number, description]),
+  );
   const isUnknown = ([number]) => !known.has(number);
   const numbered = Object.entries(byNumber(fields)).sort((a, b) => isUnknown(a) - isUnknown(b));
   const object = {};
@@ -129,7 +131,7 @@ function toObject(fields, type, isFolded) {
     const read = kind.replace("*", "");
     const readOne = (value) => readValue(value, read, isFolded);
     if (read in MAPS) object[name] = Object.fromEntries(values.map(MAPS[read]));
-    else if (isFolded && read === "Opaque") object[name] = values.some((it) => it.length) ? FOLDED : "";
+    else if (isFolded && read === "Opaque") object[name] = values.some((value) => value.length) ? FOLDED : "";
     else object[name] = kind.endsWith("*") || values.length > 1 ? values.map(readOne) : readOne(values[0]);
   }
   // Kubernetes also encodes empty fields, so filter them out.

@@ -16,8 +16,8 @@ export function merge(base, mine, theirs) {
     : (text) => text.split(/(?<=\n)/);
   const [original, ...changed] = texts.map(split);
   const [own, others] = changed.map((parts) => changesOf(original, parts));
-  const theirOwn = others.filter((it) => !own.some((each) => isSame(it, each)));
-  const kept = theirOwn.filter((it) => !own.some((each) => overlap(it, each)));
+  const theirOwn = others.filter((change) => !own.some((each) => isSame(change, each)));
+  const kept = theirOwn.filter((change) => !own.some((each) => overlap(change, each)));
   const parts = [...original];
   // Apply the changes from last to first, so that earlier positions stay valid.
   const all = [...own, ...kept].sort((a, b) => b.start - a.start || b.end - a.end);

@@ -75,4 +75,4 @@ export function toText(bytes) {
   }
 }
 
-export const toBase64 = (bytes) => btoa(Array.from(bytes, (it) => String.fromCharCode(it)).join(""));
+export const toBase64 = (bytes) => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));

@@ -32,7 +32,7 @@ addEventListener("keydown", (event) => {
 // Returns whether the view has an element for this key.
 function use(key) {
   const elements = document.querySelectorAll(`[aria-keyshortcuts="${key}"]`);
-  const element = [...elements].find((it) => it.checkVisibility());
+  const element = [...elements].find((candidate) => candidate.checkVisibility());
   if (element?.localName === "input") element.select();
   else element?.click();
   return element !== undefined;

@@ -20,7 +20,7 @@ export function toYaml(name, value) {
 
 // JSON is valid YAML once a few more characters are escaped.
 const quote = (text) =>
-  JSON.stringify(text).replace(ESCAPED, (it) => `\\u${it.charCodeAt(0).toString(16).padStart(4, "0")}`);
+  JSON.stringify(text).replace(ESCAPED, (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`);
 
 function drawText(text, blanks = "  ") {
   if (!text.trim().includes("\n") || !PLAIN_LINES.test(text) || BLANK_END.test(text)) return quote(text);
@@ -37,14 +37,14 @@ export function drawYaml(value, blanks = "") {
   if (value === null || typeof value !== "object") return String(value);
   const inner = `${blanks}  `;
   const items = Array.isArray(value)
-    ? value.map((it) => `- ${drawYaml(it, inner).trimStart()}`)
-    : Object.entries(value).map(([name, it]) => {
-        const isList = Array.isArray(it) && it.length > 0;
-        const isObject = !isList && it !== null && typeof it === "object" && Object.keys(it).length > 0;
-        const text = drawYaml(it, isList ? blanks : inner);
+    ? value.map((item) => `- ${drawYaml(item, inner).trimStart()}`)
+    : Object.entries(value).map(([name, child]) => {
+        const isList = Array.isArray(child) && child.length > 0;
+        const isObject = !isList && child !== null && typeof child === "object" && Object.keys(child).length > 0;
+        const text = drawYaml(child, isList ? blanks : inner);
         const key = SIMPLE.test(name) ? name : quote(name);
         return isList || isObject ? `${key}:\n${text}` : `${key}: ${text}`;
       });
   if (!items.length) return Array.isArray(value) ? "[]" : "{}";
-  return items.map((it) => blanks + it).join("\n");
+  return items.map((item) => blanks + item).join("\n");
 }

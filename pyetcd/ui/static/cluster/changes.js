@@ -36,15 +36,17 @@ export function startCommand(live, { id, peerUrls }) {
   const client = new URL(peerUrls[0]);
   client.port = client.port > 1 ? String(client.port - 1) : "2379";
   // Clients and peers need not both use TLS.
-  const [someClientUrl = client.href] = live.sorted.flatMap((it) => it.urls).filter((url) => /^https?:/.test(url));
+  const [someClientUrl = client.href] = live.sorted
+    .flatMap((member) => member.urls)
+    .filter((url) => /^https?:/.test(url));
   client.protocol = new URL(someClientUrl).protocol;
   const tls = {
     ...(client.protocol === "https:" ? certificateFlags("") : {}),
     ...(peerUrls.some((url) => /^(https|unixs):/.test(url)) ? certificateFlags("peer-") : {}),
   };
   const initial = live.sorted
-    .filter((it) => it.name !== NEW_MEMBER || it.id === id)
-    .flatMap((it) => it.peerUrls.map((peer) => `${it.id === id ? name : it.name}=${peer}`));
+    .filter((member) => member.name !== NEW_MEMBER || member.id === id)
+    .flatMap((member) => member.peerUrls.map((peer) => `${member.id === id ? name : member.name}=${peer}`));
   const flags = {
     name,
     "initial-cluster-state": "existing",
@@ -124,8 +126,8 @@ function moveLeader({ id, name }, live) {
 // If a different member is unresponsive, the user must confirm by typing this one's name.
 function removeMember(member, live) {
   const { id, name } = member;
-  const isSilent = (it) => describe(live, it, null).role === "silent";
-  const silent = live.sorted.filter(isSilent).map((it) => it.name);
+  const isSilent = (candidate) => describe(live, candidate, null).role === "silent";
+  const silent = live.sorted.filter(isSilent).map((other) => other.name);
   const isWrong = silent.length > 0 && name !== NEW_MEMBER && !isSilent(member);
   const warning = `${name} is running. The member that is not responding is ${silent.join(", ")}.`;
   const confirmation = [

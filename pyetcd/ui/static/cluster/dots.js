@@ -37,7 +37,7 @@ export class Dots {
 
   #draw = (now) => {
     const { element } = this;
-    const [width, height] = [element.clientWidth, element.clientHeight].map((it) => it * devicePixelRatio);
+    const [width, height] = [element.clientWidth, element.clientHeight].map((pixels) => pixels * devicePixelRatio);
     if (element.width !== Math.round(width)) [element.width, element.height] = [width, height];
     const context = element.getContext("2d");
     const scale = width / this.#width;

@@ -52,7 +52,7 @@ export class Live extends EventTarget {
 
   // Whether another member is connected to this one. The browser may not be able to reach every member.
   isConnected({ id }) {
-    return this.sorted.some((it) => this.isHeard(it) && it.state.connected.includes(id));
+    return this.sorted.some((member) => this.isHeard(member) && member.state.connected.includes(id));
   }
 
   // Milliseconds since the last event of a member.
@@ -95,7 +95,9 @@ export class Live extends EventTarget {
 
   #update(state, url) {
     // A partitioned member may have an outdated member list.
-    const isNewest = this.sorted.every((it) => !this.isHeard(it) || it.state.appliedIndex <= state.appliedIndex);
+    const isNewest = this.sorted.every(
+      (other) => !this.isHeard(other) || other.state.appliedIndex <= state.appliedIndex,
+    );
     if (isNewest) this.#updateMembers(state.members);
     const member = this.members.get(state.id);
     if (!member) return; // It was removed, and does not know it yet.

@@ -28,7 +28,7 @@ export function problemOf(live, member, issues) {
     return state === null ? whyNeverHeard(member) : `silent for ${Math.round(live.silence(member) / 1000)} s`;
   }
   if (!state.leader) return "has no leader";
-  return issues.some((it) => it.member === member.name) ? "needs attention" : "";
+  return issues.some((issue) => issue.member === member.name) ? "needs attention" : "";
 }
 
 function whyNeverHeard({ urls }) {

@@ -77,7 +77,7 @@ class Plot {
     const top = Math.max(1, ...this.#values) * 1.1;
     const first = SAMPLES - this.#values.length;
     const points = this.#values
-      .map((it, index) => (it === null ? null : [first + index, HEIGHT - (it / top) * (HEIGHT - 2)]))
+      .map((sample, index) => (sample === null ? null : [first + index, HEIGHT - (sample / top) * (HEIGHT - 2)]))
       .filter((point) => point !== null);
     if (!points.length) return;
     const path = `M${points.map(([x, y]) => `${x} ${y.toFixed(1)}`).join("L")}`;

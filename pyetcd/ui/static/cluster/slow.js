@@ -34,7 +34,7 @@ export function showSlowRequests({ live, signal }) {
     const members = live.sorted.filter((member) => live.isHeard(member));
     if (!members.length) return previous;
     const found = await Promise.all(members.map(readFrom));
-    const isHidden = found.every((it) => it.isHidden);
+    const isHidden = found.every((report) => report.isHidden);
     const requests = found.flatMap(({ requests = [] }) => requests);
     requests.sort((a, b) => (a.ended_at < b.ended_at ? 1 : -1));
     return { isHidden, requests, changes: firstOfEachTerm(found.flatMap(({ leaders = [] }) => leaders)) };
@@ -44,7 +44,7 @@ export function showSlowRequests({ live, signal }) {
     try {
       const answer = await call(`${url}/v3/maintenance/slow`, {}, { signal });
       const [requests, leaders] = [answer.requests, answer.leaders].map((rows = []) =>
-        rows.map((it) => ({ ...it, member: name })),
+        rows.map((row) => ({ ...row, member: name })),
       );
       return { requests, leaders };
     } catch (error) {
@@ -59,7 +59,7 @@ export function showSlowRequests({ live, signal }) {
       const text = isHidden ? ONLY_ROOT : empty;
       place.replaceChildren(...(rows.length ? rows : [h("li", { className: "muted" }, text)]));
     };
-    fill(leaders, changes.slice(0, SHOWN).map((it) => drawLeader(it, live)), "No member has responded.");
+    fill(leaders, changes.slice(0, SHOWN).map((change) => drawLeader(change, live)), "No member has responded.");
     fill(list, requests.slice(0, SHOWN).map(drawRequest), "None since the members started.");
   }
 
@@ -71,8 +71,8 @@ export function showSlowRequests({ live, signal }) {
 // A member that has restarted sees its first leader later than the others.
 function firstOfEachTerm(changes) {
   changes.sort((a, b) => (a.at < b.at ? -1 : 1));
-  const first = new Map(changes.toReversed().map((it) => [it.term, it]));
-  return changes.filter((it) => first.get(it.term) === it).reverse();
+  const first = new Map(changes.toReversed().map((change) => [change.term, change]));
+  return changes.filter((change) => first.get(change.term) === change).reverse();
 }
 
 function drawLeader({ at, term, leader, name, seconds_without: seconds, reason, member }, live) {

@@ -31,18 +31,19 @@ export class Verdict {
     this.#live = live;
     this.#signal = signal;
     const read = (previous) => this.#read(previous);
-    const readAgain = follow(this.element, { read, draw: (it) => this.#draw(it), seconds: 2, signal });
+    const readAgain = follow(this.element, { read, draw: (verdict) => this.#draw(verdict), seconds: 2, signal });
     live.addEventListener("change", readAgain, { once: true, signal });
   }
 
   async #read(previous) {
     const live = this.#live;
     if (document.hidden) return previous;
-    const heard = live.sorted.filter((it) => live.isHeard(it));
+    const heard = live.sorted.filter((member) => live.isHeard(member));
     if (!heard.length) return live.isSettled ? unknown("This page cannot reach any member.") : previous;
     // The leader knows best, and a member without one may be cut off from a working cluster.
     // Members without `diskStalled` run release 1.2, whose verdict overlooks hung disks.
-    const rank = (it) => (it.state.leader ? 4 : 0) + ("diskStalled" in it.state ? 2 : 0) + (it === live.leader ? 1 : 0);
+    const rank = (member) =>
+      (member.state.leader ? 4 : 0) + ("diskStalled" in member.state ? 2 : 0) + (member === live.leader ? 1 : 0);
     for (const { url } of heard.sort((a, b) => rank(b) - rank(a))) {
       try {
         const signal = AbortSignal.any([this.#signal, AbortSignal.timeout(TIMEOUT_MILLISECONDS)]);

@@ -33,7 +33,9 @@ export async function validate(groups) {
     const changes = batch.flat();
     // Members check a transaction before they evaluate its condition, and this one is never true.
     const compare = [{ key: btoa(changes[0].key), target: "VERSION", result: "LESS", version: "0" }];
-    const success = changes.map((it) => toOperation({ ...it, after: it.after && { ...it.after, value: "" } }));
+    const success = changes.map((planned) =>
+      toOperation({ ...planned, after: planned.after && { ...planned.after, value: "" } }),
+    );
     await call("/v3/kv/txn", { compare, success });
   }
 }

@@ -122,11 +122,11 @@ export class BulkChange {
     const onclick = async () => {
       // Neither a second click nor a new preview may interfere, and closing would hide the undo.
       const controls = [...this.element.parentElement.querySelectorAll("button, input")];
-      for (const it of controls) it.disabled = true;
+      for (const control of controls) control.disabled = true;
       try {
         await attempt(this.#problem, action, this.signal);
       } finally {
-        for (const it of controls) it.disabled = false;
+        for (const control of controls) control.disabled = false;
       }
       this.#buttons.firstChild?.focus();
     };
@@ -153,7 +153,9 @@ function drawLeftOut(outcomes) {
   const left = outcomes.filter(({ outcome }) => outcome in LEFT_OUT);
   const reasonOf = ({ outcome, renamed_from: old }) =>
     old ? `it has the value of ${toLabel(atob(old))}, which was not restored` : LEFT_OUT[outcome];
-  const lines = left.slice(0, SHOWN).map((it) => `${toLabel(atob(it.key))} is left out: ${reasonOf(it)}.`);
+  const lines = left
+    .slice(0, SHOWN)
+    .map((omitted) => `${toLabel(atob(omitted.key))} is left out: ${reasonOf(omitted)}.`);
   if (left.length > SHOWN) lines.push("More keys are left out.");
   return lines.map((line) => h("p", {}, line));
 }

@@ -24,15 +24,15 @@ export function drawComparison({ folder, signal }) {
 }
 
 async function compare(folder, other, signal) {
-  const [here, there] = await Promise.all([folder, other].map((it) => readFolder(it, signal)));
+  const [here, there] = await Promise.all([folder, other].map((name) => readFolder(name, signal)));
   if (!there.size) throw new ApiError(`There are no keys in ${toLabel(other)}.`);
   const changes = [...new Set([...here.keys(), ...there.keys()])]
     .sort()
     .map((key) => ({ key, before: here.get(key)?.value, after: there.get(key)?.value }))
     .filter(({ before, after }) => before !== after)
-    .map((it) => {
-      const only = !there.has(it.key) ? folder : !here.has(it.key) ? other : null;
-      return { ...it, about: only ? `only in ${toLabel(only)}` : "differs" };
+    .map((change) => {
+      const only = !there.has(change.key) ? folder : !here.has(change.key) ? other : null;
+      return { ...change, about: only ? `only in ${toLabel(only)}` : "differs" };
     });
   const legend = `Lines with - are from ${toLabel(folder)}, and lines with + from ${toLabel(other)}.`;
   const differing = `${keys(changes.length)} ${changes.length === 1 ? "differs" : "differ"}. ${legend}`;

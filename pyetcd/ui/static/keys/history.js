@@ -79,7 +79,7 @@ export class History {
     const change = h("div");
     const details = h("details", {}, summary, change);
     const draw = async () => {
-      const before = this.versions[this.versions.findIndex((it) => it.revision === revision) + 1];
+      const before = this.versions[this.versions.findIndex((listed) => listed.revision === revision) + 1];
       const diff = h("div");
       const undo = changeButton("Undo this change", () => this.#attempt(() => this.#undo(version)), {
         className: "change undo",
@@ -88,7 +88,7 @@ export class History {
       const compare = async (other) => {
         const isOlder = !other || BigInt(other.revision) < BigInt(revision);
         const both = isOlder ? [other, version] : [version, other];
-        diff.replaceChildren(drawDiff(...(await Promise.all(both.map((it) => this.#readText(it))))));
+        diff.replaceChildren(drawDiff(...(await Promise.all(both.map((side) => this.#readText(side))))));
         // The button only undoes this revision, so show it only below the diff against the previous version.
         if (canUndo && other?.revision === before?.revision) change.append(undo);
         else undo.remove();
@@ -149,7 +149,7 @@ export class History {
 
   #read({ revision }) {
     // Look up `readAt` afresh, because it changes for the newest version when the key is written again.
-    const { readAt } = this.versions.find((it) => it.revision === revision);
+    const { readAt } = this.versions.find((version) => version.revision === revision);
     return this.source.readAt(this.key, readAt, this.signal);
   }
 

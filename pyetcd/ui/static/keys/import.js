@@ -44,7 +44,7 @@ function showImport(file, { place, folder, onChange }) {
   bulk.preview(async () => {
     const parsed = await read();
     const names = parsed.entries.map(({ key }) => key);
-    if (names.some((it) => it.startsWith(folder))) return plan(parsed, folder, bulk);
+    if (names.some((name) => name.startsWith(folder))) return plan(parsed, folder, bulk);
     const { exported, isGuess } = exportedFolder(commonPrefix(names), file.name, folder);
     strip.value = toText(exported);
     prefix.value = toText(folder);
@@ -62,7 +62,7 @@ function exportedFolder(common, fileName, folder) {
   const parents = [...common.matchAll(/\//g)].map(({ index }) => common.slice(0, index + 1));
   // Browsers add a number to the name of a repeated download.
   const stem = fileName.replace(/( ?\(\d+\))?\.\w+$/, "");
-  const named = parents.find((it) => (toFileName(it) || "keys") === stem);
+  const named = parents.find((parent) => (toFileName(parent) || "keys") === stem);
   if (named) return { exported: named, isGuess: false };
   const depth = folder.split("/").filter(Boolean).length;
   return { exported: parents[depth] ?? parents.at(-1), isGuess: parents.length > 1 };
@@ -104,13 +104,13 @@ async function plan({ entries, warnings }, folder, bulk) {
     `${keys(changes.length - replaced)} new, ${keys(replaced)} changed, ${keys(wanted.length - changes.length)} unchanged.`,
     leased && `${keys(leased)} with a lease left out.`,
     outside && `Warning: this writes ${keys(outside)} outside ${toLabel(folder)}.`,
-    ...warnings.map((it) => `Warning: ${it}.`),
+    ...warnings.map((warning) => `Warning: ${warning}.`),
   ];
   const apply = () => {
     // Keep the range as narrow as possible, because an undo needs permission for all of it.
     const common = commonPrefix(changes.map(({ key }) => key));
     const ranges = [changes.length === 1 ? { key: btoa(common) } : prefixRange(common)];
-    return bulk.write(changes.map((it) => [it]), { verb: "written", ranges });
+    return bulk.write(changes.map((change) => [change]), { verb: "written", ranges });
   };
   const label = `Write ${keys(changes.length)}${replaced ? `, replacing ${replaced.toLocaleString("en")}` : ""}`;
   return {

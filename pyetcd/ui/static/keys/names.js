@@ -21,7 +21,7 @@ export function reveal(text) {
   };
   return text
     .replace(HIDDEN_SPACES, (spaces) => "␣".repeat(spaces.length))
-    .replace(INVISIBLE, (it) => SYMBOLS[it] ?? spell(it));
+    .replace(INVISIBLE, (character) => SYMBOLS[character] ?? spell(character));
 }
 
 // Returns a key for display only. Use `toText` for input fields and the clipboard.

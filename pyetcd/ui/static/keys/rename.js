@@ -47,10 +47,10 @@ export function renameButton({ key, isFolder, place, onChange, onOpen }) {
 async function plan({ key, target, isFolder, isMove, bulk, onOpen }) {
   if (target === key) throw new ApiError("Type a different name.");
   const read = async (name) =>
-    isFolder ? readFolder(name) : new Map((await readAll([name])).filter(Boolean).map((it) => ["", it]));
+    isFolder ? readFolder(name) : new Map((await readAll([name])).filter(Boolean).map((kv) => ["", kv]));
   const [originals, existing] = await Promise.all([read(key), read(target)]);
   if (!originals.size) throw new ApiError(`${toLabel(key)} no longer exists.`);
-  const oldNames = new Set([...originals.values()].map((it) => it.key));
+  const oldNames = new Set([...originals.values()].map((kv) => kv.key));
   // A copy has the lease of its original, so both expire together.
   const groups = [...originals].map(([rest, entry]) => {
     const copy = { key: target + rest, before: existing.get(rest) ?? null, after: entry };

@@ -29,7 +29,7 @@ export function drawResults(rows, { text, onOpen, onRestore, signal }) {
     },
   };
   const drawValueMatch = (key) => {
-    const inValue = parts.filter((it) => !toText(key).toLowerCase().includes(it));
+    const inValue = parts.filter((part) => !toText(key).toLowerCase().includes(part));
     if (!inValue.length) return [];
     const element = h("small", { className: "excerpt" }, "in its value");
     const load = () => element.isConnected && showExcerpt(element, key, inValue, signal).catch(ignoreApiError);
@@ -74,7 +74,7 @@ function withGroups(rows) {
   const groups = Map.groupBy(rows, ({ revision, lease }) => (lease ? `${revision} ended` : revision));
   return [...groups.values()].flatMap((group) =>
     group.length > 1 && !group[0].lease
-      ? [{ group, origin: group[0].origin }, ...group.map((it) => ({ ...it, origin: "" }))]
+      ? [{ group, origin: group[0].origin }, ...group.map((result) => ({ ...result, origin: "" }))]
       : group,
   );
 }

@@ -46,7 +46,7 @@ export class Tree {
 
   rows(first, last) {
     this.#visible = [];
-    return this.#root.rows(first, last, (...it) => this.#visible.push(it));
+    return this.#root.rows(first, last, (...row) => this.#visible.push(row));
   }
 
   // Loads the visible rows again.

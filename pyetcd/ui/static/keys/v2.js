@@ -31,10 +31,10 @@ export async function children(folder, start, end, signal) {
 export async function usage(folder, signal) {
   const children = await childrenOf(folder, signal);
   const sizes = children.map(([{ key, dir }, nodes]) => {
-    const size = nodes.reduce((sum, it) => sum + it.key.length + it.value.length, 0);
+    const size = nodes.reduce((sum, node) => sum + node.key.length + node.value.length, 0);
     return { key: toBytes(key) + (dir ? "/" : ""), isFolder: Boolean(dir), count: nodes.length, size };
   });
-  const sum = (name) => sizes.reduce((total, it) => total + it[name], 0);
+  const sum = (name) => sizes.reduce((total, child) => total + child[name], 0);
   const largest = sizes.sort((a, b) => b.size - a.size).slice(0, MAX_LARGEST);
   return { count: sum("count"), size: sum("size"), largest };
 }
@@ -47,7 +47,7 @@ export async function* entries(folder, { signal } = {}) {
 
 // The v2 API has no history, so the deleted keys are kept in memory for Undo until the user leaves.
 export async function removeFolder(folder) {
-  const nodes = (await childrenOf(folder)).flatMap(([, it]) => it);
+  const nodes = (await childrenOf(folder)).flatMap(([, descendants]) => descendants);
   await send("DELETE", folder, { recursive: true });
   const undo = async () => {
     for (const { key, value, ttl } of nodes) {
@@ -61,7 +61,7 @@ export async function removeFolder(folder) {
 // Returns each child of a folder, with all keys that are the child itself or below it.
 async function childrenOf(folder, signal) {
   const node = await send("GET", folder, { recursive: true, sorted: true }, signal);
-  const leaves = (it) => (it.dir ? (it.nodes ?? []).flatMap(leaves) : [it]);
+  const leaves = (entry) => (entry.dir ? (entry.nodes ?? []).flatMap(leaves) : [entry]);
   return (node?.nodes ?? []).map((child) => [child, leaves(child)]);
 }
 

@@ -86,7 +86,7 @@ export async function search(text, { deleted, values = false, signal }) {
   // Members of older releases don't support `values`.
   const request = { text: btoa(text), deleted, ...(values ? { values } : {}) };
   const { kvs = [], deletions = [] } = await call("/ui/keys/search", request, { signal });
-  const origins = new Map(deletions.map((it) => [it.revision, originOf(it)]));
+  const origins = new Map(deletions.map((deletion) => [deletion.revision, originOf(deletion)]));
   return kvs.map(({ key, mod_revision: revision, lease }) => {
     return { key: atob(key), revision, lease, origin: origins.get(revision) };
   });

@@ -32,7 +32,7 @@ const FIGURES = {
 export async function show(root, { signal }) {
   let order = "requests";
   let state;
-  const options = DEPTHS.map((it) => h("option", { selected: it === 2 }, String(it)));
+  const options = DEPTHS.map((level) => h("option", { selected: level === 2 }, String(level)));
   const depth = h("select", { onchange: () => readAgain() }, ...options);
   const notice = h("p", { className: "notice", hidden: true });
   const clients = new Table("Clients", "Client", sortBy);
@@ -55,7 +55,7 @@ export async function show(root, { signal }) {
     const ask = (url) => call(`${url}/v3/maintenance/top`, { depth: Number(depth.value) }, { signal });
     const results = await Promise.allSettled(urls.map(ask));
     // A member can have several URLs.
-    const found = new Map(results.filter((it) => it.value).map(({ value }) => [value.member_id, value]));
+    const found = new Map(results.filter((result) => result.value).map(({ value }) => [value.member_id, value]));
     if (found.size) return { responses: [...found.values()] };
     if (results.some(({ reason }) => reason.isPermissionDenied)) return { responses: [] };
     throw results[0].reason;
@@ -64,14 +64,14 @@ export async function show(root, { signal }) {
   function draw(newState) {
     state = newState;
     const { responses } = state;
-    const members = Math.max(0, ...responses.map((it) => Number(it.members)));
+    const members = Math.max(0, ...responses.map((response) => Number(response.members)));
     const partial = `Only ${responses.length} of ${members} members responded, so some clients may be missing.`;
     write(notice, responses.length ? partial : ONLY_ROOT);
     notice.hidden = responses.length > 0 && responses.length >= members;
     clients.element.hidden = prefixes.element.hidden = responses.length === 0;
-    const rowsOf = (table) => responses.flatMap((it) => it[table] ?? []);
-    clients.draw(merge(rowsOf("clients"), (it) => `${it.host} ${it.user ?? ""}`), order, drawClient);
-    prefixes.draw(merge(rowsOf("prefixes"), (it) => it.prefix), order, (it) => [drawPrefix(it)]);
+    const rowsOf = (table) => responses.flatMap((response) => response[table] ?? []);
+    clients.draw(merge(rowsOf("clients"), (client) => `${client.host} ${client.user ?? ""}`), order, drawClient);
+    prefixes.draw(merge(rowsOf("prefixes"), (row) => row.prefix), order, (row) => [drawPrefix(row)]);
   }
 
   const readAgain = follow(root, { read, draw, seconds: 3, signal });

@@ -33,7 +33,7 @@ export function show(root, { signal }) {
   function draw(locks) {
     const text = getSession() ? ABOUT_HIDDEN : EMPTY;
     const empty = h("section", { className: "card" }, h("p", { className: "muted" }, text));
-    replace(cards, ...(locks.length ? locks.map((it) => drawLock(it, readAgain)) : [empty]));
+    replace(cards, ...(locks.length ? locks.map((lock) => drawLock(lock, readAgain)) : [empty]));
   }
 
   const readAgain = follow(root, { read, draw, seconds: 2, signal });

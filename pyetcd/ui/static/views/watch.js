@@ -31,7 +31,7 @@ export function show(root, { path, signal }) {
   let range;
   let isAsking = false;
 
-  const [value, contained] = path.split(FILTER).map((it) => toText(fromPath(it)));
+  const [value, contained] = path.split(FILTER).map((part) => toText(fromPath(part)));
   const prefix = field("Keys that begin with", { value, placeholder: "/app/" });
   const filter = field("Key or value contains", { type: "search", value: contained ?? "" });
   const pause = h("button", { "aria-pressed": false }, "Pause");
@@ -139,7 +139,7 @@ export function show(root, { path, signal }) {
   };
   // Stores the fields in the URL, so that reloading, going back and links work.
   function noteAddress() {
-    const [start, text] = [prefix, filter].map((it) => toPath(fromText(it.control.value)));
+    const [start, text] = [prefix, filter].map((input) => toPath(fromText(input.control.value)));
     history.replaceState(null, "", `#/watch/${start}${text && FILTER + text}`);
   }
 
@@ -178,7 +178,7 @@ function field(label, properties) {
 
 function contains({ type, kv }, text) {
   const texts = [atob(kv.key), atob(kv.value ?? ""), type === "DELETE" ? "deleted" : ""];
-  return texts.some((it) => it.toLowerCase().includes(text));
+  return texts.some((candidate) => candidate.toLowerCase().includes(text));
 }
 
 function drawChange(event) {
@@ -199,10 +199,10 @@ function drawChange(event) {
 // Returns the removed and added lines of a JSON or multi-line value, or null if the value itself says more.
 function drawDifference({ kv, prev_kv: previous }) {
   const values = [previous?.value, kv.value];
-  if (values.some((it) => !it || it.length > COMPARED_VALUE)) return null;
+  if (values.some((value) => !value || value.length > COMPARED_VALUE)) return null;
   const texts = values.map(decode);
   if (texts.some(({ isText }) => !isText)) return null;
-  const toLines = ({ text }) => withLineBreaks(text).trim().split("\n").map((it) => it.trim().replace(/,$/, ""));
+  const toLines = ({ text }) => withLineBreaks(text).trim().split("\n").map((line) => line.trim().replace(/,$/, ""));
   const [before, after] = texts.map(toLines);
   if (after.length === 1) return null;
   // Sets instead of a real diff, because hundreds of changes can arrive for each frame.

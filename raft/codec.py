@@ -105,15 +105,15 @@ def decode_envelopes(data: bytes) -> list[Envelope]:
     Raises DecodeError if the frame or a known message is malformed.
     """
     if len(data) > MAX_FRAME_BYTES:
-        raise DecodeError(f"a frame of {len(data)} bytes; at most {MAX_FRAME_BYTES} are taken")
+        raise DecodeError(f"frame of {len(data)} bytes exceeds the limit of {MAX_FRAME_BYTES}")
     if not data or not OLDEST_VERSION <= data[0] <= NEWEST_VERSION:
         raise DecodeError(
-            f"a frame of version {data[0] if data else 'none'}, not {OLDEST_VERSION} to "
-            f"{NEWEST_VERSION}"
+            f"unsupported frame version {data[0] if data else 'none'}: "
+            f"expected {OLDEST_VERSION} to {NEWEST_VERSION}"
         )
     rows = unpack(memoryview(data)[1:])
     if type(rows) is not tuple:
-        raise DecodeError("a frame is not an array")
+        raise DecodeError("invalid frame: expected an array")
     envelopes = [_envelope(row) for row in rows]
     return [envelope for envelope in envelopes if envelope is not None]
 
@@ -128,7 +128,7 @@ def _row(envelope: Envelope, known: "_Known") -> tuple[object, ...]:
 def _envelope(row: object) -> Envelope | None:
     """Decode one envelope, or return None if its message type is from a later release."""
     if type(row) is not tuple or len(row) < 4:
-        raise DecodeError("an envelope is not an array of four or more")
+        raise DecodeError("invalid envelope: expected an array of at least 4 fields")
     layout = _BY_TAG.get(_positive(row[0]))
     if layout is None:
         return None
@@ -136,7 +136,7 @@ def _envelope(row: object) -> Envelope | None:
     required = len(layout.checks) - len(layout.added)
     if len(fields) < required:
         name = layout.kind.__name__
-        raise DecodeError(f"{name} has {len(fields)} fields, not {required}")
+        raise DecodeError(f"{name} has {len(fields)} fields, but requires {required}")
     # The field count varies by release. Extra fields are ignored, and missing ones get defaults.
     message = layout.kind(
         *[check(value) for check, value in zip(layout.checks, fields, strict=False)]
@@ -159,7 +159,7 @@ def decode_batch(data: bytes | memoryview) -> Batch:
     """Decode the payload of one log record. Raises DecodeError."""
     row = unpack(data)
     if type(row) is not tuple or len(row) != 3:
-        raise DecodeError("a batch is not an array of three")
+        raise DecodeError("invalid batch: expected an array of 3 fields")
     snapshot, entries, hard_state = row
     return Batch(
         None if snapshot is None else _meta(snapshot),
@@ -179,10 +179,10 @@ def decode_meta(data: bytes | memoryview) -> SnapshotMeta:
 
 def decode_hard_state(row: object) -> HardState:
     if type(row) is not tuple or len(row) != 3:
-        raise DecodeError("a hard state is not an array of three")
+        raise DecodeError("invalid hard state: expected an array of 3 fields")
     term, vote, commit = [natural(value) for value in row]
     if vote and not term:
-        raise DecodeError("a vote in no term")
+        raise DecodeError(f"invalid hard state: a vote for server {vote} in term 0")
     return HardState(term, vote, commit)
 
 
@@ -202,7 +202,7 @@ def _entry_row(entry: object) -> tuple[int, int, int, bytes, int]:
 def _reject_object(*_: object) -> None:
     # Reject maps and extensions during decoding, before a forged frame can allocate an object for
     # each of its bytes.
-    raise ValueError("a map or an extension, of which this format has none")
+    raise ValueError("maps and extension types are not allowed")
 
 
 def unpack(data: bytes | memoryview) -> object:
@@ -212,7 +212,7 @@ def unpack(data: bytes | memoryview) -> object:
             data, use_list=False, object_pairs_hook=_reject_object, ext_hook=_reject_object
         )
     except (ValueError, TypeError, OverflowError, RecursionError) as error:
-        raise DecodeError(f"not msgpack: {error}") from error
+        raise DecodeError(f"invalid msgpack: {error}") from error
 
 
 # --------------------------------------------------------------------------------------- checks
@@ -222,49 +222,49 @@ def unpack(data: bytes | memoryview) -> object:
 def natural(value: object) -> int:
     """Validate and return an unsigned 64-bit integer."""
     if type(value) is not int or not 0 <= value <= _MAX_INTEGER:
-        raise DecodeError(f"not a natural number: {value!r:.40}")
+        raise DecodeError(f"expected an unsigned 64-bit integer, not {value!r:.40}")
     return value
 
 
 def _time(value: object) -> int:
     if type(value) is not int or not 0 <= value <= LAST_TIME:
-        raise DecodeError(f"not a cluster time: {value!r:.40}")
+        raise DecodeError(f"invalid cluster time: {value!r:.40}")
     return value
 
 
 def _positive(value: object) -> int:
     if type(value) is not int or not 1 <= value <= _MAX_INTEGER:
-        raise DecodeError(f"not a positive number: {value!r:.40}")
+        raise DecodeError(f"expected a positive 64-bit integer, not {value!r:.40}")
     return value
 
 
 def _flag(value: object) -> bool:
     if type(value) is not bool:
-        raise DecodeError(f"not a flag: {value!r:.40}")
+        raise DecodeError(f"expected a boolean, not {value!r:.40}")
     return value
 
 
 def _reason(value: object) -> str:
     if type(value) is not str or not value:
-        raise DecodeError(f"not a reason: {value!r:.40}")
+        raise DecodeError(f"invalid reason: expected a non-empty string, not {value!r:.40}")
     return value
 
 
 def _entries(rows: object) -> list[Entry]:
     if type(rows) is not tuple:
-        raise DecodeError("entries are not an array")
+        raise DecodeError("invalid entries: expected an array")
     entries = [_entry(row) for row in rows]
     for before, entry in pairwise(entries):
         if entry.index != before.index + 1:
             raise DecodeError(f"entry {entry.index} cannot follow {before.index}")
         if entry.term < before.term or entry.time < before.time:
-            raise DecodeError(f"the term or the time of entry {entry.index} decreases")
+            raise DecodeError(f"entry {entry.index} has a lower term or time than its predecessor")
     return entries
 
 
 def _entry(row: object) -> Entry:
     if type(row) is not tuple or len(row) != 5:
-        raise DecodeError("an entry is not an array of five")
+        raise DecodeError("invalid entry: expected an array of 5 fields")
     raft_index, term, kind, data, time = row
     _positive(raft_index)
     _positive(term)
@@ -275,46 +275,48 @@ def _entry(row: object) -> Entry:
             "written it: install the one that the other servers run"
         )
     if type(data) is not bytes or (data and kind == NOOP):
-        raise DecodeError(f"entry {raft_index} holds what its kind does not")
+        raise DecodeError(f"entry {raft_index} has invalid data for its kind")
     return Entry(raft_index, term, kind, data, _time(time))
 
 
 def _proposals(rows: object) -> list[tuple[int, bytes]]:
     if type(rows) is not tuple or not rows:
-        raise DecodeError("proposals are not an array of one or more")
+        raise DecodeError("invalid proposals: expected a non-empty array")
     for row in rows:
         if type(row) is not tuple or len(row) != 2:
-            raise DecodeError("a proposal is not an array of two")
+            raise DecodeError("invalid proposal: expected an array of 2 fields")
         # Unknown kinds are accepted here, so that the leader can reject them with a reason.
         if type(row[1]) is not bytes or not _positive(row[0]):
-            raise DecodeError(f"a proposal of kind {row[0]!r:.40} is not bytes")
+            raise DecodeError(f"invalid proposal of kind {row[0]!r:.40}: its data must be bytes")
     return list(rows)
 
 
 def _servers(value: object) -> tuple[int, ...]:
     if type(value) is not tuple or len(value) > MAX_SERVERS:
-        raise DecodeError("servers are not an array, or too many")
+        raise DecodeError(f"invalid server list: expected an array of at most {MAX_SERVERS} IDs")
     servers = tuple(map(_positive, value))
     if any(a >= b for a, b in pairwise(servers)):
-        raise DecodeError("servers are not sorted")
+        raise DecodeError("invalid server list: the IDs are not sorted or not unique")
     return servers
 
 
 def _meta(row: object) -> SnapshotMeta:
     if type(row) is not tuple or len(row) != 4:
-        raise DecodeError("a snapshot's name is not an array of four")
+        raise DecodeError("invalid snapshot metadata: expected an array of 4 fields")
     raft_index, term, configuration, time = row
     if type(configuration) is not tuple or len(configuration) != 4:
-        raise DecodeError("a configuration is not an array of four")
+        raise DecodeError("invalid configuration: expected an array of 4 fields")
     servers = Configuration(*map(_servers, configuration))
     if fault := find_fault(servers):
-        raise DecodeError(f"a configuration with {fault}")
+        raise DecodeError(f"invalid configuration: {fault}")
     return SnapshotMeta(_positive(raft_index), _positive(term), servers, _time(time))
 
 
 def _check_entry_id(raft_index: int, term: int) -> None:
     if (raft_index == 0) != (term == 0):
-        raise DecodeError(f"no entry is named {raft_index}@{term}")
+        raise DecodeError(
+            f"invalid entry ID {raft_index}@{term}: index and term must be 0 together"
+        )
 
 
 def _check_vote(_: Envelope, message: Vote | PreVote) -> None:
@@ -336,13 +338,17 @@ def _check_append(envelope: Envelope, message: Append) -> None:
             raise DecodeError(f"term {first.term} cannot follow {last_term}")
         last_term = message.entries[-1].term
     if last_term > envelope.term:
-        raise DecodeError(f"a leader of term {envelope.term} has no entry of term {last_term}")
+        raise DecodeError(
+            f"Append from term {envelope.term} refers to an entry of the later term {last_term}"
+        )
 
 
 def _check_append_reject(_: Envelope, message: AppendReject) -> None:
     _check_entry_id(message.hint_index, message.hint_term)
     if message.hint_index > message.rejected_index:
-        raise DecodeError(f"hint {message.hint_index} is beyond {message.rejected_index}")
+        raise DecodeError(
+            f"hint index {message.hint_index} exceeds the rejected index {message.rejected_index}"
+        )
 
 
 # -------------------------------------------------------------------------------- message layouts

@@ -61,12 +61,12 @@ def decode_change(data: bytes) -> ConfigChange:
     try:
         decoded: object = msgpack.unpackb(data, use_list=False)
     except (ValueError, TypeError, OverflowError, RecursionError) as error:
-        raise ValueError(f"not a configuration change: {error}") from error
+        raise ValueError(f"invalid configuration change: {error}") from error
     match decoded:
         case (tuple(pairs), bytes(context)):
             return ConfigChange(tuple(map(_decode_pair, pairs)), context)
         case _:
-            raise ValueError("not a configuration change")
+            raise ValueError("invalid configuration change")
 
 
 def apply_change(configuration: Configuration, change: ConfigChange) -> Configuration:
@@ -80,7 +80,7 @@ def apply_change(configuration: Configuration, change: ConfigChange) -> Configur
         if is_joint:
             raise ImpossibleChange("a joint configuration must be left first")
         if len({server_id for _, server_id in change.changes}) < len(change.changes):
-            raise ImpossibleChange("a server is named twice")
+            raise ImpossibleChange("the change lists a server twice")
         result = _change_servers(configuration, change)
         if not result.voters:
             raise ImpossibleChange("no voter would be left")
@@ -142,6 +142,6 @@ def _decode_pair(pair: object) -> Change:
         case (kind, server_id) if type(kind) is int and type(server_id) is int:
             if kind in _KINDS and 1 <= server_id <= _MAX_ID:
                 return Change(kind, server_id)
-            raise ValueError(f"no such kind of change or id: {pair!r}")
+            raise ValueError(f"invalid change type or server ID: {pair!r}")
         case _:
-            raise ValueError(f"not a change of one server: {pair!r}")
+            raise ValueError(f"invalid change {pair!r}: expected a change type and a server ID")

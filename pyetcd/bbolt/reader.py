@@ -56,7 +56,7 @@ class Database:
         self._read = read
         self._meta = self._find_meta()
         if self.size > size:
-            raise CorruptDatabase("the end is missing")
+            raise CorruptDatabase(f"it is truncated to {size} of {self.size} bytes")
 
     @property
     def size(self) -> int:
@@ -118,11 +118,11 @@ class Database:
     def _load_page(self, number: int) -> _Page:
         size = self._meta.page_size
         if not 2 <= number < self._meta.page_count:
-            raise CorruptDatabase(f"there is no page {number}")
+            raise CorruptDatabase(f"page number {number} is out of range")
         data = self._read(number * size, size)
         page_number, kind, count, overflow = PAGE.unpack_from(data)
         if page_number != number or number + overflow >= self._meta.page_count:
-            raise CorruptDatabase(f"page {number} has a wrong head")
+            raise CorruptDatabase(f"page {number} has an invalid header")
         if overflow:
             data += self._read((number + 1) * size, overflow * size)
         return _Page(kind, count, data)
@@ -176,7 +176,7 @@ def _leaf_rows(page: _Page, last: bytes) -> list[Row]:
         key_end = start + offset + key_size
         end = key_end + value_size
         if end > size:
-            raise CorruptDatabase("a row exceeds its page")
+            raise CorruptDatabase("a key or value extends beyond its page")
         key = data[start + offset : key_end]
         if key <= last:
             raise CorruptDatabase("the keys are not in order")
@@ -189,5 +189,5 @@ def _leaf_rows(page: _Page, last: bytes) -> list[Row]:
 def _end_of_items(page: _Page) -> int:
     end = PAGE.size + page.item_count * LEAF_ITEM.size
     if end > len(page.data):
-        raise CorruptDatabase("a page has more items than space")
+        raise CorruptDatabase(f"a page is too small for its {page.item_count} items")
     return end

@@ -161,7 +161,7 @@ async def open_stream(
 
 async def _connect_to_file(path: str) -> socket.socket:
     if sys.platform == "win32":
-        raise AssertionError("endpoints have no unix sockets on Windows")
+        raise AssertionError("unix socket endpoints are not supported on Windows")
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         sock.setblocking(False)

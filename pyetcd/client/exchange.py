@@ -30,7 +30,7 @@ def complete(action: Coroutine[object, None, T]) -> T:
     except StopIteration as ended:
         result: T = ended.value
         return result
-    raise AssertionError("the action waits for an event loop")
+    raise AssertionError("the coroutine suspended, but there is no event loop")
 
 
 class _SocketStream:
@@ -97,7 +97,7 @@ class BlockingTransport(Pool[_SocketStream]):
 
 def _connect_to_file(path: str, seconds: float | None) -> socket.socket:
     if sys.platform == "win32":
-        raise AssertionError("endpoints have no unix sockets on Windows")
+        raise AssertionError("unix socket endpoints are not supported on Windows")
     opened = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         opened.settimeout(seconds)

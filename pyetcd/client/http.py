@@ -258,9 +258,7 @@ class Connection(Generic[S]):
     async def _line(self) -> bytes:
         while (end := self._received.find(b"\n", 0, _MAX_LINE_BYTES)) < 0:
             if len(self._received) >= _MAX_LINE_BYTES or not await self._receive():
-                raise BadAnswer(
-                    "the HTTP response ends in its header, or has a line that is too long"
-                )
+                raise BadAnswer("the HTTP response header is truncated, or a line is too long")
         return self._take(end + 1).rstrip(b"\r\n")
 
     async def _receive(self) -> bool:

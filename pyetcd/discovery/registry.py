@@ -229,7 +229,7 @@ class Registry:
             return self._options.public_url.rstrip("/")
         host = request.header(b"host") or b""
         if _HOST.fullmatch(host) is None:
-            raise Refusal(400, "discovery: the Host header is not a host")
+            raise Refusal(400, "discovery: invalid Host header")
         scheme = "https" if is_secure(self._options.listen) else "http"
         return f"{scheme}://{host.decode()}"
 
@@ -252,7 +252,7 @@ def _registration(request: Request) -> str:
         values = read_form(request).get(b"value", [])
         value = values[0].decode() if values else ""
         if len(value) > MAX_VALUE_BYTES or not parse_urls_map(value):
-            raise UrlError(f"a value of at most {MAX_VALUE_BYTES} bytes is needed")
+            raise UrlError(f"the value must be non-empty and at most {MAX_VALUE_BYTES} bytes")
     except (FormError, UrlError, UnicodeDecodeError) as error:
         raise Refusal(400, f"discovery: register NAME=PEER_URL: {error}") from None
     return value

@@ -31,7 +31,7 @@ class ClusterFile:
         try:
             parsed = json.loads(self.path.read_bytes())
             if not isinstance(parsed, dict) or not isinstance(parsed.get(_FIELD), list):
-                raise ValueError(f"no list {_FIELD}")
+                raise ValueError(f"expected an object with the list {_FIELD}")
             return parse_urls(str(url) for url in parsed[_FIELD])
         except FileNotFoundError:
             return None

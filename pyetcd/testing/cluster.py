@@ -224,7 +224,7 @@ class Cluster(Startable):
     def _check_in_process(self, action: str) -> None:
         """Skip the test if the cluster runs real etcd, which does not support `action`."""
         if self._command:
-            raise SkipTest(f"only clusters in the process of the tests can be {action}")
+            raise SkipTest(f"only in-process clusters can be {action}")
 
     def _change_leaders(self, random: Random) -> None:
         """Keep transferring leadership to random members until `end_faults` is called."""

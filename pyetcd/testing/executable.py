@@ -131,14 +131,14 @@ class Executable(OtherProcess):
         while not (self.leader_id and gateway.has_published(self.url, self._password)):
             if self._running.poll() is not None or time.monotonic() > deadline:
                 command = shlex.join(self._arguments)
-                raise RuntimeError(f"this server does not start: {command}\n{self.log}")
+                raise RuntimeError(f"the server failed to start: {command}\n{self.log}")
             sleep(_POLL_SECONDS)
 
     def transfer_leadership(self, member_id: int) -> None:
         try:
             gateway.call(self.url, "maintenance/transfer-leadership", targetID=str(member_id))
         except OSError as error:
-            raise RuntimeError(f"{self.name} keeps the leadership: {error}") from None
+            raise RuntimeError(f"{self.name} did not transfer leadership: {error}") from None
 
     def reset(self) -> None:
         """Replace the server with a fresh one, because a real etcd cannot reset its revision."""

@@ -172,7 +172,7 @@ class InProcess:
         try:
             self._running.call(node.transfer_leadership(member_id, _TRANSFER_SECONDS))
         except (RaftError, TimeoutError) as error:
-            raise RuntimeError(f"{self.name} keeps the leadership: {error}") from None
+            raise RuntimeError(f"{self.name} did not transfer leadership: {error}") from None
         if (leader := node.core.leader) not in (0, member_id):
             raise RuntimeError(f"member {leader:x} became the leader instead of {member_id:x}")
 

@@ -71,6 +71,6 @@ class OtherProcess:
         return None
 
     def watched(self) -> NoReturn:
-        raise SkipTest("only servers in the process of the tests tell which keys are watched")
+        raise SkipTest("only in-process servers report which keys are watched")
 
     ever_watched = watched

@@ -37,7 +37,7 @@ class Remote(OtherProcess):
         self._was_empty = True
 
     def stop(self) -> NoReturn:
-        raise SkipTest(f"the test controls its server, but {self.url} belongs to somebody else")
+        raise SkipTest(f"the test needs to control its server, but {self.url} is an external one")
 
     kill = pause = resume = erase = stop
 

@@ -219,7 +219,7 @@ class Server(Startable):
         next_write = self._backend.next_write
         if next_write is None:
             raise SkipTest(
-                f"nothing can disturb the writes to {self.url}: with a real etcd, this needs"
+                f"cannot inject faults into writes to {self.url}: with a real etcd, this needs"
                 " --etcd-exec instead of --etcd-url, and a server without TLS"
             )
         next_write.warn_if_unused()

@@ -181,7 +181,9 @@ class Lock(Handle[S_co]):
 
     async def _release(self, timeout: float | None, *, quietly: bool = False) -> None:
         if not self._owner:
-            raise InvalidRequest(f"this Lock of {self._name!r} was not acquired")
+            raise InvalidRequest(
+                f"cannot release the lock {self._name!r}: this object does not hold it"
+            )
         was_held = self.is_held
         if self._task is not None:
             self._task.cancel()

@@ -500,8 +500,8 @@ def _open_disk(settings: Settings) -> tuple[DiskStorage, Recovered]:
             raise RaftError(f"{config.directory} belongs to {owner}, not to {name}")
         if settings.backup is not None and len(known) < 4:
             raise InvalidRequest(
-                f"{config.directory} has a state that did not begin with a backup: use an empty "
-                "directory, or omit `backup`"
+                f"{config.directory} already has data that was not restored from a backup: "
+                "use an empty directory, or omit `backup`"
             )
         # Bootstrap whenever the log is empty, which also covers a crash during the first start.
         if not settings.founders or recovered != Recovered(recovered.metadata):

@@ -385,8 +385,8 @@ def _check_new(files: Files, config: StorageConfig) -> None:
     )
     if has_log or has_snapshots:
         raise DirectoryNotNew(
-            f"{config.directory} holds the state of a server already; its log "
-            f"{'is' if has_log else 'should be, but is not,'} in {config.wal_path}"
+            f"{config.directory} already contains a server's data; its log "
+            f"{'is in' if has_log else 'is missing from'} {config.wal_path}"
         )
 
 

@@ -86,12 +86,12 @@ def _decode_batch(data: memoryview) -> Batch:
             meta = None if snapshot is None else _with_time(snapshot)
             return decode_batch(pack((meta, timed, hard_state)))
         case _:
-            raise DecodeError("a batch is not an array of three")
+            raise DecodeError("invalid batch: expected an array of 3 fields")
 
 
 def _with_time(row: object) -> tuple[object, ...]:
     if not isinstance(row, tuple):
-        raise DecodeError("an entry or a snapshot is not an array")
+        raise DecodeError("invalid entry or snapshot metadata: expected an array")
     return (*row, 0)
 
 

@@ -49,23 +49,29 @@ class LogImage:
         if batch.entries:
             self._append(batch.entries)
         if batch.hard_state.term < self.hard_state.term:
-            raise DecodeError(f"term {batch.hard_state.term} after {self.hard_state.term}")
+            raise DecodeError(
+                f"the term decreases from {self.hard_state.term} to {batch.hard_state.term}"
+            )
         self.hard_state = batch.hard_state
 
     def _append(self, entries: list[Entry]) -> None:
         first = entries[0]
         kept = first.index - self.base_index - 1
         if kept > len(self.entries):
-            raise DecodeError(f"entry {first.index} after entry {self.last}")
+            raise DecodeError(f"entries are missing between {self.last} and {first.index}")
         if kept < 0:
             # The new entries start before the base, so they replace all the replayed entries.
             self.base_index, self.base_term = first.index - 1, 0
             kept = 0
         before = self.entries[kept - 1].term if kept else self.base_term
         if first.term < before:
-            raise DecodeError(f"entry {first.index}@{first.term} after one of term {before}")
+            raise DecodeError(
+                f"entry {first.index}@{first.term} follows an entry of the later term {before}"
+            )
         if kept and first.time < self.entries[kept - 1].time:
-            raise DecodeError(f"entry {first.index} of time {first.time} after a later one")
+            raise DecodeError(
+                f"entry {first.index} has an earlier time ({first.time}) than its predecessor"
+            )
         del self.entries[kept:]
         self.entries += entries
 

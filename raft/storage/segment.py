@@ -92,29 +92,31 @@ def decode_head(data: bytes, path: str, *, any_size: bool = False) -> tuple[Head
     place only once its header is durable.
     """
     if len(data) < _HEAD.size:
-        raise CorruptRecord(path, len(data), "the file is cut short")
+        raise CorruptRecord(path, len(data), "the file is truncated")
     magic, salt, length, crc = _HEAD.unpack_from(data)
     if magic != MAGIC:
         raise CorruptRecord(path, 0, f"the file {describe_format(magic, MAGIC)}")
     payload = memoryview(data)[_HEAD.size : _HEAD.size + length]
     if len(payload) != length or _head_crc(salt, payload) != crc:
-        raise CorruptRecord(path, 0, "the head of the file is damaged")
+        raise CorruptRecord(path, 0, "the file header is damaged")
     try:
         head = _checked_head(unpack(payload), salt)
     except DecodeError as error:
         raise CorruptRecord(path, 0, str(error)) from error
     if len(data) != head.file_bytes and not any_size:
-        raise CorruptRecord(path, len(data), f"the file should end at {head.file_bytes}, but ends")
+        raise CorruptRecord(
+            path, len(data), f"the file should be {head.file_bytes} bytes long, but ends"
+        )
     end = _HEAD.size + length
     return head, end + -end % ALIGNMENT
 
 
 def _checked_head(row: object, salt: int) -> Head:
     if not isinstance(row, tuple) or len(row) != 6:
-        raise DecodeError("the head of the file is not an array of six")
+        raise DecodeError("invalid file header: expected an array of 6 fields")
     *numbers, base, hard_state, metadata = row
     if not isinstance(base, tuple) or len(base) != 2 or not isinstance(metadata, bytes):
-        raise DecodeError("the head of the file has other fields")
+        raise DecodeError("invalid file header: malformed base entry or metadata")
     values = [natural(value) for value in (*numbers, *base)]
     number, file_bytes, records_before, base_index, base_term = values
     return Head(
@@ -219,15 +221,15 @@ class SegmentReader:
         """Check that the last record is torn: its header is valid and a later sector is zeroed."""
         length, sequence, head_crc, _ = _RECORD.unpack_from(self._data, self.end)
         if crc32(_RECORD_START.pack(length, sequence), self.head.salt) != head_crc:
-            raise self._corrupt("a record with a damaged head")
+            raise self._corrupt("a record with a damaged header")
         length &= ~_MASKED
         stop = self.end + record_bytes(length)
         if sequence != self.records or length == 0 or stop > len(self._data):
-            raise self._corrupt("a misplaced record")
+            raise self._corrupt("a record with an invalid sequence number or length")
         if not self._is_zero_from(stop):
             raise self._corrupt("a damaged record with records after it")
         if not self._has_lost_sector(stop):
-            raise self._corrupt("a damaged record whose sectors were all written")
+            raise self._corrupt("a damaged record that is not a torn write")
 
     def _has_lost_sector(self, stop: int) -> bool:
         start = self.end - self.end % SECTOR + SECTOR
@@ -240,7 +242,7 @@ class SegmentReader:
     def _check_torn_head(self, dirty: int) -> None:
         """Check that the last record is torn: its first sector is zeroed and no record follows."""
         if dirty < self.end - self.end % SECTOR + SECTOR:
-            raise self._corrupt("a record without a head")
+            raise self._corrupt("a record without a header")
         for offset in range(dirty - dirty % SECTOR, len(self._data) - _RECORD.size, ALIGNMENT):
             length, sequence, head_crc, payload_crc = _RECORD.unpack_from(self._data, offset)
             if not length or crc32(self._data[offset : offset + 8], self.head.salt) != head_crc:
@@ -249,7 +251,7 @@ class SegmentReader:
             start = offset + _RECORD.size
             payload = self._data[start : start + length]
             if len(payload) == length and crc32(payload, head_crc) == payload_crc:
-                raise self._corrupt(f"a lost record, with record {sequence} after it,")
+                raise self._corrupt(f"a missing record before record {sequence}")
 
     def _corrupt(self, problem: str) -> CorruptRecord:
         return CorruptRecord(self.path, self.end, problem)

@@ -69,7 +69,9 @@ class Snapshots:
         path = self.path(meta)
         found, chunks = _read_file(self._files.open_for_reading(path), str(path))
         if found != meta:
-            raise CorruptRecord(str(path), len(MAGIC), f"the file has the snapshot of {found.id}")
+            raise CorruptRecord(
+                str(path), len(MAGIC), f"the file name does not match its snapshot {found.id}"
+            )
         return chunks
 
     def open_raw(self, meta: SnapshotMeta) -> Iterator[bytes]:
@@ -184,7 +186,7 @@ class SnapshotReceiver:
     def commit(self) -> None:
         """Flush the file and rename it into place. Raises CorruptRecord if it is incomplete."""
         if not self._is_complete:
-            raise self._corrupt("cut short")
+            raise self._corrupt("the file is truncated")
         self._file.commit(self._path)
 
     def abort(self) -> None:
@@ -194,11 +196,11 @@ class SnapshotReceiver:
         if self._beginning:
             size = min(len(self._beginning), len(data))
             if data[:size] != self._beginning[:size]:
-                raise self._corrupt("not the beginning of this snapshot")
+                raise self._corrupt("the header does not match the announced snapshot")
             self._beginning, data = self._beginning[size:], data[size:]
         while data:
             if self._is_complete:
-                raise self._corrupt("bytes after the end")
+                raise self._corrupt("unexpected data after the last frame")
             if self._missing == 0:
                 size = _FRAME.size - len(self._head)
                 self._head, data = self._head + data[:size], data[size:]
@@ -209,7 +211,7 @@ class SnapshotReceiver:
                 self._head = b""
                 self._is_complete = self._missing == 0
                 if self._missing > MAX_CHUNK_BYTES:
-                    raise self._corrupt(f"a frame of {self._missing} bytes")
+                    raise self._corrupt(f"an oversized frame of {self._missing} bytes")
             else:
                 part, data = data[: self._missing], data[self._missing :]
                 self._crc = crc32(part, self._crc)
@@ -290,7 +292,9 @@ def verify(files: Files, path: Path) -> SnapshotMeta:
     for _ in chunks:
         pass
     if path.name != _name(meta):
-        raise CorruptRecord(str(path), len(MAGIC), f"the file has the snapshot of {meta.id}")
+        raise CorruptRecord(
+            str(path), len(MAGIC), f"the file name does not match its snapshot {meta.id}"
+        )
     return meta
 
 
@@ -317,10 +321,10 @@ def read_frames(file: BinaryIO, path: str, expected_magic: bytes) -> Iterator[by
         while True:
             head = file.read(_FRAME.size)
             if len(head) < _FRAME.size:
-                raise CorruptRecord(path, offset, "the file is cut short")
+                raise CorruptRecord(path, offset, "the file is truncated")
             length, expected = _FRAME.unpack(head)
             if length > MAX_CHUNK_BYTES:
-                raise CorruptRecord(path, offset, f"a frame of {length} bytes")
+                raise CorruptRecord(path, offset, f"an oversized frame of {length} bytes")
             data = file.read(length)
             crc = _frame_crc(crc, data)
             if len(data) < length or crc != expected:
@@ -330,7 +334,7 @@ def read_frames(file: BinaryIO, path: str, expected_magic: bytes) -> Iterator[by
                 break
             yield data
         if file.read(1):
-            raise CorruptRecord(path, offset, "bytes after the end")
+            raise CorruptRecord(path, offset, "unexpected data after the last frame")
 
 
 def _read_pieces(file: BinaryIO) -> Iterator[bytes]:

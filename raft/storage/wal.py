@@ -373,7 +373,7 @@ def load(
 def _read_segment(files: Files, segment: Segment) -> SegmentReader:
     reader = SegmentReader(files.read(segment.path), str(segment.path))
     if (reader.head.number, reader.head.base.index) != (segment.number, segment.base_index):
-        raise CorruptRecord(reader.path, 0, "the file has the name of another one")
+        raise CorruptRecord(reader.path, 0, "the file name does not match the header")
     return reader
 
 
@@ -384,7 +384,9 @@ def _check_follows(reader: SegmentReader, before: SegmentReader, image: LogImage
         problem = f"only {before.records} of {head.records_before} records are left"
         raise CorruptRecord(before.path, before.end, problem)
     if head.base != image.last or head.hard_state != image.hard_state:
-        raise CorruptRecord(reader.path, 0, "the file does not continue the one before")
+        raise CorruptRecord(
+            reader.path, 0, "the header does not match the end of the previous file"
+        )
 
 
 def _replay(reader: SegmentReader, image: LogImage, decode: Callable[[memoryview], Batch]) -> None:

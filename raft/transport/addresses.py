@@ -35,7 +35,7 @@ def parse_url(url: str) -> tuple[str, int, bool]:
         try:
             host = host.encode("idna").decode("ascii")
         except UnicodeError as error:
-            raise ValueError(f"{url!r} names no host: {error}") from None
+            raise ValueError(f"{url!r} has an invalid host: {error}") from None
     return host, parts.port, parts.scheme == "https"
 
 

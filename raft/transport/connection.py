@@ -82,7 +82,7 @@ class Connection(asyncio.Protocol):
         """Return the next frame. Raises OSError if it is too large or the connection closes."""
         length = int.from_bytes(await self.read(HEADER_BYTES), "big")
         if length > max_bytes:
-            raise OSError(f"a frame of {length} bytes, more than {max_bytes}")
+            raise OSError(f"frame of {length} bytes exceeds the limit of {max_bytes}")
         return await self.read(length)
 
     async def read_answer(self, *, peer_id: int, url: str) -> None:

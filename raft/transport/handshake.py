@@ -172,7 +172,7 @@ def decode_hello(data: bytes, member_id: int, own_oldest: int = OLDEST_VERSION) 
             case (int(oldest), int(newest), str(text), *fields):
                 pass
             case _:
-                raise DecodeError("its first fields are wrong")
+                raise DecodeError("invalid version fields")
         if newest < own_oldest or oldest > NEWEST_VERSION:
             own = name_server(member_id)
             old, new = ("the caller", own) if newest < own_oldest else (own, "the caller")
@@ -193,7 +193,7 @@ def decode_hello(data: bytes, member_id: int, own_oldest: int = OLDEST_VERSION) 
             ):
                 pass
             case _:
-                raise DecodeError("its fields are wrong")
+                raise DecodeError("missing fields or wrong field types")
         if min(cluster_id, sender, recipient) < 1 or min(relay_to, relayed_by) < 0:
             raise DecodeError("an ID is not positive")
         for url in urls:

@@ -40,7 +40,7 @@ def decode_receipt(frame: bytes) -> Receipt:
         case (bytes(stream_id), int(arrived), tuple(targets), *_) if len(stream_id) == ID_BYTES:
             if all(type(target) is int for target in targets):
                 return Receipt(stream_id, arrived, targets)
-    raise DecodeError("not a receipt")
+    raise DecodeError("malformed receipt")
 
 
 def send_receipt(stream: PeerStream, relay_targets: tuple[int, ...]) -> None:

@@ -60,7 +60,7 @@ class FrameReader:
             begin = start + HEADER_BYTES
             length = int.from_bytes(data[start:begin], "big")
             if length > self._max_bytes:
-                raise FrameError(f"a frame of {length} bytes, more than {self._max_bytes}")
+                raise FrameError(f"frame of {length} bytes exceeds the limit of {self._max_bytes}")
             if size - begin < length:
                 wanted += length
                 break

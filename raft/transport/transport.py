@@ -295,7 +295,7 @@ class Transport:
     def _check_hello(self, data: bytes) -> Hello:
         local = self._local
         if not self._is_running:
-            raise Refusal(f"this {noun_for(local.member_id)} stops", UNAVAILABLE)
+            raise Refusal(f"this {noun_for(local.member_id)} is shutting down", UNAVAILABLE)
         hello = decode_hello(data, local.member_id, local.oldest_version)
         if hello.cluster_id != local.cluster_id:
             self._on_other_cluster(hello)

@@ -355,7 +355,7 @@ def test_cluster(etcd_cluster):
     with Server() as etcd:
         result = run(pytester, tests, "--etcd-url", etcd.url, "-rs")
         result.assert_outcomes(passed=3, skipped=4)
-        result.stdout.fnmatch_lines(f"SKIPPED * {etcd.url} belongs to somebody else")
+        result.stdout.fnmatch_lines(f"SKIPPED * {etcd.url} is an external one")
 
 
 @pytest.mark.slow

@@ -47,7 +47,7 @@ def test_several_changes_pass_through_a_joint_configuration() -> None:
         (Configuration((1,), (2,)), make_change((ADD_VOTER, 3)), "must be left first"),
         (Configuration((1,)), make_change((REMOVE, 1)), "no voter would be left"),
         (Configuration(), make_change((ADD_LEARNER, 1)), "no voter would be left"),
-        (THREE, make_change((ADD_VOTER, 4), (REMOVE, 4)), "a server is named twice"),
+        (THREE, make_change((ADD_VOTER, 4), (REMOVE, 4)), "lists a server twice"),
     ],
 )
 def test_impossible_change_is_rejected_with_the_reason(

@@ -96,7 +96,7 @@ async def test_wrong_arguments_are_refused_before_they_reach_the_log() -> None:
                 call()
         with pytest.raises(TypeError, match="not JSON serializable"):
             Queue(server, "jobs").put(object())
-        with pytest.raises(raft.InvalidRequest, match="was not acquired"):
+        with pytest.raises(raft.InvalidRequest, match="does not hold it"):
             await Lock(server, "report").release()
         assert server.status().last_index == last_index
 

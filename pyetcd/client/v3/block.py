@@ -33,7 +33,9 @@ class _Explained:
 
     def _enter_once(self) -> None:
         if self._is_entered:
-            raise RuntimeError("this block has been used; call the client's method for each block")
+            raise RuntimeError(
+                "this context manager cannot be reused; create one for each `with` block"
+            )
         self.is_used = self._is_entered = True
 
     def __iter__(self) -> NoReturn:

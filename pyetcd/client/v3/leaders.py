@@ -43,7 +43,7 @@ class Leaders(AsyncIterator[KeyValue | None]):
         elif await self._feed.wait(lambda: self._leader() != self._last, self._wait_seconds):
             self._last = self._leader()
         else:
-            raise TimeoutError(f"no change of the leader within {self._wait_seconds} s")
+            raise TimeoutError(f"no leader change within {self._wait_seconds} s")
         return self._last
 
     async def _follow(self) -> None:

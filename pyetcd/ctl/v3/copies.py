@@ -75,7 +75,7 @@ async def _copy(
     ):
         raise bad_arguments(f"{quoted(target)} is the same as {quoted(source)}, or overlaps it")
     if is_move and prefix and target.startswith(source):
-        raise bad_arguments(f"{quoted(target)} is the same as {quoted(source)}, or inside")
+        raise bad_arguments(f"{quoted(target)} is the same as {quoted(source)}, or inside it")
     existing: dict[bytes, KeyValue] = {}
     if dry_run or with_diff or not overwrite:
         request = rpc.RangeRequest(copies[0].key, copies[-1].key + b"\0", revision=revision)

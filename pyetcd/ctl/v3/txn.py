@@ -98,7 +98,7 @@ def comparison(line: str) -> rpc.Compare:
     if name not in _TARGETS:
         raise _invalid(f"malformed comparison: {line} (unknown target {name})")
     if operator not in _RESULTS:
-        raise _invalid(f"malformed comparison: {line} (write =, !=, < or >)")
+        raise _invalid(f"malformed comparison: {line} (expected =, !=, < or >)")
     target, field = _TARGETS[name]
     try:
         compare = rpc.Compare(_RESULTS[operator], target, unquoted(key))
@@ -125,11 +125,11 @@ def operation(line: str) -> rpc.RequestOp:
             raise _invalid(f"use --rev=REVISION instead of --at in a transaction: {line}")
         del flags["print_value_only"], flags["stream"]
         if flags.pop("ttl"):
-            raise _invalid("get has no --ttl in a transaction")
+            raise _invalid("get does not support --ttl in a transaction")
         return rpc.RequestOp(request_range=range_request(args, **flags))
     if command is put:
         if flags.pop("ttl") is not None:
-            raise _invalid("put has no --ttl in a transaction; use --lease")
+            raise _invalid("put does not support --ttl in a transaction; use --lease")
         return rpc.RequestOp(request_put=put_request(args, **flags, has_stdin=False))
     is_shown = flags.pop("prev_kv")
     del flags["is_range"]

@@ -146,14 +146,14 @@ def test_pages_that_contain_each_other_are_refused() -> None:
 @pytest.mark.parametrize(
     ("page", "problem"),
     [
-        (PAGE.pack(4, LEAF, 0, 0), "wrong head"),
-        (PAGE.pack(3, LEAF, 0, 1), "wrong head"),
+        (PAGE.pack(4, LEAF, 0, 0), "invalid header"),
+        (PAGE.pack(3, LEAF, 0, 1), "invalid header"),
         (PAGE.pack(3, META, 0, 0), "unknown kind"),
-        (PAGE.pack(3, LEAF, 9999, 0), "more items than space"),
-        (PAGE.pack(3, LEAF, 1, 0) + LEAF_ITEM.pack(0, 0, 1, 9999), "exceeds its page"),
+        (PAGE.pack(3, LEAF, 9999, 0), "too small for its 9999 items"),
+        (PAGE.pack(3, LEAF, 1, 0) + LEAF_ITEM.pack(0, 0, 1, 9999), "extends beyond its page"),
         (PAGE.pack(3, LEAF, 2, 0) + 2 * LEAF_ITEM.pack(0, 0, 1, 1), "not in order"),
-        (branch(3, 0), "no page 0"),
-        (branch(3, 4), "no page 4"),
+        (branch(3, 0), "page number 0 is out of range"),
+        (branch(3, 4), "page number 4 is out of range"),
     ],
 )
 def test_damaged_page_is_refused(page: bytes, problem: str) -> None:

@@ -175,7 +175,7 @@ def test_unknown_command_stops_the_member():
     [
         (NORMAL, b"?", "not a command"),
         (NORMAL, encode(1, RemoveMember(FIRST.id)), "outside of a configuration change"),
-        (CONFIG, b"?", "not a configuration change"),
+        (CONFIG, b"?", "invalid configuration change"),
         (CONFIG, encode_change(ConfigChange(())), "not a command"),
         (CONFIG, encode_change(config_change(1, RemoveMember(5))._replace(changes=())), "differ"),
         (

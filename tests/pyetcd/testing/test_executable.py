@@ -101,7 +101,7 @@ def test_executable_without_users_again_lets_time_pass(server: Server) -> None:
 
 
 def test_executable_skips_tests_that_ask_for_watched_keys(server: Server) -> None:
-    with pytest.raises(SkipTest, match="only servers in the process of the tests tell which keys"):
+    with pytest.raises(SkipTest, match="only in-process servers report which keys"):
         server.watched()
 
 
@@ -140,12 +140,12 @@ def test_executables_are_a_cluster(command: str) -> None:
         old.client.put("k", "v")
         old.kill()
         assert cluster.leader.client.get("k").value == b"v"
-        with pytest.raises(SkipTest, match="only clusters in the process of the tests can be part"):
+        with pytest.raises(SkipTest, match="only in-process clusters can be part"):
             cluster.partition([0], [1, 2])
 
 
 def test_executable_that_does_not_start_shows_its_log() -> None:
     server = Server("--max-txn-ops=many", command=PYETCD)
-    with pytest.raises(RuntimeError, match=r"(?s)does not start: .*=many .*\n.*invalid"):
+    with pytest.raises(RuntimeError, match=r"(?s)failed to start: .*=many .*\n.*invalid"):
         server.start()
     server.close()

@@ -89,7 +89,7 @@ def test_log_on_disk_with_decreasing_times_is_rejected() -> None:
     hard_state = HardState(1, 0, 0)
     image = LogImage()
     image.replay(Batch(None, [Entry(1, 1, NORMAL, b"", 50)], hard_state))
-    with pytest.raises(DecodeError, match="entry 2 of time 49 after a later one"):
+    with pytest.raises(DecodeError, match=r"entry 2 has an earlier time \(49\)"):
         image.replay(Batch(None, [Entry(2, 1, NORMAL, b"", 49)], hard_state))
     image.replay(Batch(None, [Entry(2, 1, NORMAL, b"", 50)], hard_state))
     with pytest.raises(Unrecoverable, match="entry 2 is older than the snapshot before it"):

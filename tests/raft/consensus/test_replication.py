@@ -297,7 +297,7 @@ def test_leader_returns_only_the_forwarded_proposals_that_it_rejects() -> None:
     sent = [envelope.message for envelope in leader.receive(3, Propose(proposals))]
     assert [message for message in sent if isinstance(message, ProposeReject)] == [
         ProposeReject("0 is not a valid proposal kind", [(NOOP, b"")]),
-        ProposeReject("not a configuration change", [(CONFIG, b"?")]),
+        ProposeReject("invalid configuration change", [(CONFIG, b"?")]),
         ProposeReject("kind 1 cannot be applied", [(NORMAL, b"bad")]),
     ]
     assert [entry.data for entry in leader.core.log.slice(3, 999)] == [b"a", b"b"]

@@ -65,7 +65,7 @@ async def test_wrong_backup_creates_nothing(tmp_path: Path) -> None:
         assert await Counter(cluster.servers[1], "visits").get() == 5
     async with Cluster(Objects, 1) as cluster:
         await cluster.stop(1)
-        with pytest.raises(InvalidRequest, match="has a state that did not begin with a backup"):
+        with pytest.raises(InvalidRequest, match="has data that was not restored from a backup"):
             await cluster.start(1, backup=tmp_path / "good")
     assert (tmp_path / "good").stat().st_mode & 0o777 == 0o600
     with pytest.raises(InvalidRequest, match="pass `founders`"):

@@ -93,7 +93,7 @@ def test_newest_snapshot_has_highest_index(snapshots: Snapshots) -> None:
 def test_renamed_snapshot_is_refused(snapshots: Snapshots) -> None:
     save(snapshots, meta(3)).rename(snapshots.path(meta(8)))
     assert snapshots.find_newest() is None
-    with pytest.raises(CorruptRecord, match="the file has the snapshot of 3@1"):
+    with pytest.raises(CorruptRecord, match="name does not match its snapshot 3@1"):
         list(snapshots.read(meta(8)))
 
 
@@ -119,7 +119,7 @@ def test_truncated_or_extended_snapshot_is_refused(snapshots: Snapshots) -> None
         with pytest.raises(CorruptRecord):
             verify(DiskFiles(), path)
     path.write_bytes(good + b"\0")
-    with pytest.raises(CorruptRecord, match="bytes after the end"):
+    with pytest.raises(CorruptRecord, match="data after the last frame"):
         verify(DiskFiles(), path)
 
 
@@ -142,14 +142,14 @@ def test_snapshot_with_impossible_head_is_refused(snapshots: Snapshots) -> None:
     frame = struct.pack("<I", len(payload))
     crc = crc32(payload, crc32(frame))
     path.write_bytes(MAGIC + frame + struct.pack("<I", crc) + payload)
-    with pytest.raises(CorruptRecord, match="not an array of four"):
+    with pytest.raises(CorruptRecord, match="invalid snapshot metadata"):
         verify(DiskFiles(), path)
 
 
 def test_frame_above_size_limit_is_refused(snapshots: Snapshots) -> None:
     path = save(snapshots, meta(7))
     path.write_bytes(path.read_bytes()[:8] + b"\xff\xff\xff\xff" + bytes(4))
-    with pytest.raises(CorruptRecord, match="a frame of 4294967295 bytes"):
+    with pytest.raises(CorruptRecord, match="oversized frame of 4294967295 bytes"):
         verify(DiskFiles(), path)
     writer = snapshots.begin(meta(8))
     with pytest.raises(AssertionError, match="a chunk of"):
@@ -164,7 +164,7 @@ def test_received_snapshot_is_verified_before_commit(snapshots: Snapshots, tmp_p
     for bad in (good[:-9], good[:-8], b""):
         receiver = other.receive(meta(7))
         receiver.write(bad)
-        with pytest.raises(CorruptRecord, match="cut short"):
+        with pytest.raises(CorruptRecord, match="truncated"):
             receiver.commit()
         receiver.abort()
     assert list((tmp_path / "other").iterdir()) == []
@@ -184,11 +184,11 @@ def test_received_snapshot_is_refused_at_first_damaged_frame(
     huge = good[:head] + b"\xff" * 8
     changed = good[: head + 9] + bytes([good[head + 9] ^ 1]) + good[head + 10 :]
     for bad, problem in (
-        (b"POST", "not the beginning of this snapshot"),
-        (save(snapshots, meta(8)).read_bytes(), "not the beginning of this snapshot"),
-        (huge, "a frame of 4294967295 bytes"),
+        (b"POST", "does not match the announced snapshot"),
+        (save(snapshots, meta(8)).read_bytes(), "does not match the announced snapshot"),
+        (huge, "oversized frame of 4294967295 bytes"),
         (changed, "a damaged frame"),
-        (good + b"x", "bytes after the end"),
+        (good + b"x", "data after the last frame"),
     ):
         receiver = Snapshots(UnflushedFiles(), tmp_path).receive(meta(7))
         with pytest.raises(CorruptRecord, match=problem):

@@ -115,7 +115,7 @@ def test_log_and_storage_can_share_a_directory(tmp_path: Path) -> None:
 
 def test_create_in_used_directory_fails(storage: DiskStorage, tmp_path: Path) -> None:
     storage.close()
-    with pytest.raises(DirectoryNotNew, match=r"a server already; its log is in"):
+    with pytest.raises(DirectoryNotNew, match=r"a server's data; its log is in"):
         DiskStorage.create(config(tmp_path), b"", UnflushedFiles())
 
 
@@ -123,7 +123,7 @@ def test_create_beside_snapshots_without_log_fails(storage: DiskStorage, tmp_pat
     save(storage, meta(1, 1), [b"state"])
     storage.close()
     where = StorageConfig(tmp_path / "data", wal_directory=tmp_path / "typo")
-    with pytest.raises(DirectoryNotNew, match=r"should be, but is not, in .*typo"):
+    with pytest.raises(DirectoryNotNew, match=r"is missing from .*typo"):
         DiskStorage.create(where, b"", UnflushedFiles())
 
 
@@ -188,7 +188,7 @@ def test_create_beside_database_of_etcd_fails(tmp_path: Path) -> None:
     where = config(tmp_path)
     where.snapshot_path.mkdir(parents=True)
     (where.snapshot_path / "db").touch()
-    with pytest.raises(DirectoryNotNew, match="holds the state of a server already"):
+    with pytest.raises(DirectoryNotNew, match="already contains a server's data"):
         DiskStorage.create(where, b"")
     assert not where.wal_path.exists()
 

@@ -197,7 +197,7 @@ def test_truncated_file_is_refused(tmp_path: Path) -> None:
         with pytest.raises(CorruptRecord):
             load(tmp_path)
     path.write_bytes(good + b"\0")
-    with pytest.raises(CorruptRecord, match="should end at 8192"):
+    with pytest.raises(CorruptRecord, match="should be 8192 bytes long"):
         load(tmp_path)
 
 
@@ -211,10 +211,10 @@ def test_lost_sector_before_last_record_is_refused(tmp_path: Path) -> None:
             load(tmp_path)
     zeroed = good[: offsets[1]] + bytes(first - offsets[1]) + good[first:]
     path.write_bytes(zeroed)
-    with pytest.raises(CorruptRecord, match="a lost record, with record 2 after it"):
+    with pytest.raises(CorruptRecord, match="a missing record before record 2"):
         load(tmp_path)
     path.write_bytes(good[: offsets[1]] + bytes(16) + good[offsets[1] + 16 :])
-    with pytest.raises(CorruptRecord, match="a record without a head"):
+    with pytest.raises(CorruptRecord, match="a record without a header"):
         load(tmp_path)
 
 
@@ -240,7 +240,7 @@ def test_damage_in_earlier_segment_is_refused(tmp_path: Path) -> None:
 def test_segment_with_wrong_name_is_refused(tmp_path: Path) -> None:
     path, _ = written(tmp_path, 30)
     path.rename(tmp_path / "0000000000000001-0000000000000002.wal")
-    with pytest.raises(CorruptRecord, match="the name of another one"):
+    with pytest.raises(CorruptRecord, match="name does not match the header"):
         load(tmp_path, 1)
 
 
@@ -254,17 +254,17 @@ def test_segment_of_other_log_is_refused(tmp_path: Path) -> None:
         wal.close()
         logs.append(list_segments(DiskFiles(), tmp_path / name))
     logs[0][1].path.write_bytes(logs[1][1].path.read_bytes())
-    with pytest.raises(CorruptRecord, match="does not continue the one before"):
+    with pytest.raises(CorruptRecord, match="does not match the end of the previous file"):
         load(tmp_path / "a")
 
 
 @pytest.mark.parametrize(
     ("payload", "problem"),
     [
-        (b"\xc1", "not msgpack"),
-        (pack((None, (), (1, 2))), "not an array of three"),
-        (encode_batch(Batch(None, entries(5, 1), HardState(1, 0, 0))), "entry 5 after entry 1@1"),
-        (encode_batch(Batch(None, entries(2, 1), HardState(0, 0, 0))), "term 0 after 1"),
+        (b"\xc1", "invalid msgpack"),
+        (pack((None, (), (1, 2))), "invalid hard state"),
+        (encode_batch(Batch(None, entries(5, 1), HardState(1, 0, 0))), "missing between 1@1 and 5"),
+        (encode_batch(Batch(None, entries(2, 1), HardState(0, 0, 0))), "decreases from 1 to 0"),
     ],
 )
 def test_valid_record_with_impossible_content_is_refused(
@@ -339,7 +339,7 @@ def test_damaged_last_record_of_any_size_is_refused(tmp_path: Path) -> None:
         data = bytearray(path.read_bytes())
         data[300] ^= 1
         path.write_bytes(data)
-        with pytest.raises(CorruptRecord, match="sectors were all written"):
+        with pytest.raises(CorruptRecord, match="not a torn write"):
             load(directory)
 
 
@@ -351,17 +351,17 @@ def test_misplaced_record_is_refused(tmp_path: Path) -> None:
         path.write_bytes(
             good[: offsets[-1]] + record + bytes(len(good) - offsets[-1] - len(record))
         )
-        with pytest.raises(CorruptRecord, match="a misplaced record"):
+        with pytest.raises(CorruptRecord, match="invalid sequence number or length"):
             load(tmp_path)
 
 
 @pytest.mark.parametrize(
     ("payload", "problem"),
     [
-        (b"\xc1", "not msgpack"),
-        (pack((1, 2, 3)), "not an array of six"),
-        (pack((1, SEGMENT, 0, None, (0, 0, 0), b"")), "has other fields"),
-        (pack((1, SEGMENT, -1, (0, 0), (0, 0, 0), b"")), "not a natural number: -1"),
+        (b"\xc1", "invalid msgpack"),
+        (pack((1, 2, 3)), "expected an array of 6 fields"),
+        (pack((1, SEGMENT, 0, None, (0, 0, 0), b"")), "malformed base entry or metadata"),
+        (pack((1, SEGMENT, -1, (0, 0), (0, 0, 0), b"")), "64-bit integer, not -1"),
     ],
 )
 def test_head_with_impossible_content_is_refused(
@@ -413,7 +413,7 @@ def test_open_skips_segments_before_snapshot(tmp_path: Path) -> None:
     wal.close()
     list_segments(DiskFiles(), tmp_path)[0].path.write_bytes(b"rubbish")
     assert load(tmp_path, firsts[3] + 1).base_index == firsts[3] - 1
-    with pytest.raises(CorruptRecord, match="is cut short"):
+    with pytest.raises(CorruptRecord, match="is truncated"):
         load(tmp_path, 1)
 
 
@@ -446,7 +446,7 @@ def test_entry_of_earlier_term_is_refused(tmp_path: Path) -> None:
     wal.write(Batch(None, entries(1, 2, term=2), HardState(2, 1, 0)))
     wal.write(Batch(None, entries(3, 2, term=1), HardState(2, 1, 0)))
     wal.close()
-    with pytest.raises(CorruptRecord, match="entry 3@1 after one of term 2"):
+    with pytest.raises(CorruptRecord, match="entry 3@1 follows an entry of the later term 2"):
         load(tmp_path)
 
 

@@ -47,7 +47,7 @@ async def call(url: str) -> Connection:
         ([], OSError, "^http://127.0.0.1:[0-9]+: closed by peer$"),
         ([MAGIC[:4]], OSError, "closed by peer"),
         ([answer()[:-1]], OSError, "closed by peer"),
-        ([MAGIC + b"\xff" * 4], OSError, "a frame of 4294967295 bytes"),
+        ([MAGIC + b"\xff" * 4], OSError, "frame of 4294967295 bytes"),
         ([MAGIC, frame(b"?")], OSError, "malformed response"),
         ([b"HTTP/1.1 400 Bad Request\r\n\r\n"], PeerRejected, "is it the URL of a raft.Server"),
     ],

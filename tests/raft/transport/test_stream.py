@@ -239,6 +239,6 @@ def test_stream_with_a_too_large_frame_is_aborted(run: Run) -> None:
         f.stream.data_received(b"GET / HTTP/1.1\r\n\r\n")
         assert f.transport.is_aborted
         f.stream.connection_lost(None)
-        assert f.lost == ["a frame of 1195725856 bytes, more than 1000"]
+        assert f.lost == ["frame of 1195725856 bytes exceeds the limit of 1000"]
 
     in_loop(run, body)

@@ -52,7 +52,7 @@ class Progress:
                 None if copied_to is None else encoded(copied_to),
             )
         except (AttributeError, KeyError, TypeError) as error:
-            raise ValueError(f"not the progress of a mirror: {data!r}") from error
+            raise ValueError(f"invalid mirror progress record: {data!r}") from error
 
     def is_of(self, cluster_id: int, prefix: bytes) -> bool:
         return (self.cluster_id, self.prefix) == (cluster_id, prefix)

@@ -383,7 +383,7 @@ def _progress_in(kv: KeyValue) -> Progress:
     try:
         return Progress.decode(kv.value)
     except ValueError as error:
-        raise failure(f"{text(kv.key)} has a wrong value; delete this key") from error
+        raise failure(f"{text(kv.key)} is not a valid progress record; delete this key") from error
 
 
 def _kv(event: Event) -> KeyValue:

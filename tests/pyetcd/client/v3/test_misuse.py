@@ -200,7 +200,7 @@ def test_wait_for_an_event_has_a_limit(etcd: Server) -> None:
         assert next(leaders) is None
         with pytest.raises(TimeoutError, match="no event within"):
             next(events)
-        with pytest.raises(TimeoutError, match="no change of the leader within"):
+        with pytest.raises(TimeoutError, match="no leader change within"):
             next(leaders)
         etcd.client.put("k", "v")
     with etcd.client.watch("k", wait_seconds=10, start_revision=2) as events:
@@ -283,6 +283,6 @@ def test_coroutine_behind_a_lambda_is_reported_when_a_change_arrives(etcd: Serve
 def test_block_that_is_entered_twice_says_how_to_avoid_that(etcd: Server) -> None:
     slot = etcd.client.semaphore("pool", 2)
     with slot as lock:
-        with pytest.raises(RuntimeError, match="call the client's method for each block"), slot:
+        with pytest.raises(RuntimeError, match="cannot be reused"), slot:
             pass
         assert lock.is_held

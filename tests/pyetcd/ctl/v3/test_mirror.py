@@ -361,7 +361,7 @@ def test_mirror_refuses_its_own_source_without_a_write(source, capfd, keys, flag
 
 def test_progress_with_a_wrong_value_is_reported(source, destination, mirror) -> None:
     destination.client.put(KEY, "x")
-    assert mirror() == (1, f"Error: {KEY} has a wrong value; delete this key\n")
+    assert mirror() == (1, f"Error: {KEY} is not a valid progress record; delete this key\n")
 
 
 def test_refused_change_is_reported_with_its_revision(source, capfd) -> None:

@@ -56,5 +56,5 @@ def test_progress_is_saved_as_json() -> None:
     for each in (progress, Progress(1, b"", 2)):
         assert Progress.decode(each.encode()) == each
     for wrong in (b"", b"7", b"{}", b'{"source": 1}'):
-        with pytest.raises(ValueError, match=r"^not the progress of a mirror: |^Expecting"):
+        with pytest.raises(ValueError, match=r"^invalid mirror progress record: |^Expecting"):
             Progress.decode(wrong)

@@ -80,7 +80,7 @@ test-slow-others: $(TOOLS)
 # as are those of packages that have no compiled modules and hardly use any.
 UNCOMPILED := raft/sim raft/lab $(addprefix pyetcd/,sim bbolt config parsers)
 test-wheel: $(WHEEL)
-	$(INSTALLED) -c 'import raft.consensus.core as it; assert it.__file__.endswith(".so"), f"not compiled: {it}"'
+	$(INSTALLED) -c 'from raft.consensus import core; assert core.__file__.endswith(".so"), f"not compiled: {core}"'
 	$(INSTALLED) -m pytest -q -o pythonpath= -m "not slow and not sources_only" tests/raft tests/pyetcd \
 		$(addprefix --ignore tests/,$(UNCOMPILED))
 	$(INSTALLED) -m pytest -q -o pythonpath= $(CRASHES) tests/cluster/test_user_story.py
@@ -110,7 +110,7 @@ release-%:
 # code instead. These tests of bytes, disk and network run without the compiled modules.
 PURE := PYTHONPATH=$(CURDIR)/tests/without_extensions
 test-pure: $(TOOLS)
-	$(PURE) $(BIN)/python -c 'import aiohttp, msgpack, sitecustomize as it; print("without", *it.hidden); \
+	$(PURE) $(BIN)/python -c 'import aiohttp, msgpack, sitecustomize; print("without", *sitecustomize.hidden); \
 		assert msgpack.Packer.__module__ == "msgpack.fallback"'
 	$(PURE) $(PYTEST) -q -k "not uvloop" tests/raft/test_codec.py tests/raft/storage/test_wal.py \
 		tests/raft/storage/test_snapshots.py tests/raft/transport tests/pyetcd/server/test_commands.py \

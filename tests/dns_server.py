@@ -21,7 +21,9 @@ class DnsServer:
         self, records: dict[str, list[str]], *, address: str = "127.0.0.1", port: int = 0
     ) -> None:
         self.records = records
-        self._hosts = {it.split()[-1].rstrip(".") for them in records.values() for it in them}
+        self._hosts = {
+            record.split()[-1].rstrip(".") for them in records.values() for record in them
+        }
         self._socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self._socket.bind((address, port))
         self.address = address

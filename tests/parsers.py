@@ -35,7 +35,7 @@ SEPARATOR: Final = b"\xff/\xff"
 LOG: Final = Path("0000000000000001-0000000000000001.wal")
 ENTRIES: Final = [Entry(index, 1, NORMAL, b"x" * index, index) for index in range(1, 4)]
 REQUESTS: Final = sorted(
-    {method.request for method in SERVICES.values()}, key=lambda it: it.__name__
+    {method.request for method in SERVICES.values()}, key=lambda kind: kind.__name__
 )
 
 
@@ -53,7 +53,7 @@ def http1(data: bytes) -> None:
 
     def handle(got: Request) -> None:
         methods.append(got.method.decode())
-        for read in (read_form, lambda it: read_value(it.body)):
+        for read in (read_form, lambda received: read_value(received.body)):
             try:
                 read(got)
             except (FormError, BadBody):
@@ -84,10 +84,10 @@ class Echo:
 def grpc(data: bytes) -> None:
     """Send frames of HTTP/2 to a server with all methods of the v3 API."""
     methods: dict[str, Any] = {
-        it.name: (lambda call, it=it: Echo(call, it.response))
-        if it.client_streams
-        else (lambda _, call, it=it: call.answer(it.response()))
-        for it in SERVICES.values()
+        method.name: (lambda call, rpc=method: Echo(call, rpc.response))
+        if method.client_streams
+        else (lambda _, call, rpc=method: call.answer(rpc.response()))
+        for method in SERVICES.values()
     }
     client = OneConnection(GrpcServer(methods, Scheduler(lambda _, step: step(), float)).open)
     client.receive(frames.PREFACE + data[:40])
@@ -217,12 +217,12 @@ TARGETS: Final = {
     "peer": Target(
         peer,
         [
-            *(encode_envelopes([Envelope(2, 1, 1, it)]) for it in MESSAGES),
+            *(encode_envelopes([Envelope(2, 1, 1, message)]) for message in MESSAGES),
             # A heartbeat with a commit index that the follower has not acknowledged
             bytes.fromhex("0291951078010204"),
         ],
     ),
-    "command": Target(command, [encode(1, it) for it in (PUT, GrantLease(2, 3))]),
+    "command": Target(command, [encode(1, example) for example in (PUT, GrantLease(2, 3))]),
     "log": Target(
         log, [encode_batch(Batch(None, ENTRIES, HardState(1, 2, 3))) + SEPARATOR + bytes(9)]
     ),

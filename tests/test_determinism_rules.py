@@ -29,7 +29,11 @@ def calls_that_ruff_bans(folder: str) -> list[str]:
     lines = ["import datetime", "import random", *CALLS]
     options = "--no-cache", "--output-format=json", f"--stdin-filename={folder}/new.py"
     found = json.loads(run("ruff", "check", *options, cwd=ROOT, text="\n".join(lines)))
-    return [lines[it["location"]["row"] - 1] for it in found if it["code"] == "TID251"]
+    return [
+        lines[violation["location"]["row"] - 1]
+        for violation in found
+        if violation["code"] == "TID251"
+    ]
 
 
 @pytest.mark.parametrize(

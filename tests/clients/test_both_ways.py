@@ -114,7 +114,7 @@ def test_member_is_added_updated_and_removed(
 def test_cluster_health_reports_stopped_members(tmp_path: Path, server: list[str]) -> None:
     with Cluster(tmp_path, command=server, size=3) as cluster:
         cluster.wait_agreed()
-        at = "--timeout 2s --endpoints " + ",".join(it.client_url for it in cluster.members)
+        at = "--timeout 2s --endpoints " + ",".join(member.client_url for member in cluster.members)
         assert same(f"{at} cluster-health").code == 0
         first, second = cluster.followers()
         second.kill()

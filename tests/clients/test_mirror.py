@@ -34,7 +34,9 @@ def servers(request: pytest.FixtureRequest) -> Iterator[tuple[Server, Server]]:
 def mirroring(source: Server, destination: Server) -> Iterator[subprocess.Popen[str]]:
     """Run a mirror, and kill it."""
     command = [sys.executable, "-m", "pyetcd.ctl", "--endpoints", source.url, "mirror"]
-    environment = {name: it for name, it in os.environ.items() if not name.startswith("ETCDCTL_")}
+    environment = {
+        name: value for name, value in os.environ.items() if not name.startswith("ETCDCTL_")
+    }
     with subprocess.Popen(
         [*command, destination.url], env=environment, stdout=subprocess.PIPE, text=True
     ) as process:
@@ -77,7 +79,11 @@ def history(server: Server) -> list[list[tuple[str, bytes, bool]]]:
             if (event.kv.key, event.kv.value) == ("pair", b"%d" % WRITES):
                 break
     return [
-        [(it.kv.key, it.kv.value, it.is_deletion) for it in events if it.kv.key != KEY]
+        [
+            (change.kv.key, change.kv.value, change.is_deletion)
+            for change in events
+            if change.kv.key != KEY
+        ]
         for events in revisions.values()
     ]
 

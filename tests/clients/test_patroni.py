@@ -62,7 +62,7 @@ def test_patroni_elects_a_leader(nodes: tuple[Any, Any]) -> None:
     assert b.touch_member({"conn_url": "postgres://b", "state": "running"})
     assert a.attempt_to_acquire_leader()
     assert not b.attempt_to_acquire_leader()
-    wait_shown(b, lambda it: it.leader and len(it.members) == 2)
+    wait_shown(b, lambda view: view.leader and len(view.members) == 2)
     cluster = b.get_cluster()
     assert cluster.leader.name == "a"
     assert a.update_leader(cluster, 42, {"slot": 1})
@@ -70,19 +70,19 @@ def test_patroni_elects_a_leader(nodes: tuple[Any, Any]) -> None:
     assert a.set_config_value('{"ttl":3}')
     assert not a.set_config_value('{"ttl":4}', version=1)
     assert a.write_sync_state("a", [], 0)
-    wait_shown(b, lambda it: it.sync.leader == "a")
+    wait_shown(b, lambda view: view.sync.leader == "a")
 
 
 def test_patroni_replaces_a_leader(server: Server, nodes: tuple[Any, Any]) -> None:
     a, b = nodes
     assert a.attempt_to_acquire_leader()
-    wait_shown(b, lambda it: it.leader)
+    wait_shown(b, lambda view: view.leader)
     leader = b.get_cluster().leader
     threading.Timer(0.2, lambda: a.delete_leader(leader)).start()
     assert b.watch(leader.version, 20)
     wait_for(b.attempt_to_acquire_leader, TTL_SECONDS, "b to become the leader")
-    wait_shown(a, lambda it: it.leader and it.leader.name == "b")
+    wait_shown(a, lambda view: view.leader and view.leader.name == "b")
     server.advance(TTL_SECONDS)
-    wait_shown(a, lambda it: it.leader is None)
+    wait_shown(a, lambda view: view.leader is None)
     assert a.attempt_to_acquire_leader()
     assert a.delete_cluster()

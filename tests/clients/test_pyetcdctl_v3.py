@@ -324,5 +324,5 @@ def masked(text: str) -> str:
     text = re.sub(r"127\.0\.0\.1:\d+", "HOST", "\n".join(lines))
     text = re.sub(r"\b(\d{15,20}|[0-9a-f]{14,16})\b", "ID", text)
     # In the order of the members' IDs, which depend on the time
-    text = re.sub(r'(?<=CLUSTER=")[^"]+', lambda it: ",".join(sorted(it[0].split(","))), text)
+    text = re.sub(r'(?<=CLUSTER=")[^"]+', lambda match: ",".join(sorted(match[0].split(","))), text)
     return re.sub(r"[\d.]+(ms|µs|s)\b", "TIME", text)

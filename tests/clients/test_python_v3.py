@@ -27,7 +27,7 @@ def test_aetcd_uses_keys_watches_leases_and_locks(etcd: Server) -> None:
             await watch.cancel()
             lease = await client.lease(60)
             await client.put(b"a/2", b"z", lease)
-            assert [it.key for it in await client.get_prefix(b"a/")] == [b"a/1", b"a/2"]
+            assert [kv.key for kv in await client.get_prefix(b"a/")] == [b"a/1", b"a/2"]
             await lease.revoke()
             assert await client.get(b"a/2") is None
             lock, other = client.lock(b"job"), client.lock(b"job")
@@ -53,7 +53,7 @@ def test_etcd3gw_uses_keys_watches_leases_and_locks(etcd_factory: Callable[[], S
         lease = client.lease(60)
         client.put("a/2", "z", lease)
         assert lease.refresh() == 60
-        assert [it["key"] for _, it in client.get_prefix("a/")] == [b"a/1", b"a/2"]
+        assert [metadata["key"] for _, metadata in client.get_prefix("a/")] == [b"a/1", b"a/2"]
         assert lease.revoke()
         assert client.get("a/2") == []
         with client.lock("job"):

@@ -45,12 +45,12 @@ def show(commit: str, path: str) -> str:
 
 
 def examples(page: str) -> set[str]:
-    return {it.text for it in blocks(page)}
+    return {block.text for block in blocks(page)}
 
 
 def find_pages() -> dict[str, str]:
     """Return the pages that have examples of their own, by commit and name."""
-    known = examples("".join(it.read_text() for it in (ROOT / "docs").glob("*.md")))
+    known = examples("".join(path.read_text() for path in (ROOT / "docs").glob("*.md")))
     found = {}
     for commit in reversed(RELEASES.values()):
         for name in PAGES:
@@ -70,7 +70,7 @@ def test_examples_of_an_earlier_manual(place: str, reader: Reader, tmp_path: Pat
     page = re.sub(r"^(pip install|pytest) .*$", "true", EARLIER[place], flags=re.MULTILINE)
     for old, new in DOCUMENTED.items():
         page = page.replace(old, new)
-    code = [it.text for it in blocks(page) if it.language == "python"]
+    code = [block.text for block in blocks(page) if block.language == "python"]
     if name == "testing.md":
         # Later examples of the first release rely on the imports of earlier ones.
         imports = "".join(re.findall(r"^(?:import |from pyetcd).*\n", "".join(code), re.MULTILINE))
@@ -80,7 +80,7 @@ def test_examples_of_an_earlier_manual(place: str, reader: Reader, tmp_path: Pat
     elif name == "raft-library.md":
         issue(trustme.CA(), tmp_path)
         programs = show(commit, "examples").splitlines()[2:]
-        quoted = "\n".join(show(commit, f"examples/{it}") for it in programs)
+        quoted = "\n".join(show(commit, f"examples/{program}") for program in programs)
         for text in code:
             if text.strip("\n") in quoted:
                 page = page.replace(text, "")

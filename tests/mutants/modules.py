@@ -98,9 +98,9 @@ def mutate(name: str, *, only_survivors: bool, sample: int | None) -> None:
         if sample is not None and sample < len(chosen):
             chosen = sorted(Random(1).sample(chosen, sample))
     results = _run_mutmut(directory, chosen)
-    survivors = [it for it in chosen if results[it] in SURVIVED]
+    survivors = [mutant_name for mutant_name in chosen if results[mutant_name] in SURVIVED]
     # On a busy machine, a timeout may hide a survivor, so those are retried as well.
-    undecided = [it for it in chosen if results[it] not in FAILED]
+    undecided = [mutant_name for mutant_name in chosen if results[mutant_name] not in FAILED]
     record.write_text("\n".join(undecided))
     for mutant in survivors:
         print(_describe(directory, mutant))
@@ -129,13 +129,19 @@ def _expose_statements(source: str) -> str:
     lines = source.splitlines()
     for function in ast.walk(ast.parse(source)):
         if isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef):
-            for it in ast.walk(function) if function.name != "__init__" else ():
-                is_call = isinstance(it, ast.Expr) and isinstance(it.value, ast.Call | ast.Await)
-                is_store = isinstance(it, ast.Assign) and not isinstance(it.targets[0], ast.Name)
-                if is_call or is_store or isinstance(it, ast.Delete):
-                    line = lines[it.lineno - 1]
+            for node in ast.walk(function) if function.name != "__init__" else ():
+                is_call = isinstance(node, ast.Expr) and isinstance(
+                    node.value, ast.Call | ast.Await
+                )
+                is_store = isinstance(node, ast.Assign) and not isinstance(
+                    node.targets[0], ast.Name
+                )
+                if is_call or is_store or isinstance(node, ast.Delete):
+                    line = lines[node.lineno - 1]
                     if not line.lstrip().startswith(("if True:", "log.")):
-                        lines[it.lineno - 1] = f"{line[: it.col_offset]}if True: {line.lstrip()}"
+                        lines[node.lineno - 1] = (
+                            f"{line[: node.col_offset]}if True: {line.lstrip()}"
+                        )
     return "\n".join(lines)
 
 
@@ -145,7 +151,7 @@ def _expose_properties(source: str) -> str:
     for owner in ast.parse(source).body:
         for method in owner.body if isinstance(owner, ast.ClassDef) else ():
             decorators = getattr(method, "decorator_list", [])
-            if [ast.unparse(it) for it in decorators] == ["property"]:
+            if [ast.unparse(decorator) for decorator in decorators] == ["property"]:
                 lines[decorators[0].lineno - 1] = ""
                 lines.append(f"{owner.name}.{method.name} = property({owner.name}.{method.name})")
     return "\n".join([*lines, ""])
@@ -181,10 +187,10 @@ def _describe(directory: Path, mutant: str) -> str:
     lines = path.read_text().splitlines()
     spans = json.loads(path.with_suffix(".py.spans").read_text())["spans"]
     before, after = (
-        [it.replace(name, "").strip() for it in lines[spans[name][0] - 1 : spans[name][1]]]
+        [line.replace(name, "").strip() for line in lines[spans[name][0] - 1 : spans[name][1]]]
         for name in (f"{function.rpartition('_')[0]}_orig", function)
     )
-    changes = [f"  {it}" for it in difflib.ndiff(before, after) if it[0] in "+-" and it[2:]]
+    changes = [f"  {line}" for line in difflib.ndiff(before, after) if line[0] in "+-" and line[2:]]
     return "\n".join([function, *changes])
 
 

@@ -12,7 +12,7 @@ def test_mutant_fits_the_product(name: str, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [it for it in MUTANTS if MUTANTS[it].simulation == PYETCD])
+@pytest.mark.parametrize("name", [name for name in MUTANTS if MUTANTS[name].simulation == PYETCD])
 def test_mutant_of_a_member_has_no_errors_of_its_own(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -37,7 +37,7 @@ ANY_PORTS = [
 @pytest.fixture(autouse=True)
 def process_as_before() -> Iterator[None]:
     """Restore what `run` changes in this process."""
-    handlers = {it: signal.getsignal(it) for it in (signal.SIGTERM, signal.SIGINT)}
+    handlers = {number: signal.getsignal(number) for number in (signal.SIGTERM, signal.SIGINT)}
     yield
     for signum, handler in handlers.items():
         signal.signal(signum, handler)

@@ -46,4 +46,4 @@ def test_compiled_exceptions_have_no_properties() -> None:
     }
     assert exceptions
     for kind in exceptions:
-        assert not [name for name, it in vars(kind).items() if isinstance(it, property)], kind
+        assert not [name for name, value in vars(kind).items() if isinstance(value, property)], kind

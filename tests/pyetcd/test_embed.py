@@ -26,7 +26,7 @@ def flags(directory: Path, ports: dict[str, int], name: str) -> tuple[str, list[
     """Return the URL for clients, and the flags of one member; `ports` are those for peers."""
     url = f"http://127.0.0.1:{free_port()}"
     peer_url = f"http://127.0.0.1:{ports[name]}"
-    cluster = ",".join(f"{it}=http://127.0.0.1:{port}" for it, port in ports.items())
+    cluster = ",".join(f"{member}=http://127.0.0.1:{port}" for member, port in ports.items())
     return url, [
         f"--name={name}",
         f"--data-dir={directory / name}",
@@ -140,7 +140,7 @@ async def test_failed_start_raises_its_reason_and_leaves_nothing(
             await asyncio.wait_for(Server(*own).__aenter__(), 20)
     assert len(os.listdir("/proc/self/fd")) <= files
     # asyncio keeps the threads of its executor.
-    left = [it.name for it in threading.enumerate() if it not in threads]
+    left = [thread.name for thread in threading.enumerate() if thread not in threads]
     assert [name for name in left if not name.startswith("asyncio")] == []
     async with Server(*own), Client(url) as client:
         assert (await client.get("/k")).node.value == "v"

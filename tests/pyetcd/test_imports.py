@@ -62,5 +62,5 @@ def test_product_uses_no_http_client_of_the_standard_library() -> None:
     imports = re.compile(
         r"^ *(import|from) (urllib(\.| import .*)request|http(\.| import .*)client)\b", re.MULTILINE
     )
-    files = [it for package in (pyetcd, raft) for it in Path(package.__path__[0]).rglob("*.py")]
-    assert [it for it in files if imports.search(it.read_text(encoding="utf-8"))] == []
+    files = [path for package in (pyetcd, raft) for path in Path(package.__path__[0]).rglob("*.py")]
+    assert [path for path in files if imports.search(path.read_text(encoding="utf-8"))] == []

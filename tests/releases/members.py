@@ -73,20 +73,22 @@ def _call(member: Member, method: str, fields: dict[str, Any]) -> dict[str, Any]
 
 def check_ends(v2: V2State, v3: V3State) -> None:
     """Check that keys and leases with a TTL are removed when it has passed, and not earlier."""
-    ends = {it.path: it.expiration.time for it in v2.store.nodes() if it.expiration is not None}
+    ends = {
+        node.path: node.expiration.time for node in v2.store.nodes() if node.expiration is not None
+    }
     assert ends, "the release has recorded no key with a TTL"
     v2.expire(min(ends.values()) - 1, LIMIT)
-    assert ends.keys() <= {it.path for it in v2.store.nodes()}
+    assert ends.keys() <= {node.path for node in v2.store.nodes()}
     v2.expire(max(ends.values()), LIMIT)
-    assert not ends.keys() & {it.path for it in v2.store.nodes()}
+    assert not ends.keys() & {node.path for node in v2.store.nodes()}
     leases = list(v3.store.leases)
     if not leases:
         return
-    key_count, lost = v3.store.key_count, sum(len(it.keys) for it in leases)
+    key_count, lost = v3.store.key_count, sum(len(lease.keys) for lease in leases)
     assert lost > 0, "the release has recorded no key with a lease"
-    v3.expire(min(it.expiration for it in leases) - 1, LIMIT)
+    v3.expire(min(lease.expiration for lease in leases) - 1, LIMIT)
     assert len(v3.store.leases) == len(leases)
-    v3.expire(max(it.expiration for it in leases), LIMIT)
+    v3.expire(max(lease.expiration for lease in leases), LIMIT)
     assert len(v3.store.leases) == 0
     assert v3.store.key_count == key_count - lost
 

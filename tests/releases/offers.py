@@ -114,7 +114,7 @@ def _flags() -> Iterator[str]:
     for flag in FLAGS.values():
         yield f"pyetcd -{flag.name}={flag.default}"
         yield f"pyetcd -{flag.name} is a {flag.kind.name.lower()}"
-        yield from (f"pyetcd -{flag.name} accepts {it}" for it in flag.choices)
+        yield from (f"pyetcd -{flag.name} accepts {choice}" for choice in flag.choices)
         if flag.environment:
             yield f"pyetcd {flag.environment}"
 
@@ -137,7 +137,9 @@ def _command(path: str, command: click.Command) -> Iterator[str]:
                 yield f"{path} {name} is a {_kind(parameter)}"
                 yield f"{path} {name} defaults to {default}"
                 if isinstance(parameter.type, click.Choice):
-                    yield from (f"{path} {name} accepts {it}" for it in parameter.type.choices)
+                    yield from (
+                        f"{path} {name} accepts {choice}" for choice in parameter.type.choices
+                    )
         variables = parameter.envvar or ()
         for name in [variables] if isinstance(variables, str) else variables:
             yield f"{path} {name}"
@@ -148,7 +150,11 @@ def _command(path: str, command: click.Command) -> Iterator[str]:
 
 def _kind(parameter: click.Parameter) -> str:
     words = [parameter.type.name]
-    words += [it for it in ("is_flag", "count", "multiple") if getattr(parameter, it, False)]
+    words += [
+        attribute
+        for attribute in ("is_flag", "count", "multiple")
+        if getattr(parameter, attribute, False)
+    ]
     return " ".join(words)
 
 
@@ -157,7 +163,7 @@ def _served() -> Iterator[str]:
     yield from (f"gRPC {path.decode()}" for path in SERVICES)
     with Server() as etcd:
         # All routers of the member, wherever it keeps them.
-        for router in [it for it in gc.get_objects() if isinstance(it, Router)]:
+        for router in [instance for instance in gc.get_objects() if isinstance(instance, Router)]:
             for route in [*router._exact.values(), *(route for _, route in router._prefixes)]:
                 for method in route.handlers:
                     yield f"path {(method or b'*').decode()} {route.pattern.decode()}"
@@ -175,7 +181,7 @@ def _served() -> Iterator[str]:
 def main() -> None:
     if sys.argv[1:] == ["print"]:
         # An editable installation would add the modules that these sources lack.
-        sys.meta_path[:] = [it for it in sys.meta_path if "Editable" not in repr(it)]
+        sys.meta_path[:] = [finder for finder in sys.meta_path if "Editable" not in repr(finder)]
         sys.stdout.write("\n".join(sorted(offers())) + "\n")
         return
     for name, commit in RELEASES.items():

@@ -178,11 +178,11 @@ def _parts(name: str, text: str) -> set[str]:
 def _fields(value: Any, path: str = "") -> Iterator[str]:
     """Yield the names in a JSON document, with the types of their values."""
     if isinstance(value, dict):
-        for name, it in value.items():
-            yield from _fields(it, f"{path}.{name}")
+        for name, item in value.items():
+            yield from _fields(item, f"{path}.{name}")
     elif isinstance(value, list):
-        for it in value:
-            yield from _fields(it, f"{path}[]")
+        for item in value:
+            yield from _fields(item, f"{path}[]")
     else:
         yield f"field {path} is {type(value).__name__}"
 

@@ -75,7 +75,9 @@ from tests.raft.transport.test_handshake import HELLO
 
 SECOND: Final = 1_000_000_000
 TERM: Final = 2
-MEMBERS: Final = tuple(Member(it, f"infra{it}", (f"http://10.0.0.{it}:2380",)) for it in (1, 2, 3))
+MEMBERS: Final = tuple(
+    Member(number, f"infra{number}", (f"http://10.0.0.{number}:2380",)) for number in (1, 2, 3)
+)
 IDENTITY: Final = Identity(1, 0xC1, "infra1", "token", False, MEMBERS)
 # So that the log has several files.
 SEGMENT_BYTES: Final = 32 * 1024
@@ -91,7 +93,10 @@ def commands(half: int) -> Iterator[Command]:
 
 def _member_commands(first_id: int) -> Iterator[Command]:
     added, learner, other = range(first_id, first_id + 3)
-    urls = {it: (f"http://10.0.0.{it}:2380",) for it in range(first_id, first_id + 4)}
+    urls = {
+        member_id: (f"http://10.0.0.{member_id}:2380",)
+        for member_id in range(first_id, first_id + 4)
+    }
     yield AddMember(added, "", urls[added])
     yield Publish(added, "added", ("http://10.0.0.1:2379",), COMMAND_VERSION)
     yield UpdateMember(added, urls[first_id + 3])
@@ -196,7 +201,10 @@ class Replica:
         """Append a command and apply it. It must not be refused."""
         index = len(self.entries) + 1
         time = self.entries[-1].time + SECOND
-        state = next((it for it in self.applier.states if type(command) in it.commands), None)
+        state = next(
+            (candidate for candidate in self.applier.states if type(command) in candidate.commands),
+            None,
+        )
         results: list[Result] = []
         self.applier.waiters[index] = waiter(results.append)
         if isinstance(command, MemberChange):
@@ -212,7 +220,9 @@ class Replica:
     def meta(self) -> SnapshotMeta:
         """Return the name of a snapshot of this moment."""
         last, members = self.entries[-1], self.applier.cluster.members
-        learners = tuple(sorted(it for it, member in members.items() if member.is_learner))
+        learners = tuple(
+            sorted(member_id for member_id, member in members.items() if member.is_learner)
+        )
         voters = tuple(sorted(members.keys() - set(learners)))
         configuration = Configuration(voters=voters, learners=learners)
         return SnapshotMeta(last.index, last.term, configuration, last.time)
@@ -221,7 +231,7 @@ class Replica:
 def record(directory: Path) -> None:
     """Write the content of the archive."""
     (directory / "messages").write_bytes(
-        encode_envelopes([Envelope(1, 2, 3, it) for it in MESSAGES], NEWEST_VERSION)
+        encode_envelopes([Envelope(1, 2, 3, message) for message in MESSAGES], NEWEST_VERSION)
     )
     (directory / "hello").write_bytes(HELLO.encode())
     replica = Replica()

@@ -51,7 +51,7 @@ def test_release_1_2_runs_on_restored_and_forced_directories(tmp_path: Path) -> 
             member.flags = usual
         # Release 1.2 orders clusters by the times in their backups' names, which are whole seconds.
         # It refuses to restore if the next cluster's first backup falls into the same second.
-        saved_at = max(it.time for it in list_files(Directory(location)))
+        saved_at = max(name.time for name in list_files(Directory(location)))
         wait_for(lambda: time.time() > saved_at, 10, "the next second")
 
     def restore_with(environment: dict[str, str], directory: Path) -> None:

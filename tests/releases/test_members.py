@@ -29,9 +29,10 @@ def shown(data: Any) -> Any:
     """Return the data without what may differ: fractions of a second, and words for nothing."""
     if isinstance(data, dict):
         return {
-            name: shown(it)[:19] if name == "expiration" else shown(it) for name, it in data.items()
+            name: shown(value)[:19] if name == "expiration" else shown(value)
+            for name, value in data.items()
         }
-    return [shown(it) for it in data] if isinstance(data, list) else data
+    return [shown(item) for item in data] if isinstance(data, list) else data
 
 
 @pytest.mark.parametrize("name", MEMBERS)
@@ -65,7 +66,7 @@ def test_killed_members_start_with_all_their_data(name: str, tmp_path: Path) -> 
     place(cluster)
     with cluster:
         for member in cluster.members:
-            found = {it: value for it, value in contents(member).items() if it in expected}
+            found = {key: value for key, value in contents(member).items() if key in expected}
             assert shown(found) == shown(expected)
         assert cluster.members[0].put("after", "1").status == 201
         cluster.wait_agreed()
@@ -87,5 +88,5 @@ def test_saved_backup_is_restored_with_all_its_data(name: str, tmp_path: Path) -
     urls_map = {member.name: parse_urls([member.peer_url])}
     restore(tmp_path / "saved", [target], initial_cluster=urls_map, token="test")
     with cluster:
-        found = {it: value for it, value in contents(member).items() if it in expected}
+        found = {key: value for key, value in contents(member).items() if key in expected}
         assert shown(found) == shown(expected)

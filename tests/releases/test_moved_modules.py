@@ -65,7 +65,9 @@ CONTENTS = {
 @pytest.mark.parametrize("name", MOVED)
 def test_moved_module_has_its_contents(name: str) -> None:
     module = import_module(f"pyetcd.{name}")
-    assert [it for it in CONTENTS[name].split() if not hasattr(module, it)] == []
+    assert [
+        attribute for attribute in CONTENTS[name].split() if not hasattr(module, attribute)
+    ] == []
 
 
 def test_each_kind_of_import_finds_a_moved_module() -> None:

@@ -76,14 +76,14 @@ def test_nothing_that_a_release_offered_is_missing(release: Path, offered: set[s
     recorded = {line for line in release.read_text().splitlines() if NEEDS not in line}
     assert len(recorded) > 3000
     changed = "|".join((*DOCUMENTED, *CORRECTED))
-    missing = sorted(it for it in recorded - offered if not re.fullmatch(changed, it))
+    missing = sorted(offer for offer in recorded - offered if not re.fullmatch(changed, offer))
     assert not missing, 'keep these facts, or follow "Compatibility" in CONTRIBUTING.md'
 
 
 def test_upgrade_page_names_each_change(offered: set[str]) -> None:
     recorded = {line for release in RELEASES for line in release.read_text().splitlines()}
     for pattern in (*DOCUMENTED, *CORRECTED):
-        facts = {it for it in recorded | offered if re.fullmatch(pattern, it)}
+        facts = {offer for offer in recorded | offered if re.fullmatch(pattern, offer)}
         assert facts, f"{pattern} matches nothing"
         # Otherwise the pattern would also excuse the next change.
         assert not facts & offered, f"{pattern} matches what is still offered"

@@ -105,7 +105,7 @@ def test_states_stay_equal_while_servers_change_their_release(
     first, second, last = rng.sample(servers, 3)
     ways = [(first, ROOT), (second, ROOT), *rng.choice([[], [(first, old), (first, ROOT)]])]
     for server, sources in [*ways, (last, old)]:
-        others = [it for it in servers if it is not server]
+        others = [other for other in servers if other is not server]
         server.end(kill=rng.random() < 0.5)
         count += use(others, large=1)
         # From the old release to the new one, and back
@@ -232,9 +232,9 @@ def test_states_are_compared_beside_an_earlier_release(
     program.write_text(COMPARED)
     for server, sources in zip(servers, (ROOT, ROOT, old), strict=True):
         server.start(sources, program)
-    assert [it.ask("status") for it in servers] == [False] * 3
+    assert [peer.ask("status") for peer in servers] == [False] * 3
     servers[0].ask("compare")
-    assert [it.ask("status") for it in servers] == [False] * 3
+    assert [peer.ask("status") for peer in servers] == [False] * 3
 
     # Swapped values stop no server, and release 1.2 can neither notice nor reveal them.
     servers[wrong].ask('set [["ann", 900], ["bob", 100]]')
@@ -244,7 +244,9 @@ def test_states_are_compared_beside_an_earlier_release(
 
     servers[wrong].ask('set [["ann", 100], ["bob", 901]]')
     servers[0].ask("compare")
-    assert [it.ask("status") == "ended" for it in servers] == [it == wrong for it in range(3)]
+    assert [peer.ask("status") == "ended" for peer in servers] == [
+        number == wrong for number in range(3)
+    ]
     assert "differs from the majority's" in servers[wrong].log
 
 
@@ -265,7 +267,7 @@ def compact_logs(servers: list[Server]) -> int:
     count = use(servers, large=4 * CATCH_UP_BYTES // LARGE_BYTES // len(servers))
     # The second one has begun after these commands.
     enough = [server.log.count(SAVED) + 2 for server in servers]
-    while any(it.log.count(SAVED) < at for it, at in zip(servers, enough, strict=True)):
+    while any(server.log.count(SAVED) < at for server, at in zip(servers, enough, strict=True)):
         count += use(servers)
     return count
 

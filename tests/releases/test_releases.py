@@ -72,12 +72,15 @@ def test_commands_that_a_release_lacks_have_a_later_version(release: Path) -> No
     understood = replica.applier.cluster.command_version
     expected = {kind for kind, row in commands.DECLARED.items() if row.version <= understood}
     # `StartBranch` never reaches an older member; see `test_branch_start.py`.
-    assert {type(decode(it).command) for it in data} == expected - {Reset, commands.StartBranch}
+    assert {type(decode(encoded).command) for encoded in data} == expected - {
+        Reset,
+        commands.StartBranch,
+    }
 
 
 def test_rollback_leads_to_the_last_recorded_release(tmp_path: Path) -> None:
-    earlier = [it for it in RELEASES if major_minor(it) != major_minor(VERSION)]
-    last = max(earlier, key=lambda it: [*map(int, it.split("."))])
+    earlier = [version for version in RELEASES if major_minor(version) != major_minor(VERSION)]
+    last = max(earlier, key=lambda version: [*map(int, version.split("."))])
     assert major_minor(last) == PREVIOUS_RELEASE
     shutil.unpack_archive(Path(__file__).with_name(f"{last}.zip"), tmp_path)
     assert start(tmp_path / "log").applier.cluster.command_version == PREVIOUS_COMMAND_VERSION
@@ -86,7 +89,7 @@ def test_rollback_leads_to_the_last_recorded_release(tmp_path: Path) -> None:
 def test_messages_of_a_release_are_understood(release: Path) -> None:
     data = (release / "messages").read_bytes()
     envelopes = decode_envelopes(data)
-    assert [it.message for it in envelopes] == MESSAGES[: len(envelopes)]
+    assert [envelope.message for envelope in envelopes] == MESSAGES[: len(envelopes)]
     assert encode_envelopes(envelopes, data[0]) == data
     hello = decode_hello((release / "hello").read_bytes(), member_id=2)
     check_hello(hello, member_id=2, cluster_id=HELLO.cluster_id, removed=set())

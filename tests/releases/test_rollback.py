@@ -79,7 +79,7 @@ def test_upgrade_and_rollback_under_load_lose_nothing(
 
         def is_right(member: Member) -> bool:
             code, page = status(member)
-            found = tuple(it["version"] for it in page["members"])
+            found = tuple(entry["version"] for entry in page["members"])
             return (code, page["release"], found) == (0, PREVIOUS_RELEASE, versions)
 
         def agree_on_etcd_version() -> bool:
@@ -125,7 +125,7 @@ def test_upgrade_and_rollback_under_load_lose_nothing(
         cluster.wait_agreed()
         wait_for(lambda: len(set(map(hash_keys, members))) == 1, 30, "equal hashes")
         with Client(first.client_url) as client:
-            assert clients.written["v3"] <= {it.key for it in client.get_prefix("load/").kvs}
+            assert clients.written["v3"] <= {kv.key for kv in client.get_prefix("load/").kvs}
             counter = client.get(COUNTER)
         assert counter is not None
         assert 0 < clients.counted <= int(counter.value) <= clients.counted + clients.uncertain
@@ -188,12 +188,12 @@ def test_new_feature_rules_out_earlier_releases_and_loses_nothing(
 
 def write_until_snapshots(members: list[Member], after: int = 0) -> None:
     """Write until each member has a snapshot that is `after` entries newer than this moment."""
-    index = max(it.raft_index() for it in members) + after
+    index = max(member.raft_index() for member in members) + after
 
     def have_saved() -> bool:
         # This makes the log grow, but not the state.
         members[0].request("POST", "/v3/kv/deleterange", body={"key": "eHh4" * 2000})
-        return all(last_number(SAVED, it.log) > index for it in members)
+        return all(last_number(SAVED, member.log) > index for member in members)
 
     wait_for(have_saved, 60, "snapshots")
 
@@ -221,5 +221,5 @@ def check_restore(
     has_new_gap = is_loaded and "before this gap" in done.stderr
     assert done.returncode == 0 or has_new_gap, done.stderr
     _, v2, v3 = read(cluster.directory / name)
-    assert written["v2"] <= {it.path.removeprefix("/") for it in v2.store.nodes()}
+    assert written["v2"] <= {node.path.removeprefix("/") for node in v2.store.nodes()}
     assert all(v3.store.keys.get(key.encode()) for key in written["v3"])

@@ -34,7 +34,7 @@ from scripts.bench.workloads import check, percentiles, some_keys, write_once
     ],
 )
 def test_workload_prints_a_figure(workloads, name):
-    [workload] = [it for it in workloads if it.names[0] == name]
+    [workload] = [candidate for candidate in workloads if candidate.names[0] == name]
     pyetcd = [sys.executable, "-m", "pyetcd"]
     _, _, *rows = table([workload], {"pyetcd": pyetcd}, QUICK, rounds=1)
     assert [row.split(" | ")[0].removeprefix("| ") for row in rows] == workload.rows(QUICK)

@@ -30,7 +30,7 @@ def imported(path):
 def test_extra_bench_has_all_packages_of_the_scripts():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     listed = project["dependencies"] + project["optional-dependencies"]["bench"]
-    installed = {re.match(r"[\w-]+", it)[0].lower() for it in listed}
+    installed = {re.match(r"[\w-]+", requirement)[0].lower() for requirement in listed}
     names = ["failover.py", "fairness.py", "large_lists.py", "scaling.py", "raft_bench.py"]
     paths = [ROOT / "scripts" / name for name in names]
     paths += [*(ROOT / "scripts/bench").glob("*.py"), *(ROOT / "scripts/soak").glob("*.py")]
@@ -40,7 +40,8 @@ def test_extra_bench_has_all_packages_of_the_scripts():
     missing = {
         name
         for name in needed - OWN - sys.stdlib_module_names
-        if not installed & {it.lower() for it in distributions.get(name, [name])}
+        if not installed
+        & {distribution.lower() for distribution in distributions.get(name, [name])}
     }
     assert "grpc" in needed
     assert not missing

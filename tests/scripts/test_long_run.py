@@ -11,7 +11,7 @@ from scripts.long_run.trends import TOLERANCES, Sample, still_growing
 
 
 def samples(column: str, value_at: Callable[[int], float]) -> list[Sample]:
-    return [dict.fromkeys(TOLERANCES, 100.0) | {column: value_at(it)} for it in range(60)]
+    return [dict.fromkeys(TOLERANCES, 100.0) | {column: value_at(number)} for number in range(60)]
 
 
 @pytest.mark.parametrize(

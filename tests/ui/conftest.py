@@ -42,7 +42,7 @@ def context(browser: "Browser") -> "Iterator[BrowserContext]":
     context = browser.new_context()
     context.set_default_timeout(TIMEOUT_MILLISECONDS)
     errors: list[str] = []
-    context.on("weberror", lambda it: errors.append(str(it.error)))
+    context.on("weberror", lambda event: errors.append(str(event.error)))
     yield context
     context.close()
     assert not errors

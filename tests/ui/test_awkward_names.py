@@ -21,5 +21,5 @@ def test_names_are_harmless_in_commands_and_file_names(etcd, page):
         [*TEXT_NAMES],
     )
     # The tests of pyetcdctl pass these words to real shells.
-    assert words == [quote(it) for it in TEXT_NAMES]
-    assert all(re.fullmatch(r"(\w[\w.-]*)?", it) for it in files), files
+    assert words == [quote(name) for name in TEXT_NAMES]
+    assert all(re.fullmatch(r"(\w[\w.-]*)?", file) for file in files), files

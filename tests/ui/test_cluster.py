@@ -163,7 +163,7 @@ def test_votes_are_counted_after_late_events(etcd_cluster, page):
 
 def test_page_explains_why_nothing_works_without_a_majority(etcd_cluster, page):
     # The leader would have the change in its log, so that it could still happen.
-    last = next(it for it in etcd_cluster.members if it is not etcd_cluster.wait_leader())
+    last = next(other for other in etcd_cluster.members if other is not etcd_cluster.wait_leader())
     killed = [member for member in etcd_cluster.members if member is not last]
     last.client.put("color", "red")
     page.goto(f"{last.url}/ui/#/keys/color")
@@ -172,7 +172,7 @@ def test_page_explains_why_nothing_works_without_a_majority(etcd_cluster, page):
     if etcd_cluster.wait_leader() is last:
         last.transfer_leadership(killed[0])
     leader = etcd_cluster.wait_leader()
-    for member in sorted(killed, key=lambda it: it is leader):
+    for member in sorted(killed, key=lambda victim: victim is leader):
         member.kill()
     page.get_by_role("button", name="Save").click()
     page.locator("[aria-busy=true]").wait_for()

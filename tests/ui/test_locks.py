@@ -25,7 +25,7 @@ def test_view_shows_who_owns_a_lock_and_who_waits(etcd, page):
     is_done = Event()
 
     def work(program):
-        with suppress(LeaseLost), Client(etcd.url) as it, it.lock("backup", value=program):
+        with suppress(LeaseLost), Client(etcd.url) as client, client.lock("backup", value=program):
             is_done.wait()
 
     threads = []

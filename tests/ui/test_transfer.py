@@ -171,7 +171,7 @@ def test_folder_is_copied_and_renamed_as_a_whole(etcd, page):
         undo.wait_for()
         folder = name.rstrip("/").encode() + b"/"
         assert read(etcd, folder) == {
-            key.replace(b"/app/", folder): it for key, it in values.items()
+            key.replace(b"/app/", folder): value for key, value in values.items()
         }
         assert read(etcd, b"/app/") == (values if action == "copy" else {})
         undo.click()
@@ -311,7 +311,7 @@ def test_rename_is_not_reversed_for_a_key_whose_other_name_is_taken(etcd, page, 
     page.get_by_text("Incomplete: 2 keys left out").wait_for()
     page.get_by_text(f"{kept}a is left out: it has the value of {taken}a").wait_for()
     expected = {f"{taken}a": b"default", f"{taken}b": b"2", f"{kept}a": b"1"}
-    assert {key.decode(): it for key, it in read(etcd, b"/").items()} == expected
+    assert {key.decode(): value for key, value in read(etcd, b"/").items()} == expected
 
 
 def test_import_replaces_the_exported_folder_and_shows_warnings(etcd, page):

@@ -21,7 +21,7 @@ def test_dead_and_refusing_addresses_are_skipped(monkeypatch: pytest.MonkeyPatch
     ):
         refusing.bind(("127.0.0.1", 0))
         addresses = [("127.0.0.1", dead), refusing.getsockname(), working.getsockname()]
-        found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", it) for it in addresses]
+        found = [(socket.AF_INET, socket.SOCK_STREAM, 6, "", address) for address in addresses]
         monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: found)
         with connect_tcp(b"member.test", 1, 20) as opened:
             assert opened.getpeername() == working.getsockname()

@@ -109,7 +109,7 @@ async def test_write_waits_for_a_leader_only_if_no_member_has_one(member: FakeMe
         other.tell(HEADER)
         await client.put("a", "2")
         asked = [*member.asked, *other.asked]
-        assert ["Grpc-Metadata-hasleader" in it.headers for it in asked] == [
+        assert ["Grpc-Metadata-hasleader" in request.headers for request in asked] == [
             *(True, True),
             *(True, True, False),
         ]
@@ -127,7 +127,12 @@ async def test_read_expects_a_sign_of_life_again_after_a_member_has_failed(
             failing.fail("close")
             working.tell(HEADER)
             await client.get("a")
-        assert ["Expect" in it.headers for it in member.asked] == [True, False, False, True]
+        assert ["Expect" in request.headers for request in member.asked] == [
+            True,
+            False,
+            False,
+            True,
+        ]
 
 
 @pytest.mark.asyncio

@@ -109,7 +109,7 @@ async def servers(tmp_path: Path) -> AsyncIterator[Servers]:
 
 async def put(url: str, **options: Any) -> tuple[int, bytes]:
     async with fetch("PUT", url, {}, b"value", **options) as response:
-        return response.status, b"".join([it async for it in response.body])
+        return response.status, b"".join([chunk async for chunk in response.body])
 
 
 def with_login(url: str) -> str:
@@ -129,13 +129,13 @@ async def test_password_follows_redirects_only_on_the_same_server(servers: Serve
     other = await servers.serve(OK)
     url = await servers.serve(redirect(307, "/next"), redirect(307, other))
     await put(with_login(url))
-    assert [LOGIN in it for it in servers.requests] == [True, True, False]
+    assert [LOGIN in request for request in servers.requests] == [True, True, False]
 
 
 async def test_password_does_not_follow_a_redirect_to_plain_http(servers: Servers) -> None:
     url = await servers.serve(redirect(307, "http://127.0.0.1:$PORT/"), scheme="https")
     await put(with_login(url), proxy=await servers.tunnel("http"), tls=servers.trusting)
-    assert [LOGIN in it for it in servers.requests] == [False, True, False]
+    assert [LOGIN in request for request in servers.requests] == [False, True, False]
 
 
 async def test_redirects_must_lead_to_a_server(servers: Servers) -> None:

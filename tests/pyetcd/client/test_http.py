@@ -38,7 +38,7 @@ def test_body_is_the_same_wherever_the_response_is_split(response: bytes) -> Non
 @pytest.mark.parametrize("response", [SIZED, CHUNKED, UNTIL_CLOSE])
 def test_cancelled_reads_lose_nothing(response: bytes) -> None:
     head, separator, rest = response.partition(b"\r\n\r\n")
-    pieces = [it for byte in rest for it in (asyncio.CancelledError(), bytes([byte]))]
+    pieces = [step for byte in rest for step in (asyncio.CancelledError(), bytes([byte]))]
     connection = started([head + separator, *pieces])
     body = b""
     for _ in pieces:

@@ -26,7 +26,7 @@ def proposed(*typed: str) -> list[str]:
     """Return what can replace the last word."""
     completion = ShellComplete(pyetcdctl, {}, "pyetcdctl", "_PYETCDCTL_COMPLETE")
     *words, last = typed
-    return [it.value for it in completion.get_completions(words, last)]
+    return [item.value for item in completion.get_completions(words, last)]
 
 
 def test_keys_are_completed_folder_by_folder(etcd: Server) -> None:

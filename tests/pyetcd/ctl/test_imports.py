@@ -46,7 +46,8 @@ def test_help_has_the_first_sentence_of_each_command() -> None:
     commands = pyetcdctl.commands
     assert isinstance(commands, Commands)
     assert commands.lines == {
-        name: "" if it.hidden else it.get_short_help_str(80) for name, it in commands.items()
+        name: "" if command.hidden else command.get_short_help_str(80)
+        for name, command in commands.items()
     }
 
 

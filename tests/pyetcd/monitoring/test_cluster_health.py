@@ -24,7 +24,7 @@ async def test_each_burst_gets_a_new_round_even_after_one_has_failed(
     for _ in range(3):
         wires = [Wire(health.verdict).send(request()) for _ in range(2)]
         await asyncio.sleep(1)
-        results += [None if it.crashes else it.response().body for it in wires]
+        results += [None if wire.crashes else wire.response().body for wire in wires]
     assert results == [b"first", b"first", None, None, b"third", b"third"]
 
 

@@ -127,7 +127,7 @@ def test_each_alert_fires_for_its_cause_only(tmp_path: Path) -> None:
     tests = [
         {
             "interval": "1m",
-            "input_series": [{"series": it, "values": values} for it, values in series.items()],
+            "input_series": [{"series": name, "values": values} for name, values in series.items()],
             "promql_expr_test": [
                 {
                     "expr": 'count by (alertname) (ALERTS{alertstate="firing"})',
@@ -152,7 +152,7 @@ class Prometheus:
 
     def __init__(self, directory: Path, cluster: Cluster) -> None:
         self._url = f"http://127.0.0.1:{free_port()}/api/v1"
-        targets = [f"{it.host}:{it.port}" for it in cluster.members]
+        targets = [f"{member.host}:{member.port}" for member in cluster.members]
         configuration = {
             "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
             "rule_files": [str(ALERTS)],

@@ -23,11 +23,11 @@ def members(size=3, down=(), leader=1, **last):
 
 
 def verdict(observed):
-    return judge(next(it.report for it in observed if it.report), observed)
+    return judge(next(member.report for member in observed if member.report), observed)
 
 
 def checks(observed):
-    return [it.check for it in verdict(observed).issues]
+    return [issue.check for issue in verdict(observed).issues]
 
 
 @pytest.mark.parametrize(
@@ -207,9 +207,9 @@ def test_member_that_the_leader_hears_is_up_without_a_report():
 
 def test_skew_is_blamed_on_the_odd_clock_even_if_that_one_judges():
     own, *others = members()
-    (issue,) = verdict([own, *(it._replace(clock_ahead=(30, 30.1)) for it in others)]).issues
+    (issue,) = verdict([own, *(other._replace(clock_ahead=(30, 30.1)) for other in others)]).issues
     assert issue.text.startswith("The clock of m1 is 30 s behind")
-    assert checks([own, *(it._replace(clock_ahead=(-0.1, 5)) for it in others)]) == []
+    assert checks([own, *(other._replace(clock_ahead=(-0.1, 5)) for other in others)]) == []
 
 
 def test_damaged_reports_are_refused_or_judged_without_an_error():

@@ -51,12 +51,14 @@ def test_sigterm_ends_a_starting_process_with_pid_1() -> None:
         # Not one long sleep, because the signal can come just before Python calls the kernel.
         "print('ready', flush=True); import time; [time.sleep(0.01) for _ in range(6_000)]"
     )
-    with subprocess.Popen([*AS_PID_1, sys.executable, "-c", script], stdout=subprocess.PIPE) as it:
-        assert it.stdout is not None
-        assert it.stdout.readline() == b"ready\n"
-        (child,) = Path(f"/proc/{it.pid}/task/{it.pid}/children").read_text().split()
+    with subprocess.Popen(
+        [*AS_PID_1, sys.executable, "-c", script], stdout=subprocess.PIPE
+    ) as process:
+        assert process.stdout is not None
+        assert process.stdout.readline() == b"ready\n"
+        (child,) = Path(f"/proc/{process.pid}/task/{process.pid}/children").read_text().split()
         os.kill(int(child), signal.SIGTERM)
-        assert it.wait(20) == 128 + signal.SIGTERM
+        assert process.wait(20) == 128 + signal.SIGTERM
 
 
 @pytest.mark.parametrize("before", ["", "signal.signal(signal.SIGINT, signal.SIG_IGN);"])

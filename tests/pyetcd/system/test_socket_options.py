@@ -25,9 +25,9 @@ def test_option_works_in_python_for_an_old_c_library() -> None:
 
 
 def test_refused_options_are_skipped() -> None:
-    with socket.socket(socket.AF_UNIX) as it:
-        try_options(it, {"TCP_NODELAY": 1, "SO_KEEPALIVE": 1})
-        assert it.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) == 1
+    with socket.socket(socket.AF_UNIX) as sock:
+        try_options(sock, {"TCP_NODELAY": 1, "SO_KEEPALIVE": 1})
+        assert sock.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE) == 1
 
 
 @pytest.mark.parametrize("detect", [keep_alive, detect_lost_peer])
@@ -36,6 +36,6 @@ def test_idle_time_is_set_on_macos(detect, monkeypatch: pytest.MonkeyPatch) -> N
     idle = socket.TCP_KEEPIDLE
     monkeypatch.delattr(socket, "TCP_KEEPIDLE")
     monkeypatch.setattr(socket, "TCP_KEEPALIVE", idle, raising=False)
-    with socket.socket() as it:
-        detect(it)
-        assert it.getsockopt(socket.IPPROTO_TCP, idle) in (10, 30)
+    with socket.socket() as sock:
+        detect(sock)
+        assert sock.getsockopt(socket.IPPROTO_TCP, idle) in (10, 30)

@@ -92,7 +92,7 @@ def test_systemd_unit_is_valid_and_sandboxed(tmp_path: Path) -> None:
     verified = subprocess.run(
         ["systemd-analyze", "verify", "--man=no", unit], capture_output=True, text=True
     )
-    assert [it for it in verified.stderr.splitlines() if unit.name in it] == []
+    assert [line for line in verified.stderr.splitlines() if unit.name in line] == []
     rated = subprocess.run(
         ["systemd-analyze", "security", "--offline=true", "--threshold=30", unit],
         capture_output=True,

@@ -83,6 +83,8 @@ def test_fault_that_never_fired_is_reported_when_replaced_or_closed() -> None:
         etcd.disturb_next_write("lost", key="jobs/")
         etcd.client.put("jobs/1", "")
         etcd.disturb_next_write("late")
-    first, second = (str(it.message) for it in caught if it.category is RuntimeWarning)
+    first, second = (
+        str(warning.message) for warning in caught if warning.category is RuntimeWarning
+    )
     assert "exactly the key 'jobs/'; pass prefix=True" in first
     assert "no later write through the v3 API" in second

@@ -41,7 +41,7 @@ def test_page_sees_election_with_its_votes(etcd_cluster):
         steps = []
 
         def find(**expected):
-            return next((it for it in steps if expected.items() <= it.items()), None)
+            return next((step for step in steps if expected.items() <= step.items()), None)
 
         while (win := find(role="leader")) is None:
             steps += next(events)["steps"]

@@ -56,7 +56,10 @@ def test_members_are_added_changed_and_removed(server: Server) -> None:
     # etcd responds to a membership change before it is ready for the next one, which it then drops.
     client.put("barrier", "")
     client.member_update(added.id, "http://127.0.0.1:2")
-    assert {it.peer_urls for it in client.member_list()} == {own.peer_urls, ("http://127.0.0.1:2",)}
+    assert {member.peer_urls for member in client.member_list()} == {
+        own.peer_urls,
+        ("http://127.0.0.1:2",),
+    }
     with pytest.raises(Refused, match="can only promote a learner member which is in sync"):
         client.member_promote(added.id)
     client.put("barrier", "")

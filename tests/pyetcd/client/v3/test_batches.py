@@ -12,7 +12,7 @@ def summary(batch: Batch) -> tuple[int, str]:
 
 
 def test_each_revision_is_one_batch(any_client: Client) -> None:
-    first = any_client.txn([], [Put(it, "") for it in "abc"]).revision
+    first = any_client.txn([], [Put(key, "") for key in "abc"]).revision
     any_client.put("d", "")
     any_client.delete_prefix("")
     with any_client.watch_prefix("", start_revision=first, wait_seconds=20) as events:
@@ -27,7 +27,7 @@ def test_each_revision_is_one_batch(any_client: Client) -> None:
 
 def test_large_revision_is_not_split(any_client: Client) -> None:
     for start in range(0, 1280, 128):
-        any_client.txn([], [Put(f"{it}", bytes(100)) for it in range(start, start + 128)])
+        any_client.txn([], [Put(f"{number}", bytes(100)) for number in range(start, start + 128)])
     with any_client.watch_prefix("", with_previous=True, wait_seconds=20) as events:
         any_client.delete_prefix("")
         assert len(next(events.batches()).events) == 1280
@@ -42,9 +42,9 @@ def test_progress_reports_the_revision_of_an_idle_watch(any_client: Client) -> N
             seen.append(summary(batch))
             if batch.revision == elsewhere:
                 break
-    assert [it for it in seen if it[1]] == [(written, "k")]
+    assert [result for result in seen if result[1]] == [(written, "k")]
     assert seen[-1] == (elsewhere, "")
-    assert [it[0] for it in seen] == sorted(it[0] for it in seen)
+    assert [result[0] for result in seen] == sorted(result[0] for result in seen)
 
 
 def test_progress_from_before_an_event_does_not_follow_it(any_client: Client) -> None:

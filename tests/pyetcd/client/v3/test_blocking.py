@@ -19,9 +19,13 @@ DIFFERENT = {
 @pytest.mark.parametrize("name", NAMES)
 def test_method_has_the_same_parameters_and_a_docstring_of_its_own(name: str) -> None:
     asynchronous, blocking = getattr(AsyncClient, name), getattr(Client, name)
-    ours, theirs = (dict(inspect.signature(it).parameters) for it in (blocking, asynchronous))
+    ours, theirs = (
+        dict(inspect.signature(function).parameters) for function in (blocking, asynchronous)
+    )
     assert [*ours] == [*theirs]
-    assert [it for it in ours if ours[it] != theirs[it]] == (["function"] if name == "stm" else [])
+    assert [parameter for parameter in ours if ours[parameter] != theirs[parameter]] == (
+        ["function"] if name == "stm" else []
+    )
     # Editors only see what the source defines.
     assert inspect.getsource(blocking).lstrip().startswith(f"def {name}(")
     assert (blocking.__doc__ != asynchronous.__doc__) == (name in DIFFERENT)
@@ -32,7 +36,7 @@ def test_method_has_the_same_parameters_and_a_docstring_of_its_own(name: str) ->
 @pytest.mark.parametrize("name", sorted({*NAMES} - {"namespace", "stm"}))
 def test_method_passes_on_every_argument(name: str) -> None:
     signature = inspect.signature(getattr(Client, name))
-    arguments = {it: object() for it in signature.parameters if it != "self"}
+    arguments = {parameter: object() for parameter in signature.parameters if parameter != "self"}
     client: Any = Mock()
     client._call = client._scan = lambda method, *args, **options: getattr(
         client._client, method.__name__

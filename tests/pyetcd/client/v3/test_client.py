@@ -133,7 +133,10 @@ async def test_watch_returns_changes_after_its_start(client: AsyncClient) -> Non
         await client.put("w/b", "x" * 300_000)
         await client.delete("w/a")
         found = [await anext(new) for _ in range(2)]
-        assert [(it.kv.key, len(it.kv.value)) for it in found] == [("w/b", 300_000), ("w/a", 0)]
+        assert [(event.kv.key, len(event.kv.value)) for event in found] == [
+            ("w/b", 300_000),
+            ("w/a", 0),
+        ]
         assert [event.is_deletion for event in found] == [False, True]
         assert [(await anext(all_events)).is_deletion for _ in range(2)] == [False, True]
 

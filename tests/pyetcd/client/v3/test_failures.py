@@ -70,7 +70,7 @@ async def test_watch_continues_after_last_complete_message(relay: Relay, length:
             except Unavailable:
                 pass  # The put is executed, but not repeated.
         assert [(await anext(events)).kv.value for _ in range(10)] == [
-            b"%d" % it for it in range(10)
+            b"%d" % count for count in range(10)
         ]
 
 
@@ -90,7 +90,7 @@ async def test_watch_waits_while_no_member_answers(
 
 
 def warnings_of(caplog: pytest.LogCaptureFixture) -> list[str]:
-    return [it.message for it in caplog.records if it.name.startswith("pyetcd.client")]
+    return [record.message for record in caplog.records if record.name.startswith("pyetcd.client")]
 
 
 @pytest.mark.slow
@@ -162,8 +162,8 @@ async def test_lost_token_is_replaced_once_for_all_requests() -> None:
             member.tell({"header": HEADER})
         await asyncio.gather(client.put("a", "1"), client.put("b", "2"))
         logins = [asked for asked in member.asked if asked.target == "/v3/auth/authenticate"]
-        assert [json.loads(it.body) for it in logins] == [{"name": "ann", "password": "hush"}]
-        assert [it.headers.get("Authorization") for it in member.asked[-2:]] == ["T", "T"]
+        assert [json.loads(login.body) for login in logins] == [{"name": "ann", "password": "hush"}]
+        assert [request.headers.get("Authorization") for request in member.asked[-2:]] == ["T", "T"]
 
 
 async def test_reason_of_the_http_server_is_reported(etcd_factory: Callable[..., Server]) -> None:

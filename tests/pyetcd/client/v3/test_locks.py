@@ -262,5 +262,7 @@ async def test_lock_has_one_owner_while_waiting_programs_lose_their_keys(seed: i
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
-    assert not [it.exception() for it in tasks if not it.cancelled() and it.exception()]
+    assert not [
+        worker.exception() for worker in tasks if not worker.cancelled() and worker.exception()
+    ]
     assert entered > 1

@@ -73,7 +73,7 @@ SNAPSHOT = DATA + hashlib.sha256(DATA).digest()
 
 async def save(path: Path, *messages: dict[str, Any]) -> int:
     async with FakeMember() as member, AsyncClient(member.url) as client:
-        member.tell(b"".join(json.dumps(it).encode() + b"\n" for it in messages))
+        member.tell(b"".join(json.dumps(message).encode() + b"\n" for message in messages))
         return await client.snapshot_save(path)
 
 
@@ -101,7 +101,7 @@ async def test_damaged_download_leaves_the_old_backup(
     path.write_text("older")
     with pytest.raises(Unavailable, match=f"was not saved: .*{reason}"):
         await save(path, *messages)
-    assert {it: it.read_text() for it in path.parent.iterdir()} == {path: "older"}
+    assert {file: file.read_text() for file in path.parent.iterdir()} == {path: "older"}
 
 
 def test_unusable_path_fails_before_the_download(tmp_path: Path) -> None:

@@ -249,7 +249,7 @@ async def test_mapping_has_the_last_state_after_faults_and_compactions(seed: int
             await changes.until(lambda: "k/last" in config)
             found = await writer.get_prefix("k/")
             assert config == {kv.key: kv.value for kv in found.kvs}
-            await changes.until(lambda: any(it.kv.key == "k/last" for it in changes.events))
+            await changes.until(lambda: any(change.kv.key == "k/last" for change in changes.events))
             for event in changes.events:
                 if event.is_deletion:
                     seen.pop(event.kv.key, None)

@@ -87,7 +87,7 @@ def test_negative_and_empty_arguments_mean_what_they_mean_in_etcd(etcd: Server) 
         assert client.get_value("a", revision=-1) == b"1"
         listing = client.get_range("a", "c", limit=-1, revision=-1)
         assert (len(listing.kvs), listing.revision) == (2, revision)
-        assert [it.key for it in client.get_range("a", "").kvs] == ["a"]
+        assert [kv.key for kv in client.get_range("a", "").kvs] == ["a"]
         with client.lease(ttl_seconds=0) as lease:
             assert lease.ttl_seconds > 0
         with pytest.warns(RuntimeWarning, match="use watch_prefix"), client.watch(""):

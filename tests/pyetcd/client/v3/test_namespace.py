@@ -36,7 +36,7 @@ def test_ranges_end_at_the_borders(any_client: Client, prefix: str, neighbours: 
     inside = dict.fromkeys(["\0", "a", "\udcff"], b"inside")
     for key, value in inside.items():
         app.put(key, value)
-    assert contents(any_client) == outside | {prefix + it: b"inside" for it in inside}
+    assert contents(any_client) == outside | {prefix + suffix: b"inside" for suffix in inside}
     assert contents(app) == inside
     assert [kv.key for kv in app.scan_range("", "\0", page_size=2)] == [*inside]
     assert [kv.key for kv in app.get_range("a", "b").kvs] == ["a"]
@@ -122,7 +122,10 @@ def test_history_and_revert_are_confined(etcd: Server) -> None:
     revision = app.put("k", "1")
     app.put("k", "2")
     etcd.client.put("k", "outside")
-    assert [(it.kv.key, it.kv.value) for it in app.history_prefix("")] == [("k", b"2"), ("k", b"1")]
+    assert [(change.kv.key, change.kv.value) for change in app.history_prefix("")] == [
+        ("k", b"2"),
+        ("k", b"1"),
+    ]
     app.revert_prefix("", revision)
     assert contents(etcd.client) == {"app/k": b"1", "k": b"outside"}
 

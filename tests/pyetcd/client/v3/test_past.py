@@ -13,20 +13,20 @@ def test_history_has_times_and_users(etcd: Server) -> None:
     etcd.client.put("f/b", "1")
     etcd.client.delete("f/a")
     found = etcd.client.history("f/a")
-    assert [(it.kv.mod_revision, it.is_deletion, it.kv.value) for it in found] == [
+    assert [(change.kv.mod_revision, change.is_deletion, change.kv.value) for change in found] == [
         (first + 2, True, b""),
         (first, False, b"1"),
     ]
     assert found[0].time is not None
     assert abs(found[0].time - datetime.now(UTC)) < timedelta(minutes=1)
-    assert [it.kv.key for it in etcd.client.history_prefix("f/", limit=2)] == ["f/a", "f/b"]
+    assert [change.kv.key for change in etcd.client.history_prefix("f/", limit=2)] == ["f/a", "f/b"]
     etcd.client.user_add("root", "pw")
     etcd.client.role_add("root")
     etcd.client.user_grant_role("root", "root")
     etcd.client.auth_enable()
     with Client(etcd.url, username="root", password="pw") as root:
         root.put("f/a", "2")
-        assert [it.user for it in root.history("f/a")] == ["root", "", ""]
+        assert [change.user for change in root.history("f/a")] == ["root", "", ""]
 
 
 def test_keys_go_back_to_a_moment(etcd: Server) -> None:

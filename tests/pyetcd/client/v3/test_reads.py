@@ -81,7 +81,7 @@ def test_scan_sees_one_revision(any_client: Client, page_size: int) -> None:
     past = any_client.scan_range(
         "a/b", "\0", page_size=page_size, revision=revision, keys_only=True
     )
-    assert [(kv.key, kv.value) for kv in past] == [(it, b"") for it in [*names[2:], "a0"]]
+    assert [(kv.key, kv.value) for kv in past] == [(name, b"") for name in [*names[2:], "a0"]]
     assert [*any_client.scan_prefix("none")] == []
 
 

@@ -87,11 +87,11 @@ def test_reads_see_one_revision_in_every_attempt(client: Client) -> None:
     def read(stm: Stm) -> None:
         first = stm.get_value("a")
         if len(seen) < 2:
-            client.txn([], [Put(it, str(len(seen) + 1)) for it in "abc"])
+            client.txn([], [Put(key, str(len(seen) + 1)) for key in "abc"])
         seen.append(first + stm.get_value("c" if seen else "b"))
         stm.put("done", "")
 
-    client.txn([], [Put(it, "0") for it in "abc"])
+    client.txn([], [Put(key, "0") for key in "abc"])
     client.stm(read)
     assert seen == [b"00", b"11", b"22"]
 
@@ -190,7 +190,7 @@ class Bank:
         self._numbers = count()
 
     def count(self, outcome: bool | None) -> int:
-        return sum(it[0] is outcome for it in [*self.transfers.values()])
+        return sum(transfer[0] is outcome for transfer in [*self.transfers.values()])
 
     def _plan(self) -> tuple[str, str, str, int]:
         source, target = self._random.sample(ACCOUNTS, 2)
@@ -245,7 +245,7 @@ async def test_bank_transfers_survive_leader_kills_and_lost_responses(server: st
     bank = Bank()
     async with AsyncExitStack() as stack:
         cluster = stack.enter_context(Cluster(3, command=command_of(server)))
-        cluster.leader.client.txn([], [Put(it, str(BALANCE)) for it in ACCOUNTS])
+        cluster.leader.client.txn([], [Put(account, str(BALANCE)) for account in ACCOUNTS])
         relays = [await stack.enter_async_context(Relay(url)) for url in cluster.endpoints]
         urls = [relay.url for relay in relays]
         blocking = stack.enter_context(Client(urls, timeout_seconds=1))

@@ -20,7 +20,9 @@ def test_comparison_must_hold_for_every_key_of_its_range(any_client: Client) -> 
         Compare("a/", "version", "==", 0, prefix=True): False,
         Compare("c/", "version", "==", 0, prefix=True): True,
     }
-    assert {it: any_client.txn([it], []).succeeded for it in outcomes} == outcomes
+    assert {
+        condition: any_client.txn([condition], []).succeeded for condition in outcomes
+    } == outcomes
 
 
 def test_each_kind_of_operation_has_its_own_results(any_client: Client) -> None:
@@ -45,7 +47,7 @@ def test_each_kind_of_operation_has_its_own_results(any_client: Client) -> None:
     assert (result.revision, result.deleted) == (revision + 1, 3)
     assert result.found == (before[4], None)
     assert result.previous == (before[0], before[1], before[4])
-    assert [(it.revision, it.kvs, it.more) for it in result.listings] == [
+    assert [(listing.revision, listing.kvs, listing.more) for listing in result.listings] == [
         (revision, before[1:2], True),
         (revision + 1, before[3:4], False),
         (revision - 5, before[:1], False),
@@ -55,7 +57,7 @@ def test_each_kind_of_operation_has_its_own_results(any_client: Client) -> None:
 def test_nested_transactions_choose_their_own_branches(any_client: Client) -> None:
     any_client.put("a", "old")
     is_old = Compare("a", "value", "==", "old")
-    innermost = Txn([Compare("a", "version", "==", 0)], [Put("c", "")], (Get(it) for it in "b"))
+    innermost = Txn([Compare("a", "version", "==", 0)], [Put("c", "")], (Get(key) for key in "b"))
     result = any_client.txn([], [Put("a", "new"), Txn([is_old], [Put("b", "1"), innermost])])
     (middle,) = result.nested
     (inner,) = middle.nested

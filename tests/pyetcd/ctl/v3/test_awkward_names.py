@@ -50,9 +50,9 @@ def printed(script: str, shell: str = "bash") -> list[str]:
 @pytest.mark.parametrize("shell", ["bash", "zsh", "sh", "fish"])
 @pytest.mark.parametrize("quoted", [quote, in_quotes])
 def test_quoted_name_is_one_word(shell: str, quoted) -> None:
-    names = [it for it in NAMES if shell in ("bash", "zsh") or it.isprintable()]
+    names = [name for name in NAMES if shell in ("bash", "zsh") or name.isprintable()]
     assert printed(f"{PRINT} {' '.join(map(quoted, names))}", shell) == names
-    assert all(quoted(it).isprintable() for it in NAMES)
+    assert all(quoted(name).isprintable() for name in NAMES)
 
 
 def test_undo_commands_restore_exactly_their_key(etcd: Server, capfd) -> None:
@@ -97,7 +97,7 @@ def test_each_name_is_one_harmless_line_on_a_terminal(etcd: Server, monkeypatch)
         assert run(["--endpoints", etcd.url, *line.split()]) == 0
         lines = screen.getvalue().decode().splitlines()
         assert len(lines) == len(NAMES)
-        assert all(it.isprintable() for it in lines)
+        assert all(output_line.isprintable() for output_line in lines)
 
 
 def test_editor_gets_a_file_whose_name_does_not_depend_on_the_key(etcd, monkeypatch) -> None:
@@ -105,16 +105,16 @@ def test_editor_gets_a_file_whose_name_does_not_depend_on_the_key(etcd, monkeypa
     monkeypatch.setenv("VISUAL", "sh editor")
     for name in NAMES:
         assert run(["--endpoints", etcd.url, "edit", "--", name]) == 0
-    files = [Path(it).name for it in Path("files").read_text().splitlines()]
+    files = [Path(line).name for line in Path("files").read_text().splitlines()]
     assert len(files) == len(NAMES)
-    assert all(re.fullmatch(r"pyetcdctl-edit-\w+\.txt", it) for it in files)
+    assert all(re.fullmatch(r"pyetcdctl-edit-\w+\.txt", file) for file in files)
 
 
 # ------------------------------------------------------------------------------------ completion
 
 # Each key has a number of its own, so that typing that number selects it.
 KEYS = [f"/{at:02}{name.replace('/', '')}" for at, name in enumerate(NAMES)]
-COMPLETED = [it for it in KEYS if not re.search("[\x00-\x1f\udcff]", it)]
+COMPLETED = [key for key in KEYS if not re.search("[\x00-\x1f\udcff]", key)]
 
 
 @pytest.fixture
@@ -133,9 +133,9 @@ def install(etcd: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd
         for key in KEYS:
             etcd.client.put(key, "")
             items = completion.get_completions(["--endpoints", etcd.url, "get"], key[:3])
-            assert [it.value for it in items] == [key] * (key in COMPLETED)
+            assert [item.value for item in items] == [key] * (key in COMPLETED)
             Path(key[1:3]).write_text(
-                "".join(f"{completion.format_completion(it)}\n" for it in items)
+                "".join(f"{completion.format_completion(item)}\n" for item in items)
             )
         program = tmp_path / "pyetcdctl"
         program.write_text(
@@ -165,7 +165,9 @@ def type_lines(command: list[str], lines: Iterable[str]) -> list[str]:
             shell.kill()
             os.close(screen)
             os.close(terminal)
-    return [it for it in Path("arguments").read_text().split("\0")[:-1] if it != "get"]
+    return [
+        argument for argument in Path("arguments").read_text().split("\0")[:-1] if argument != "get"
+    ]
 
 
 @pytest.mark.parametrize(
@@ -186,7 +188,9 @@ def test_tab_and_enter_pass_the_key_unchanged(
 def test_fish_receives_each_key_as_one_proposal(install) -> None:
     installed("fish")
     install("fish")
-    lines = [f"{PRINT} (complete -C {shlex.quote(f'pyetcdctl get {it[:3]}')})" for it in COMPLETED]
+    lines = [
+        f"{PRINT} (complete -C {shlex.quote(f'pyetcdctl get {key[:3]}')})" for key in COMPLETED
+    ]
     assert printed("\n".join(["source completion", *lines]), "fish") == COMPLETED
 
 
@@ -195,7 +199,7 @@ def test_powershell_passes_the_completed_key_unchanged(install) -> None:
     install("powershell")
     Path("script.ps1").write_text(
         f"""Invoke-Expression (Get-Content -Raw completion)
-        foreach ($line in {",".join(f"'pyetcdctl get {it[:3]}'" for it in COMPLETED)}) {{
+        foreach ($line in {",".join(f"'pyetcdctl get {key[:3]}'" for key in COMPLETED)}) {{
             $typed = (TabExpansion2 $line $line.Length).CompletionMatches.CompletionText
             Invoke-Expression "pyetcdctl $typed"
         }}"""

@@ -58,7 +58,9 @@ def test_only_a_member_with_a_quorum_promises_a_rollback(status, monkeypatch):
 
         cluster.partition([0], [1, 2])
         page = wait_for(
-            lambda: (it := status(first.url, "-w", "json"))[0] == 0 and it[1], 30, "the others"
+            lambda: (result := status(first.url, "-w", "json"))[0] == 0 and result[1],
+            30,
+            "the others",
         )
         assert json.loads(page)["member"] != first.name
         cluster.heal()
@@ -94,7 +96,9 @@ def test_etcd_has_its_own_command(status, tmp_path):
     member.start()
     try:
         code, printed = wait_for(
-            lambda: (it := status(member.client_url)) and "keeps no record" in it[1] and it,
+            lambda: (
+                (result := status(member.client_url)) and "keeps no record" in result[1] and result
+            ),
             30,
             "etcd",
         )

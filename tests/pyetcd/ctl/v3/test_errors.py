@@ -111,7 +111,7 @@ async def test_own_commands_leave_the_abbreviations_of_etcdctl_alone(ctl: Ctl) -
     ]
     for name in names:
         starts = (name[:length] for length in range(1, len(name) + 1))
-        shortest = next(it for it in starts if sum(n.startswith(it) for n in names) == 1)
+        shortest = next(start for start in starts if sum(n.startswith(start) for n in names) == 1)
         assert (await ctl(shortest, "--help")).out == (await ctl(name, "--help")).out, shortest
 
 

@@ -32,7 +32,7 @@ def test_output_is_that_of_etcdctl(
     for line in [line for line in expected if line.startswith("$ ")]:
         words, _, typed = line[2:].partition(" <<< ")
         with tempfile.TemporaryFile("w+") as stdin:
-            stdin.write(re.sub(r"\\(n|\\)", lambda it: "\n" if it[1] == "n" else "\\", typed))
+            stdin.write(re.sub(r"\\(n|\\)", lambda match: "\n" if match[1] == "n" else "\\", typed))
             stdin.seek(0)
             monkeypatch.setattr("sys.stdin", stdin)
             capfd.readouterr()

@@ -140,7 +140,7 @@ def test_changes_of_a_transaction_stay_together(source, destination) -> None:
                 change = "-" * event.is_deletion + event.kv.key
                 seen.setdefault(event.kv.mod_revision, []).append(change)
     names = [f"a{number}" for number in range(12)]
-    assert [sorted(it) for it in seen.values()] == [
+    assert [sorted(values) for values in seen.values()] == [
         ["old"],
         sorted(names),
         sorted(f"-{name}" for name in names),
@@ -210,7 +210,11 @@ def test_mirror_continues_where_it_was_killed(source, destination) -> None:
     fill(source, "d")
     with destination.client.watch_prefix("") as events, following(source, destination):
         seen = [event for event in (next(events) for _ in range(4)) if event.kv.key != KEY]
-    assert [(it.kv.key, it.kv.value) for it in seen] == [("a", b""), ("b", b"2"), ("d", b"d")]
+    assert [(event.kv.key, event.kv.value) for event in seen] == [
+        ("a", b""),
+        ("b", b"2"),
+        ("d", b"d"),
+    ]
 
 
 def test_mirror_waits_for_a_stopped_destination(source, destination) -> None:

@@ -118,7 +118,7 @@ def test_undo_of_a_revert_keeps_later_writes(etcd: Server, ctl: Ctl) -> None:
     code, lines = ctl(*shlex.split(undo.removeprefix("to undo this: pyetcdctl ")))
     assert code == 1
     assert lines[0] == "left out shop/b: it has been changed since"
-    values = [it.value for it in etcd.client.get_prefix("shop/").kvs]
+    values = [kv.value for kv in etcd.client.get_prefix("shop/").kvs]
     assert values == [b"wrong", b"later", b"later"]
 
 
@@ -255,7 +255,7 @@ def test_revert_of_a_folder_without_prefix_says_why_nothing_changed(etcd, ctl: C
     etcd.client.put("shop/a", "bad")
     for name, has_hint in (("shop/", True), ("shop", True), ("sho", False)):
         code, lines = ctl("revert", name, "--to", str(revision))
-        assert (code, any("add --prefix" in it for it in lines)) == (0, has_hint)
+        assert (code, any("add --prefix" in line for line in lines)) == (0, has_hint)
     assert etcd.client.get_value("shop/a") == b"bad"
 
 

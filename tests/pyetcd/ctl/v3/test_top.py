@@ -21,8 +21,8 @@ def top(capsys):
         capsys.readouterr()
         assert run(["--endpoints", url, "top", "-w", "json", *flags]) == 0
         found = json.loads(capsys.readouterr().out)
-        clients = {it.get("user", ""): it for it in found["clients"]}
-        return clients, {b64decode(it["prefix"]): it for it in found["prefixes"]}
+        clients = {row.get("user", ""): row for row in found["clients"]}
+        return clients, {b64decode(row["prefix"]): row for row in found["prefixes"]}
 
     return tables
 
@@ -46,7 +46,11 @@ def test_load_is_attributed_to_users_and_prefixes_and_only_root_sees_it(top, cap
         assert (jobs["requests"], jobs["leases"]) == (11, 1)
         assert 3000 < jobs["received_bytes"] < 30_000 < jobs["sent_bytes"]
         assert prefixes[b"/other/\n/"]["watches"] == 1
-        assert [clients["app"][it] for it in ("host", "watches", "leases")] == ["127.0.0.1", 1, 1]
+        assert [clients["app"][column] for column in ("host", "watches", "leases")] == [
+            "127.0.0.1",
+            1,
+            1,
+        ]
         assert b64decode(clients["app"]["prefix"]) == b"/app/jobs/"
         assert run([*root[:2], "--user=guest:pw", "top"]) == 1
         assert "permission denied" in capsys.readouterr().err

@@ -59,7 +59,7 @@ def test_key_is_copied_and_renamed_with_its_lease(etcd: Server, ctl: Ctl) -> Non
         etcd.client.put("a", "1", lease=lease)
         assert ctl("cp", "a", "b") == (0, "copied 1 key\n")
         assert ctl("mv", "a", "c") == (0, "moved 1 key\n")
-        assert [(it.key, it.lease) for it in etcd.client.get_prefix("").kvs] == [
+        assert [(kv.key, kv.lease) for kv in etcd.client.get_prefix("").kvs] == [
             ("b", lease.id),
             ("c", lease.id),
         ]
@@ -98,7 +98,7 @@ def delete_after_read(monkeypatch: pytest.MonkeyPatch, client: Client, key: str)
     ("count", "line"), [(1, "a/0 b"), (3, "--prefix a/ b/"), (126, "--prefix a/ b/")]
 )
 def test_move_does_not_revive_a_deleted_key(etcd, ctl, monkeypatch, count: int, line: str) -> None:
-    etcd.client.txn([], [Put(f"a/{it}", "") for it in range(count)])
+    etcd.client.txn([], [Put(f"a/{number}", "") for number in range(count)])
     delete_after_read(monkeypatch, etcd.client, f"a/{count // 2}")
     code, output = ctl("mv", *line.split())
     assert (code, "another client has changed the keys" in output) == (1, True)
@@ -106,13 +106,13 @@ def test_move_does_not_revive_a_deleted_key(etcd, ctl, monkeypatch, count: int, 
 
 
 def test_large_move_reports_a_revived_key_and_can_be_undone(etcd, capfd, monkeypatch) -> None:
-    etcd.client.txn([], [Put(f"a/{it}", "") for it in range(127)])
+    etcd.client.txn([], [Put(f"a/{number}", "") for number in range(127)])
     delete_after_read(monkeypatch, etcd.client, "a/7")
     assert run(["--endpoints", etcd.url, "mv", "--prefix", "a/", "b/"]) == 1
     errors = capfd.readouterr().err
     assert "another client deleted 1 key" in errors
     assert run(shlex.split(re.findall("to undo this: pyetcdctl (.*)", errors)[0])) == 0
-    assert {*values(etcd.client)} == {f"a/{it}" for it in range(127) if it != 7}
+    assert {*values(etcd.client)} == {f"a/{number}" for number in range(127) if number != 7}
 
 
 @pytest.mark.parametrize(
@@ -202,7 +202,9 @@ def test_export_to_a_full_disk_keeps_the_earlier_file(
         resource.setrlimit(resource.RLIMIT_FSIZE, limits)
     assert code != 0
     assert f"cannot write {path}: File too large" in output
-    assert [(it.name, it.read_text()) for it in tmp_path.iterdir()] == [("keys.json", "earlier")]
+    assert [(file.name, file.read_text()) for file in tmp_path.iterdir()] == [
+        ("keys.json", "earlier")
+    ]
     assert ctl("export", "a", str(path))[0] == 0
     assert "v" * 300_000 in path.read_text()
     assert path.stat().st_mode & 0o777 == 0o640
@@ -337,7 +339,7 @@ def test_restricted_user_changes_all_or_nothing_and_can_undo(capfd, tmp_path: Pa
             return run(["--endpoints", server.url, f"--user={user}", *args])
 
         enable_auth(server.url, "pw")
-        grants = [f"role grant-permission r readwrite {it} --prefix" for it in ("a/", "b/")]
+        grants = [f"role grant-permission r readwrite {prefix} --prefix" for prefix in ("a/", "b/")]
         for line in ("user add ann:pw", "role add r", "user grant-role ann r", *grants):
             assert ctl(*line.split(), user="root:pw") == 0
         ctl("role", "grant-permission", "r", "read", "c", user="root:pw")

@@ -48,9 +48,11 @@ def start(budget_bytes: int = BUDGET_BYTES) -> SimulatedCluster:
     return cluster
 
 
-def connect(cluster: SimulatedCluster, dialect: Dialect, **link: int) -> MemberChannel:
+def connect(
+    cluster: SimulatedCluster, dialect: Dialect, window: int = 1 << 16, **link: int
+) -> MemberChannel:
     capacity = Capacity(**link, segment_bytes=1 << 16, buffer_bytes=1 << 16)
-    profile = Profile("", dialect, 100, capacity, 1 << 16, 60 * SECOND)
+    profile = Profile("", dialect, 100, capacity, window, 60 * SECOND)
     return MemberChannel(cluster.world, cluster.world.clock, cluster.leader, profile)
 
 
@@ -137,7 +139,8 @@ def test_more_readers_than_the_budget_has_windows_take_turns(dialect):
 @pytest.mark.parametrize("dialect", [Dialect.GRPC, Dialect.JSON_HTTP2])
 def test_write_and_its_event_overtake_a_list_on_the_same_slow_connection(dialect):
     cluster, events, endings = start(64 << 20), [], []
-    channel = connect(cluster, dialect, bytes_per_second=300_000)
+    # Flow control does not limit the list, so only the member can make it yield.
+    channel = connect(cluster, dialect, 16 << 20, bytes_per_second=300_000)
     channel.stream("Watch.Watch", WatchRequest(WatchCreateRequest(b"config")), events.append, print)
     channel.stream(
         *REQUESTS["range"], lambda _: None, lambda error: endings.append(error or "list")

@@ -26,6 +26,8 @@ from pyetcd import pytest_plugin
 from pyetcd.client import Client, Put
 from pyetcd.config import parse
 from pyetcd.errors import BY_CODE
+from pyetcd.http.budget import ConnectionBudget
+from pyetcd.server.budget import StateBudget
 from pyetcd.system.log_outputs import JOURNAL
 from pyetcd.testing import ClientLink, Cluster, Server
 from pyetcd.v3 import errors
@@ -40,6 +42,7 @@ README = (ROOT / "README.md").read_text()
 API = (ROOT / "docs" / "v2-api.md").read_text()
 ERRORS = (ROOT / "docs" / "errors.md").read_text()
 CLUSTER, _, PROXIES = (ROOT / "docs" / "operations.md").read_text().partition("\n## Proxies")
+LIMITS = (ROOT / "docs" / "limits.md").read_text()
 MONITORING = (ROOT / "docs" / "monitoring.md").read_text()
 RECOVERY = (ROOT / "docs" / "recovery.md").read_text()
 RESTORE = (ROOT / "docs" / "restore.md").read_text()
@@ -506,7 +509,7 @@ def test_messages_quoted_in_tables_exist() -> None:
     source = re.sub(r'"\n\s*f?"', "", source).replace("\\'", "'")
     # tests/cluster/test_outage_logs.py compares that section with real logs.
     before, _, after = ERRORS.partition("\n## The log during an outage")
-    tables = before + after.partition("\n## ")[2] + RECOVERY
+    tables = before + after.partition("\n## ")[2] + RECOVERY + LIMITS
     first_cells = re.findall(r"^\| (`[^|]+`) \|", tables, re.MULTILINE)
     messages = [message for cell in first_cells for message in re.findall(r"`([^`]+)`", cell)]
     assert len(messages) > 80
@@ -516,6 +519,11 @@ def test_messages_quoted_in_tables_exist() -> None:
         parts = re.split(r"…|\b[NM]\b", message)
         # A pattern that starts with `.*` would take seconds.
         assert re.search(".*".join(map(re.escape, filter(None, parts))), source), message
+
+
+def test_limits_page_has_a_remedy_for_each_cause_of_a_refusal() -> None:
+    causes = {*StateBudget(0, [], time.monotonic).refused_writes, *ConnectionBudget().refusals}
+    assert set(re.findall(r"^\| `[^|]+` \| `(\w+)` \|", LIMITS, re.MULTILINE)) == causes
 
 
 def test_page_of_errors_lists_all_refusals_of_the_v3_api() -> None:

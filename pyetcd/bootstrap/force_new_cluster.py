@@ -17,7 +17,6 @@ from pyetcd.server import commands
 from pyetcd.server.ancestry import FORCED, find_ancestry
 from pyetcd.server.apply import decode_head
 from pyetcd.server.membership import Membership
-from pyetcd.server.revision_floor import floor_at
 
 log = logging.getLogger(__name__)
 
@@ -51,7 +50,7 @@ async def force_new_cluster(
         return
     entries = [] if alone is None else alone.entries
     index, term = last.index + len(entries) + 1, recovered.hard_state.term + 1
-    command = commands.StartBranch(floor_at(hooks.wall_clock()), backups.known_revision, term)
+    command = commands.StartBranch(hooks.wall_clock(), backups.known_revision, term)
     entries.append(
         raft.Entry(index, term, raft.NORMAL, commands.encode(FORCED, command), last.time)
     )

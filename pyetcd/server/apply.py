@@ -49,7 +49,7 @@ from pyetcd.server.declarations import NO_ALARM, CommandRow
 from pyetcd.server.membership import Member, Membership, MembershipError
 from pyetcd.server.readers import Pin
 from pyetcd.server.request_ids import peek_request_id
-from pyetcd.server.revision_floor import MAX_FLOOR, SKIPPED_REVISIONS
+from pyetcd.server.revision_floor import MAX_FLOOR, SKIPPED_REVISIONS, floor_at
 from pyetcd.server.sizes import SizedState
 from pyetcd.server.used_feature import UsedFeature
 from pyetcd.server.waiters import PermissionsChanged, Proposal, Result
@@ -113,8 +113,11 @@ class ApiState(SizedState, Protocol):
     def outcome(self, result: Result) -> tuple[int, str]:
         """Summarize a result as a number and a string, for the consistency check to hash."""
 
-    def start_branch(self, revision: int, now: int) -> None:
-        """Continue at `revision`, and drop the history, so that resumed watches fail."""
+    def start_branch(self, revision: int, now: int, clock: int) -> None:
+        """Continue at `revision`, and drop the history, so that resumed watches fail.
+
+        `clock` is the Unix time at cluster time `now`.
+        """
 
     def on_membership_changed(self, hidden_keys: int) -> None:
         """Account for the hidden keys that etcd 2 writes for a membership change."""
@@ -393,8 +396,8 @@ class Applier:
 
     def _start_branch(self, command: StartBranch, now: int, user: str) -> None:
         self.branch_index = self.raft_index
-        revision, known, forced_term = command
-        current = max(state.revision for state in self.states)
+        clock, known, forced_term = command
+        revision, current = floor_at(clock), max(state.revision for state in self.states)
         if forced_term:
             self._record_force(forced_term)
             known = max(known, current)
@@ -409,7 +412,7 @@ class Applier:
                 known,
             )
         for state in self.states:
-            state.start_branch(revision, now)
+            state.start_branch(revision, now, clock)
         if self.ancestry is not None:
             self.ancestry = self.ancestry._replace(first_revision=revision, known_revision=0)
         log.info("continuing at revision %d; earlier revisions are compacted", revision)
@@ -570,7 +573,7 @@ def _check_member(command: Any) -> None:
 
 def _check_branch(command: Any) -> None:
     # `--force-new-cluster` writes its entry directly, so a proposal is never forced.
-    is_in_range = 0 <= command.floor <= MAX_FLOOR and 0 < command.known_revision <= MAX_FLOOR
+    is_in_range = 0 <= command.clock < 2**63 and 0 < command.known_revision <= MAX_FLOOR
     if command.forced_term or not is_in_range:
         raise BadCommand(f"{command} does not follow a restore")
 

@@ -17,7 +17,7 @@ from typing import Final
 
 from pyetcd.server.commands import StartBranch
 from pyetcd.server.leader_priority import STARTS_BRANCHES
-from pyetcd.server.revision_floor import MAX_FLOOR, floor_at
+from pyetcd.server.revision_floor import MAX_FLOOR
 from pyetcd.server.server import MemberServer
 
 log = logging.getLogger(__name__)
@@ -60,6 +60,6 @@ class BranchStart:
             server.hold_readiness("")
             done()
         elif all(releases.values()) or self._clock() >= deadline:
-            server.propose(StartBranch(floor_at(server.wall_clock()), known, 0), lambda _: again())
+            server.propose(StartBranch(server.wall_clock(), known, 0), lambda _: again())
         else:
             again()

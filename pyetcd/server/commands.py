@@ -147,8 +147,8 @@ class StartBranch(NamedTuple):
     `branch_start.py`.
     """
 
-    # The lowest revision that the proposer's clock allows; see `revision_floor.py`
-    floor: int
+    # The proposer's Unix time in nanoseconds, which sets the floor; see `revision_floor.py`
+    clock: int
     # The highest revision or v2 index that the backups show
     known_revision: int
     # The term in which `--force-new-cluster` wrote the entry, or 0 after a restore

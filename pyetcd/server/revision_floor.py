@@ -13,7 +13,7 @@ from typing import Final
 SKIPPED_REVISIONS: Final = 1_000_000_000
 # A higher rate would soon exceed the 14 digits that Lua clients print exactly.
 REVISIONS_PER_SECOND: Final = 100_000
-# The floor counts from 2025-01-01 (UTC). Neither this nor the rate may ever lower it again.
+# The floor counts from 2025-01-01 (UTC). Members of all releases must agree on this and the rate.
 _EPOCH_NANOSECONDS: Final = 1_735_689_600 * 1_000_000_000
 # A clock that gives a higher floor is centuries ahead. Ignoring it keeps revisions well below 2^53,
 # where JSON clients lose precision.

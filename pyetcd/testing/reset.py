@@ -73,7 +73,7 @@ class Resetting:
     def outcome(self, result: object) -> tuple[int, str]:
         return 0, ""
 
-    def start_branch(self, revision: int, now: int) -> None:
+    def start_branch(self, revision: int, now: int, clock: int) -> None:
         pass
 
     def on_membership_changed(self, hidden_keys: int) -> None:

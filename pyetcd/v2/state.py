@@ -82,7 +82,7 @@ class V2State:
             return index + (result.code << 16), ""
         return index, ""
 
-    def start_branch(self, revision: int, now: int) -> None:
+    def start_branch(self, revision: int, now: int, clock: int) -> None:
         self.store.skip_to(revision)
 
     def on_membership_changed(self, hidden_keys: int) -> None:

@@ -52,8 +52,6 @@ class LeaderClock:
         # would change the timestamps of old revisions.
         if self._is_waiting or not server.is_leader or server.term != self._term:
             return
-        # `StartBranch` can take back the revisions that a restore has skipped.
-        self._since = min(self._since, self._state.store.revision)
         if server.cluster.command_version < _COMMAND_VERSION:
             return
         offset = self._state.revision_times.offset

@@ -82,8 +82,11 @@ class RevisionTimes:
         if place != self._writers.last:
             self._writers.add(before + 1, place)
 
-    def start_branch(self, now: int, revision: int) -> None:
+    def start_branch(self, now: int, clock: int, revision: int) -> None:
         """Jump to `revision`, keeping only the timestamps that a compaction would keep."""
+        if self._clocks:
+            # Cluster time stood still, and `SetClock` has to wait until all members have started.
+            self.set_clock(now, clock, revision - 1, revision)
         runs = [*self._earlier, *self._seconds.last_runs(MAX_OLD_TIMES), (revision, _UNKNOWN)]
         self._earlier = runs[-MAX_OLD_TIMES:]
         self._seconds, self._writers = Runs(), Runs()

@@ -143,13 +143,13 @@ class V3State:
         replaced = self.store.last_replaced_value()[:_COMPARED_BYTES]
         return revisions + (crc32(replaced) << 32), ""
 
-    def start_branch(self, revision: int, now: int) -> None:
+    def start_branch(self, revision: int, now: int, clock: int) -> None:
         store = self.store
         if store.revision > store.compact_revision:
             # A leader of an older release may have expired leases since the restore.
             revision = max(revision, store.revision + 1)
         store.skip_to(revision)
-        self.revision_times.start_branch(now, revision)
+        self.revision_times.start_branch(now, clock, revision)
 
     def on_membership_changed(self, hidden_keys: int) -> None:
         self.on_members()

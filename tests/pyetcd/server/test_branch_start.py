@@ -267,6 +267,7 @@ async def test_writes_before_the_last_member_starts_get_the_right_time(tmp_path:
         await site.start(only=site.machines[:2])
         revision, _ = await write(site)
         written = site.now
+        assert abs(site.leader.state.revision_times.time_of(revision) - written) < 2
         await site.start()
         await asyncio.sleep(1)
         assert abs(site.leader.state.revision_times.time_of(revision) - written) < 2

@@ -218,9 +218,9 @@ async def test_cluster_that_is_forced_at_the_entry_of_a_full_backup_begins_a_bra
     async with BackedUpSite(tmp_path, 3) as site:
         await site.start()
         await write(site, b"common")
-        site.step_clocks(HOUR)
-        await asyncio.sleep(5)
-        site.step_clocks(HOUR)
+        # Reach the next hour without a jump, which the leader would log after the backup.
+        site.step_clocks(2 * HOUR - site.now % HOUR - 5)
+        await asyncio.sleep(7)
         await site.back_up()
         newest = Catalog(Directory(site.location)).read().histories[0][-1]
         survivor = next(it for it in site.machines if it is not site.leader)

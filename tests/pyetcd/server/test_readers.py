@@ -96,6 +96,7 @@ def test_single_client_is_not_cut_off_for_more_than_the_store_had(cluster):
     wire.transport.take(QUOTA)
     cluster.run(1)
     assert wire.response().body.count(b'"value"') == KEYS
+    assert not cluster.leader.state.store.pins.active
 
 
 def test_clients_are_cut_off_when_a_snapshot_replaces_their_nodes(cluster):
@@ -127,3 +128,4 @@ def test_download_through_the_v2_api_does_not_block_v3_writes(cluster):
         assert not isinstance(client.ask("KV.Put", PutRequest(b"a", bytes(VALUE_BYTES))), tuple)
         cluster.run(0.1)
     assert wire.transport.aborted
+    assert (client.store.reader_count, cluster.leader.state.store.pins.active) == (0, {})

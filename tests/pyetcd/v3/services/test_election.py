@@ -97,6 +97,7 @@ def test_leader_is_found_among_many_deleted_keys():
         client.ask("KV.Put", PutRequest(b"%d" % number))
     client.ask("KV.DeleteRange", DeleteRangeRequest(b"0", b":"))
     assert client.ask("Election.Leader", LeaderRequest(b"e")).kv.key == leader.key
+    assert client.store.reader_count == 0
 
 
 def test_former_leader_cannot_end_its_next_term():

@@ -66,11 +66,11 @@ def test_hash_ends_when_its_client_leaves():
     client = Client(cluster, cluster.leader)
     client.ask("KV.Put", PutRequest(b"a"))
     call = client.begin("Maintenance.HashKV", HashKVRequest())
-    assert client.store._readers.count == 1
+    assert client.store.reader_count == 1
     call.cancel()
     cluster.run(1)
     assert call.ended is None
-    assert client.store._readers.count == 0
+    assert client.store.reader_count == 0
 
 
 def test_unknown_revision_has_no_hash():

@@ -53,6 +53,14 @@ def stall(cluster: SimulatedCluster, data: bytes, status: int = 200) -> Wire:
     return wire
 
 
+def has_failed(cluster: SimulatedCluster, wire: Wire) -> bool:
+    """Let a stalled client read on, and return whether its response is cut off or has an error."""
+    wire.transport.blocked = False
+    wire.transport.take(QUOTA)
+    cluster.run(0.3)
+    return wire.transport.aborted or b"too slowly" in wire.sent
+
+
 def nodes_below(prefix: str) -> int:
     return sum(type(it) is KeyNode and it.path.startswith(prefix) for it in gc.get_objects())
 
@@ -64,7 +72,8 @@ def test_oldest_clients_are_cut_off_when_their_old_nodes_exceed_the_budget(clust
         wires.append(stall(cluster, READS[read]))
         rewrite(cluster)
         cluster.run(0.3)
-    assert [wire.transport.aborted for wire in wires] == [True, True, False]
+    assert len(cluster.leader.state.store.pins.active) == 1
+    assert [has_failed(cluster, wire) for wire in wires] == [True, True, False]
 
 
 @pytest.mark.parametrize("query", ["", "?wait=true&waitIndex={index}"])

@@ -146,7 +146,21 @@ class Locations:
             is_old_disk = new.cluster_id == old.cluster_id and new.ancestry.matches(old.ancestry)
             is_after = not is_parent and not is_old_disk
         is_related = self._lineage(new.cluster_id) & self._lineage(old.cluster_id)
-        return is_after and bool(is_related or set(new.peer_urls) & set(old.peer_urls))
+        is_candidate = is_after and bool(is_related or set(new.peer_urls) & set(old.peer_urls))
+        # A clock that was ahead raises both the times and the revisions, so records outweigh them.
+        return is_candidate and not self._is_recorded_after(earlier, later)
+
+    def _is_recorded_after(self, branch: Branch, other: Branch) -> bool:
+        """Return whether the locations saw `branch` follow `other`, directly or through others."""
+        unseen, pending = _but(self.branches, branch), [branch]
+        while pending:
+            files = {(copy.location, file) for copy in pending.pop() for file in copy.follows}
+            found = [one for one in unseen if files & {(copy.location, copy.file) for copy in one}]
+            if other in found:
+                return True
+            unseen = [one for one in unseen if one not in found]
+            pending += found
+        return False
 
     def _lineage(self, cluster_id: int) -> set[int]:
         """Return a cluster's ID and those of its direct and indirect predecessors."""
@@ -211,7 +225,9 @@ def _is_same_branch(one: Copy, other: Copy) -> bool:
     if not (one.ancestry.matches(other.ancestry) if one.ancestry else other.ancestry is None):
         return False
     # The members' clocks may disagree, so consult them only if nothing better is known.
-    shares_offset = not set(one.offsets).isdisjoint(other.offsets)
+    starts = {copy.ancestry.first_revision if copy.ancestry else 0 for copy in (one, other)}
+    shares_start = len(starts) == 1 and 0 not in starts
+    ignores_clocks = shares_start or not set(one.offsets).isdisjoint(other.offsets)
     for left, right in ((one, other), (other, one)):
         if left.newest.raft_index <= right.newest.raft_index and left.revision > right.revision:
             return False
@@ -219,7 +235,7 @@ def _is_same_branch(one: Copy, other: Copy) -> bool:
             if low.raft_index <= high.raft_index and low.cluster_time > high.cluster_time:
                 return False
             is_out_of_order = low.raft_index < high.raft_index and low.saved_at > high.saved_at
-            if is_out_of_order and low is not left.end and not shares_offset:
+            if is_out_of_order and low is not left.end and not ignores_clocks:
                 return False
     return True
 

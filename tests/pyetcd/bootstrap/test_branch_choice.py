@@ -75,6 +75,20 @@ def test_forced_branch_is_no_copy_of_the_longer_log_that_it_replaced() -> None:
     ]
 
 
+def test_first_revision_identifies_a_branch_whose_members_have_different_clocks() -> None:
+    right = restored("right", 2, 300, end=Mark(90, 90, 390))
+    later = Mark(9, 9, 50)
+    assert current(right, restored("behind", 2, 300, first=later, newest=later)) == ["right"]
+
+
+def test_clock_that_was_ahead_cannot_replace_a_branch_that_is_recorded_as_later() -> None:
+    ahead = restored("a", 2, 5000)
+    second = restored("a", 3, 300, first_revision=2 * FLOOR, revision=2 * FLOOR)
+    replacing = second._replace(follows=(ahead.file,), replaces=(ahead.file,))
+    newest = restored("b", 4, 400, follows=(second.file,))
+    assert current(ahead, replacing, second._replace(location="b"), newest) == ["a", "b"]
+
+
 def test_repeated_restore_with_the_same_id_is_a_later_branch() -> None:
     assert current(restored("a", 2, 300, end=Mark(90, 90, 390)), restored("b", 2, 400)) == ["b"]
 

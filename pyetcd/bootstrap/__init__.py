@@ -16,7 +16,7 @@ This package relies on the flags (`pyetcd.config`) and the member list (`pyetcd.
 """
 
 from pyetcd.bootstrap.data_dir import Use, needs_conversion, used_as
-from pyetcd.bootstrap.founding import Backups, Comparison, Hooks
+from pyetcd.bootstrap.founding import Backups, Comparison, Hooks, Survivor
 from pyetcd.bootstrap.identity import BadIdentity, BootstrapError, ClusterFull, Identity
 from pyetcd.bootstrap.open_log import FIRST_TIME, first_entries, open_log
 from pyetcd.bootstrap.plan import Plan, Start, find_peer_urls, plan
@@ -46,6 +46,7 @@ __all__ = [
     "Backups",
     "NewestBackup",
     "Comparison",
+    "Survivor",
     "Hooks",
     "SuccessionWatch",
 ]

@@ -9,12 +9,12 @@ import logging
 from contextlib import aclosing
 
 import raft
-from pyetcd.bootstrap.founding import Backups, Comparison, Hooks
+from pyetcd.bootstrap.founding import Backups, Comparison, Hooks, Survivor
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.new_cluster import ASK_SECONDS
 from pyetcd.bootstrap.remote import Network, running_clusters
 from pyetcd.server import commands
-from pyetcd.server.ancestry import FORCED, find_ancestry
+from pyetcd.server.ancestry import FORCED, Ancestry, find_ancestry
 from pyetcd.server.apply import decode_head
 from pyetcd.server.membership import Membership
 
@@ -41,10 +41,12 @@ async def force_new_cluster(
         await require_stopped(recovered, members, identity.member_id, network)
     last = recovered.entries[-1] if recovered.entries else recovered.snapshot
     assert last is not None, "the log contains this member"
-    backups = await _compare(hooks.backups, identity.cluster_id, last.index)
+    snapshot = recovered.snapshot
+    ancestry = None if snapshot is None else find_ancestry(disk.read_snapshot(snapshot))
+    backups = await _compare(hooks.backups, Survivor(identity.cluster_id, ancestry, last.index))
     if backups.advice:
         log.error("--force-new-cluster: %s", backups.advice)
-    elif alone is None and _was_forced(disk, recovered):
+    elif alone is None and _was_forced(recovered, ancestry):
         # Do not cancel every watch and drop the history again just because the flag was left on.
         log.warning("ignoring --force-new-cluster, which has already taken effect; remove the flag")
         return
@@ -59,22 +61,20 @@ async def force_new_cluster(
     recovered.entries += entries
 
 
-async def _compare(backups: Backups | None, cluster_id: int, raft_index: int) -> Comparison:
+async def _compare(backups: Backups | None, survivor: Survivor) -> Comparison:
     if backups is not None:
         try:
-            return await backups.compare(cluster_id, raft_index)
+            return await backups.compare(survivor)
         except BootstrapError as error:
             log.warning("cannot tell whether the backups are ahead of this member: %s", error)
     return Comparison()
 
 
-def _was_forced(disk: raft.DiskStorage, recovered: raft.Recovered) -> bool:
+def _was_forced(recovered: raft.Recovered, ancestry: Ancestry | None) -> bool:
     """Return whether the current branch began with `--force-new-cluster`."""
     for data in filter(None, map(_command_data, recovered.entries)):
         if commands.decode(data).request_id == FORCED:
             return True
-    chunks = () if recovered.snapshot is None else disk.read_snapshot(recovered.snapshot)
-    ancestry = find_ancestry(chunks)
     return ancestry is not None and ancestry.is_forced
 
 

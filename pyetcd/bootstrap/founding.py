@@ -17,6 +17,7 @@ from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.remote import Finding
 from pyetcd.bootstrap.without_data import NewestBackup, Waiting, WithoutData
 from pyetcd.config import Config
+from pyetcd.server.ancestry import Ancestry
 from pyetcd.server.commands import Command
 from pyetcd.server.membership import MAX_EXACT_ID, Member, Membership, cluster_id
 from pyetcd.system import real_time as time
@@ -43,8 +44,16 @@ class Backups(Protocol):
     async def restore(self, identity: Identity) -> None:
         """Create this member's data directory from the newest backup."""
 
-    async def compare(self, cluster_id: int, raft_index: int) -> "Comparison":
-        """Compare the backups with the log of a member, which ends at `raft_index`."""
+    async def compare(self, survivor: "Survivor") -> "Comparison":
+        """Compare the backups with the log of a member."""
+
+
+class Survivor(NamedTuple):
+    """The branch of a member that is about to force a new cluster, and the end of its log."""
+
+    cluster_id: int
+    ancestry: Ancestry | None
+    raft_index: int
 
 
 class Comparison(NamedTuple):

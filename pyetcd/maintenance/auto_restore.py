@@ -4,7 +4,7 @@ import asyncio
 from threading import Event
 from typing import Final
 
-from pyetcd.bootstrap import BootstrapError, Comparison, Identity, NewestBackup
+from pyetcd.bootstrap import BootstrapError, Comparison, Identity, NewestBackup, Survivor
 from pyetcd.config import Config
 from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.archive.catalog import Catalog
@@ -39,9 +39,9 @@ class AutoRestore:
         except (BackupError, OSError) as error:
             raise BootstrapError(str(error)) from error
 
-    async def compare(self, cluster_id: int, raft_index: int) -> Comparison:
+    async def compare(self, survivor: Survivor) -> Comparison:
         def job() -> Comparison:
-            return compare_with_log(open_location(self._location), cluster_id, raft_index)
+            return compare_with_log(open_location(self._location), survivor)
 
         try:
             async with asyncio.timeout(_COMPARE_SECONDS):

@@ -17,14 +17,14 @@ from pyetcd.v3.machine.commands import GrantLease
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
 from tests.pyetcd.maintenance.archive.machines import (
     HOUR,
+    IN_2026,
+    YEAR,
     BackedUpSite,
     content_of,
     without_threads,
 )
 from tests.virtual_time import virtual
 
-YEAR = 365 * 24 * HOUR
-IN_2026 = 1_770_000_000
 WRONG_CLOCK = "is ahead of the clock"
 BEHIND = "is behind its own backups"
 
@@ -230,6 +230,49 @@ async def test_forcing_a_disk_of_a_cluster_that_was_restored_since_warns(
         assert_lost(site, seen)
         assert site.leader.state.revision > seen[0] + SKIPPED_REVISIONS // 2
         assert "which was restored from this one" in caplog.text
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("recoveries", [("location", "location"), ("file",), ("force",)])
+@virtual
+async def test_forcing_a_disk_of_any_earlier_branch_warns(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, recoveries: tuple[str, ...]
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        (machine,), file = site.machines, await begin(site)
+        shorter_log = await machine.save_disk()
+        await site.start()
+        for _ in range(10):
+            await write(site)
+        old_disk = await machine.save_disk()
+        for recovery in recoveries:
+            if recovery == "force":
+                await machine.mount(shorter_log)
+                await site.start("--force-new-cluster")
+            else:
+                await restore(site, source=file if recovery == "file" else None)
+            await site.back_up()
+        await machine.mount(old_disk)
+        caplog.clear()
+        await site.start("--force-new-cluster")
+        assert f"{BEHIND}, which hold a later branch" in caplog.text
+
+
+@pytest.mark.slow
+@virtual
+async def test_earlier_branch_with_higher_revisions_is_not_ahead_of_the_survivor(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        file = await begin(site)
+        for step in (HOUR, -HOUR):
+            await site.lose_all_disks()
+            site.step_clocks(step)
+            await restore(site, source=file)
+            await site.back_up()
+        await site.machines[0].kill()
+        await site.start("--force-new-cluster")
+        assert BEHIND not in caplog.text
 
 
 @pytest.mark.slow

@@ -19,6 +19,8 @@ from pyetcd.v3.messages.rpc import RangeRequest
 from raft.testing.network import MemoryNetwork
 
 HOUR = 3600
+YEAR = 365 * 24 * HOUR
+IN_2026 = 1_770_000_000
 Content = dict[bytes, bytes]
 
 
@@ -37,6 +39,10 @@ def ctl(*arguments: object) -> Outcome:
 
 def content_of(state: V3State) -> Content:
     return {it.key: it.value for it in state.store.range(RangeRequest(b"\0", b"\0")).kvs}
+
+
+def clock_of(machine: Machine) -> float:
+    return 1.8e9 + asyncio.get_running_loop().time() + machine.wall_offset
 
 
 @contextmanager
@@ -70,7 +76,8 @@ class BackedUpSite:
         self.machines, self.spares = self.all[:size], self.all[size:]
         for machine in self.all:
             machine.listed = self.machines if machine in self.machines else self.spares
-        # pyetcdctl rejects times in the future.
+        # `ctl` reads the real clock, and rejects times in the future. This date is too early for
+        # the revision floor, so tests that need it step to IN_2026 and use `self.ctl`.
         self.step_clocks(-7e8)
 
     async def __aenter__(self) -> "BackedUpSite":
@@ -82,7 +89,7 @@ class BackedUpSite:
 
     @property
     def now(self) -> float:
-        return 1.8e9 + asyncio.get_running_loop().time() + self.all[0].wall_offset
+        return clock_of(self.all[0])
 
     @property
     def leader(self) -> Machine | None:
@@ -107,12 +114,12 @@ class BackedUpSite:
         """Use the other machines from now on."""
         self.machines, self.spares = self.spares, self.machines
 
-    async def until(self, is_true: Callable[[], object]) -> None:
+    async def until(self, is_true: Callable[[], object], pause: float = 0.1) -> None:
         deadline = asyncio.get_running_loop().time() + 120
         while not is_true():
             errors = [it.errors[-1:] for it in self.machines]
             assert asyncio.get_running_loop().time() < deadline, f"no progress: {errors}"
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(pause)
 
     async def start(self, *flags: str, only: list[Machine] | None = None) -> None:
         """Start the members, and wait until they serve clients."""
@@ -142,9 +149,15 @@ class BackedUpSite:
         for machine in self.machines:
             await machine.wipe()
 
+    def ctl(self, *arguments: object) -> Outcome:
+        """Run pyetcdctl with the first machine's clock."""
+        with patch("time.time", return_value=self.now):
+            return ctl(*arguments)
+
     def restore(self, *flags: object, source: Path | None = None) -> list[Outcome]:
         """Run the restore on each machine."""
         command = "snapshot", "restore", source or self.location, self.initial_cluster, *flags
         return [
-            ctl(*command, "--name", it.name, "--data-dir", it.directory) for it in self.machines
+            self.ctl(*command, "--name", it.name, "--data-dir", it.directory)
+            for it in self.machines
         ]

@@ -87,7 +87,7 @@ def frame(*rows: object) -> bytes:
 # ------------------------------------------------------------------------------------- envelopes
 
 
-def test_frame_with_all_classes_of_messages_is_decoded_unchanged() -> None:
+def test_frame_with_every_message_type_survives_a_round_trip() -> None:
     assert {type(message) for message in MESSAGES} == set(get_args(Message))
     added_fields = [
         Heartbeat(3, 0, can_commit=False),
@@ -98,7 +98,7 @@ def test_frame_with_all_classes_of_messages_is_decoded_unchanged() -> None:
     assert decode_envelopes(encode_envelopes(sent, NEWEST_VERSION)) == sent
 
 
-def test_message_tags_stay_the_same() -> None:
+def test_message_tags_are_stable() -> None:
     """Servers of another release rely on the tags."""
     for tag, message in enumerate(MESSAGES, start=1):
         data = encode_envelopes([Envelope(1, 2, 3, message)], NEWEST_VERSION)
@@ -106,7 +106,7 @@ def test_message_tags_stay_the_same() -> None:
         assert msgpack.unpackb(data[1:])[0][:4] == [tag, 1, 2, 3]
 
 
-def test_frame_leaves_out_what_its_version_lacks() -> None:
+def test_frame_omits_what_its_version_lacks() -> None:
     """Servers that speak only version 2 drop a whole frame if they do not know a part of it."""
     version, heartbeat = Envelope(1, 2, 3, CommandVersion(7)), Envelope(1, 2, 3, Heartbeat(5, 6))
     assert encode_envelopes([version, heartbeat], 2) == b"\x02\x91\x96\x0a\x01\x02\x03\x05\x06"
@@ -118,7 +118,7 @@ def test_field_is_left_out_for_versions_that_lack_it() -> None:
     assert encode_envelopes(sent, 3) == b"\x03\x91\x96\x0a\x01\x02\x03\x05\x06"
 
 
-def test_parts_of_a_frame_that_only_later_releases_know_are_ignored() -> None:
+def test_frame_parts_from_later_releases_are_ignored() -> None:
     data = frame((99, 1, 2, 3, ("x",)), (10, 1, 2, 3, 5, 6, True, "new"), (5, 1, 2, 3, 4))
     assert decode_envelopes(data) == [
         Envelope(1, 2, 3, Heartbeat(5, 6)),
@@ -257,7 +257,7 @@ def runs(draw: Callable[[st.SearchStrategy[int]], int]) -> list[Entry]:
 
 @SETTINGS
 @given(runs(), st.booleans(), st.integers(1, 2**64 - 1), NUMBERS, NUMBERS)
-def test_log_record_is_decoded_unchanged(
+def test_log_record_survives_a_round_trip(
     entries: list[Entry], has_snapshot: bool, term: int, vote: int, commit: int
 ) -> None:
     batch = Batch(META if has_snapshot else None, entries, HardState(term, vote, commit))
@@ -269,7 +269,7 @@ def test_integer_of_more_than_64_bits_is_named_in_the_error() -> None:
         pack(2**64)
 
 
-def test_announced_elements_cost_no_memory() -> None:
+def test_declared_array_lengths_do_not_allocate_memory() -> None:
     """Before msgpack 1.2.4, nested arrays without their elements could take all memory."""
     size = 1 << 18
     data = (b"\xdd" + size.to_bytes(4, "big")) * 50
@@ -282,7 +282,7 @@ def test_announced_elements_cost_no_memory() -> None:
         tracemalloc.stop()
 
 
-def test_two_threads_encode_at_the_same_time() -> None:
+def test_two_threads_can_encode_concurrently() -> None:
     """A shared packer would mix their bytes if msgpack has no C extension: see `make test-pure`."""
     expected = encode_record()
     stopped = threading.Event()

@@ -12,7 +12,7 @@ print(*sorted(name for name in names - set(sys.stdlib_module_names) if name[0] !
 """
 
 
-def test_raft_needs_few_other_packages() -> None:
+def test_raft_has_few_dependencies() -> None:
     done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True)
     # `raft__mypyc` has the compiled modules of a wheel.
     others = {"cython_runtime", "msgpack", "mypy_extensions", "raft", "raft__mypyc"}

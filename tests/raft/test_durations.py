@@ -15,7 +15,7 @@ def test_duration_is_counted_below_its_upper_bound() -> None:
     assert durations.total_seconds == sum((0.0, 2 * BOUNDS[0], BOUNDS[-1], 1000.0))
 
 
-def test_bounds_are_those_of_etcd() -> None:
+def test_histogram_buckets_match_etcd() -> None:
     """Dashboards rely on them."""
     assert (BOUNDS[0], BOUNDS[1], BOUNDS[-1], len(BOUNDS)) == (0.001, 0.002, 8.192, 14)
 

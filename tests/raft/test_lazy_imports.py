@@ -16,5 +16,5 @@ assert Environment().clock() > 0
 """
 
 
-def test_late_import_finds_all_names_and_keeps_no_patched_clock() -> None:
+def test_lazy_import_finds_all_names_and_does_not_capture_a_patched_clock() -> None:
     subprocess.run([sys.executable, "-c", PROGRAM], check=True)

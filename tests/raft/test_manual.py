@@ -30,12 +30,12 @@ class MemoryDisk:
         self.entries |= {entry.index: entry for entry in write.entries}
 
 
-def test_manual_server_counts(tmp_path: Path) -> None:
+def test_counter_example_from_the_manual_runs(tmp_path: Path) -> None:
     main = manual_code("main")
     assert asyncio.run(main(tmp_path, f"http://127.0.0.1:{free_port()}")) == 5
 
 
-def test_manual_loop_replicates_an_entry_to_three_cores() -> None:
+def test_event_loop_example_from_the_manual_replicates_an_entry_to_three_cores() -> None:
     work = manual_code("work")
     change = raft.ConfigChange(tuple(raft.Change(raft.ADD_VOTER, voter) for voter in (1, 2, 3)))
     first = raft.Entry(1, 1, raft.CONFIG, raft.encode_change(change))

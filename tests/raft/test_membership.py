@@ -50,7 +50,7 @@ def test_several_changes_pass_through_a_joint_configuration() -> None:
         (THREE, make_change((ADD_VOTER, 4), (REMOVE, 4)), "lists a server twice"),
     ],
 )
-def test_impossible_change_is_rejected_with_the_reason(
+def test_invalid_change_is_rejected_with_the_reason(
     before: Configuration, change: ConfigChange, reason: str
 ) -> None:
     with pytest.raises(ImpossibleChange, match=reason):
@@ -79,7 +79,7 @@ def test_check_detects_each_broken_invariant(configuration: Configuration) -> No
 # ---------------------------------------------------------------------------------------- encoding
 
 
-def test_encoded_change_has_fixed_bytes() -> None:
+def test_change_encoding_is_stable() -> None:
     """Log entries on disk must stay readable."""
     change = ConfigChange((Change(ADD_LEARNER, 258),), b"ctx")
     assert encode_change(change).hex() == "929192" + "02" + "cd0102" + "c403" + b"ctx".hex()

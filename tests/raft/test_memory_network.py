@@ -22,7 +22,7 @@ class Recorder(asyncio.Protocol):
 
 
 @virtual_time
-async def test_data_of_a_closed_connection_arrives_after_a_partition() -> None:
+async def test_data_sent_before_a_close_arrives_after_the_partition_heals() -> None:
     network, far = MemoryNetwork(1), Recorder()
     port = Host(network, 2).bind("two", 2380)
     await Host(network, 2).serve(port, lambda: far, tls=None, handshake_seconds=1)

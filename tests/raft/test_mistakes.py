@@ -79,7 +79,7 @@ def test_correct_application_passes() -> None:
 
 
 @pytest.mark.parametrize("mistake", [OrderOfSet, Clock, Chance, LiveChunks])
-def test_mistake_fails_the_test(mistake: type[Names]) -> None:
+def test_buggy_application_fails_the_test(mistake: type[Names]) -> None:
     with pytest.raises(
         AssertionError, match=r"differs from the majority's|not equal|of a `Frozen`"
     ):

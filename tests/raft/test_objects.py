@@ -65,14 +65,14 @@ async def test_counter_never_becomes_infinite() -> None:
 
 
 @virtual_time
-async def test_other_application_is_refused() -> None:
+async def test_objects_require_the_objects_application() -> None:
     async with Cluster(applications.Counter, 1) as cluster:
         with pytest.raises(raft.InvalidRequest, match=r"must be a raft\.objects\.Objects"):
             Counter(cluster.servers[1], "visits")
 
 
 @virtual_time
-async def test_wrong_arguments_are_refused_before_they_reach_the_log() -> None:
+async def test_invalid_arguments_are_rejected_before_they_reach_the_log() -> None:
     async with Cluster(Objects, 1) as cluster:
         server = cluster.servers[1]
         last_index = server.status().last_index
@@ -102,7 +102,7 @@ async def test_wrong_arguments_are_refused_before_they_reach_the_log() -> None:
 
 
 @virtual_time
-async def test_each_call_has_one_effect_while_servers_fail() -> None:
+async def test_each_call_takes_effect_once_while_servers_fail() -> None:
     async with Cluster(Objects, seed=3, snapshot_entries=20) as cluster:
         taken: list[int] = []
 
@@ -167,7 +167,7 @@ async def test_owner_stops_holding_a_lock_that_it_cannot_renew() -> None:
 
 
 @virtual_time
-async def test_waiter_gets_a_released_lock_quickly_and_writes_little_meanwhile() -> None:
+async def test_waiter_acquires_a_released_lock_quickly_with_few_writes() -> None:
     async with Cluster(Objects, 1) as cluster:
         server = cluster.servers[1]
         first, second = Lock(server, "report"), Lock(server, "report")
@@ -216,7 +216,7 @@ async def test_lock_is_free_after_a_call_that_was_cancelled() -> None:
 
 
 @virtual_time
-async def test_lock_ends_with_its_owner() -> None:
+async def test_lock_expires_when_its_owner_is_partitioned() -> None:
     async with Cluster(Objects) as cluster:
         leader = await cluster.leader()
         lost, other = (server for server in cluster.servers.values() if server is not leader)
@@ -241,7 +241,7 @@ async def test_lock_ends_with_its_owner() -> None:
 
 
 @virtual_time
-async def test_objects_need_no_await_in_a_thread() -> None:
+async def test_objects_have_a_blocking_api_for_threads() -> None:
     def use(server: raft.BlockingServer[object]) -> object:
         with Lock(server, "report") as number:
             assert number
@@ -253,7 +253,7 @@ async def test_objects_need_no_await_in_a_thread() -> None:
 
 
 @virtual_time
-async def test_conditional_and_bulk_operations_of_a_dictionary() -> None:
+async def test_dictionary_supports_conditional_and_bulk_operations() -> None:
     async with Cluster(Objects) as cluster:
         one, two, _ = (Dict[Any](server, "settings") for server in cluster.servers.values())
         assert await one.setdefault("size", {"a": 1, "b": 2}) == {"a": 1, "b": 2}
@@ -387,7 +387,7 @@ async def test_each_call_honors_its_timeout_without_quorum(timeout: float) -> No
 
 @pytest.mark.parametrize(("timeout", "lost_seconds"), [(None, 9), (500, 38), (500, 100)])
 @virtual_time
-async def test_call_whose_answers_are_lost_is_applied_once(
+async def test_call_whose_responses_are_lost_is_applied_once(
     timeout: float | None, lost_seconds: float, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with Cluster(Objects, 1) as cluster:
@@ -538,7 +538,7 @@ async def test_lock_is_renewed_after_each_failed_renewal(monkeypatch: pytest.Mon
 
 
 @virtual_time
-async def test_write_is_not_retried_once_its_first_attempt_may_be_forgotten(
+async def test_write_is_not_retried_once_its_deduplication_record_may_have_expired(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """The state remembers a token for 60 seconds, so a later attempt could be applied twice."""

@@ -9,7 +9,7 @@ import raft
 
 
 @pytest.mark.parametrize("name", raft.__all__)
-def test_annotations_name_what_their_module_has(name: str) -> None:
+def test_annotations_resolve_in_their_module(name: str) -> None:
     exported = getattr(raft, name)
     members = vars(exported).values() if inspect.isclass(exported) else [exported]
     for function in filter(inspect.isfunction, members):

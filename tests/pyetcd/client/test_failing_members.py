@@ -52,7 +52,7 @@ async def member() -> AsyncIterator[FakeMember]:
 
 
 @pytest.mark.asyncio
-async def test_put_leaves_a_member_that_hangs(hanging: str, member: FakeMember) -> None:
+async def test_put_fails_over_from_a_hung_member(hanging: str, member: FakeMember) -> None:
     async with AsyncClient(Ranked([hanging, member.url])) as client:
         for _ in range(2):
             member.tell(HEADER)
@@ -64,7 +64,7 @@ async def test_put_leaves_a_member_that_hangs(hanging: str, member: FakeMember) 
 @pytest.mark.parametrize(
     "write", [lambda client: client.set("/a", "1"), lambda client: client.delete("/a")]
 )
-async def test_write_of_the_v2_api_leaves_a_member_that_hangs(
+async def test_v2_write_fails_over_from_a_hung_member(
     hanging: str, member: FakeMember, write: Callable[[v2.Client], Awaitable[Any]]
 ) -> None:
     member.always("GET", "/version")
@@ -73,7 +73,7 @@ async def test_write_of_the_v2_api_leaves_a_member_that_hangs(
         assert (await write(client)).node.key == "/a"
 
 
-def test_write_of_pyetcdctl_leaves_a_member_that_hangs(hanging: str) -> None:
+def test_pyetcdctl_write_fails_over_from_a_hung_member(hanging: str) -> None:
     class Handler(BaseHTTPRequestHandler):
         protocol_version = "HTTP/1.1"
 
@@ -116,7 +116,7 @@ async def test_write_waits_for_a_leader_only_if_no_member_has_one(member: FakeMe
 
 
 @pytest.mark.asyncio
-async def test_read_expects_a_sign_of_life_again_after_a_member_has_failed(
+async def test_read_uses_expect_continue_again_after_a_member_has_failed(
     member: FakeMember,
 ) -> None:
     async with FakeMember() as other, AsyncClient(Ranked([member.url, other.url])) as client:
@@ -145,7 +145,7 @@ async def test_reason_is_raised_if_all_members_refuse(member: FakeMember) -> Non
 
 
 @pytest.mark.asyncio
-async def test_write_reaches_a_server_that_does_not_ask_for_its_body(
+async def test_write_reaches_a_server_that_ignores_expect_continue(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """HTTP/1.0 has no such question, and some proxies drop it."""
@@ -166,7 +166,7 @@ async def test_write_reaches_a_server_that_does_not_ask_for_its_body(
 
 
 @pytest.mark.asyncio
-async def test_write_that_a_member_has_begun_is_not_repeated(member: FakeMember) -> None:
+async def test_write_that_a_member_has_started_is_not_retried(member: FakeMember) -> None:
     async with FakeMember() as other, AsyncClient(Ranked([member.url, other.url])) as client:
         member.tell({"code": 14, "message": "etcdserver: request timed out"}, status=503)
         with pytest.raises(Unavailable, match="the write may have been applied"):

@@ -138,7 +138,7 @@ async def test_password_does_not_follow_a_redirect_to_plain_http(servers: Server
     assert [LOGIN in request for request in servers.requests] == [False, True, False]
 
 
-async def test_redirects_must_lead_to_a_server(servers: Servers) -> None:
+async def test_redirect_target_must_be_a_server(servers: Servers) -> None:
     with pytest.raises(FetchError, match="too many redirects"):
         await put(await servers.serve(*[redirect(307, "/")] * 11))
     with pytest.raises(FetchError, match="file:///a is not an http or https URL"):
@@ -191,7 +191,9 @@ async def test_certificate_is_checked_in_a_tunnel(servers: Servers) -> None:
         (b"HTTP/1.1 200 OK\r\n\r\n", "dial tcp 127.0.0.1:443"),
     ],
 )
-async def test_proxy_without_a_tunnel(servers: Servers, response: bytes, reason: str) -> None:
+async def test_tunnel_refused_by_the_proxy_raises_with_the_reason(
+    servers: Servers, response: bytes, reason: str
+) -> None:
     with pytest.raises(FetchError, match=reason):
         await put("https://127.0.0.1/", proxy=await servers.serve(response))
     assert servers.requests[0].startswith("CONNECT 127.0.0.1:443 ")
@@ -207,7 +209,7 @@ async def test_proxy_without_a_tunnel(servers: Servers, response: bytes, reason:
         (b"HTTP/1.1 100 Continue\r\n\r\n" * 5 + OK, "responded with more than 100 bytes"),
     ],
 )
-async def test_invalid_response_has_a_reason(
+async def test_invalid_response_raises_with_a_reason(
     servers: Servers, response: bytes, reason: str
 ) -> None:
     with pytest.raises(FetchError, match=reason):
@@ -234,7 +236,7 @@ async def test_data_from_the_proxy_cannot_pose_as_an_encrypted_response(servers:
         await stream.start_tls(servers.trusting, Address("127.0.0.1", 443, True, ""))
 
 
-async def test_errors_of_the_caller_are_not_blamed_on_the_server(servers: Servers) -> None:
+async def test_caller_errors_are_not_blamed_on_the_server(servers: Servers) -> None:
     with pytest.raises(OSError, match="disk full"):
         async with fetch("GET", await servers.serve(OK), {}):
             raise OSError("disk full")

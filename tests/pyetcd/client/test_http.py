@@ -113,12 +113,12 @@ def test_close_option_of_an_interim_response_is_remembered() -> None:
     assert not connection.is_usable()
 
 
-def test_unknown_transfer_coding_is_not_taken_for_the_body() -> None:
+def test_unknown_transfer_coding_is_not_returned_as_the_body() -> None:
     with pytest.raises(BadAnswer, match="unsupported Transfer-Encoding 'gzip, chunked'"):
         started([CHUNKED.replace(OK, OK + b"Transfer-Encoding: gzip\r\n")])
 
 
-def test_response_is_read_although_the_server_did_not_take_the_whole_request() -> None:
+def test_response_is_read_even_if_the_server_did_not_read_the_whole_request() -> None:
     class Rejecting(Scripted):
         async def send(self, data: bytes) -> None:
             raise BrokenPipeError
@@ -129,7 +129,7 @@ def test_response_is_read_although_the_server_did_not_take_the_whole_request() -
     assert not connection.is_usable()
 
 
-def test_damaged_responses_raise_nothing_but_bad_answer() -> None:
+def test_damaged_responses_raise_only_the_bad_answer_error() -> None:
     random = Random(1)
     refused = 0
     for _ in range(2000):

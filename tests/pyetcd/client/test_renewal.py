@@ -60,7 +60,7 @@ class Members:
 @pytest.mark.parametrize("hangs", [True, False])
 @pytest.mark.parametrize("count", [1, 3, 5])
 @virtual
-async def test_any_second_with_one_working_member_is_enough(monkeypatch, count, hangs):
+async def test_lease_survives_if_any_member_works_for_one_second(monkeypatch, count, hangs):
     for working in range(count):
         for tenth in range(10 * TTL // 4, 10 * (TTL - 1), 7):
 
@@ -77,7 +77,9 @@ async def test_any_second_with_one_working_member_is_enough(monkeypatch, count, 
 @pytest.mark.parametrize("hangs", [True, False])
 @pytest.mark.parametrize("period", [TTL / 2, TTL - 1, TTL])
 @virtual
-async def test_repeated_outages_with_one_good_second_each_are_survived(monkeypatch, hangs, period):
+async def test_lease_survives_repeated_outages_with_one_good_second_each(
+    monkeypatch, hangs, period
+):
     members = Members(monkeypatch, 3, lambda _, seconds: (seconds - 7) % period < 1, hangs=hangs)
     renewal = members.keep()
     await asyncio.sleep(30 * TTL)
@@ -85,7 +87,7 @@ async def test_repeated_outages_with_one_good_second_each_are_survived(monkeypat
 
 
 @virtual
-async def test_healthy_lease_is_renewed_four_times_per_ttl_also_after_an_outage(monkeypatch):
+async def test_healthy_lease_is_renewed_four_times_per_ttl_even_after_an_outage(monkeypatch):
     members = Members(monkeypatch, 3, lambda _, seconds: not 102 < seconds < 110)
     members.keep()
     await asyncio.sleep(5 * TTL + 1)
@@ -107,7 +109,7 @@ async def test_overlapping_renewals_of_healthy_leases_are_not_retried(monkeypatc
 
 
 @virtual
-async def test_slow_response_counts_from_when_it_was_requested(monkeypatch):
+async def test_ttl_of_a_slow_renewal_counts_from_the_request(monkeypatch):
     members = Members(monkeypatch, 3, latency=3)
     renewal = members.keep()
     await asyncio.sleep(TTL / 4 + 3.5)
@@ -116,7 +118,7 @@ async def test_slow_response_counts_from_when_it_was_requested(monkeypatch):
 
 
 @virtual
-async def test_lease_is_lost_when_its_ttl_passes_or_the_server_says_so(monkeypatch):
+async def test_lease_is_lost_when_its_ttl_elapses_or_the_server_reports_it_expired(monkeypatch):
     unreachable, gone = Members(monkeypatch, 3, lambda *_: False), Members(monkeypatch, 3)
     gone.ttl = 0
     renewals = unreachable.keep(), gone.keep()

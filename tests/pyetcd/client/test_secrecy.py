@@ -33,7 +33,7 @@ def test_password_and_plain_endpoint_are_refused_together_with_tls(create: Creat
 
 @CLIENTS
 @pytest.mark.parametrize("url", ["http://b:1", "unix:///run/etcd"])
-def test_tls_without_effect_is_reported(create: Create, url: str) -> None:
+def test_unused_tls_context_causes_a_warning(create: Create, url: str) -> None:
     text = "does not use TLS, but TLS settings were given"
     with pytest.warns(RuntimeWarning, match=text) as said:
         create(url, tls=tls_context())
@@ -41,13 +41,13 @@ def test_tls_without_effect_is_reported(create: Create, url: str) -> None:
 
 
 @CLIENTS
-def test_warning_reaches_code_without_a_module(create: Create) -> None:
+def test_warning_works_for_a_caller_without_a_module(create: Create) -> None:
     with pytest.warns(RuntimeWarning, match="does not use TLS"):
         exec("create('http://b:1', tls=tls)", {"create": create, "tls": tls_context()})
 
 
 @pytest.mark.parametrize("tls", [None, tls_context()])
-def test_found_endpoints_without_tls_get_no_password(tls: Any) -> None:
+def test_password_is_not_sent_to_discovered_endpoints_without_tls(tls: Any) -> None:
     """Those that DNS or the members name, for example in a forged answer."""
     endpoints = Endpoints("https://a:1", tls=tls, **USER)
     endpoints.replace(["http://b:1", "https://c:1"])
@@ -75,7 +75,7 @@ def test_discovered_endpoints_without_tls_are_ignored_if_there_is_a_password() -
         ("http:/h:1", "is not of the form http://host:port"),
     ],
 )
-def test_wrong_address_is_explained_without_its_password(
+def test_invalid_address_is_reported_without_its_password(
     create: Create, endpoints: Any, reason: str
 ) -> None:
     with pytest.raises(BadSetting, match=reason) as caught:
@@ -93,7 +93,7 @@ def test_wrong_address_is_explained_without_its_password(
         (["http://ann:a@h:1", "http://bob:hush@i:1"], "", "in endpoint i are ignored", "ann"),
     ],
 )
-def test_setting_without_effect_causes_only_a_warning(
+def test_ineffective_setting_causes_only_a_warning(
     create: Create, endpoints: Any, password: str, warning: str, user: str | None
 ) -> None:
     with pytest.warns(RuntimeWarning, match=warning) as caught:
@@ -105,7 +105,7 @@ def test_setting_without_effect_causes_only_a_warning(
 
 
 @CLIENTS
-def test_wrong_arguments_are_refused_when_the_client_is_created(create: Create) -> None:
+def test_invalid_arguments_are_rejected_when_the_client_is_created(create: Create) -> None:
     with pytest.raises(BadSetting, match="cannot have a colon"):
         v2.Client(username="ann:", password="hush")
     with pytest.raises(TypeError, match=r"tls must be the result of tls_context\(\), not True"):

@@ -55,7 +55,7 @@ def join(path: Path, *parts: str) -> str:
 
 
 @pytest.mark.asyncio
-async def test_new_connections_use_renewed_files(
+async def test_new_connections_use_renewed_certificate_files(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     old, new = Authority(tmp_path, "old"), Authority(tmp_path, "new")
@@ -129,7 +129,7 @@ class Revocations:
 
 
 @pytest.mark.asyncio
-async def test_new_connections_use_the_newest_list_of_revoked_certificates(tmp_path: Path) -> None:
+async def test_new_connections_use_the_latest_revocation_list(tmp_path: Path) -> None:
     authority = Revocations(tmp_path)
     authority.write_list()
     files = {"ca_file": authority.ca_file, "cert_file": authority.cert, "key_file": authority.key}
@@ -142,7 +142,7 @@ async def test_new_connections_use_the_newest_list_of_revoked_certificates(tmp_p
             await connect(client)
 
 
-def test_unusable_list_and_key_are_explained(tmp_path: Path) -> None:
+def test_unusable_revocation_list_and_key_are_explained(tmp_path: Path) -> None:
     authority = Revocations(tmp_path)
     with pytest.raises(BadSetting, match=r"cert\.pem has no list of revoked certificates"):
         tls_context(ca_file=authority.cert, crl_file=authority.cert)

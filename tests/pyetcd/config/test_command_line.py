@@ -29,7 +29,7 @@ LOGGER = "pyetcd.config.command_line"
         (["-debug", "-name", "a"], "a"),
     ],
 )
-def test_flag_in_each_of_gos_spellings_is_read(argv: list[str], name: str) -> None:
+def test_flag_is_parsed_in_every_go_spelling(argv: list[str], name: str) -> None:
     settings = read(argv, {})
     assert settings.text("name") == name
     assert "name" in settings.explicit
@@ -38,7 +38,7 @@ def test_flag_in_each_of_gos_spellings_is_read(argv: list[str], name: str) -> No
 @pytest.mark.parametrize(
     ("text", "value"), [("1", True), ("T", True), ("true", True), ("0", False), ("FALSE", False)]
 )
-def test_switch_with_a_value_of_go_is_read(text: str, value: bool) -> None:
+def test_boolean_flag_accepts_go_values(text: str, value: bool) -> None:
     assert read([f"-debug={text}"], {}).switch("debug") is value
 
 
@@ -54,7 +54,7 @@ def test_switch_with_a_value_of_go_is_read(text: str, value: bool) -> None:
         ("18446744073709551615", 2**64 - 1),
     ],
 )
-def test_number_in_gos_notation_is_read(text: str, number: int) -> None:
+def test_number_in_go_notation_is_parsed(text: str, number: int) -> None:
     assert read(["-snapshot-count", text], {}).number("snapshot-count") == number
 
 
@@ -62,7 +62,7 @@ def test_number_in_gos_notation_is_read(text: str, number: int) -> None:
     ("text", "value"),
     [("127.0.0.1:4001", "127.0.0.1:4001"), ("[::0]:1", "[::]:1"), (" 1.2.3.4:5 ", "1.2.3.4:5")],
 )
-def test_address_of_an_old_flag_is_ip_and_port(text: str, value: str) -> None:
+def test_legacy_address_flag_takes_ip_and_port(text: str, value: str) -> None:
     assert read(["-addr", text], {}).text("addr") == value
 
 
@@ -127,7 +127,7 @@ def test_address_of_an_old_flag_is_ip_and_port(text: str, value: str) -> None:
         ),
     ],
 )
-def test_mistake_on_the_command_line_is_one_line_with_advice(argv: list[str], line: str) -> None:
+def test_command_line_error_is_one_line_with_advice(argv: list[str], line: str) -> None:
     with pytest.raises(ConfigError) as caught:
         read(argv, {})
     assert str(caught.value) == line
@@ -161,7 +161,7 @@ def test_number_of_thousands_of_digits_is_refused() -> None:
         ("--data-dir='a' 'b'", "data-dir", "'a' 'b'"),
     ],
 )
-def test_flag_in_an_odd_spelling_is_accepted(word: str, name: str, value: object) -> None:
+def test_flag_with_unusual_spelling_is_accepted(word: str, name: str, value: object) -> None:
     assert read([word], {}).values[name] == value
     variable, _, text = word.lstrip("-").partition("=")
     variable = f"ETCD_{variable.upper().replace('-', '_')}"
@@ -176,7 +176,7 @@ def test_environment_variable_sets_its_flag_and_is_logged() -> None:
     assert settings.notes == [Note(LOGGER, logging.INFO, text)]
 
 
-def test_command_line_has_priority_over_the_environment() -> None:
+def test_command_line_takes_precedence_over_the_environment() -> None:
     settings = read(["-snapshot-count", "5"], {"ETCD_SNAPSHOT_COUNT": "many"})
     assert settings.number("snapshot-count") == 5
     assert [note.text for note in settings.notes] == [
@@ -194,7 +194,7 @@ def test_unknown_environment_variable_is_only_a_warning() -> None:
     ]
 
 
-def test_misspelt_environment_variable_names_the_right_one() -> None:
+def test_misspelt_environment_variable_gets_a_suggestion() -> None:
     (note,) = read([], {"ETCD_DATADIR": "infra0.etcd"}).notes
     assert note.text.endswith(" variable ETCD_DATADIR; did you mean ETCD_DATA_DIR?")
 
@@ -214,7 +214,7 @@ def test_mistake_in_the_environment_names_the_variable() -> None:
         ("--version", "etcd Version: 3.7.5\npyetcd Version: "),
     ],
 )
-def test_help_and_version_are_shown_instead_of_a_start(word: str, text: str) -> None:
+def test_help_and_version_exit_without_starting_the_server(word: str, text: str) -> None:
     with pytest.raises(ShowAndExit) as caught:
         read(["-name", "a", word], {})
     assert text in caught.value.text
@@ -237,7 +237,7 @@ def test_unsupported_flag_is_accepted_only_with_its_default() -> None:
         (["-vv"], 'flag "-vv" is no longer supported - ignoring.'),
     ],
 )
-def test_flag_without_effect_is_a_warning(argv: list[str], line: str) -> None:
+def test_ineffective_flag_causes_a_warning(argv: list[str], line: str) -> None:
     settings = read(argv, {})
     settings.check_support()
     assert settings.notes == [Note(LOGGER, logging.WARNING, line)]
@@ -265,7 +265,7 @@ def test_unit_is_read_from_flags_variables_and_files(tmp_path, name: str, text: 
         assert read(argv, environ).values[name] == value
 
 
-def test_every_number_of_bytes_or_seconds_accepts_a_unit() -> None:
+def test_every_size_or_duration_accepts_a_unit() -> None:
     rows = [*FLAGS.values(), *DISCOVERY.flags, *GATEWAY.flags, *GRPC_PROXY.flags]
     for row in rows:
         named = re.search(r"in (bytes|\w*seconds|years)", row.about)
@@ -283,6 +283,6 @@ def test_every_number_of_bytes_or_seconds_accepts_a_unit() -> None:
         ("--snapshot-count=5s", "expected an integer"),
     ],
 )
-def test_unclear_unit_is_refused_with_valid_forms(flag: str, advice: str) -> None:
+def test_ambiguous_unit_is_rejected_with_the_valid_forms(flag: str, advice: str) -> None:
     with pytest.raises(ConfigError, match=advice):
         read([flag], {})

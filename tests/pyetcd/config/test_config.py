@@ -114,13 +114,13 @@ def test_unusable_backup_flags_are_refused() -> None:
     assert "expected a directory or s3://" in error_of("-backup-dir", "gs://b")
 
 
-def test_backups_beside_the_data_are_a_warning() -> None:
+def test_backups_on_the_data_disk_cause_a_warning() -> None:
     (line,) = warnings_of("-backup-dir", "d/backup")
     assert line.startswith("--backup-dir d/backup is in --data-dir d")
     assert not warnings_of("-backup-dir", "d2")
 
 
-def test_each_flag_reaches_its_field() -> None:
+def test_each_flag_sets_its_field() -> None:
     line = (
         "-name a -data-dir /d -wal-dir /w -snapshot-count 7 -heartbeat-interval 10"
         " -snapshot-catchup-entries 6 -election-timeout 55"
@@ -218,7 +218,7 @@ def test_config_derives_directories_and_times() -> None:
     assert config.request_timeout_seconds == 7.0
 
 
-def test_start_lines_are_those_of_etcd() -> None:
+def test_startup_log_lines_match_etcd() -> None:
     """After the first start, flags without effect are not shown."""
     config = parse(["-name", "a", "-data-dir", "./none/../d/", "-wal-dir", "none/../w"], {})
     lines = config.start_lines(initial=True)
@@ -256,7 +256,7 @@ def test_name_changes_the_defaults_of_other_flags() -> None:
     assert parse(["-name", "a", "-initial-cluster", default], {}).initial_cluster == {"a": PEERS}
 
 
-def test_data_in_memory_needs_no_files() -> None:
+def test_in_memory_mode_needs_no_files() -> None:
     config = parse(["-data-dir", "memory:"], {})
     assert config.is_in_memory
     assert "--data-dir memory: loses all data when this member stops" in [
@@ -290,7 +290,7 @@ def warnings_of(*argv: str) -> list[str]:
     return [note.text for note in notes if note.level == logging.WARNING]
 
 
-def test_client_urls_with_two_schemes_for_one_address_are_a_warning() -> None:
+def test_client_urls_with_two_schemes_for_one_address_cause_a_warning() -> None:
     """As in etcd. Clients that know their endpoints do not need the member list."""
     ours, told = "http://a:1", "https://A:1"
     (line,) = warnings_of("-listen-client-urls", ours, "-advertise-client-urls", told)
@@ -331,7 +331,7 @@ def test_client_urls_with_two_schemes_for_one_address_are_a_warning() -> None:
         ),
     ],
 )
-def test_value_that_etcd_accepts_is_a_warning(
+def test_questionable_value_that_etcd_accepts_only_causes_a_warning(
     argv: list[str], field: str, value: int, line: str
 ) -> None:
     assert getattr(parse(argv, {}), field) == value
@@ -369,7 +369,7 @@ def test_value_that_etcd_accepts_is_a_warning(
         ),
     ],
 )
-def test_flag_without_effect_is_named(argv: str, line: str) -> None:
+def test_ineffective_flag_is_reported(argv: str, line: str) -> None:
     assert warnings_of(*argv.split()) == [line]
 
 
@@ -504,7 +504,7 @@ def test_listen_client_urls_need_advertise_client_urls() -> None:
         ),
     ],
 )
-def test_contradicting_flags_are_refused_with_advice(argv: list[str], line: str) -> None:
+def test_conflicting_flags_are_rejected_with_advice(argv: list[str], line: str) -> None:
     assert error_of(*argv) == line
 
 
@@ -520,19 +520,19 @@ def test_contradicting_flags_are_refused_with_advice(argv: list[str], line: str)
         "jwt,priv-key=,sign-method=HS256",
     ],
 )
-def test_malformed_kind_of_tokens_is_refused_with_example(text: str) -> None:
+def test_malformed_auth_token_flag_is_rejected_with_an_example(text: str) -> None:
     line = error_of(f"-auth-token={text}")
     assert line.startswith(f"--auth-token {text}: expected simple, or jwt,sign-method=HS256,")
 
 
-def test_signature_without_its_key_is_refused() -> None:
+def test_signing_method_without_a_key_is_rejected() -> None:
     line = error_of("-auth-token=jwt,priv-key=f,sign-method=none")
     assert "set sign-method to one of HS256, HS384, HS512, RS256" in line
     line = error_of("-auth-token=jwt,pub-key=f,sign-method=HS256")
     assert "HS256 has no public key; use priv-key=FILE with a secret" in line
 
 
-def test_keys_of_signatures_reach_their_fields() -> None:
+def test_signing_keys_set_their_fields() -> None:
     config = parse(["-auth-token", "jwt, pub-key=p,priv-key='k',sign-method=eddsa,ttl=10m"], {})
     assert config.jwt == JwtConfig("EdDSA", Path("k"), 600, Path("p"))
     config = parse(["-auth-token", "jwt,pub-key=p,sign-method=RS256"], {})
@@ -565,7 +565,7 @@ def test_snapshot_count_of_zero_means_the_default() -> None:
     assert "set snapshot count to default 10000" in [note.text for note in config.notes]
 
 
-def test_invalid_log_package_levels_are_only_a_warning() -> None:
+def test_invalid_log_package_levels_only_cause_a_warning() -> None:
     config = parse(["-log-package-levels", "raft"], {})
     assert config.log_package_levels == {"*": logging.INFO}
     assert (
@@ -593,7 +593,7 @@ def test_empty_addresses_of_etcd_0_4_change_nothing() -> None:
         parse(["-addr=", "-listen-client-urls=http://1.2.3.4:1"], {})
 
 
-def test_certificate_files_reach_their_fields_and_are_logged() -> None:
+def test_certificate_files_set_their_fields_and_are_logged() -> None:
     line = (
         "-cert-file c -key-file k -ca-file a -trusted-ca-file t -client-cert-auth"
         " -listen-client-urls https://a:1 -advertise-client-urls https://a:1"
@@ -615,7 +615,7 @@ def test_certificate_files_reach_their_fields_and_are_logged() -> None:
 
 
 @pytest.mark.parametrize(("flags", "lines"), [("", 1), (" -client-cert-auth", 0)])
-def test_authority_that_now_requires_certificates_is_noted(flags: str, lines: int) -> None:
+def test_ca_file_that_now_requires_client_certificates_is_logged(flags: str, lines: int) -> None:
     """Releases up to 1.0 accepted clients without a certificate."""
     line = "-cert-file c -key-file k -trusted-ca-file t -listen-client-urls https://a:1" + flags
     config = parse([*line.split(), "-advertise-client-urls", "https://a:1"], {})
@@ -624,7 +624,7 @@ def test_authority_that_now_requires_certificates_is_noted(flags: str, lines: in
     assert all("remove the flag" in note for note in notes)
 
 
-def test_conditions_for_certificates_reach_their_fields() -> None:
+def test_certificate_constraints_set_their_fields() -> None:
     line = (
         "-listen-client-urls https://a:1 -advertise-client-urls https://a:1"
         " -cert-file c -key-file k -trusted-ca-file t -client-crl-file r"
@@ -662,14 +662,14 @@ def test_auto_tls_creates_certificates_for_https_urls() -> None:
     assert "ignored --peer-auto-tls: no URL of this port begins with https" in warnings
 
 
-def test_auto_tls_beside_certificates_is_ignored() -> None:
+def test_auto_tls_is_ignored_if_certificates_are_given() -> None:
     line = "-auto-tls -cert-file c -key-file k -listen-client-urls https://a:1"
     config = parse([*line.split(), "-advertise-client-urls", "https://a:1"], {})
     assert config.client_tls == TlsFiles("c", "k")
     assert "ignored --auto-tls: there is a certificate" in [note.text for note in config.notes]
 
 
-def test_created_certificate_of_members_beside_an_authority_is_a_warning() -> None:
+def test_peer_auto_tls_with_a_trusted_ca_causes_a_warning() -> None:
     line = "-peer-auto-tls -peer-trusted-ca-file ca -listen-peer-urls https://a:1 -data-dir /d"
     notes = parse(line.split(), {}).notes
     assert any("refuses all other members that have --peer-auto-tls" in note.text for note in notes)
@@ -688,7 +688,7 @@ def test_name_and_peer_url_are_enough_for_a_single_member() -> None:
     assert config.initial_cluster == {"default": ("http://a:1",)}
 
 
-def test_client_cert_auth_without_authority_is_a_warning() -> None:
+def test_client_cert_auth_without_a_ca_causes_a_warning() -> None:
     """Without the flag, all authorities of the system count."""
     line = "-cert-file c -key-file k -client-cert-auth -listen-client-urls https://a:1"
     config = parse([*line.split(), "-advertise-client-urls", "https://a:1", "-data-dir", "d"], {})
@@ -698,7 +698,7 @@ def test_client_cert_auth_without_authority_is_a_warning() -> None:
     ]
 
 
-def test_authority_without_certificate_is_accepted() -> None:
+def test_ca_without_certificate_is_accepted() -> None:
     """A proxy needs no certificate for https connections to members."""
     files = parse(["-peer-ca-file", "a", "-initial-cluster", "default=https://a:1"], {}).peer_tls
     assert files.is_empty
@@ -727,7 +727,7 @@ def test_discovery_url_replaces_cluster_and_token() -> None:
     assert config.initial_cluster_token == TOKEN
 
 
-def test_discovery_srv_keeps_the_token_of_the_flag() -> None:
+def test_discovery_srv_keeps_the_configured_token() -> None:
     line = "-name a -discovery-srv example.com -initial-cluster-token t"
     config = parse([*line.split(), "-initial-advertise-peer-urls", *OWN], {})
     assert config.discovery_srv == "example.com"
@@ -735,7 +735,7 @@ def test_discovery_srv_keeps_the_token_of_the_flag() -> None:
     assert config.initial_cluster_token == "t"
 
 
-def test_values_in_odd_spellings_are_read() -> None:
+def test_values_with_unusual_spellings_are_parsed() -> None:
     """Scripts pass unset variables, and people copy URLs from a browser."""
     words = "-name= -initial-advertise-peer-urls=http://A:1/, -auto-compaction-retention=1H"
     config = parse([*words.split(), "-initial-cluster", "default=HTTP://a:1/ ,"], {})
@@ -744,7 +744,7 @@ def test_values_in_odd_spellings_are_read() -> None:
     assert config.history_seconds == 3600
 
 
-def test_metrics_url_may_lack_tls_beside_certificates() -> None:
+def test_metrics_url_may_be_plain_http_when_certificates_are_set() -> None:
     flags = ["-cert-file=c", "-key-file=k", "-listen-client-urls=https://a:1"]
     flags += ["-advertise-client-urls=https://a:1", "-listen-metrics-urls"]
     notes = parse([*flags, "http://a:2"], {}).notes
@@ -768,7 +768,7 @@ def test_client_port_can_have_two_schemes() -> None:
     assert "needs the path of a socket" in error_of("-listen-client-urls=unix://")
 
 
-def test_discovery_through_endpoints_has_its_token_in_all_ids() -> None:
+def test_endpoint_discovery_derives_all_ids_from_its_token() -> None:
     line = (
         "-name a -discovery-endpoints b:2379,a:2379 -discovery-token t -discovery-user u:p"
         " -discovery-cacert c -discovery-insecure-skip-tls-verify"
@@ -809,12 +809,12 @@ def test_incomplete_discovery_is_refused_with_advice(argv: str, text: str) -> No
 
 
 @pytest.mark.parametrize(("text", "seconds"), [("0", 600), ("1ms", 0.1), ("20s", 20)])
-def test_progress_notifications_have_a_pause(text: str, seconds: float) -> None:
+def test_progress_notification_interval_is_parsed(text: str, seconds: float) -> None:
     config = parse([f"-watch-progress-notify-interval={text}"], {})
     assert config.watch_progress_seconds == seconds
 
 
-def test_proxy_flags_reach_their_fields_in_seconds() -> None:
+def test_proxy_flags_are_converted_to_seconds() -> None:
     line = (
         "-proxy readonly -proxy-failure-wait 1000 -proxy-refresh-interval 2000"
         " -proxy-dial-timeout 3000 -proxy-write-timeout 4000 -proxy-read-timeout 500"
@@ -832,7 +832,7 @@ def test_proxy_flags_reach_their_fields_in_seconds() -> None:
     assert not parse(["-proxy", "on"], {}).proxy.readonly
 
 
-def test_discovery_token_has_no_credentials() -> None:
+def test_discovery_token_omits_credentials() -> None:
     """The token is stored and logged, and must be the same on all members."""
     url = "http://user:pa%40ss@d:1/t"
     config = parse([], {"ETCD_DISCOVERY": url})
@@ -845,7 +845,7 @@ def test_discovery_token_has_no_credentials() -> None:
     "argv",
     [["-proxy", "on"], ["-discovery", TOKEN]],
 )
-def test_possible_proxy_needs_no_advertised_url(argv: list[str]) -> None:
+def test_member_that_may_become_a_proxy_needs_no_advertised_url(argv: list[str]) -> None:
     parse([*argv, "-listen-client-urls", "http://a:1"], {})
 
 
@@ -893,7 +893,7 @@ def test_discovery_without_fallback_needs_an_advertised_url() -> None:
         ),
     ],
 )
-def test_contradicting_discovery_flags_are_refused_with_advice(argv: list[str], line: str) -> None:
+def test_conflicting_discovery_flags_are_rejected_with_advice(argv: list[str], line: str) -> None:
     assert error_of(*argv) == line
 
 
@@ -927,7 +927,7 @@ def test_auto_compaction_flags_replace_the_limit_in_bytes(
         ("-cipher-suites TLS_AES_128_GCM_SHA256", TlsProtocol(lowest=ssl.TLSVersion.TLSv1_3)),
     ],
 )
-def test_tls_flags_limit_both_ports(argv: str, protocol: TlsProtocol) -> None:
+def test_tls_flags_apply_to_both_ports(argv: str, protocol: TlsProtocol) -> None:
     config = parse(argv.split(), {})
     assert config.client_tls.protocol == config.peer_tls.protocol == protocol
 
@@ -984,11 +984,11 @@ def test_tls_flags_limit_both_ports(argv: str, protocol: TlsProtocol) -> None:
         ),
     ],
 )
-def test_flag_of_etcd_3_that_cannot_work_is_refused(argv: str, line: str) -> None:
+def test_unsupported_etcd_3_flag_is_rejected(argv: str, line: str) -> None:
     assert error_of(*argv.split()) == line
 
 
-def test_log_level_is_that_of_all_packages_without_their_own() -> None:
+def test_log_level_is_the_default_for_all_packages() -> None:
     config = parse(["-log-level=warn", "-log-package-levels=raft=DEBUG"], {})
     assert config.log_package_levels == {"*": logging.WARNING, "raft": logging.DEBUG}
 
@@ -1001,7 +1001,7 @@ def test_log_level_in_any_spelling_is_accepted(text: str, level: int) -> None:
     assert parse([f"-log-level={text}"], {}).log_package_levels == {"*": level}
 
 
-def test_log_outputs_and_their_format_reach_their_fields() -> None:
+def test_log_outputs_and_format_set_their_fields() -> None:
     config = parse(["-log-outputs=Stdout, /var/log/etcd.log,stdout", "-log-format=JSON"], {})
     assert config.log_outputs == ("stdout", "/var/log/etcd.log")
     assert config.log_as_json
@@ -1010,7 +1010,7 @@ def test_log_outputs_and_their_format_reach_their_fields() -> None:
     assert parse(["-log-outputs=default"], {}).log_outputs == ("stderr",)
 
 
-def test_limits_of_log_files_reach_their_fields() -> None:
+def test_log_rotation_limits_set_their_fields() -> None:
     argv = ["-log-outputs=a.log", "-enable-log-rotation"]
     assert parse(argv, {}).log_rotation == Rotation()
     config = parse([*argv, '-log-rotation-config-json={"maxsize":1,"compress":true}'], {})

@@ -47,7 +47,7 @@ def file(tmp_path: Path) -> Path:
     return file
 
 
-def test_settings_of_the_file_reach_their_fields(file: Path) -> None:
+def test_file_settings_set_their_fields(file: Path) -> None:
     config = parse(["--config-file", str(file)], {})
     assert parse([], {"ETCD_CONFIG_FILE": f'"{file}"'}) == config
     assert (config.name, config.data_dir) == ("infra0", Path("infra0.etcd"))
@@ -79,13 +79,13 @@ def test_settings_of_the_file_reach_their_fields(file: Path) -> None:
         lambda text: f"{text}---\nname: other\n".encode(),
     ],
 )
-def test_odd_spelling_of_the_file_has_the_same_meaning(file: Path, change) -> None:
+def test_unusual_spellings_in_the_file_have_the_same_meaning(file: Path, change) -> None:
     expected = read(["--config-file", str(file)], {}).values
     file.write_bytes(change(FILE))
     assert read(["--config-file", str(file)], {}).values == expected
 
 
-def test_file_replaces_flags_and_variables_with_a_warning(file: Path) -> None:
+def test_file_overrides_flags_and_variables_with_a_warning(file: Path) -> None:
     settings = read(
         ["--name=a", "--config-file", str(file)], {"ETCD_DATA_DIR": "/d", "ETCD_X": "1"}
     )
@@ -128,7 +128,7 @@ def test_file_replaces_flags_and_variables_with_a_warning(file: Path) -> None:
         ),
     ],
 )
-def test_mistake_in_the_file_names_its_place(file: Path, text: str, line: str) -> None:
+def test_error_in_the_file_reports_its_location(file: Path, text: str, line: str) -> None:
     file.write_text(text)
     with pytest.raises(ConfigError, match=f"^--config-file {file}: {line}"):
         read(["--config-file", str(file)], {})
@@ -151,7 +151,7 @@ peer-transport-security: *tls
     assert (values["peer-cert-file"], values["peer-key-file"]) == ("c", "k")
 
 
-def test_second_document_and_many_unknown_settings_are_warnings(file: Path) -> None:
+def test_second_document_and_many_unknown_settings_cause_warnings(file: Path) -> None:
     lines = "\n".join(f"unknown{number}: 1" for number in range(5000))
     file.write_text(f"{lines}\nname: a\n---\nname: b\n")
     settings = read(["--config-file", str(file)], {})
@@ -169,7 +169,7 @@ def test_missing_file_is_refused(tmp_path: Path) -> None:
         read(["--config-file", str(tmp_path / "none")], {})
 
 
-def test_settings_with_the_name_of_their_flag_work_in_their_section(file: Path) -> None:
+def test_settings_named_like_their_flags_work_in_their_section(file: Path) -> None:
     """Old samples of etcd have `peer-client-cert-auth` there, and many files still do."""
     file.write_text(
         "peer-transport-security:\n  peer-client-cert-auth: true\n  peer-cert-file: c\n"
@@ -191,7 +191,7 @@ def test_file_needs_no_advertised_urls(file: Path) -> None:
     assert any("set advertise-client-urls in the file" in note.text for note in config.notes)
 
 
-def test_unknown_setting_is_a_warning(file: Path) -> None:
+def test_unknown_setting_causes_a_warning(file: Path) -> None:
     """As in etcd. Older files have settings of older versions."""
     file.write_text("nmae: a\nname: b\nold:\n  c: d")
     settings = read(["--config-file", str(file)], {})

@@ -17,7 +17,7 @@ def read(argv: list[str], **environ: str) -> bytes | None:
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("line_end", ["", "\n", "\r\n", "\n \n"])
-def test_only_line_ends_and_byte_order_marks_are_removed(
+def test_only_line_endings_and_byte_order_marks_are_stripped(
     tmp_path: Path, encoding: str, line_end: str
 ) -> None:
     (tmp_path / "file").write_bytes((PASSWORD + line_end).encode(encoding))

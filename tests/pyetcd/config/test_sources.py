@@ -58,7 +58,7 @@ def check(flag: Flag, text: str, path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_every_flag_reads_the_same_from_every_source(tmp_path: Path) -> None:
+def test_every_flag_is_parsed_the_same_from_every_source(tmp_path: Path) -> None:
     tested: set[object] = set()
     for flag in SETTINGS:
         # Each kind of flag gets all samples once. Other flags of that kind share its parser.
@@ -73,7 +73,7 @@ def test_every_flag_reads_the_same_from_every_source(tmp_path: Path) -> None:
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(flag=st.sampled_from(NUMERIC), text=NUMBERS)
-def test_any_number_reads_the_same_from_every_source(
+def test_any_number_is_parsed_the_same_from_every_source(
     tmp_path_factory: pytest.TempPathFactory, flag: Flag, text: str
 ) -> None:
     check(flag, text, tmp_path_factory.getbasetemp() / "numbers.yaml")
@@ -89,7 +89,7 @@ def test_retention_in_months_or_minutes_is_rejected(text: str) -> None:
     ("mode", "text", "expected"),
     [("periodic", "1Min", (0, 60)), ("periodic", "010", (0, 36_000)), ("revision", "010", (10, 0))],
 )
-def test_retention_is_read_as_in_etcd(mode: str, text: str, expected: tuple[int, int]) -> None:
+def test_retention_is_parsed_as_in_etcd(mode: str, text: str, expected: tuple[int, int]) -> None:
     config = parse([f"--auto-compaction-mode={mode}", f"--auto-compaction-retention={text}"], {})
     assert (config.history_revisions, config.history_seconds) == expected
 
@@ -114,14 +114,16 @@ def test_likely_mistake_causes_a_warning(flag: str, warning: str) -> None:
     assert [warning in note.text for note in notes] == ([True] if warning else [])
 
 
-def test_plain_number_of_nanoseconds_causes_a_warning(tmp_path: Path) -> None:
+def test_unitless_number_of_nanoseconds_causes_a_warning(tmp_path: Path) -> None:
     (tmp_path / "etcd.yaml").write_text("watch-progress-notify-interval: 10\n")
     notes = read([f"--config-file={tmp_path / 'etcd.yaml'}"], {}).notes
     assert "is only 10ns; add a unit" in notes[-1].text
 
 
 @pytest.mark.parametrize("name", ["backup-interval", "backup-changes-interval"])
-def test_backup_interval_in_a_file_may_be_plausible_nanoseconds(tmp_path: Path, name: str) -> None:
+def test_backup_interval_in_a_file_accepts_plausible_nanosecond_values(
+    tmp_path: Path, name: str
+) -> None:
     def seconds(number: int) -> float:
         (tmp_path / "etcd.yaml").write_text(f"{name}: {number}\n")
         return read([f"--config-file={tmp_path / 'etcd.yaml'}"], {}).seconds(name)

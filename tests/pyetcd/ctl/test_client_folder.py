@@ -57,7 +57,7 @@ def test_flags_for_another_cluster_are_left_alone(given: Settings) -> None:
 
 
 @pytest.mark.parametrize("planted", [ENDPOINTS, CA, KEY, "link"])
-def test_planted_files_redirect_nothing_until_the_user_opts_in(
+def test_planted_files_are_ignored_until_the_user_opts_in(
     folder: Path, monkeypatch: pytest.MonkeyPatch, planted: str
 ) -> None:
     copy = shutil.copytree(folder, folder.with_name("download"))
@@ -76,14 +76,16 @@ def test_planted_files_redirect_nothing_until_the_user_opts_in(
     assert complete(given).key == str(copy / KEY)
 
 
-def test_folder_cannot_vouch_for_itself(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_folder_cannot_mark_itself_as_trusted(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (folder.parent / "config").rename(folder / "config")
     monkeypatch.setenv("XDG_CONFIG_HOME", "config")
     monkeypatch.setenv("HOME", str(folder.parent))
     assert with_client_folder(Settings(), lambda _: None) == Settings()
 
 
-def test_machines_folder_applies_in_any_other_directory(
+def test_system_wide_folder_applies_in_any_other_directory(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(folder.parent)
@@ -94,7 +96,7 @@ def test_machines_folder_applies_in_any_other_directory(
     assert complete(Settings()).key == str(folder / KEY)
 
 
-def test_unreadable_key_of_the_machine_suggests_sudo(
+def test_unreadable_system_wide_key_suggests_sudo(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shutil.copytree(folder, client_folder.SYSTEM_FOLDER)

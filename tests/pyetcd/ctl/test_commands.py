@@ -36,7 +36,7 @@ async def test_command_without_key_is_refused(ctl: Ctl, command: str) -> None:
     assert (outcome.code, outcome.out, outcome.err) == (1, "", "Error:  key required\n")
 
 
-async def test_error_of_the_store_is_printed_with_its_code(server: FakeMember, ctl: Ctl) -> None:
+async def test_store_error_is_printed_with_its_code(server: FakeMember, ctl: Ctl) -> None:
     server.tell({"errorCode": 105, "message": "x", "cause": "/k", "index": 7}, status=412)
     outcome = await ctl("mk", "k", "v")
     assert (outcome.code, outcome.out) == (4, "")
@@ -209,7 +209,7 @@ async def test_member_remove_and_update_print_their_result(server: FakeMember, c
         (["add", "x", "foo"], "URL scheme must be http or https: foo"),
     ],
 )
-async def test_wrong_member_command_is_explained(ctl: Ctl, args: list[str], message: str) -> None:
+async def test_invalid_member_command_is_explained(ctl: Ctl, args: list[str], message: str) -> None:
     outcome = await ctl("member", *args)
     assert outcome.code == 1
     assert outcome.err.startswith(message)
@@ -276,7 +276,7 @@ async def test_cluster_health_waits_until_all_members_are_healthy(
 
 
 @pytest.mark.slow
-async def test_waiting_cluster_health_looks_again_while_nobody_answers(
+async def test_waiting_cluster_health_retries_while_no_member_responds(
     server: FakeMember, ctl: Ctl
 ) -> None:
     server.fail("silent")
@@ -326,7 +326,7 @@ USER_AND_ROLE = [
 
 
 @pytest.mark.parametrize(("args", "answer", "out"), USER_AND_ROLE)
-async def test_user_and_role_commands_print_words_of_etcdctl(
+async def test_user_and_role_command_output_matches_etcdctl(
     server: FakeMember, ctl: Ctl, args: list[str], answer: object, out: str
 ) -> None:
     server.tell(answer)
@@ -353,7 +353,7 @@ async def test_user_and_role_commands_print_words_of_etcdctl(
         (["auth", "disable", "x"], "No arguments accepted\n"),
     ],
 )
-async def test_wrong_user_or_role_command_is_explained(
+async def test_invalid_user_or_role_command_is_explained(
     ctl: Ctl, args: list[str], message: str
 ) -> None:
     outcome = await ctl(*args)

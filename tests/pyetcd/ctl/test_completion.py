@@ -65,7 +65,7 @@ def test_names_and_words_are_completed(etcd: Server) -> None:
     assert found("role", "grant-permission", "reader", "r") == ["read", "readwrite"]
 
 
-def test_last_key_of_a_large_folder_is_always_proposed(etcd: Server) -> None:
+def test_last_key_of_a_large_folder_is_always_offered(etcd: Server) -> None:
     """Otherwise the shell would type a common beginning that only the first keys have."""
     for letter in "abc":
         etcd.client.txn([], [Put(f"/{letter}{number:03}", "") for number in range(100)])
@@ -85,7 +85,7 @@ def test_last_key_of_a_large_folder_is_always_proposed(etcd: Server) -> None:
         ("/o", "/o", "/odd/"),
     ],
 )
-def test_bash_gets_keys_with_the_quotes_that_they_need(
+def test_bash_completions_are_quoted_as_needed(
     etcd: Server, typed: str, word: str, expected: str
 ) -> None:
     for key in ("/odd/with space", "/odd/it's", "/odd/a:80"):

@@ -107,7 +107,9 @@ async def test_silent_member_is_limited_by_total_timeout(server: FakeMember, ctl
     assert (outcome.code, outcome.err) == (4, f"Error:  context deadline exceeded\n{NO_QUORUM}\n")
 
 
-async def test_unanswered_write_warns_that_it_may_be_applied(server: FakeMember, ctl: Ctl) -> None:
+async def test_write_without_response_warns_that_it_may_have_been_applied(
+    server: FakeMember, ctl: Ctl
+) -> None:
     server.fail("close")
     outcome = await ctl("--no-sync", "--endpoints", server.url, "set", "a", "1")
     assert outcome.code == 4
@@ -179,7 +181,7 @@ async def test_value_from_stdin_is_unchanged(
         ),
     ],
 )
-async def test_wrong_command_line_is_explained(
+async def test_invalid_command_line_is_explained(
     ctl: Ctl, args: list[str], code: int, error: str
 ) -> None:
     outcome = await ctl(*args)
@@ -299,7 +301,7 @@ async def _serve_tls(authority: Authority, cert: str, key: str) -> tuple[asyncio
 
 
 @pytest.mark.parametrize(("flags", "scheme"), [((), "http"), (("--cacert", "none.pem"), "https")])
-async def test_flags_of_tls_count_for_the_default_endpoints(
+async def test_tls_flags_apply_to_the_default_endpoints(
     ctl: Ctl, monkeypatch: pytest.MonkeyPatch, flags: tuple[str, ...], scheme: str
 ) -> None:
     monkeypatch.setattr("pyetcd.ctl.v2.connection.DEFAULT_ENDPOINTS", ("http://127.0.0.1:1",))

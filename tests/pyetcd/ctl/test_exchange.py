@@ -15,7 +15,7 @@ def failing(error: OSError) -> Connection:
     return connection
 
 
-def test_stream_ends_when_the_kernel_has_lost_the_server() -> None:
+def test_stream_closes_when_tcp_detects_a_dead_server() -> None:
     """Then a watch continues at another member. Only the end of the command's time is an error."""
     transport = BlockingTransport(lambda: None, connect_seconds=1, total_seconds=0)
     pieces = failing(TimeoutError(errno.ETIMEDOUT, "Connection timed out"))

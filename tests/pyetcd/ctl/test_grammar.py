@@ -34,7 +34,7 @@ def test_flags_are_split_from_arguments(
     assert split_arguments(PARAMS, args, between=True) == (flags, arguments)
 
 
-def test_flags_of_group_end_at_its_command() -> None:
+def test_group_flags_are_parsed_only_up_to_the_subcommand() -> None:
     split = split_arguments(PARAMS, ["-ttl", "1", "set", "-x"], between=False)
     assert split == (["--ttl=1"], ["set", "-x"])
 
@@ -49,7 +49,7 @@ def test_flags_of_group_end_at_its_command() -> None:
         (["--recursive=maybe"], 'invalid boolean value "maybe" for -recursive: parse error'),
     ],
 )
-def test_invalid_flags_are_refused_in_words_of_etcdctl_2(args: list[str], message: str) -> None:
+def test_invalid_flags_are_rejected_with_etcdctl_2_messages(args: list[str], message: str) -> None:
     with pytest.raises(click.UsageError) as caught:
         split_arguments(PARAMS, args, between=True)
     assert caught.value.message == message
@@ -69,7 +69,7 @@ def test_invalid_flags_are_refused_in_words_of_etcdctl_2(args: list[str], messag
         ),
     ],
 )
-def test_invalid_flags_are_refused_in_words_of_etcdctl_3(
+def test_invalid_flags_are_rejected_with_etcdctl_3_messages(
     args: list[str], message: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.delenv("ETCDCTL_API")

@@ -8,7 +8,7 @@ from pyetcd.ctl import long_work
 
 
 @pytest.mark.parametrize(("seconds", "is_shown"), [(0.0, True), (60.0, False)])
-def test_terminal_shows_only_long_work(
+def test_terminal_shows_progress_only_for_long_operations(
     monkeypatch: pytest.MonkeyPatch, seconds: float, is_shown: bool
 ) -> None:
     """Otherwise its control characters come before JSON, for programs that read a terminal."""

@@ -241,7 +241,7 @@ def test_etcdctl_prints_the_same_for_pyetcd_and_etcd(tmp_path: Path, script: str
     assert differing == []
 
 
-def test_pyetcdctl_without_server_exits_as_etcdctl(pyetcdctl: Program) -> None:
+def test_pyetcdctl_without_server_exits_like_etcdctl(pyetcdctl: Program) -> None:
     for line in lines(WRONG):
         assert pyetcdctl(line.split()).code == etcdctl(line.split()).code, line
 

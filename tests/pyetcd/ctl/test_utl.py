@@ -36,7 +36,7 @@ def saved(tmp_path_factory: pytest.TempPathFactory) -> Path:
 @pytest.mark.parametrize(
     ("rev", "expected"), [(0, 2821874636), (24, 2821874636), (20, 35498777), (19, 747719160)]
 )
-def test_hash_of_the_history_is_that_of_etcd(
+def test_history_hash_matches_etcd(
     saved: Path, rev: int, expected: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run("-w", "json", "hashkv", "--rev", rev, saved) == 0
@@ -78,7 +78,7 @@ def test_version_and_completion_name_the_program(capsys: pytest.CaptureFixture[s
         ("snapshot save file", 3, "did you mean etcdctl snapshot save?"),
     ],
 )
-def test_wrong_commands_are_explained(
+def test_invalid_commands_are_explained(
     args: str, code: int, problem: str, saved: Path, tmp_path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     empty = tmp_path / "empty"

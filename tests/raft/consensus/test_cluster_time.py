@@ -20,7 +20,7 @@ def test_time_advances_from_the_last_stamp() -> None:
     assert time.advance() == 80
 
 
-def test_suspended_process_adds_one_longest_step() -> None:
+def test_time_advances_by_at_most_one_step_after_a_suspension() -> None:
     """Otherwise all keys with a TTL could expire at once."""
     moment = 0
     time = ClusterTime(0, lambda: moment, longest_step=SECOND)
@@ -30,7 +30,7 @@ def test_suspended_process_adds_one_longest_step() -> None:
     assert time.advance() == SECOND + 5
 
 
-def test_time_stands_still_while_its_clock_goes_back_and_then_continues() -> None:
+def test_time_pauses_while_the_clock_jumps_back_and_then_resumes() -> None:
     moment = 7_000 * SECOND
     time = ClusterTime(50, lambda: moment, longest_step=SECOND)
     moment = -SECOND
@@ -39,7 +39,7 @@ def test_time_stands_still_while_its_clock_goes_back_and_then_continues() -> Non
     assert time.advance() == 80
 
 
-def test_time_stops_at_the_highest_value_that_can_be_stored() -> None:
+def test_time_saturates_at_the_highest_storable_value() -> None:
     """A forged entry may have brought it there."""
     moment = 0
     time = ClusterTime(LAST_TIME - 5, lambda: moment, longest_step=SECOND)

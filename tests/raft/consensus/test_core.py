@@ -75,7 +75,7 @@ def test_recovery_commits_all_configuration_changes_except_the_last() -> None:
         (HeartbeatResponse(9), None),
     ],
 )
-def test_message_with_lower_term_is_answered_with_the_current_one(
+def test_message_with_lower_term_gets_a_response_with_the_current_term(
     message: Message, answer: Message | None
 ) -> None:
     server = make_server(hard_state=HardState(5, 0, 1))
@@ -94,7 +94,7 @@ def test_message_with_lower_term_is_answered_with_the_current_one(
         (PreVote(9, 9), 2, 0),
     ],
 )
-def test_message_with_higher_term_ends_a_candidacy(
+def test_candidate_steps_down_on_a_message_with_a_higher_term(
     message: Message, term: int, leader: int
 ) -> None:
     """Except for the two messages that ask about a possible term (thesis 3.3, 9.6)."""
@@ -143,7 +143,7 @@ def test_entries_that_arrive_during_a_write_share_the_next_write() -> None:
     assert server.finish_write() == [Envelope(1, 2, 1, AppendResponse(4))]
 
 
-def test_acknowledgement_without_new_entries_needs_no_write() -> None:
+def test_acknowledgement_without_new_entries_needs_no_disk_write() -> None:
     server = make_server()
     server.holds_writes = True
     assert server.receive(2, Append(1, 1, 1, [])) == [Envelope(1, 2, 1, AppendResponse(1))]
@@ -161,7 +161,7 @@ def test_acknowledgement_of_an_earlier_term_is_not_sent() -> None:
     assert server.finish_write() == [Envelope(1, 3, 4, AppendResponse(2))]
 
 
-def test_commit_of_a_configuration_change_is_written_at_once() -> None:
+def test_commit_of_a_configuration_change_is_persisted_immediately() -> None:
     """After a crash, the server must not ask for votes of removed servers."""
     server = make_server()
     server.receive(2, Append(1, 1, 1, [Entry(2, 1, CONFIG, ADD_4)]))
@@ -201,7 +201,7 @@ def test_request_without_a_leader_is_rejected() -> None:
             core.transfer_leadership(2)
 
 
-def test_report_about_a_follower_has_no_effect_without_leadership() -> None:
+def test_non_leader_ignores_reports_about_followers() -> None:
     """The transport may report when the leader has already lost its leadership."""
     core = make_server().core
     core.report_unreachable(2)
@@ -217,7 +217,7 @@ def test_campaign_on_a_leader_has_no_effect() -> None:
     assert (leader.core.role, leader.core.term) == ("leader", 2)
 
 
-def test_log_lines_about_leaders_are_those_of_etcd() -> None:
+def test_leadership_log_lines_match_etcd() -> None:
     """Operators search for them."""
     lines: list[str] = []
 

@@ -50,7 +50,7 @@ def test_full_follower_applies_committed_entries_but_does_not_acknowledge_them()
     assert server.disk.hard_state.commit == 1
 
 
-def test_follower_writes_what_it_has_in_memory_when_there_is_room_again() -> None:
+def test_follower_persists_buffered_entries_once_disk_space_is_freed() -> None:
     server = fill(make_server())
     server.receive(2, Append(1, 1, 2, [SECOND, THIRD]))
     server.core.report_disk_full(full=False)
@@ -59,7 +59,7 @@ def test_follower_writes_what_it_has_in_memory_when_there_is_room_again() -> Non
     assert sent(server.receive(2, Append(3, 1, 3, []))) == [AppendResponse(3)]
 
 
-def test_acknowledgement_that_waits_when_the_disk_fills_covers_only_the_disk() -> None:
+def test_pending_acknowledgement_covers_only_durable_entries_when_the_disk_fills() -> None:
     server = make_server()
     server.holds_writes = True
     server.receive(2, Append(1, 1, 1, [SECOND]))
@@ -68,7 +68,7 @@ def test_acknowledgement_that_waits_when_the_disk_fills_covers_only_the_disk() -
     assert set(map(str, sent(server.finish_write()))) == {str(AppendResponse(2))}
 
 
-def test_entries_without_room_do_not_count_in_votes() -> None:
+def test_entries_that_cannot_be_persisted_do_not_count_in_votes() -> None:
     """Otherwise, a server with a shorter log could not replace the leader that has failed."""
     server = fill(make_server())
     server.receive(2, Append(1, 1, 1, [SECOND]))
@@ -77,7 +77,7 @@ def test_entries_without_room_do_not_count_in_votes() -> None:
     assert VoteResponse(True, 1, 1) in sent(server.receive(3, Vote(1, 1, False), term=9), 3)
 
 
-def test_candidate_with_full_disk_claims_only_what_it_can_write() -> None:
+def test_candidate_with_full_disk_advertises_only_entries_it_can_persist() -> None:
     server = fill(make_server())
     server.receive(2, Append(1, 1, 1, [SECOND]))
     server.do(lambda core: core.campaign())
@@ -86,7 +86,7 @@ def test_candidate_with_full_disk_claims_only_what_it_can_write() -> None:
     assert server.core.log.last_index == 1
 
 
-def test_follower_without_room_for_committed_entries_starts_no_election() -> None:
+def test_follower_that_cannot_persist_committed_entries_does_not_campaign() -> None:
     server = fill(make_server())
     server.receive(2, Append(1, 1, 2, [SECOND]))
     server.tick(40)
@@ -100,7 +100,7 @@ def test_full_follower_writes_entries_that_raft_needs() -> None:
     assert server.receive(3, noop, term=2) == [Envelope(1, 3, 2, AppendResponse(2))]
 
 
-def test_full_follower_forwards_proposals_but_refuses_the_leadership() -> None:
+def test_full_follower_forwards_proposals_but_declines_leadership() -> None:
     server = make_server()
     server.receive(2, Append(1, 1, 1, []))
     fill(server)
@@ -109,7 +109,7 @@ def test_full_follower_forwards_proposals_but_refuses_the_leadership() -> None:
     assert server.core.role == "follower"
 
 
-def test_snapshot_replaces_entries_that_have_left_the_memory_of_a_full_follower() -> None:
+def test_snapshot_replaces_entries_that_a_full_follower_evicted_from_memory() -> None:
     server = fill(make_server())
     server.receive(2, Append(1, 1, 3, [SECOND, THIRD]))
     core = server.core
@@ -127,7 +127,7 @@ def test_snapshot_replaces_entries_that_have_left_the_memory_of_a_full_follower(
     assert [entry.index for entry in server.disk.entries] == [5]
 
 
-def test_full_follower_reports_it_with_each_heartbeat() -> None:
+def test_follower_reports_its_full_disk_in_every_heartbeat_response() -> None:
     """The leader must know it before it appends the next entry."""
     server = fill(make_server())
     assert sent(server.receive(2, Heartbeat(1, 7))) == [
@@ -167,7 +167,7 @@ def test_full_leader_rejects_proposals_but_accepts_new_servers() -> None:
     assert leader.core.log.last_index == 3
 
 
-def test_leader_refuses_proposals_while_a_majority_has_no_room() -> None:
+def test_leader_rejects_proposals_while_a_quorum_of_disks_is_full() -> None:
     leader = make_followed_leader()
     proposals = [(NORMAL, b"b")]
     leader.do(lambda core: core.propose(b"a"))
@@ -203,7 +203,7 @@ def refuse_write(server: LabServer) -> list[Envelope]:
     return server.do(lambda core: core.write_refused(write))
 
 
-def test_vote_does_not_wait_for_entries_without_room() -> None:
+def test_vote_does_not_wait_for_entries_that_cannot_be_persisted() -> None:
     """Otherwise, two full disks would leave three servers without a leader."""
     server = make_server()
     server.holds_writes = True
@@ -214,7 +214,7 @@ def test_vote_does_not_wait_for_entries_without_room() -> None:
     assert (server.disk.hard_state.vote, server.disk.entries[-1].index) == (3, 1)
 
 
-def test_entries_without_room_are_written_when_there_is_room_again() -> None:
+def test_pending_entries_are_written_once_disk_space_is_freed() -> None:
     server = make_server()
     server.holds_writes = True
     server.receive(2, Append(1, 1, 2, [SECOND, THIRD]))
@@ -225,7 +225,7 @@ def test_entries_without_room_are_written_when_there_is_room_again() -> None:
     assert server.disk.entries[-2:] == [SECOND, THIRD]
 
 
-def test_refused_write_withdraws_no_acknowledged_entries() -> None:
+def test_failed_write_retracts_no_acknowledged_entries() -> None:
     server = make_server()
     server.holds_writes = True
     server.receive(2, Append(1, 1, 1, [SECOND, THIRD, Entry(4, 1, NORMAL, b"old")]))
@@ -238,7 +238,7 @@ def test_refused_write_withdraws_no_acknowledged_entries() -> None:
     assert VoteResponse(False, 1, 1) in sent(refusal)
 
 
-def test_refused_snapshot_is_written_when_there_is_room_again() -> None:
+def test_pending_snapshot_is_written_once_disk_space_is_freed() -> None:
     server = make_server()
     fill(server)
     server.receive(2, Append(1, 1, 3, [SECOND, THIRD]))
@@ -252,7 +252,7 @@ def test_refused_snapshot_is_written_when_there_is_room_again() -> None:
     assert sent(server.receive(2, Append(3, 1, 3, []))) == [AppendResponse(3)]
 
 
-def test_snapshot_replaces_refused_entries_that_have_left_the_memory() -> None:
+def test_snapshot_replaces_unpersisted_entries_that_were_evicted_from_memory() -> None:
     server = make_server()
     server.holds_writes = True
     server.receive(2, Append(1, 1, 3, [SECOND, THIRD]))
@@ -266,7 +266,7 @@ def test_snapshot_replaces_refused_entries_that_have_left_the_memory() -> None:
     assert server.disk.entries == [fourth]
 
 
-def test_candidate_without_room_for_its_log_asks_for_no_votes() -> None:
+def test_candidate_that_cannot_persist_its_log_requests_no_votes() -> None:
     """As a leader, it could not write its no-op, and no read would be answered."""
     server = make_server(pre_vote=False)
     server.receive(2, Append(1, 1, 1, []))

@@ -37,7 +37,7 @@ def test_one_request_reveals_the_hung_disks_of_other_servers(asked: int) -> None
     assert not core.can_commit
 
 
-def test_request_causes_one_probe_and_repeated_requests_are_passed_on_once_per_tick() -> None:
+def test_probe_request_causes_one_probe_and_repeats_are_forwarded_once_per_tick() -> None:
     server = idle_follower()
     assert [probe(server), server.core.awaits_disk] == [[2, 3], True]
     server.finish_write()
@@ -46,7 +46,7 @@ def test_request_causes_one_probe_and_repeated_requests_are_passed_on_once_per_t
     assert [probe(server), probe(server)] == [[2, 3], []]
 
 
-def test_probe_of_the_own_disk_sends_nothing() -> None:
+def test_local_disk_probe_sends_no_messages() -> None:
     server = idle_follower()
     assert server.do(lambda core: core.probe_disks(everywhere=False)) == []
     assert server.writing is not None
@@ -79,7 +79,7 @@ def test_probe_waits_for_a_leader_so_that_it_delays_no_vote() -> None:
     assert server.writing is not None
 
 
-def test_disk_that_is_always_slow_is_left_alone_after_one_more_probe() -> None:
+def test_consistently_slow_disk_is_probed_only_once_more() -> None:
     server = idle_follower()
     probe(server)
     for _ in range(2):

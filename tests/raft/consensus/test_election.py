@@ -30,7 +30,7 @@ def make_candidate(*, pre_vote: bool = False, voters: tuple[int, ...] = FIVE) ->
 # --------------------------------------------------------------------------------- giving a vote
 
 
-def test_voter_votes_once_in_a_term_and_remembers_it_after_a_crash() -> None:
+def test_voter_votes_once_per_term_even_across_a_crash() -> None:
     """A repeated request of the same candidate gets the same answer (thesis 3.4)."""
     for server in (make_server(), make_server(hard_state=HardState(5, 2, 1))):
         granted = [Envelope(1, 2, 5, VoteResponse(True, 1, 1))]
@@ -40,7 +40,7 @@ def test_voter_votes_once_in_a_term_and_remembers_it_after_a_crash() -> None:
         assert server.receive(2, Vote(1, 1, False), term=5) == granted
 
 
-def test_vote_is_sent_when_it_is_on_disk() -> None:
+def test_vote_is_sent_only_after_it_is_persisted() -> None:
     """A refusal promises nothing and is sent at once (thesis 3.8)."""
     server = make_server()
     server.holds_writes = True
@@ -54,7 +54,7 @@ def test_vote_is_sent_when_it_is_on_disk() -> None:
     ("last_index", "last_term", "granted"),
     [(3, 2, True), (4, 2, True), (1, 3, True), (2, 2, False), (9, 1, False)],
 )
-def test_vote_needs_a_log_that_is_as_up_to_date(
+def test_vote_requires_a_log_at_least_as_up_to_date_as_the_voters(
     last_index: int, last_term: int, granted: bool
 ) -> None:
     """The last term counts first, then the length (thesis 3.6.1)."""
@@ -80,13 +80,13 @@ def test_only_a_real_vote_restarts_the_election_timeout() -> None:
     assert server.core.role == "pre_candidate"
 
 
-def test_pre_candidate_that_votes_for_another_stops_its_attempt() -> None:
+def test_pre_candidate_stops_campaigning_after_voting_for_another_server() -> None:
     server = make_candidate(pre_vote=True)
     server.receive(2, Vote(1, 1, False))
     assert (server.core.role, server.core.vote) == ("follower", 2)
 
 
-def test_server_that_hears_the_leader_ignores_candidates() -> None:
+def test_server_with_an_active_leader_ignores_candidates() -> None:
     """Otherwise a removed server could force elections (thesis 4.2.3)."""
     follower = make_server()
     follower.receive(2, Heartbeat(1, 0))
@@ -98,7 +98,9 @@ def test_server_that_hears_the_leader_ignores_candidates() -> None:
 
 
 @pytest.mark.parametrize("reason", ["silent leader", "transfer", "no check_quorum"])
-def test_server_with_a_leader_votes_if(reason: str) -> None:
+def test_server_with_a_leader_votes_after_a_timeout_or_transfer_or_without_check_quorum(
+    reason: str,
+) -> None:
     server = make_server(check_quorum=reason != "no check_quorum")
     server.receive(2, Heartbeat(1, 0))
     server.tick(10 if reason == "silent leader" else 0)
@@ -109,7 +111,7 @@ def test_server_with_a_leader_votes_if(reason: str) -> None:
 # ------------------------------------------------------------------------------ winning the votes
 
 
-def test_candidate_asks_for_votes_when_its_term_is_on_disk() -> None:
+def test_candidate_requests_votes_only_after_persisting_its_term() -> None:
     """After a crash it could ask twice in one term, with different logs."""
     server = make_server(pre_vote=False)
     server.holds_writes = True
@@ -130,7 +132,7 @@ def test_candidate_counts_each_voter_once_and_only_in_its_term() -> None:
     assert server.core.role == "leader"
 
 
-def test_pre_candidate_counts_only_answers_to_its_question() -> None:
+def test_pre_candidate_counts_only_responses_to_its_own_pre_vote() -> None:
     server = make_candidate(pre_vote=True)
     for voter in (2, 3, 4, 5):
         server.receive(voter, PreVoteResponse(True), term=1)
@@ -140,14 +142,14 @@ def test_pre_candidate_counts_only_answers_to_its_question() -> None:
 
 
 @pytest.mark.parametrize("pre_vote", [True, False])
-def test_attempt_without_a_result_is_repeated_after_a_timeout(pre_vote: bool) -> None:
+def test_undecided_election_is_retried_after_a_timeout(pre_vote: bool) -> None:
     server = make_candidate(pre_vote=pre_vote)
     assert len(server.tick(19)) == 4
     assert server.core.role == ("pre_candidate" if pre_vote else "candidate")
 
 
 @pytest.mark.parametrize("pre_vote", [True, False])
-def test_refused_attempt_without_a_result_is_repeated_soon(pre_vote: bool) -> None:
+def test_undecided_election_is_retried_sooner_after_a_rejection(pre_vote: bool) -> None:
     """The voters disagree, for example because each has voted for itself.
 
     The time until the next attempt grows, so that an election can end on a slow disk.
@@ -169,7 +171,7 @@ def test_refused_attempt_without_a_result_is_repeated_soon(pre_vote: bool) -> No
 
 @pytest.mark.parametrize("granted", [True, False])
 @pytest.mark.parametrize("term", [1, 2, 3])
-def test_candidate_learns_from_voters_what_is_committed(granted: bool, term: int) -> None:
+def test_candidate_learns_the_commit_index_from_voters(granted: bool, term: int) -> None:
     """It may need this to win: see `VoteResponse`."""
     server = make_server(voters=FIVE, terms=(1, 1, 1), pre_vote=False)
     server.do(lambda core: core.campaign())
@@ -190,7 +192,7 @@ def test_candidate_that_learns_of_a_new_configuration_steps_down() -> None:
     assert (server.core.role, server.core.term) == ("follower", 2)
 
 
-def test_candidate_accepts_the_answer_to_an_earlier_read() -> None:
+def test_candidate_accepts_the_response_to_an_earlier_read() -> None:
     server = make_candidate()
     server.receive(2, ReadIndexResponse(5, 9))
     assert server.reads == [ReadState(5, 9)]
@@ -240,7 +242,7 @@ def test_voter_with_a_longer_log_replaces_the_candidate() -> None:
 
 
 @pytest.mark.parametrize("pre_vote", [True, False])
-def test_vote_request_with_short_log_does_not_end_the_next_leader(pre_vote: bool) -> None:
+def test_vote_request_with_short_log_does_not_disrupt_the_next_leader(pre_vote: bool) -> None:
     """It arrives between the vote for another candidate and that candidate's first heartbeat."""
     server = make_server(terms=(1, 1), pre_vote=pre_vote, election_ticks=40, heartbeat_ticks=4)
     server.receive(2, Vote(2, 1, False), term=2)
@@ -251,7 +253,7 @@ def test_vote_request_with_short_log_does_not_end_the_next_leader(pre_vote: bool
         assert (server.core.role, server.core.leader) == ("follower", 2)
 
 
-def test_vote_request_with_short_log_ends_no_leader_without_check_quorum() -> None:
+def test_vote_request_with_short_log_does_not_disrupt_the_leader_without_check_quorum() -> None:
     server = make_server(terms=(1, 1), check_quorum=False, election_ticks=40, heartbeat_ticks=4)
     for _ in range(20):
         server.receive(2, Heartbeat(1, 0), term=2)
@@ -270,7 +272,7 @@ def test_failure_of_a_candidate_is_noticed_by_its_voters() -> None:
     assert server.core.role == "pre_candidate"
 
 
-def test_follower_that_hears_a_leader_reported_as_failed_stays() -> None:
+def test_follower_keeps_a_leader_that_was_reported_failed_but_still_sends_messages() -> None:
     server = make_server()
     server.receive(2, Heartbeat(1, 0))
     server.core.report_leader_lost()

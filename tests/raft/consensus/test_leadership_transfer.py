@@ -14,7 +14,7 @@ def transfer(leader: LabServer, transferee: int) -> list[Envelope]:
     return leader.do(lambda core: core.transfer_leadership(transferee))
 
 
-def test_transferee_is_asked_when_it_has_the_whole_log() -> None:
+def test_transferee_is_told_to_campaign_once_it_has_the_whole_log() -> None:
     """Earlier it could not win. Proposals are rejected, because it would never catch up."""
     leader = make_followed_leader()
     leader.do(lambda core: core.propose(b"a"))
@@ -53,7 +53,7 @@ def test_transfer_to_the_leader_or_to_an_unknown_server_does_not_start() -> None
 
 
 @pytest.mark.parametrize(("transferee", "expected"), [(3, 0), (2, 2)])
-def test_transfer_ends_if_the_transferee_is_removed(transferee: int, expected: int) -> None:
+def test_transfer_is_cancelled_if_the_transferee_is_removed(transferee: int, expected: int) -> None:
     leader = make_followed_leader()
     leader.do(lambda core: core.propose_config(REMOVE_3))
     transfer(leader, transferee)
@@ -76,7 +76,7 @@ def test_transferee_knows_its_predecessor_only_in_the_term_of_the_transfer() -> 
     assert server.core.transferred_by == 0
 
 
-def test_removed_leader_asks_voters_with_the_whole_log_and_a_working_disk_in_turn() -> None:
+def test_removed_leader_tries_each_up_to_date_voter_with_a_working_disk() -> None:
     leader = make_followed_leader(voters=(1, 2, 3, 4, 5))
     leader.do(lambda core: core.propose_config(ConfigChange((Change(REMOVE, 1),))))
     for follower in (2, 3, 4):

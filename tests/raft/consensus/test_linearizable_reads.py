@@ -12,7 +12,7 @@ from raft.types import Configuration
 THREE = Configuration(voters=(1, 2, 3))
 
 
-def test_answer_to_a_round_that_has_not_begun_is_ignored() -> None:
+def test_response_to_a_future_heartbeat_round_is_ignored() -> None:
     """A faulty server must not confirm later reads in advance."""
     queue = ReadQueue()
     queue.acknowledged(3, 1)
@@ -58,7 +58,7 @@ STEPS = st.lists(
 
 @settings(max_examples=100, deadline=None)
 @given(STEPS)
-def test_read_is_confirmed_as_soon_as_a_quorum_answers_a_later_heartbeat(
+def test_read_is_confirmed_as_soon_as_a_quorum_acknowledges_a_later_heartbeat(
     steps: list[tuple[str, int]],
 ) -> None:
     model = Model()

@@ -27,7 +27,7 @@ def test_follower_is_active_for_one_election_timeout_after_each_response() -> No
     assert active(leader) == {2}
 
 
-def test_leader_stays_while_only_proposals_or_parts_of_messages_arrive() -> None:
+def test_leader_does_not_step_down_while_only_proposals_or_partial_messages_arrive() -> None:
     leader = make_followed_leader(voters=(1, 2, 3, 4, 5))
     for _ in range(30):
         leader.receive(2, Propose([(NORMAL, b"a")]))
@@ -36,7 +36,7 @@ def test_leader_stays_while_only_proposals_or_parts_of_messages_arrive() -> None
     assert (leader.core.role, active(leader)) == ("leader", {2, 3})
 
 
-def test_follower_stays_while_a_message_of_the_leader_arrives_and_says_so() -> None:
+def test_follower_receiving_a_long_message_reports_it_instead_of_campaigning() -> None:
     follower = make_server(2)
     follower.receive(1, Heartbeat(0, 0))
     for _ in range(30):
@@ -51,7 +51,7 @@ def test_follower_stays_while_a_message_of_the_leader_arrives_and_says_so() -> N
     assert follower.core.role == "pre_candidate"
 
 
-def test_still_receiving_makes_the_leader_repeat_nothing() -> None:
+def test_still_receiving_report_causes_no_retransmission() -> None:
     """Neither while it probes, nor while it replicates."""
     leader = make_leader()
     leader.receive(2, AppendResponse(leader.core.log.last_index))

@@ -45,7 +45,9 @@ def test_compacted_entries_are_unknown() -> None:
 @pytest.mark.parametrize(
     ("max_bytes", "count"), [(0, 1), (99, 1), (149, 1), (150, 2), (999, 3), (1000, 4)]
 )
-def test_slice_has_a_limited_size_but_at_least_one_entry(max_bytes: int, count: int) -> None:
+def test_slice_respects_the_size_limit_but_returns_at_least_one_entry(
+    max_bytes: int, count: int
+) -> None:
     """Otherwise an entry larger than the limit would stop the replication."""
     sizes = (100, 50, 300, 550)
     entries = [Entry(i, 1, NORMAL, bytes(n - ENTRY_OVERHEAD)) for i, n in enumerate(sizes, 1)]
@@ -64,7 +66,7 @@ def test_merge_keeps_later_entries_if_there_is_no_conflict() -> None:
     assert log.unwritten() == []
 
 
-def test_merge_removes_all_entries_from_a_conflict_on() -> None:
+def test_merge_truncates_the_log_at_the_first_conflict() -> None:
     log = make_log(1, 1, 1, 1, commit=1)
     log.merge(make_entries(2, 1, 2))
     assert terms_of(log) == [0, 1, 1, 2]
@@ -111,7 +113,7 @@ def test_committed_entry_is_applied_when_it_is_durable() -> None:
     assert log.committed_slice(UNLIMITED) == make_entries(1, 1, 1)
 
 
-def test_write_that_ends_after_a_restore_is_ignored() -> None:
+def test_write_that_completes_after_a_restore_is_ignored() -> None:
     log = make_log(1)
     log.merge(make_entries(2, 1))
     log.mark_writing()

@@ -161,7 +161,7 @@ class PlainLog(RuleBasedStateMachine):
 
 
 @pytest.mark.slow
-def test_log_equals_a_plain_list_after_any_changes() -> None:
+def test_log_matches_a_list_model_after_any_operations() -> None:
     run_state_machine_as_test(
         PlainLog, settings=settings(max_examples=150, stateful_step_count=40, deadline=None)
     )
@@ -174,7 +174,7 @@ def test_log_equals_a_plain_list_after_any_changes() -> None:
     leader_terms=st.lists(st.integers(4, 9), max_size=6).map(sorted),
     cut=st.integers(0, 6),
 )
-def test_log_equals_the_leaders_after_a_merge(
+def test_log_matches_the_leaders_log_after_a_merge(
     shared: list[int], follower_terms: list[int], leader_terms: list[int], cut: int
 ) -> None:
     log = Log(entries=make_entries(1, *shared, *follower_terms), commit_index=0, applied_index=0)

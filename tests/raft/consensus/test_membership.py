@@ -24,7 +24,7 @@ def propose(leader: LabServer, change: ConfigChange) -> None:
     leader.do(lambda core: core.propose_config(change))
 
 
-def test_change_is_in_force_when_it_is_applied() -> None:
+def test_change_takes_effect_when_it_is_applied() -> None:
     """Then the quorum has another size: three of four servers."""
     leader = make_followed_leader()
     propose(leader, make_change((ADD_VOTER, 4)))
@@ -57,7 +57,7 @@ def test_learner_does_not_count_for_commits() -> None:
     assert leader.core.log.commit_index == 3
 
 
-def test_learner_is_promoted_when_it_has_the_log() -> None:
+def test_learner_is_promoted_once_it_has_caught_up() -> None:
     """As a voter, it could delay commits until then."""
     leader = make_followed_leader((1, 2))
     propose(leader, make_change((ADD_LEARNER, 3)))
@@ -76,7 +76,7 @@ def test_learner_is_promoted_when_it_has_the_log() -> None:
     assert leader.core.configuration.voters == (1, 2, 3)
 
 
-def test_change_is_rejected_while_another_one_is_not_applied() -> None:
+def test_change_is_rejected_while_another_is_pending() -> None:
     """Also before the leader has committed its no-op, because it may not know of another one."""
     leader = make_leader()
     with pytest.raises(ProposalDropped, match="of its own term"):
@@ -89,13 +89,13 @@ def test_change_is_rejected_while_another_one_is_not_applied() -> None:
     propose(leader, make_change((ADD_VOTER, 5)))
 
 
-def test_impossible_change_is_rejected_before_it_is_in_the_log() -> None:
+def test_invalid_change_is_rejected_before_it_is_appended() -> None:
     leader = make_followed_leader()
     with pytest.raises(ProposalDropped, match="no voter would be left"):
         propose(leader, make_change((REMOVE, 1), (REMOVE, 2), (REMOVE, 3)))
 
 
-def test_cancelled_or_impossible_change_in_the_log_has_no_effect() -> None:
+def test_cancelled_or_invalid_change_in_the_log_has_no_effect() -> None:
     leader = make_followed_leader()
     leader.cancels_changes = True
     propose(leader, make_change((ADD_VOTER, 4)))
@@ -134,7 +134,7 @@ def test_removed_server_with_an_unknown_or_old_log_is_sent_nothing(is_probed: bo
     assert [envelope for envelope in sent if envelope.recipient == 3] == []
 
 
-def test_joint_configuration_needs_two_majorities_and_ends_by_itself() -> None:
+def test_joint_configuration_needs_both_majorities_and_is_left_automatically() -> None:
     """A majority of the old voters and one of the new voters (thesis 4.3)."""
     leader = make_followed_leader()
     propose(leader, make_change((ADD_VOTER, 4), (ADD_VOTER, 5), (REMOVE, 2), (REMOVE, 3)))

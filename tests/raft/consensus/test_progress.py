@@ -30,7 +30,7 @@ def receiving_snapshot() -> Progress:
     return progress
 
 
-def test_replication_pauses_at_the_limit_of_messages() -> None:
+def test_replication_pauses_at_the_in_flight_message_limit() -> None:
     progress = replicating()
     for index in (11, 12, 13):
         assert not progress.paused
@@ -38,7 +38,7 @@ def test_replication_pauses_at_the_limit_of_messages() -> None:
     assert progress.paused
 
 
-def test_replication_pauses_each_time_it_reaches_exactly_the_limit_of_bytes() -> None:
+def test_replication_pauses_each_time_it_exactly_reaches_the_byte_limit() -> None:
     progress = replicating()
     for index in (11, 13):
         progress.sent_entries(index, 99)
@@ -57,7 +57,7 @@ def test_rejection_discards_what_the_follower_had_only_in_memory() -> None:
     assert progress.next_index == 11
 
 
-def test_replication_pauses_at_the_limit_of_bytes() -> None:
+def test_replication_pauses_at_the_in_flight_byte_limit() -> None:
     """The last message may exceed the limit. One that is acknowledged frees only its own bytes."""
     progress = replicating()
     progress.sent_entries(11, 1)
@@ -77,7 +77,7 @@ def test_rejection_voids_what_a_follower_had_only_in_memory() -> None:
     assert progress.next_index == 11
 
 
-def test_heartbeat_answer_allows_one_message_beyond_the_limit() -> None:
+def test_heartbeat_response_allows_one_message_beyond_the_limit() -> None:
     """If all messages in flight are lost, the rejection of this one shows it."""
     progress = replicating()
     for index in (11, 12, 13):
@@ -104,7 +104,7 @@ def test_outdated_rejection_is_ignored(progress: Progress, rejected_index: int) 
     assert (progress.state, progress.next_index) == before
 
 
-def test_acknowledgement_from_before_a_snapshot_does_not_end_it() -> None:
+def test_stale_acknowledgement_does_not_finish_a_snapshot_transfer() -> None:
     progress = receiving_snapshot()
     progress.acknowledged(7)
     assert progress.state is ProgressState.SNAPSHOT
@@ -112,14 +112,14 @@ def test_acknowledgement_from_before_a_snapshot_does_not_end_it() -> None:
     assert progress.state is ProgressState.REPLICATE
 
 
-def test_report_of_a_snapshot_after_its_acknowledgement_is_ignored() -> None:
+def test_snapshot_status_report_after_the_acknowledgement_is_ignored() -> None:
     progress = receiving_snapshot()
     progress.acknowledged(20)
     progress.snapshot_reported(delivered=False)
     assert progress.state is ProgressState.REPLICATE
 
 
-def test_rejection_takes_back_the_commit_index_that_was_sent() -> None:
+def test_rejection_resets_the_sent_commit_index() -> None:
     """Otherwise the follower may never learn that the entries are committed."""
     progress = replicating()
     progress.sent_entries(15, 1)
@@ -142,7 +142,7 @@ CALLS = st.lists(
 
 @settings(max_examples=80, deadline=None)
 @given(CALLS)
-def test_invariants_hold_for_any_sequence_of_answers(calls: list[tuple[str, int, int]]) -> None:
+def test_invariants_hold_for_any_sequence_of_responses(calls: list[tuple[str, int, int]]) -> None:
     progress = probing()
     for kind, index, number in calls:
         match_before = progress.match_index

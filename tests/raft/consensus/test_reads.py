@@ -13,7 +13,7 @@ from raft.messages import (
 from tests.raft.consensus.server import make_followed_leader, make_leader, make_server
 
 
-def test_reads_of_a_turn_wait_for_one_round_of_heartbeats() -> None:
+def test_reads_of_one_iteration_share_a_heartbeat_round() -> None:
     leader = make_followed_leader()
     leader.core.read_index(7)
     leader.core.read_index(8)
@@ -23,13 +23,13 @@ def test_reads_of_a_turn_wait_for_one_round_of_heartbeats() -> None:
     assert leader.reads == [ReadState(7, 2), ReadState(8, 2)]
 
 
-def test_read_of_a_follower_is_answered_with_a_message() -> None:
+def test_follower_read_gets_a_response_message() -> None:
     leader = make_followed_leader()
     leader.receive(2, ReadIndex(7))
     assert leader.receive(3, HeartbeatResponse(1)) == [Envelope(1, 2, 2, ReadIndexResponse(7, 2))]
 
 
-def test_read_of_a_new_leader_waits_for_its_first_commit() -> None:
+def test_read_on_a_new_leader_waits_for_its_first_commit() -> None:
     """Until then the leader does not know which entries are committed."""
     leader = make_leader(terms=(1, 1, 1))
     leader.do(lambda core: core.read_index(7))

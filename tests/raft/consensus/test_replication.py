@@ -74,7 +74,7 @@ def test_follower_commits_only_entries_that_match_the_leader() -> None:
     assert server.core.log.commit_index == 2
 
 
-def test_follower_acknowledges_its_commit_index_for_an_older_append() -> None:
+def test_follower_acknowledges_its_commit_index_for_a_stale_append() -> None:
     """It cannot compare the previous entry if that is compacted."""
     server = make_server(terms=(1, 1, 1, 1))
     server.receive(2, Append(4, 1, 4, []))
@@ -93,7 +93,7 @@ def test_follower_ignores_a_second_leader_of_the_term() -> None:
 
 
 @pytest.mark.parametrize("message", [Heartbeat(9, 0), CommitTo(9)])
-def test_follower_without_its_acknowledged_entries_stops(message: Message) -> None:
+def test_follower_stops_if_it_has_lost_acknowledged_entries(message: Message) -> None:
     """It must not vote any more: see `LogLost`."""
     server = make_server(terms=(1, 1))
     with pytest.raises(LogLost, match=r"acknowledged entry 9, but its log ends at 2"):
@@ -114,7 +114,7 @@ def test_forged_commit_index_does_not_stop_a_leader() -> None:
     assert server.core.role == "follower"
 
 
-def test_follower_forwards_the_proposals_of_a_turn_together() -> None:
+def test_follower_forwards_the_proposals_of_one_iteration_in_a_batch() -> None:
     server = make_server(max_append_bytes=60)
     server.receive(2, Heartbeat(1, 0))
     assert [envelope.message for envelope in propose(server, b"a", b"b", b"c" * 90, b"d")] == [
@@ -135,7 +135,7 @@ def test_follower_forwards_configuration_changes_and_reads() -> None:
 
 
 @pytest.mark.parametrize("campaigns", [True, False])
-def test_server_that_is_not_the_leader_returns_forwarded_proposals(campaigns: bool) -> None:
+def test_non_leader_returns_forwarded_proposals_to_their_sender(campaigns: bool) -> None:
     server = make_server()
     if campaigns:
         server.do(lambda core: core.campaign())
@@ -166,7 +166,7 @@ def test_follower_returns_unsent_proposals_if_the_leader_changes(event: str) -> 
 # ------------------------------------------------------------------------------ leader: sending
 
 
-def test_leader_sends_the_proposals_of_a_turn_in_one_shared_message() -> None:
+def test_leader_sends_the_proposals_of_one_iteration_in_one_shared_message() -> None:
     """It is encoded once, and sent before the leader's own write ends (thesis 10.2.1)."""
     leader = make_followed_leader()
     leader.holds_writes = True
@@ -196,7 +196,7 @@ def test_leader_detects_the_loss_of_all_messages_in_flight() -> None:
     assert sent_again.message == Append(2, 2, 2, both)
 
 
-def test_leader_tells_each_follower_at_once_what_is_committed() -> None:
+def test_leader_broadcasts_a_new_commit_index_immediately() -> None:
     """But only entries that the follower has acknowledged."""
     leader = make_followed_leader()
     propose(leader, b"a")
@@ -216,7 +216,7 @@ def test_leader_probes_an_unreachable_follower_with_one_message() -> None:
     assert isinstance(sent_again.message, Append)
 
 
-def test_leader_ignores_messages_that_it_cannot_expect() -> None:
+def test_leader_ignores_unexpected_messages() -> None:
     """From servers outside the configuration, about entries that do not exist, or outdated."""
     leader = make_followed_leader()
     before = leader.core.status()
@@ -238,7 +238,7 @@ def test_leader_ignores_messages_that_it_cannot_expect() -> None:
 # --------------------------------------------------------------------------- leader: committing
 
 
-def test_leader_counts_its_own_disk_after_its_write() -> None:
+def test_leader_counts_itself_toward_the_quorum_only_after_its_write() -> None:
     leader = make_followed_leader()
     leader.holds_writes = True
     propose(leader, b"a")
@@ -261,7 +261,7 @@ def test_leader_commits_older_terms_only_with_an_entry_of_its_own() -> None:
 
 
 @pytest.mark.parametrize(("check_quorum", "role"), [(True, "follower"), (False, "leader")])
-def test_leader_without_answers_steps_down(check_quorum: bool, role: str) -> None:
+def test_leader_steps_down_without_responses(check_quorum: bool, role: str) -> None:
     leader = make_followed_leader(check_quorum=check_quorum)
     leader.tick(10)
     assert leader.core.role == "leader"

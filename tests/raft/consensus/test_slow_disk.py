@@ -52,7 +52,7 @@ def propose(leader: LabServer) -> list[object]:
 # ---------------------------------------------------------------------------------- followers
 
 
-def test_follower_stops_waiting_for_its_disk_until_a_write_is_fast_again() -> None:
+def test_follower_stops_waiting_for_a_slow_disk_until_a_write_is_fast_again() -> None:
     server = slow_follower()
     assert server.core.applied_index == 2
     server.finish_write()
@@ -137,7 +137,7 @@ def test_server_that_cannot_campaign_notices_that_its_leader_is_gone() -> None:
 # ------------------------------------------------------------------------------------ leaders
 
 
-def test_leader_keeps_a_slow_follower_current_but_does_not_count_it() -> None:
+def test_leader_keeps_a_slow_follower_up_to_date_but_does_not_count_it() -> None:
     leader = make_followed_leader(max_inflight_messages=1)
     log = leader.core.log
     for _ in range(3):
@@ -153,7 +153,7 @@ def test_leader_keeps_a_slow_follower_current_but_does_not_count_it() -> None:
     assert again.prev_index == 2
 
 
-def test_leader_resumes_after_what_a_slow_follower_has_received() -> None:
+def test_leader_resumes_after_the_last_entry_that_a_slow_follower_received() -> None:
     leader = make_followed_leader()
     propose(leader)
     leader.receive(2, Received(3))
@@ -187,7 +187,7 @@ def test_leader_does_not_count_its_own_hung_disk() -> None:
     assert not leader.core.can_commit
 
 
-def test_follower_that_responds_but_stores_nothing_is_behind() -> None:
+def test_follower_that_responds_but_persists_nothing_counts_as_lagging() -> None:
     leader = make_followed_leader()
     lead(leader, 2 * OVERDUE_TICKS)
     propose(leader)

@@ -14,7 +14,7 @@ from tests.raft.consensus.timed_cluster import ELECTION_TICKS, HUNG, TimedCluste
     ("size", "write_ticks"),
     [(3, (22, 0)), (3, (22, 22)), (3, (35, 35)), (3, (100, 0)), (5, (35, 0, 0)), (5, (22, 35, 0))],
 )
-def test_slow_disks_elect_a_leader_in_one_term(
+def test_servers_with_slow_disks_elect_a_leader_in_one_term(
     size: int, write_ticks: tuple[int, ...], seed: int
 ) -> None:
     """Only a bare quorum survives. The seeds vary the candidate, and cause no split vote."""

@@ -26,7 +26,7 @@ def stuck_leader(versions: dict[int, int] | None = None) -> TimedCluster:
 
 
 @pytest.mark.slow
-def test_sample_of_link_patterns() -> None:
+def test_successor_search_passes_a_sample_of_link_failure_patterns() -> None:
     for number, case in enumerate(cases()):
         if case.size == 3 or number % 11 == 0:
             check(case, number)
@@ -34,7 +34,7 @@ def test_sample_of_link_patterns() -> None:
 
 @pytest.mark.parametrize("is_full", [False, True])
 @pytest.mark.parametrize("bad_server", [1, 2, 3])
-def test_path_of_five_with_relays_commits_despite_a_bad_disk(
+def test_chain_of_five_servers_commits_through_relays_despite_a_bad_disk(
     bad_server: int, is_full: bool
 ) -> None:
     lost = frozenset(link for link in combinations(range(1, 6), 2) if link[1] - link[0] > 2)
@@ -43,7 +43,7 @@ def test_path_of_five_with_relays_commits_despite_a_bad_disk(
     check(case)
 
 
-def test_leader_with_a_hung_disk_stays_while_its_followers_commit() -> None:
+def test_leader_with_a_hung_disk_keeps_leading_while_its_followers_commit() -> None:
     cluster = TimedCluster(3)
     cluster.slow_down(1, HUNG)
     for _ in range(PROMISED_TICKS):

@@ -36,7 +36,7 @@ def judge(path: Path, code: str) -> str:
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)  # it runs all scripts, because none finds a mistake
-def test_solution_passes_all_steps(tmp_path: Path) -> None:
+def test_solution_passes_every_step(tmp_path: Path) -> None:
     report = judge(tmp_path / "mine.py", SOLUTION).split("\n")
     assert [line.split() for line in report[1 : len(STEPS) + 1]] == [
         [str(number), step.name, "passed"] for number, step in enumerate(STEPS, 1)
@@ -72,7 +72,7 @@ def test_solution_in_another_style_passes(tmp_path: Path) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("step", STEPS, ids=lambda step: step.name)
-def test_real_core_breaks_no_rule(step: Step) -> None:
+def test_real_core_violates_no_rule(step: Step) -> None:
     def make_cluster() -> LabCluster:
         judge = Judge(checks_logs=step.has_proposals, checks_disks=step.has_crashes)
         return LabCluster(Core, lambda: judge)
@@ -326,7 +326,7 @@ def test_mistake_is_found_with_a_short_trace(name: str, tmp_path: Path) -> None:
     assert 2 <= len(commands) <= count, f"{len(commands)} commands: {commands}"
 
 
-def test_page_shows_lines_of_the_report_about_a_broken_rule(
+def test_page_quotes_the_report_of_a_rule_violation(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -337,7 +337,7 @@ def test_page_shows_lines_of_the_report_about_a_broken_rule(
     assert missing_lines(shown.text, report) == []
 
 
-def test_trace_can_be_repeated_with_the_core_of_the_reader(tmp_path: Path) -> None:
+def test_trace_can_be_replayed_with_the_readers_core(tmp_path: Path) -> None:
     path = tmp_path / "mine.py"
     path.write_text(SOLUTION)
     session = Session(Paper(io.StringIO()))
@@ -364,7 +364,7 @@ def test_skeleton_names_the_first_step(tmp_path: Path, monkeypatch: pytest.Monke
         ("no/mine.py", "cannot write no/mine.py: No such file or directory"),
     ],
 )
-def test_unsuitable_name_of_a_new_file_is_refused(
+def test_invalid_name_for_a_new_file_is_rejected(
     name: str, error: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

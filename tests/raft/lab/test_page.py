@@ -47,7 +47,7 @@ def test_sessions_print_what_the_page_shows(session: Session, path: Path, *, rew
     assert path.read_text() == actual
 
 
-def test_commands_without_shown_output_run(session: Session) -> None:
+def test_commands_without_documented_output_still_run(session: Session) -> None:
     lines = re.findall("^    (.*)$", re.sub("^```.*?^```$", "", TEXT, flags=re.M | re.S), re.M)
     commands = [line for line in lines if not line.startswith((".", "python"))]
     assert len(commands) >= 19
@@ -68,12 +68,12 @@ def test_commands_print_what_the_page_shows(session: Session, section: str) -> N
             assert missing_lines(block.text, printed) == []
 
 
-def test_named_rules_exist() -> None:
+def test_rules_that_the_page_mentions_exist() -> None:
     names = {*re.findall(r"without=(\w+)", TEXT), *re.findall(r"^\| `(\w+_\w+)` \|", TEXT, re.M)}
     assert len(names) >= 6
     assert names <= MUTANTS.keys()
 
 
-def test_sections_that_the_exercise_names_exist() -> None:
+def test_sections_that_the_exercise_mentions_exist() -> None:
     headings = re.findall(r"^##+ (.*)$", PAGES[0].read_text(), re.MULTILINE)
     assert set(SECTIONS_OF_RULES.values()) <= set(headings)

@@ -41,7 +41,7 @@ in flight: 1->3 Append"""
     assert run(session, "heal") == ""
 
 
-def test_drawing_in_narrow_terminal_shows_the_end_of_the_logs(session: Session) -> None:
+def test_narrow_terminal_shows_the_tail_of_the_logs(session: Session) -> None:
     session.paper.width = 35
     output = run(session, "cluster; lead 1; propose 1 a b c d; stabilize").split("\n")[-4:]
     assert output[0].split() == ["5", "6"]
@@ -52,14 +52,14 @@ def test_drawing_in_narrow_terminal_shows_the_end_of_the_logs(session: Session) 
     ]
 
 
-def test_undo_returns_to_the_state_before(session: Session) -> None:
+def test_undo_restores_the_previous_state(session: Session) -> None:
     before = run(session, "cluster; lead 1; propose 1 a").split("\n")[-5:]
     run(session, "crash 2")
     assert run(session, "undo").split("\n") == ["undone: crash 2", *before]
 
 
 @pytest.mark.parametrize("mistake", ["cluster voter=1", "given 1 ,", "lead 9", "run no/such"])
-def test_mistake_changes_nothing(session: Session, mistake: str) -> None:
+def test_invalid_command_changes_nothing(session: Session, mistake: str) -> None:
     run(session, "cluster; lead 1; propose 1 a")
     before = list(session.history)
     with pytest.raises(LabError):
@@ -90,24 +90,24 @@ def test_mistake_changes_nothing(session: Session, mistake: str) -> None:
         ("expect 1 role=leader", "role of server 1 is follower, not leader"),
     ],
 )
-def test_mistake_is_explained(session: Session, line: str, error: str) -> None:
+def test_invalid_command_is_explained(session: Session, line: str, error: str) -> None:
     run(session, "cluster")
     with pytest.raises(LabError) as caught:
         run(session, line)
     assert str(caught.value).startswith(error)
 
 
-def test_command_before_cluster_says_how_to_create_it(session: Session) -> None:
+def test_command_without_a_cluster_explains_how_to_create_one(session: Session) -> None:
     with pytest.raises(LabError, match="create one with: cluster voters=1,2,3"):
         run(session, "campaign 1")
 
 
-def test_refused_proposal_is_no_error(session: Session) -> None:
+def test_rejected_proposal_is_not_an_error(session: Session) -> None:
     assert "1 refuses: no leader" in run(session, "cluster; propose 1 a")
 
 
 @pytest.mark.sources_only(reason="removes a rule")
-def test_figure_3_7_without_its_rule_ends_in_different_states(session: Session) -> None:
+def test_figure_3_7_diverges_without_its_safety_rule(session: Session) -> None:
     assert "DIFFER" not in run(session, "run figure_3_7")
     output = run(session, "run figure_3_7 without=commit_entries_of_earlier_terms")
     assert (
@@ -145,7 +145,7 @@ def test_program_reads_commands_from_a_pipe() -> None:
 
 
 @pytest.mark.slow
-def test_program_carries_out_its_arguments() -> None:
+def test_program_executes_its_arguments_as_commands() -> None:
     done = lab("list")
     assert "figure_3_7" in done.stdout
     assert (done.stderr, done.returncode) == ("", 0)

@@ -39,7 +39,7 @@ def captured(application: object) -> list[bytes]:
     return list(Runner(application).capture()[0])  # type: ignore[arg-type]
 
 
-def test_list_of_chunks_can_change_after_the_call_of_capture() -> None:
+def test_chunk_list_can_be_modified_after_capture() -> None:
     application = Chunks([b"1", bytearray(b"2")])
     chunks, can_change = Runner(application).capture()
     application.chunks[1][:] = b"x"  # type: ignore[index]
@@ -64,7 +64,7 @@ def test_only_frozen_chunks_are_read_while_commands_are_applied() -> None:
         [b"raft.Server:part", b"raft.Server:part and more"],
     ],
 )
-def test_chunks_of_any_size_are_restored_as_they_were(
+def test_chunks_of_any_size_survive_a_round_trip(
     chunks: list[bytes], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(application, "MAX_CHUNK_BYTES", 10)
@@ -75,12 +75,12 @@ def test_chunks_of_any_size_are_restored_as_they_were(
     assert restored.chunks == chunks
 
 
-def test_snapshot_of_another_program_is_named() -> None:
+def test_restore_error_suggests_that_the_snapshot_is_from_another_program() -> None:
     with pytest.raises(RaftError, match=r"restore raised ValueError.* Run the same program"):
         Runner(Counter()).restore([b"a new format"])
 
 
-def test_usual_chunks_are_stored_unchanged() -> None:
+def test_ordinary_chunks_are_stored_unchanged() -> None:
     """So earlier versions can read them."""
     assert captured(Chunks([b"a", b"b"])) == [b"a", b"b"]
 
@@ -88,17 +88,17 @@ def test_usual_chunks_are_stored_unchanged() -> None:
 @pytest.mark.parametrize(
     ("chunks", "stored"), [(b"abc", [b"abc"]), ([bytearray(b"a"), memoryview(b"b")], [b"a", b"b"])]
 )
-def test_other_bytes_are_accepted(chunks: object, stored: list[bytes]) -> None:
+def test_bytes_like_chunks_are_accepted(chunks: object, stored: list[bytes]) -> None:
     assert captured(Chunks(chunks)) == stored
 
 
 @pytest.mark.parametrize("chunks", ["text", ["text"], [5], None])
-def test_chunks_that_are_no_bytes_are_refused(chunks: object) -> None:
+def test_chunks_that_are_not_bytes_are_rejected(chunks: object) -> None:
     with pytest.raises(CaptureFailed, match="must"):
         captured(Chunks(chunks))
 
 
-def test_apply_receives_index_and_time_if_it_wants_them(
+def test_apply_receives_a_context_if_its_signature_requires_one(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     class Clock(Chunks):
@@ -121,7 +121,7 @@ def test_apply_receives_index_and_time_if_it_wants_them(
     assert "its parameter place has a default value" in caplog.text
 
 
-def test_wrong_commands_are_refused_before_the_log() -> None:
+def test_invalid_commands_are_rejected_before_they_reach_the_log() -> None:
     class Checked(Counter):
         def check_command(self, command: bytes) -> None:
             int(command)
@@ -165,7 +165,7 @@ class WithoutHash:
 
 
 @pytest.mark.parametrize("make", [Counter, WithoutHash])
-def test_second_server_begins_with_the_first_state(make: Callable[[], Counter]) -> None:
+def test_reused_application_is_reset_to_its_initial_state(make: Callable[[], Counter]) -> None:
     counter = make()
     counter.total = 3
     first, second = Runner(counter), Runner(counter)
@@ -178,7 +178,7 @@ def test_second_server_begins_with_the_first_state(make: Callable[[], Counter]) 
     assert counter.total == 3
 
 
-def test_second_server_is_refused_if_the_first_state_is_unknown() -> None:
+def test_application_cannot_be_reused_if_its_initial_state_is_unknown() -> None:
     runner = Runner(Chunks([5]))
     runner.begin()
     runner.end()

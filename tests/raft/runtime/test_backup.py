@@ -18,7 +18,7 @@ async def save(path: Path, number: int) -> None:
 
 
 @virtual_time
-async def test_new_cluster_begins_with_the_backup(tmp_path: Path) -> None:
+async def test_new_cluster_starts_from_the_backup(tmp_path: Path) -> None:
     path = tmp_path / "backup"
     await save(path, 5)
     async with Cluster(Objects, 4, backup=path) as cluster:
@@ -35,7 +35,7 @@ async def test_new_cluster_begins_with_the_backup(tmp_path: Path) -> None:
 
 
 @virtual_time
-async def test_founders_need_the_same_backup(tmp_path: Path) -> None:
+async def test_initial_members_need_the_same_backup(tmp_path: Path) -> None:
     await save(tmp_path / "one", 5)
     await save(tmp_path / "two", 6)
     for other in (tmp_path / "two", None):
@@ -50,7 +50,7 @@ async def test_founders_need_the_same_backup(tmp_path: Path) -> None:
 
 
 @virtual_time
-async def test_wrong_backup_creates_nothing(tmp_path: Path) -> None:
+async def test_invalid_backup_creates_nothing(tmp_path: Path) -> None:
     await save(tmp_path / "good", 5)
     data = bytearray((tmp_path / "good").read_bytes())
     data[-20] ^= 1

@@ -34,7 +34,7 @@ def test_batch_waits_while_proposals_arrive():
     assert iterations(batcher, [5]) == (5, 1)
 
 
-def test_single_proposal_after_many_waits_for_one_iteration():
+def test_single_proposal_after_a_burst_waits_one_iteration():
     batcher = Batcher()
     iterations(batcher, [2])
     assert iterations(batcher, [1, 4]) == (5, 2)

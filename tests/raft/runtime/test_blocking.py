@@ -39,7 +39,7 @@ def test_threads_share_one_server(tmp_path: Path) -> None:
         assert server.propose(b"1") == 21
 
 
-def test_call_ends_when_another_thread_stops_the_server(tmp_path: Path) -> None:
+def test_pending_call_fails_when_another_thread_stops_the_server(tmp_path: Path) -> None:
     begun = threading.Semaphore(0)
 
     async def announce(call: Awaitable[None]) -> None:
@@ -115,7 +115,7 @@ def test_program_that_does_not_stop_the_server_still_exits(tmp_path: Path) -> No
 
 
 @pytest.mark.slow
-def test_replaced_threads_are_named(tmp_path: Path) -> None:
+def test_monkey_patched_threads_are_reported(tmp_path: Path) -> None:
     program = f"from gevent import monkey\nmonkey.patch_all()\n{PROGRAM}"
     command = [sys.executable, "-c", program, str(tmp_path), f"http://127.0.0.1:{free_port()}"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=30)
@@ -123,7 +123,7 @@ def test_replaced_threads_are_named(tmp_path: Path) -> None:
 
 
 @virtual_time
-async def test_function_without_asyncio_runs_in_virtual_time() -> None:
+async def test_synchronous_function_runs_in_virtual_time() -> None:
     def count(server: raft.BlockingServer[int]) -> int:
         assert threading.current_thread() is not threading.main_thread()
         for _ in range(5):

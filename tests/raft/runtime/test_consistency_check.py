@@ -45,7 +45,7 @@ def with_own_results() -> Callable[[], Counter]:
 
 
 @virtual_time
-async def test_changed_program_without_a_version_ends_its_server() -> None:
+async def test_unversioned_program_change_stops_its_server() -> None:
     async with Cluster(Counter) as cluster:
         for _ in range(5):
             await cluster.servers[1].propose(b"10")
@@ -60,7 +60,7 @@ async def test_changed_program_without_a_version_ends_its_server() -> None:
 
 
 @virtual_time
-async def test_changed_program_is_also_noticed_beside_release_1_1(
+async def test_program_change_is_also_detected_alongside_release_1_1(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     # Its servers do not answer the periodic questions.
@@ -77,7 +77,7 @@ async def test_changed_program_is_also_noticed_beside_release_1_1(
 
 
 @virtual_time
-async def test_tie_stops_nobody_beside_release_1_1_and_is_compared_again(
+async def test_tie_alongside_release_1_1_stops_no_server_and_is_checked_again(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(StateCheck, "ask", lambda _: None)
@@ -117,7 +117,7 @@ async def test_leader_compares_the_states_after_many_commands(
 
 
 @virtual_time
-async def test_leader_compares_the_states_with_a_command_after_ten_seconds() -> None:
+async def test_leader_compares_states_ten_seconds_after_a_command() -> None:
     class DoubledSeven(Counter):
         def apply(self, command: bytes) -> int:
             return super().apply(b"14" if command == b"7" else command)
@@ -185,7 +185,7 @@ async def test_program_without_results_can_return_a_digest_of_its_state() -> Non
 
 
 @virtual_time
-async def test_result_with_the_whole_state_is_not_read() -> None:
+async def test_large_result_is_not_traversed() -> None:
     class State(dict[int, int]):
         def items(self) -> Any:
             raise AssertionError("this would take long")
@@ -201,7 +201,7 @@ async def test_result_with_the_whole_state_is_not_read() -> None:
 
 
 @virtual_time
-async def test_digest_that_raises_an_exception_ends_no_server(
+async def test_digest_that_raises_stops_no_server(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     class Wrong(Counter):
@@ -216,7 +216,7 @@ async def test_digest_that_raises_an_exception_ends_no_server(
 
 
 @virtual_time
-async def test_order_of_a_captured_set_ends_no_server(caplog: pytest.LogCaptureFixture) -> None:
+async def test_order_of_a_captured_set_stops_no_server(caplog: pytest.LogCaptureFixture) -> None:
     numbers = itertools.count()
 
     class Names(Counter):

@@ -113,7 +113,7 @@ def test_rejected_proposal_reaches_state_machine():
     assert world.did("reject") == [("reject", NORMAL, b"mine", "not now")]
 
 
-def test_many_entries_are_applied_in_parts_between_other_work():
+def test_many_entries_are_applied_in_batches_between_other_work():
     world = World(1, 2, 3, max_append_bytes=500, max_apply_bytes=250).follow()
     later = []
     world.driver.run_soon = later.append
@@ -142,7 +142,7 @@ class SlowWorld(World):
         return min(len(entries), 3)
 
 
-def test_entries_that_take_long_are_applied_after_other_work():
+def test_slow_entries_yield_to_other_work():
     world = SlowWorld(1, 2, 3).follow()
     later = []
     world.driver.run_soon = later.append
@@ -173,7 +173,7 @@ def test_wrong_number_of_applied_entries_is_refused(count):
     assert world.core.applied_index == 1
 
 
-def test_slow_state_machine_applies_everything_at_the_start():
+def test_slow_state_machine_applies_all_entries_at_startup():
     world = SlowWorld(1, entries=[entry(index) for index in range(2, 9)])
     assert world.did("apply") == [("apply", [2, 3, 4]), ("apply", [5, 6, 7]), ("apply", [8])]
 
@@ -217,7 +217,7 @@ def test_undecodable_change_has_no_effect():
 # --------------------------------------------------------------------------------------- reads
 
 
-def test_reads_of_one_turn_share_a_request():
+def test_reads_of_one_iteration_share_a_request():
     world = World(1, 2, 3).follow()
     served = ask(world, times=3)
     assert world.sent(ReadIndex) == [ReadIndex(FIRST_CONTEXT)]
@@ -237,7 +237,7 @@ def test_read_waits_until_its_index_is_applied():
     assert served == [3]
 
 
-def test_read_without_answer_is_retried_with_new_context():
+def test_read_without_response_is_retried_with_new_context():
     world = World(1, 2, 3).follow()
     served = ask(world)
     world.tick(RETRY_TICKS - 1)
@@ -248,7 +248,7 @@ def test_read_without_answer_is_retried_with_new_context():
     assert served == [1]
 
 
-def test_late_answer_to_retried_read_is_ignored():
+def test_late_response_to_retried_read_is_ignored():
     world = World(1, 2, 3).follow()
     served = ask(world)
     world.tick(RETRY_TICKS)
@@ -271,7 +271,7 @@ def test_read_without_leader_waits_for_one():
     assert served == [1]
 
 
-def test_read_from_callback_of_read_is_answered():
+def test_read_issued_from_a_read_callback_completes():
     world = World(1).lead()
     inner: list[int] = []
     world.driver.read_index(lambda: inner.extend(ask(world)))

@@ -35,7 +35,7 @@ def test_only_one_snapshot_is_saved_at_a_time():
     assert world.did("save") == [("save", 2), ("save", 3)]
 
 
-def test_snapshot_contains_state_of_its_start():
+def test_snapshot_contains_the_state_at_the_time_it_started():
     world = World(1).lead()
     world.driver.save_snapshot()
     world.propose()
@@ -72,7 +72,7 @@ def test_long_log_is_compacted_in_steps():
     assert all(after - before <= 2 * COMPACTED_ENTRIES for before, after in pairwise(bases))
 
 
-def test_snapshot_keeps_limited_bytes_of_large_entries():
+def test_log_kept_after_a_snapshot_is_limited_in_bytes():
     large = bytes(CATCH_UP_BYTES // 8)
     world = World(1, entries=[entry(index, large) for index in range(2, 40)])
     world.driver.save_snapshot()
@@ -81,7 +81,7 @@ def test_snapshot_keeps_limited_bytes_of_large_entries():
     assert 0 < log.size_since(log.base.index) <= CATCH_UP_BYTES
 
 
-def test_snapshot_keeps_later_entries_of_any_size():
+def test_entries_after_a_snapshot_are_kept_regardless_of_size():
     world = World(1).lead()
     world.driver.save_snapshot()
     world.propose(bytes(CATCH_UP_BYTES + 1))
@@ -194,7 +194,7 @@ def test_read_waits_until_snapshot_is_restored():
     assert served == [9]
 
 
-def test_snapshot_replaces_entries_that_are_not_applied_yet():
+def test_snapshot_replaces_unapplied_entries():
     world = World(1, 2, 3).follow()
     world.driver.run_soon = (later := []).append
     world.apply = lambda entries: world.notes.append(("apply", len(entries))) or 1
@@ -218,7 +218,7 @@ class LargeWorld(World):
         self.restore(meta, chunks)
 
 
-def test_other_work_goes_on_while_a_large_state_is_restored():
+def test_other_work_continues_while_a_large_state_is_restored():
     world = LargeWorld(1, 2, 3).follow()
     later = []
     world.driver.run_soon = later.append
@@ -249,7 +249,7 @@ def test_no_snapshot_is_saved_during_restore():
 
 
 @pytest.mark.parametrize("saved_while_restoring", [True, False])
-def test_own_snapshot_older_than_restored_one_is_ignored(saved_while_restoring: bool):
+def test_local_snapshot_older_than_the_restored_one_is_ignored(saved_while_restoring: bool):
     world = World(1, 2, 3, entries=[entry(2)]).follow()
     assert world.driver.save_snapshot()
     begin_restore(world)

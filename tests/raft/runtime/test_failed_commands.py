@@ -49,7 +49,7 @@ class BadDivider(Divider):
 
 
 @virtual_time
-async def test_bad_command_costs_its_caller_an_error() -> None:
+async def test_failing_command_raises_only_for_its_caller() -> None:
     async with Cluster(Counter, snapshot_entries=5) as cluster:
         for server in cluster.servers.values():
             with pytest.raises(CommandFailed, match="invalid literal") as caught:
@@ -65,7 +65,7 @@ async def test_bad_command_costs_its_caller_an_error() -> None:
 
 
 @virtual_time
-async def test_many_bad_commands_keep_their_order() -> None:
+async def test_many_failing_commands_keep_their_order() -> None:
     async with Cluster(Counter) as cluster:
         commands = [b"five" if number % 3 == 0 else b"1" for number in range(90)]
         results = await asyncio.gather(
@@ -78,7 +78,7 @@ async def test_many_bad_commands_keep_their_order() -> None:
 
 
 @virtual_time
-async def test_server_that_alone_raises_ends_and_recovers() -> None:
+async def test_only_server_on_which_a_command_raises_stops_and_recovers() -> None:
     async with Cluster(numbered(2)) as cluster:
         await cluster.servers[1].propose(b"1")
         assert await cluster.servers[1].propose(b"7") == 8
@@ -100,7 +100,7 @@ async def test_server_that_alone_raises_ends_and_recovers() -> None:
 
 
 @virtual_time
-async def test_server_that_alone_does_not_raise_ends() -> None:
+async def test_only_server_on_which_a_command_succeeds_stops() -> None:
     async with Cluster(numbered(2, 0)) as cluster:
         with pytest.raises(CommandFailed):
             await cluster.servers[1].propose(b"7")
@@ -113,7 +113,7 @@ async def test_server_that_alone_does_not_raise_ends() -> None:
 
 
 @virtual_time
-async def test_repaired_program_keeps_the_outcome_of_old_commands() -> None:
+async def test_fixed_program_keeps_the_outcome_of_old_commands() -> None:
     makers = {"now": BadDivider}
     async with Cluster(lambda: makers["now"]()) as cluster:
         for command in (b"10", b"0", b"5", b"0", b"x", b"2"):

@@ -30,7 +30,7 @@ async def fill(cluster: Cluster[Counter]) -> None:
 
 @pytest.mark.slow
 @virtual_time
-async def test_new_server_has_the_state_when_it_votes() -> None:
+async def test_new_server_has_caught_up_before_it_becomes_a_voter() -> None:
     async with Cluster(Counter, **SNAPSHOTS) as cluster:
         await fill(cluster)
         new = await cluster.start(4)
@@ -58,7 +58,7 @@ async def test_call_before_the_state_arrives_waits_for_it() -> None:
 
 
 @virtual_time
-async def test_mistyped_url_costs_nothing() -> None:
+async def test_adding_a_mistyped_url_leaves_the_cluster_unchanged() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
         await cluster.stop(
@@ -79,7 +79,7 @@ async def test_mistyped_url_costs_nothing() -> None:
 
 @pytest.mark.slow
 @virtual_time
-async def test_server_that_stops_while_it_joins_counts_in_no_majority() -> None:
+async def test_server_that_stops_while_joining_does_not_count_toward_quorum() -> None:
     async with Cluster(Counter, servers=1, **SNAPSHOTS) as cluster:
         await fill(cluster)
         await cluster.start(2)
@@ -98,7 +98,7 @@ async def test_server_that_stops_while_it_joins_counts_in_no_majority() -> None:
 
 
 @virtual_time
-async def test_server_with_founders_of_its_own_is_not_added() -> None:
+async def test_server_that_bootstrapped_its_own_cluster_cannot_be_added() -> None:
     async with Cluster(Counter) as cluster:
         await cluster.servers[1].propose(b"1")
         computer = cluster._find_computer(4)
@@ -116,7 +116,7 @@ async def test_server_with_founders_of_its_own_is_not_added() -> None:
 
 
 @virtual_time
-async def test_call_on_a_server_that_is_no_founder_says_that_it_must_be_added() -> None:
+async def test_call_on_a_server_outside_the_cluster_says_that_it_must_be_added() -> None:
     async with Cluster(Counter) as cluster:
         await cluster.start(4)
         with pytest.raises(ProposalDropped, match="not in `founders`, so another one must add it"):
@@ -124,7 +124,7 @@ async def test_call_on_a_server_that_is_no_founder_says_that_it_must_be_added() 
 
 
 @virtual_time
-async def test_founders_that_differ_are_named() -> None:
+async def test_mismatched_initial_members_are_reported() -> None:
     async with Cluster(Counter, servers=1) as cluster:
         await cluster.servers[1].propose(b"1")
         computer = cluster._find_computer(2)
@@ -142,7 +142,7 @@ async def test_founders_that_differ_are_named() -> None:
 
 
 @virtual_time
-async def test_removed_server_ends_and_cannot_return() -> None:
+async def test_removed_server_stops_and_cannot_rejoin() -> None:
     async with Cluster(Counter) as cluster:
         server = cluster.servers[1]
         await server.remove_server(3)
@@ -155,7 +155,7 @@ async def test_removed_server_ends_and_cannot_return() -> None:
 
 
 @virtual_time
-async def test_impossible_removals_are_refused_at_once() -> None:
+async def test_invalid_removals_are_rejected_immediately() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
         followers = [server_id for server_id in (1, 2, 3) if server_id != leader.server_id]
@@ -175,7 +175,7 @@ async def test_impossible_removals_are_refused_at_once() -> None:
 
 
 @virtual_time
-async def test_refusal_is_no_longer_named_once_the_server_is_reachable() -> None:
+async def test_refusal_hint_is_cleared_once_the_server_is_reachable() -> None:
     async with Cluster(Counter, 2) as cluster:
         run = cluster.servers[1]._find_run()
         for _ in range(2):
@@ -190,7 +190,7 @@ async def test_refusal_is_no_longer_named_once_the_server_is_reachable() -> None
 
 
 @virtual_time
-async def test_server_can_remove_itself_although_others_know_it_first() -> None:
+async def test_server_can_remove_itself_even_if_others_apply_the_removal_first() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
         server = next(other for other in cluster.servers.values() if other is not leader)
@@ -209,7 +209,7 @@ def lose_directory(cluster: Cluster[Counter], server_id: int) -> None:
 
 
 @virtual_time
-async def test_founders_without_their_directories_found_no_second_cluster() -> None:
+async def test_initial_members_that_lost_their_data_do_not_bootstrap_a_second_cluster() -> None:
     async with Cluster(Counter) as cluster:
         assert await cluster.servers[3].propose(b"5") == 5
         # Server 3 must remember the directories.
@@ -229,7 +229,7 @@ async def test_founders_without_their_directories_found_no_second_cluster() -> N
 
 
 @virtual_time
-async def test_second_cluster_of_founders_is_not_mixed_with_the_first() -> None:
+async def test_second_bootstrapped_cluster_is_not_mixed_with_the_first() -> None:
     async with Cluster(Counter) as cluster:
         assert await cluster.servers[3].propose(b"5") == 5
         cluster.partition([3])
@@ -247,7 +247,7 @@ async def test_second_cluster_of_founders_is_not_mixed_with_the_first() -> None:
 
 
 @virtual_time
-async def test_server_with_full_disk_gets_the_snapshot_less_and_less_often(
+async def test_snapshots_to_a_server_with_a_full_disk_back_off(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(driver, "CATCH_UP_BYTES", 1_000)
@@ -286,7 +286,7 @@ async def test_servers_that_have_moved_are_found_again() -> None:
 
 
 @virtual_time
-async def test_server_without_a_vote_has_the_state_and_counts_in_no_majority() -> None:
+async def test_non_voter_has_the_state_but_does_not_count_toward_quorum() -> None:
     async with Cluster(Counter) as cluster:
         first = cluster.servers[1]
         assert await first.propose(b"5") == 5

@@ -80,7 +80,7 @@ async def test_single_server_applies_proposals_in_order(tmp_path: Path):
 
 
 @in_loop
-async def test_proposals_of_one_turn_are_one_batch(tmp_path: Path):
+async def test_proposals_of_one_iteration_form_one_batch(tmp_path: Path):
     world = await World(tmp_path).start()
     await world.applies(b"first")
     batches: list[int] = []
@@ -104,7 +104,7 @@ async def test_restart_recovers_all_entries(tmp_path: Path):
 
 
 @in_loop
-async def test_message_is_answered_at_once_unless_batch_waits(tmp_path: Path):
+async def test_message_gets_an_immediate_response_unless_a_batch_is_pending(tmp_path: Path):
     world = await World(tmp_path, voters=(1, 2), election_ticks=1_000).start()
     world.node.receive([Envelope(2, 1, 1, Heartbeat(0, 0))])
     await world.until(lambda: world.node.leadership.leader == 2)
@@ -172,7 +172,7 @@ async def test_election_begins_soon_after_leader_disconnects(tmp_path: Path):
 
 
 @in_loop
-async def test_transfer_returns_when_other_server_leads(tmp_path: Path):
+async def test_transfer_returns_once_the_other_server_is_the_leader(tmp_path: Path):
     worlds = pair(tmp_path)
     connect(*worlds)
     for world in worlds:
@@ -191,7 +191,7 @@ async def test_transfer_returns_when_other_server_leads(tmp_path: Path):
 
 
 @in_loop
-async def test_leader_counts_heartbeats_that_leave_late(tmp_path: Path):
+async def test_leader_counts_late_heartbeats(tmp_path: Path):
     worlds = pair(tmp_path)
     connect(*worlds)
     for world in worlds:
@@ -269,7 +269,7 @@ async def test_snapshot_is_saved_during_proposals(tmp_path: Path):
 
 
 @in_loop
-async def test_snapshot_from_leader_is_restored_and_replaces_own(tmp_path: Path):
+async def test_snapshot_from_leader_is_restored_and_replaces_the_local_one(tmp_path: Path):
     leader = await World(tmp_path, server_id=2, voters=(2,)).start()
     await leader.applies(b"a", b"b")
     leader.node.save_snapshot()
@@ -486,7 +486,7 @@ async def test_bug_in_callback_stops_node(tmp_path: Path, where: str):
     await world.node.stop()
 
 
-def test_disk_thread_ends_when_loop_is_closed() -> None:
+def test_disk_thread_exits_when_loop_is_closed() -> None:
     loop = asyncio.new_event_loop()
     loop.close()
     errors: list[BaseException] = []

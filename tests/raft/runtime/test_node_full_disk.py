@@ -22,7 +22,7 @@ async def look_again(world: World) -> None:
 
 
 @in_loop
-async def test_node_with_full_disk_refuses_proposals_until_there_is_room(tmp_path: Path):
+async def test_node_with_full_disk_rejects_proposals_until_space_is_freed(tmp_path: Path):
     world = await World(tmp_path).start()
     world.files.is_full = True
     await world.applies(MOST)
@@ -43,7 +43,7 @@ async def test_node_with_full_disk_refuses_proposals_until_there_is_room(tmp_pat
 
 
 @in_loop
-async def test_full_disk_leaves_room_in_next_log_file(tmp_path: Path):
+async def test_writes_on_a_full_disk_use_the_preallocated_log_file(tmp_path: Path):
     world = await World(tmp_path).start()
     await world.applies(HALF)
     await world.until(lambda: not world.disk.wants_room)
@@ -54,7 +54,7 @@ async def test_full_disk_leaves_room_in_next_log_file(tmp_path: Path):
 
 
 @in_loop
-async def test_write_without_room_is_retried(tmp_path: Path):
+async def test_write_is_retried_after_running_out_of_space(tmp_path: Path):
     world = await World(tmp_path).start()
     world.files.is_full = True
     world.node.propose(HALF)
@@ -95,7 +95,7 @@ async def test_log_names_the_full_directory_while_it_is_full(
     await world.stop()
 
 
-def test_disk_without_inodes_is_not_called_full(monkeypatch: pytest.MonkeyPatch):
+def test_inode_exhaustion_is_not_reported_as_a_full_disk(monkeypatch: pytest.MonkeyPatch):
     # 1000 free blocks, 100 inodes, and none of them is free
     found = os.statvfs_result((4096, 4096, 2000, 1000, 1000, 100, 0, 0, 0, 255))
     monkeypatch.setattr("os.statvfs", lambda _: found)
@@ -106,7 +106,7 @@ def test_disk_without_inodes_is_not_called_full(monkeypatch: pytest.MonkeyPatch)
 
 
 @in_loop
-async def test_stop_does_not_wait_for_room(tmp_path: Path):
+async def test_stop_does_not_wait_for_disk_space(tmp_path: Path):
     world = await World(tmp_path).start()
     world.files.is_full = True
     world.node.propose(HALF + HALF)
@@ -119,7 +119,9 @@ async def test_stop_does_not_wait_for_room(tmp_path: Path):
 
 @pytest.mark.parametrize("at", ["begin", "later"])
 @in_loop
-async def test_snapshot_without_room_is_removed_and_can_be_retried(tmp_path: Path, at: str):
+async def test_snapshot_that_runs_out_of_space_is_removed_and_can_be_retried(
+    tmp_path: Path, at: str
+):
     world = await World(tmp_path).start()
     await world.applies(*(b"%d" % number for number in range(5)))
     told: list[int] = []

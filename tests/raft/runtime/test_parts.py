@@ -22,7 +22,7 @@ def entries(command: bytes, times: list[int]) -> list[Entry]:
     ]
 
 
-def test_parts_survive_a_snapshot_and_a_repetition() -> None:
+def test_parts_survive_a_snapshot_and_duplicate_delivery() -> None:
     first, second, last = entries(ONE[: 2 * PART_BYTES + 1], [0, 1, 2])
     parts = Parts()
     assert parts.add(first) is None
@@ -35,7 +35,7 @@ def test_parts_survive_a_snapshot_and_a_repetition() -> None:
         assert not state
 
 
-def test_parts_of_a_crashed_server_are_forgotten() -> None:
+def test_parts_from_a_crashed_server_are_discarded() -> None:
     first, last = entries(ONE[: PART_BYTES + 1], [0, 61 * SECOND])
     parts = Parts()
     parts.add(first)
@@ -66,7 +66,7 @@ async def test_large_commands_are_applied_once_while_leaders_fail() -> None:
 
 
 @virtual_time
-async def test_large_command_can_fail() -> None:
+async def test_failing_large_command_does_not_affect_later_commands() -> None:
     async with Cluster(Counter) as cluster:
         with pytest.raises(CommandFailed):
             await cluster.servers[1].propose(b"x" * (PART_BYTES + 1))

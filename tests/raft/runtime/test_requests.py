@@ -25,7 +25,7 @@ from tests.raft.runtime.applications import Counter, LazyCounter
 
 
 @virtual_time
-async def test_stopped_server_starts_again_with_its_state() -> None:
+async def test_stopped_server_restarts_with_its_state() -> None:
     async with Cluster(Counter, servers=1) as cluster:
         server = cluster.servers[1]
         for total in (1, 2, 3):
@@ -40,7 +40,7 @@ async def test_stopped_server_starts_again_with_its_state() -> None:
 
 
 @virtual_time
-async def test_server_starts_again_after_a_cancelled_stop() -> None:
+async def test_server_restarts_after_a_cancelled_stop() -> None:
     async with Cluster(Counter, servers=1) as cluster:
         server = cluster.servers[1]
         await server.propose(b"1")
@@ -51,7 +51,7 @@ async def test_server_starts_again_after_a_cancelled_stop() -> None:
         assert await server.propose(b"1") == 2
 
 
-def test_server_of_another_event_loop_says_what_to_do() -> None:
+def test_use_from_another_event_loop_raises_a_helpful_error() -> None:
     server = virtual_time(Cluster(Counter, servers=1).start)(1)
     for call in (partial(server.propose, b"1"), server.read_barrier, server.stop):
         with pytest.raises(Stopped, match="within one"):
@@ -72,7 +72,7 @@ async def test_start_waits_for_the_last_write_of_a_killed_process(
 
 
 @virtual_time
-async def test_snapshots_of_a_generator_lose_no_command() -> None:
+async def test_snapshots_captured_by_a_generator_lose_no_command() -> None:
     async with Cluster(LazyCounter, servers=1, snapshot_entries=30) as cluster:
         await asyncio.gather(*(cluster.servers[1].propose(b"1") for _ in range(500)))
         await cluster.stop(1)
@@ -119,7 +119,7 @@ class Pair(Slow):
 
 
 @virtual_time
-async def test_snapshot_after_one_without_room_has_the_state_of_one_moment() -> None:
+async def test_snapshot_is_consistent_after_an_earlier_one_ran_out_of_space() -> None:
     async with Cluster(Pair, servers=1) as cluster:
         server, disk = cluster.servers[1], cluster._find_computer(1).disk
         await server.propose(b"1")
@@ -142,7 +142,7 @@ def fail() -> Iterator[bytes]:
 
 
 @pytest.mark.parametrize("capture", [iter, fail, lambda: Frozen(fail())])
-def test_server_without_usable_capture_goes_on(
+def test_server_keeps_running_if_capture_fails(
     capture: Callable[[], Any], caplog: pytest.LogCaptureFixture
 ) -> None:
     class Broken(Counter):
@@ -163,7 +163,7 @@ def test_server_without_usable_capture_goes_on(
 
 @pytest.mark.slow
 @virtual_time
-async def test_all_of_many_calls_at_once_succeed() -> None:
+async def test_many_concurrent_calls_all_succeed() -> None:
     async with Cluster(Counter) as cluster:
         calls = [cluster.servers[1].propose(b"1") for _ in range(2_200)]
         assert sorted(await asyncio.gather(*calls)) == list(range(1, 2_201))
@@ -171,7 +171,7 @@ async def test_all_of_many_calls_at_once_succeed() -> None:
 
 @pytest.mark.slow
 @virtual_time
-async def test_calls_without_majority_end_soon() -> None:
+async def test_calls_without_quorum_fail_quickly() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
         cluster.partition([leader.server_id])
@@ -189,7 +189,7 @@ async def test_calls_without_majority_end_soon() -> None:
 
 
 @virtual_time
-async def test_timeout_of_a_call() -> None:
+async def test_call_honors_its_timeout_argument() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
         await leader.propose(b"1")
@@ -240,7 +240,7 @@ async def test_a_transfer_fails_if_a_different_server_becomes_the_leader(cause: 
 
 
 @virtual_time
-async def test_status_shows_how_far_each_server_is() -> None:
+async def test_status_shows_the_progress_of_each_server() -> None:
     async with Cluster(Counter) as cluster:
         await cluster.servers[1].propose(b"1")
         leader = await cluster.leader()
@@ -288,7 +288,7 @@ async def test_last_server_continues_after_the_loss_of_the_others() -> None:
 
 
 @virtual_time
-async def test_calls_before_the_start_say_what_to_do() -> None:
+async def test_calls_before_start_raise_a_helpful_error() -> None:
     server = Server(1, Counter(), "nowhere", "http://127.0.0.1:7001")
     assert server.leader == 0
     assert server.urls == {}
@@ -309,7 +309,7 @@ async def test_calls_before_the_start_say_what_to_do() -> None:
         ("", "use http"),
     ],
 )
-def test_wrong_urls_are_refused(url: str, text: str) -> None:
+def test_invalid_urls_are_rejected(url: str, text: str) -> None:
     with pytest.raises(InvalidRequest, match=text):
         Server(1, Counter(), "nowhere", url)
     with pytest.raises(InvalidRequest, match=text):
@@ -330,6 +330,6 @@ def test_wrong_urls_are_refused(url: str, text: str) -> None:
         {"on_leader": asyncio.sleep},
     ],
 )
-def test_wrong_settings_are_refused(options: dict[str, object]) -> None:
+def test_invalid_settings_are_rejected(options: dict[str, object]) -> None:
     with pytest.raises(InvalidRequest):
         Server(1, Counter(), "nowhere", "http://a:1", **options)  # type: ignore[arg-type]

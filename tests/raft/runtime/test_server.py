@@ -135,7 +135,7 @@ async def test_proposals_during_loss_of_leader_are_applied_once(tmp_path: Path) 
 
 
 @pytest.mark.asyncio
-async def test_proposal_without_majority_ends_with_error(tmp_path: Path) -> None:
+async def test_proposal_without_quorum_fails(tmp_path: Path) -> None:
     async with running(tmp_path, 1, 2, 3) as cluster:
         await cluster.servers[1].propose(b"1")
         leader = cluster.servers[1].leader
@@ -151,7 +151,7 @@ async def test_proposal_without_majority_ends_with_error(tmp_path: Path) -> None
 
 @pytest.mark.sources_only("replaces a method of a compiled class")
 @pytest.mark.asyncio
-async def test_proposal_without_answer_has_unknown_outcome(
+async def test_proposal_without_response_has_unknown_outcome(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(tmp_path, 1) as cluster:
@@ -198,7 +198,7 @@ async def test_server_joins_with_snapshot_and_is_removed(tmp_path: Path) -> None
 
 
 @pytest.mark.asyncio
-async def test_exception_of_application_costs_only_its_command(tmp_path: Path) -> None:
+async def test_application_exception_fails_only_its_command(tmp_path: Path) -> None:
     async with running(tmp_path, 1, 2, 3) as cluster:
         for server in cluster.servers.values():
             with pytest.raises(CommandFailed, match="AssertionError") as caught:
@@ -251,7 +251,7 @@ async def test_proposal_during_restore_of_snapshot_has_unknown_outcome(tmp_path:
 
 
 @pytest.mark.asyncio
-async def test_data_of_an_earlier_release_is_complete(tmp_path: Path) -> None:
+async def test_data_of_an_earlier_release_opens_without_loss(tmp_path: Path) -> None:
     """Commit 7fceedb has added 1 to 80, 1 as a large command, and 1 after a removal."""
     shutil.unpack_archive(ROOT / "tests" / "releases" / "raft-server-7fceedb.tar.xz", tmp_path)
     url = f"http://127.0.0.1:{free_port()}"

@@ -59,7 +59,7 @@ def problems(caplog: pytest.LogCaptureFixture) -> list[str]:
 @pytest.mark.slow
 @pytest.mark.parametrize(("changed", "stops"), [(3, False), (3, True), (4, True)])
 @virtual_time
-async def test_difference_is_found_without_results(
+async def test_divergence_is_detected_without_command_results(
     changed: int, stops: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with Cluster(Store, stop_on_divergence=stops, **CALM) as cluster:
@@ -88,7 +88,7 @@ async def test_difference_is_found_without_results(
 
 
 @virtual_time
-async def test_server_without_a_vote_stops_if_its_results_differ_too() -> None:
+async def test_non_voter_stops_if_its_results_also_differ() -> None:
     class Doubled(Counter):
         def apply(self, command: bytes) -> int:
             return super().apply(b"%d" % (2 * int(command)))
@@ -102,7 +102,7 @@ async def test_server_without_a_vote_stops_if_its_results_differ_too() -> None:
 
 
 @virtual_time
-async def test_servers_without_a_vote_cannot_outvote_a_voter() -> None:
+async def test_non_voters_cannot_outvote_a_voter() -> None:
     async with Cluster(Store, 1, stop_on_divergence=True, **CALM) as cluster:
         voter = cluster.servers[1]
         for server_id in (2, 3):
@@ -117,7 +117,7 @@ async def test_servers_without_a_vote_cannot_outvote_a_voter() -> None:
 
 
 @virtual_time
-async def test_state_that_changes_without_a_command_is_found() -> None:
+async def test_state_change_outside_a_command_is_detected() -> None:
     async with Cluster(Store, **CALM) as cluster:
         await cluster.leader()
         await asyncio.sleep(5)
@@ -172,7 +172,7 @@ def serialized(capture: Callable[[list[int], int], bytes]) -> Callable[[], Any]:
     ],
 )
 @virtual_time
-async def test_equal_states_with_other_bytes_stop_no_server(capture: Any) -> None:
+async def test_equal_states_with_different_serializations_stop_no_server(capture: Any) -> None:
     async with Cluster(serialized(capture), stop_on_divergence=True, **CALM) as cluster:
         for _ in range(2):
             await cluster.servers[3].propose(b"")
@@ -217,7 +217,7 @@ async def test_digest_function_stops_a_server_with_swapped_values_until_it_is_re
 
 @pytest.mark.slow
 @virtual_time
-async def test_removal_of_the_diverged_server_ends_the_incident(
+async def test_removing_the_diverged_server_resolves_the_incident(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     programs = iter([STATE, STATE, SWAPPED])
@@ -250,7 +250,7 @@ async def test_removal_of_the_diverged_server_ends_the_incident(
     ids=["tie of swaps", "tie", "all differ", "reordered bytes", "swapped values"],
 )
 @virtual_time
-async def test_difference_stops_nobody_unless_it_is_clear_who_is_wrong(programs: Any) -> None:
+async def test_divergence_stops_no_server_unless_the_faulty_one_is_clear(programs: Any) -> None:
     each = iter(programs)
     options = CALM | {"stop_on_divergence": True}
     async with Cluster(lambda: next(each)(), len(programs), **options) as cluster:
@@ -372,7 +372,9 @@ async def test_commands_during_a_check_cause_no_false_alarm(
 
 @pytest.mark.slow
 @virtual_time
-async def test_pause_follows_the_cost_of_a_check(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_check_interval_scales_with_the_cost_of_a_check(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     loop = asyncio.get_running_loop()
     run_in_executor = loop.run_in_executor
     captured_at: list[float] = []

@@ -46,7 +46,7 @@ ENCODINGS: list[Callable[[Any], bytes]] = [
 
 
 @pytest.mark.parametrize("encode", ENCODINGS)
-def test_only_values_and_the_order_of_lists_count(encode: Callable[[Any], bytes]) -> None:
+def test_digest_depends_only_on_values_and_list_order(encode: Callable[[Any], bytes]) -> None:
     state = digests(encode({"a": [1, 2], "b": {"x": "abc", "y": None}}))
     assert digests(encode({"b": {"y": None, "x": "abc"}, "a": [1, 2]}))[:2] == state[:2]
     reordered = digests(encode({"a": [2, 1], "b": {"x": "abc", "y": None}}))
@@ -61,7 +61,7 @@ def test_only_values_and_the_order_of_lists_count(encode: Callable[[Any], bytes]
         assert digests(encode(other)).content != state.content
 
 
-def test_pickles_with_other_set_orders_and_sharing_are_equal() -> None:
+def test_pickles_that_differ_in_set_order_or_sharing_have_equal_digests() -> None:
     shared, name = Account({0, 8}, 5), "n" * 100
     first = pickle.dumps([shared, shared, name, name, frozenset([0, 8])])
     copies = [Account({8} | {0}, 5), Account({0, 8}, 5), name, name.encode().decode()]
@@ -73,7 +73,7 @@ def test_pickles_with_other_set_orders_and_sharing_are_equal() -> None:
     assert digests(pickle.dumps(shared)).content != digests(pickle.dumps(copies[1])).content
 
 
-def test_content_does_not_depend_on_the_division_into_chunks() -> None:
+def test_content_digest_does_not_depend_on_chunk_boundaries() -> None:
     assert digests(b'{"a":1,"b":2}', b'{"c":3}').content == (
         digests(b'{"c":3,"a":1}', b'{"b":2}').content
     )
@@ -88,7 +88,9 @@ def test_digests_that_release_1_2_compares_are_unchanged() -> None:
     assert digests(*chunks)[:3] == (172744743731049082, 148683302830811350, 296555373)
 
 
-def test_hostile_chunks_run_no_code_and_need_no_time(capsys: pytest.CaptureFixture[str]) -> None:
+def test_hostile_chunks_run_no_code_and_are_digested_quickly(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
     cycle: list[object] = []
     cycle += [cycle, cycle]
     doubled: list[object] = []
@@ -108,7 +110,7 @@ def test_hostile_chunks_run_no_code_and_need_no_time(capsys: pytest.CaptureFixtu
     assert capsys.readouterr().out == ""
 
 
-def test_damaged_chunks_have_repeatable_digests() -> None:
+def test_damaged_chunks_have_deterministic_digests() -> None:
     rng = random.Random(1)
     for encode in ENCODINGS:
         data = encode({"a": [1, 2.5, "text"], "b": {"c": None}})

@@ -81,7 +81,7 @@ def places(value: Any, path: str = "") -> Iterator[tuple[str, Any, Any]]:
         lambda state: pickle.dumps(rebuilt(state, deque, OrderedDict), protocol=2),
     ],
 )
-def test_states_are_equal_exactly_if_only_the_order_of_items_differs(encode: Any) -> None:
+def test_states_are_equal_if_and_only_if_they_differ_at_most_in_item_order(encode: Any) -> None:
     rng = random.Random(1)
     verdicts = []
     for _ in range(60):
@@ -137,7 +137,9 @@ def test_swapped_records_are_reported_within_a_chunk_and_between_chunks(record: 
     ],
     ids=range(12),
 )
-def test_same_bytes_in_another_order(first: bytes, second: bytes, expected: str) -> None:
+def test_verdict_on_reordered_bytes_depends_on_their_structure(
+    first: bytes, second: bytes, expected: str
+) -> None:
     assert verdict([first], [second]) == expected
 
 
@@ -211,7 +213,7 @@ def test_order_of_a_set_stops_no_server(capture: Callable[[list[str], int], list
             assert verdict(chunks, others) == EQUAL
 
 
-def test_order_within_a_chunk_is_no_difference() -> None:
+def test_order_within_a_chunk_is_not_a_divergence() -> None:
     """Each chunk is a set with values of several types."""
     chunks = [as_json(record) for record in ([1, "a"], [2, "b"], ["c", 3])]
     assert verdict(chunks, [chunks[0], as_json(["b", 2]), chunks[2]]) == EQUAL

@@ -37,7 +37,7 @@ def make(server_id: int, urls: dict[int, str], tls: TLS, directory: Path) -> Ser
 
 
 @pytest.mark.asyncio
-async def test_servers_need_certificates_of_the_same_authority(
+async def test_servers_need_certificates_from_the_same_ca(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)

@@ -37,7 +37,7 @@ async def until_version(server: Server[Any], version: int) -> None:
 
 
 @virtual_time
-async def test_new_version_begins_at_the_same_command_on_all_servers() -> None:
+async def test_new_version_takes_effect_at_the_same_command_on_all_servers() -> None:
     async with Cluster(Factor, snapshot_entries=7) as cluster:
         for server_id in (1, 2, 3):
             assert cluster.servers[server_id].version == 1
@@ -88,7 +88,7 @@ async def test_program_of_a_lower_version_does_not_start() -> None:
 
 
 @virtual_time
-async def test_new_server_of_a_lower_version_gets_no_vote() -> None:
+async def test_new_server_of_a_lower_version_does_not_become_a_voter() -> None:
     async with Cluster(Factor, 1, version=2) as cluster:
         await cluster.servers[1].propose(b"1")
         await cluster.start(2, version=1)
@@ -103,7 +103,7 @@ async def test_new_server_of_a_lower_version_gets_no_vote() -> None:
 
 
 @virtual_time
-async def test_founders_need_the_same_version() -> None:
+async def test_initial_members_need_the_same_version() -> None:
     async with Cluster(Factor, 0) as cluster:
         for server_id in (1, 2, 3):
             await cluster.start(server_id, founders=URLS, version=min(server_id, 2))
@@ -111,19 +111,19 @@ async def test_founders_need_the_same_version() -> None:
             await cluster.servers[1].propose(b"1")
 
 
-def test_version_is_a_number_from_1() -> None:
+def test_version_must_be_a_positive_integer() -> None:
     for version in (0, True, 1.5, "2"):
         with pytest.raises(InvalidRequest, match="version must be a positive integer"):
             Server(1, Counter(), "server1", URLS[1], version=version)  # type: ignore[arg-type]
 
 
-def test_context_can_be_unpacked_as_before() -> None:
+def test_context_can_still_be_unpacked_as_a_tuple() -> None:
     index, seconds = Context(7, 2.5)
     assert (index, seconds, Context(7, 2.5).version) == (7, 2.5, 1)
 
 
 @virtual_time
-async def test_entry_of_a_later_release_ends_the_server() -> None:
+async def test_entry_from_a_later_release_stops_the_server() -> None:
     async with Cluster(Counter, 1) as cluster:
         await cluster.servers[1].propose(b"1")
         cluster.servers[1]._run.node.propose(b"raft.Server:new!")  # type: ignore[union-attr]
@@ -132,7 +132,7 @@ async def test_entry_of_a_later_release_ends_the_server() -> None:
 
 
 @virtual_time
-async def test_absent_founder_holds_up_no_failed_command() -> None:
+async def test_absent_initial_member_does_not_block_a_failed_command() -> None:
     """A founder that has never connected is assumed to run this release."""
     async with Cluster(Counter, 0) as cluster:
         for server_id in (1, 2):
@@ -162,7 +162,7 @@ def versions_of(cluster: Cluster[Any]) -> set[int]:
 
 @pytest.mark.parametrize("is_down", [False, True])
 @virtual_time
-async def test_failed_command_does_not_shut_out_release_1_0(is_down: bool) -> None:
+async def test_failed_command_does_not_lock_out_release_1_0(is_down: bool) -> None:
     async with Cluster(Counter, 0) as cluster:
         await start_upgrade(cluster, Release.REPORTS)
         if is_down:
@@ -213,7 +213,7 @@ async def test_new_server_never_receives_commands_of_a_removed_version() -> None
 
 
 @virtual_time
-async def test_server_without_a_vote_holds_back_each_new_version() -> None:
+async def test_non_voter_also_holds_back_a_new_version() -> None:
     async with Cluster(Factor, 1) as cluster:
         await cluster.start(2)
         await cluster.servers[1].add_server(2, cluster.url(2), votes=False)

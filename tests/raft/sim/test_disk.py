@@ -116,7 +116,7 @@ def test_flipped_bit_changes_one_bit() -> None:
     assert bin(int.from_bytes(disk.read(FILE), "big")).count("0") - 1 == 1
 
 
-def test_lock_is_released_when_process_ends() -> None:
+def test_lock_is_released_when_process_exits() -> None:
     disk = make_disk()
     disk.lock(ROOT / "LOCK")
     with pytest.raises(BlockingIOError):

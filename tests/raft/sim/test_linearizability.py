@@ -41,15 +41,15 @@ def test_read_during_put_can_find_either_value() -> None:
         assert is_linearizable([put(1, 5, 7), read(2, 3, found)])
 
 
-def test_second_read_during_put_finds_no_older_value() -> None:
+def test_read_during_put_cannot_return_an_older_value_than_an_earlier_read() -> None:
     assert not is_linearizable([put(1, 9, 7), read(2, 3, 7), read(4, 5, 0)])
 
 
-def test_put_without_answer_can_happen_late() -> None:
+def test_put_without_response_can_take_effect_late() -> None:
     assert is_linearizable([put(1, NEVER, 7), read(2, 3, 0), read(4, 5, 7)])
 
 
-def test_put_without_answer_happens_only_once() -> None:
+def test_put_without_response_takes_effect_at_most_once() -> None:
     history = [put(1, NEVER, 7), read(2, 3, 7), put(4, 5, 8), read(6, 7, 8), read(8, 9, 7)]
     assert not is_linearizable(history)
 
@@ -59,7 +59,7 @@ def test_successful_swap_changes_the_value() -> None:
     assert not is_linearizable([put(1, 2, 7), swap(3, 4, 7, 8, 7), read(5, 6, 7)])
 
 
-def test_swaps_without_answers_can_depend_on_each_other() -> None:
+def test_swaps_without_responses_can_depend_on_each_other() -> None:
     history = [put(1, 2, 1), *(swap(i, NEVER, i, i + 1, None) for i in (1, 2, 3))]
     assert is_linearizable([*history, read(9, 10, 4)])
     assert not is_linearizable([*history[:-1], read(9, 10, 4)])

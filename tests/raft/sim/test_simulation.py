@@ -43,12 +43,12 @@ def listed_runs() -> list[str]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("world", listed_runs())
-def test_run_that_once_found_a_bug_passes(world: str) -> None:
+def test_regression_seeds_pass(world: str) -> None:
     outcome = simulate(parse(world))
     assert outcome.verdict is Verdict.PASSED, outcome.problem
 
 
-def test_run_without_faults_answers_every_request() -> None:
+def test_run_without_faults_responds_to_every_request() -> None:
     outcome = simulate(Options(1, **SHORT))
     assert outcome.verdict is Verdict.PASSED, outcome.problem
     assert outcome.counts["changes"] > 20
@@ -105,7 +105,7 @@ def test_trace_does_not_depend_on_hash_seed() -> None:
     assert len(shown) == 1
 
 
-def test_small_steps_last_as_long_as_their_run() -> None:
+def test_small_step_limits_are_reset_after_the_run() -> None:
     with limits_of(Options(1, small_steps=True)):
         assert 1 <= capture._STEP_CHUNKS <= 3
     assert capture._STEP_CHUNKS > 3

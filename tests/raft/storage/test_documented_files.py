@@ -17,7 +17,7 @@ def documented(number: int) -> bytes:
     return b"".join(bytes.fromhex(line[10:57]) for line in dumps[number].splitlines())
 
 
-def test_log_in_documentation_is_readable(tmp_path: Path) -> None:
+def test_documented_example_log_is_readable(tmp_path: Path) -> None:
     head = documented(0)
     path = tmp_path / "0000000000000001-0000000000000001.wal"
     path.write_bytes(head + bytes(8192 - len(head)))
@@ -29,7 +29,7 @@ def test_log_in_documentation_is_readable(tmp_path: Path) -> None:
     assert [entry.time for entry in image.entries] == [0, 5, 9]
 
 
-def test_snapshot_in_documentation_is_readable(tmp_path: Path) -> None:
+def test_documented_example_snapshot_is_readable(tmp_path: Path) -> None:
     path = tmp_path / "0000000000000001-0000000000000002.snap"
     path.write_bytes(documented(1))
     assert verify(DiskFiles(), path) == SnapshotMeta(2, 1, Configuration(voters=(1,)), time=5)

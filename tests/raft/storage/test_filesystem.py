@@ -16,7 +16,7 @@ from raft.storage.filesystem import DiskFiles
 from tests.raft.storage.conftest import F_FULLFSYNC
 
 
-def test_partial_write_is_continued_until_error(tmp_path: Path) -> None:
+def test_partial_write_continues_until_an_error(tmp_path: Path) -> None:
     files = DiskFiles()
     descriptor = files.create(tmp_path / "a")
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
@@ -61,7 +61,7 @@ def test_write_without_rwf_dsync_is_flushed(
 
 
 @pytest.mark.parametrize("number", [errno.ENOTSUP, errno.ENOTTY, errno.EINVAL, errno.EIO])
-def test_disk_of_macos_without_full_flush_is_flushed(
+def test_macos_falls_back_to_a_plain_flush_if_full_flush_is_unsupported(
     number: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Network shares refuse F_FULLFSYNC. After a real error, no second flush may hide it."""
@@ -118,7 +118,7 @@ def test_file_system_without_locks_is_refused(
         DiskFiles().create(tmp_path / "a")
 
 
-def test_directory_that_cannot_be_listed_is_not_taken_for_an_empty_one(tmp_path: Path) -> None:
+def test_unlistable_directory_is_not_treated_as_empty(tmp_path: Path) -> None:
     files = DiskFiles()
     assert files.list_directory(tmp_path / "missing") == []
     (tmp_path / "a").touch()

@@ -130,7 +130,7 @@ def test_inspection_reports_damaged_and_incomplete_snapshots(storage: StorageCon
 
 
 @pytest.mark.parametrize("index", [2, 5, 9])
-def test_cut_ends_log_before_damage_and_copies_the_rest(
+def test_cut_truncates_log_before_damage_and_copies_the_rest(
     storage: StorageConfig, tmp_path: Path, index: int
 ) -> None:
     fill(storage)
@@ -154,7 +154,7 @@ def test_cut_ends_log_before_damage_and_copies_the_rest(
     assert indexes(inspect_storage(storage)) == list(range(1, index + 1))
 
 
-def test_cut_removes_segment_with_damaged_head(storage: StorageConfig, tmp_path: Path) -> None:
+def test_cut_removes_segment_with_damaged_header(storage: StorageConfig, tmp_path: Path) -> None:
     fill(storage)
     last = inspect_storage(storage).segments[-1].path
     flip(last, b"raftwal")

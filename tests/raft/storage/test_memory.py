@@ -18,7 +18,7 @@ def write(disk: DiskStorage, first: int, last: int) -> None:
     disk.write_blocking(Write(STATE, entries, None, []))
 
 
-def test_storage_in_memory_keeps_its_state_between_runs() -> None:
+def test_in_memory_storage_keeps_its_state_between_runs() -> None:
     files = MemoryFiles()
     assert not DiskStorage.exists(CONFIG, files)
     disk = DiskStorage.create(CONFIG, b"me", files)
@@ -45,7 +45,7 @@ def test_storage_in_memory_keeps_its_state_between_runs() -> None:
     assert DiskStorage.open(CONFIG, files)[1].entries[-1].index == 201
 
 
-def test_storage_in_memory_is_locked_while_it_is_used() -> None:
+def test_in_memory_storage_is_locked_while_in_use() -> None:
     files = MemoryFiles()
     disk = DiskStorage.create(CONFIG, b"me", files)
     with pytest.raises(DirectoryInUse):

@@ -23,7 +23,7 @@ def image_of(*batches: Batch) -> LogImage:
     return image
 
 
-def test_recovery_without_beginning_of_log_fails() -> None:
+def test_recovery_fails_if_the_start_of_the_log_is_missing() -> None:
     image = LogImage(base_index=10, base_term=1, hard_state=HardState(1, 0, 0))
     with pytest.raises(Unrecoverable, match=r"begins at index 11, but the newest .* ends at 9"):
         recover(image, meta(9, 1), b"")
@@ -31,19 +31,19 @@ def test_recovery_without_beginning_of_log_fails() -> None:
         recover(image, None, b"")
 
 
-def test_recovery_with_snapshot_against_committed_entry_fails() -> None:
+def test_recovery_fails_if_the_snapshot_contradicts_a_committed_entry() -> None:
     image = image_of(Batch(None, entries(1, 9, 2), HardState(3, 0, 7)))
     with pytest.raises(Unrecoverable, match="contradicts the committed entry 5@2"):
         recover(image, meta(5, 3), b"")
 
 
-def test_recovery_with_entry_beyond_term_fails() -> None:
+def test_recovery_fails_if_an_entry_is_newer_than_the_current_term() -> None:
     image = image_of(Batch(None, entries(1, 9, 4), HardState(3, 0, 7)))
     with pytest.raises(Unrecoverable, match=r"an entry of term 4, but .* beyond 3"):
         recover(image, None, b"")
 
 
-def test_recovery_joins_snapshot_and_later_entries() -> None:
+def test_recovery_combines_snapshot_and_later_entries() -> None:
     image = image_of(Batch(None, entries(1, 9, 2), HardState(3, 1, 4)))
     expected = Recovered(b"me", HardState(3, 1, 6), meta(6, 2), entries(7, 9, 2))
     assert recover(image, meta(6, 2), b"me") == (expected, False)

@@ -34,14 +34,14 @@ def test_large_file_is_truncated_in_pieces_once_its_removal_is_durable(large, mo
     assert events == [("flush", False), 2 * PIECE_BYTES + 1, PIECE_BYTES + 1, 1]
 
 
-def test_reader_of_a_removed_file_gets_all_of_it(large):
+def test_open_reader_can_read_a_removed_file_to_the_end(large):
     files = DiskFiles()
     with files.open_for_reading(large) as reader:
         files.remove(large)
         assert (large.exists(), len(reader.read())) == (False, SIZE)
 
 
-def test_hard_link_keeps_all_of_a_removed_file(large):
+def test_hard_link_to_a_removed_file_keeps_its_contents(large):
     backup = large.with_name("backup")
     backup.hardlink_to(large)
     DiskFiles().remove(large)

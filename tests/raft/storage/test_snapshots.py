@@ -72,7 +72,7 @@ def test_incomplete_snapshot_is_not_found(snapshots: Snapshots, tmp_path: Path) 
     assert list(tmp_path.iterdir()) == []
 
 
-def test_same_snapshot_can_be_written_twice_at_once(snapshots: Snapshots) -> None:
+def test_same_snapshot_can_be_written_twice_concurrently(snapshots: Snapshots) -> None:
     ours, other = snapshots.begin(meta(5)), snapshots.begin(meta(5))
     ours.write(b"same")
     other.write(b"same")
@@ -97,7 +97,7 @@ def test_renamed_snapshot_is_refused(snapshots: Snapshots) -> None:
         list(snapshots.read(meta(8)))
 
 
-def test_file_with_other_name_is_ignored(snapshots: Snapshots, tmp_path: Path) -> None:
+def test_unrelated_file_is_ignored(snapshots: Snapshots, tmp_path: Path) -> None:
     (tmp_path / "mine.snap").write_bytes(b"")
     assert snapshots.list_files() == []
 
@@ -136,7 +136,7 @@ def test_snapshot_with_swapped_frames_is_refused(snapshots: Snapshots) -> None:
         verify(DiskFiles(), path)
 
 
-def test_snapshot_with_impossible_head_is_refused(snapshots: Snapshots) -> None:
+def test_snapshot_with_invalid_header_is_rejected(snapshots: Snapshots) -> None:
     path = save(snapshots, meta(7))
     payload = b"\x93\x00\x01\x90"
     frame = struct.pack("<I", len(payload))

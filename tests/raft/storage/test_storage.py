@@ -119,7 +119,9 @@ def test_create_in_used_directory_fails(storage: DiskStorage, tmp_path: Path) ->
         DiskStorage.create(config(tmp_path), b"", UnflushedFiles())
 
 
-def test_create_beside_snapshots_without_log_fails(storage: DiskStorage, tmp_path: Path) -> None:
+def test_create_fails_if_snapshots_exist_without_a_log(
+    storage: DiskStorage, tmp_path: Path
+) -> None:
     save(storage, meta(1, 1), [b"state"])
     storage.close()
     where = StorageConfig(tmp_path / "data", wal_directory=tmp_path / "typo")
@@ -141,7 +143,7 @@ def contents(directory: Path) -> dict[Path, bytes]:
         (b"another program", "was written by another program"),
     ],
 )
-def test_log_of_other_format_is_refused_unchanged(
+def test_log_in_another_format_is_rejected_and_left_unchanged(
     tmp_path: Path, head: bytes, problem: str
 ) -> None:
     where = config(tmp_path)
@@ -171,7 +173,7 @@ def test_snapshots_renamed_by_etcd_are_reported(storage: DiskStorage, tmp_path: 
     assert renamed.exists()
 
 
-def test_snapshot_of_other_version_is_refused_unchanged(
+def test_snapshot_of_another_version_is_rejected_and_left_unchanged(
     storage: DiskStorage, tmp_path: Path
 ) -> None:
     save(storage, meta(1, 1), [b"state"])
@@ -184,7 +186,7 @@ def test_snapshot_of_other_version_is_refused_unchanged(
     assert contents(tmp_path) == before
 
 
-def test_create_beside_database_of_etcd_fails(tmp_path: Path) -> None:
+def test_create_fails_if_an_etcd_database_exists(tmp_path: Path) -> None:
     where = config(tmp_path)
     where.snapshot_path.mkdir(parents=True)
     (where.snapshot_path / "db").touch()
@@ -230,7 +232,9 @@ def test_log_in_use_is_refused_without_lock_file(storage: DiskStorage, tmp_path:
         DiskStorage.open(config(tmp_path))
 
 
-def test_storage_of_running_process_is_not_ending(storage: DiskStorage, tmp_path: Path) -> None:
+def test_lock_of_a_running_process_is_not_attributed_to_a_killed_one(
+    storage: DiskStorage, tmp_path: Path
+) -> None:
     assert not is_locked_by_killed_process(config(tmp_path))
     storage.close()
     assert not is_locked_by_killed_process(config(tmp_path))
@@ -346,7 +350,7 @@ def test_snapshot_can_be_copied_to_other_server(storage: DiskStorage, tmp_path: 
 # ----------------------------------------------------------------------------------------- purge
 
 
-def test_release_removes_unneeded_files_above_limits(tmp_path: Path) -> None:
+def test_release_removes_unneeded_files_beyond_the_retention_limits(tmp_path: Path) -> None:
     where = config(tmp_path, max_wals=2, max_snapshots=3)
     storage = DiskStorage.create(where, b"", UnflushedFiles())
     for i in range(1, 200, 10):
@@ -531,7 +535,7 @@ def test_crash_with_partly_written_data_loses_no_confirmed_write(tmp_path: Path)
 # ------------------------------------------------------------------------------------- in memory
 
 
-def test_founded_cluster_begins_with_its_voters(tmp_path: Path) -> None:
+def test_bootstrapped_cluster_starts_with_its_voters(tmp_path: Path) -> None:
     created = DiskStorage.create(config(tmp_path), b"", UnflushedFiles())
     founded = bootstrap(created, [1, 2])
     created.close()

@@ -57,7 +57,7 @@ def written(directory: Path, *sizes: int) -> tuple[Path, list[int]]:
 
 
 @pytest.mark.parametrize("is_full", [False, True])
-def test_batch_that_changes_nothing_reaches_the_disk_but_leaves_the_file_as_it_is(
+def test_empty_batch_touches_the_disk_but_leaves_the_file_unchanged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_full: bool
 ) -> None:
     wal, hard_state = create(tmp_path), HardState(1, 1, 0)
@@ -101,7 +101,7 @@ BATCHES = st.lists(
     deadline=None, max_examples=25, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )
 @given(BATCHES)
-def test_log_returns_random_writes(
+def test_log_reads_back_random_writes(
     tmp_path_factory: pytest.TempPathFactory, drawn: list[tuple[int, int, int]]
 ) -> None:
     directory = tmp_path_factory.mktemp("wal")
@@ -149,7 +149,7 @@ def test_large_record_gets_larger_segment(tmp_path: Path) -> None:
     assert [len(entry.data) for entry in load(tmp_path).entries] == [30, 3 * SEGMENT, 30]
 
 
-def test_segments_are_named_and_allocated(tmp_path: Path) -> None:
+def test_segments_are_named_and_preallocated(tmp_path: Path) -> None:
     wal = create(tmp_path)
     for i in range(1, 30):
         wal.write(Batch(None, entries(i, 1, size=1000), HardState(1, 1, 0)))
@@ -267,7 +267,7 @@ def test_segment_of_other_log_is_refused(tmp_path: Path) -> None:
         (encode_batch(Batch(None, entries(2, 1), HardState(0, 0, 0))), "decreases from 1 to 0"),
     ],
 )
-def test_valid_record_with_impossible_content_is_refused(
+def test_record_with_valid_checksum_and_invalid_content_is_rejected(
     tmp_path: Path, payload: bytes, problem: str
 ) -> None:
     path, offsets = written(tmp_path, 30)
@@ -364,7 +364,7 @@ def test_misplaced_record_is_refused(tmp_path: Path) -> None:
         (pack((1, SEGMENT, -1, (0, 0), (0, 0, 0), b"")), "64-bit integer, not -1"),
     ],
 )
-def test_head_with_impossible_content_is_refused(
+def test_header_with_invalid_content_is_rejected(
     tmp_path: Path, payload: bytes, problem: str
 ) -> None:
     path, _ = written(tmp_path, 30)

@@ -30,7 +30,7 @@ class FullFiles(UnflushedFiles):
 
 
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EDQUOT])
-def test_batch_without_room_can_be_retried(tmp_path: Path, number: int) -> None:
+def test_batch_can_be_retried_after_running_out_of_space(tmp_path: Path, number: int) -> None:
     files = FullFiles()
     wal = Wal.create(files, tmp_path, b"me", SEGMENT)
     first = entries(1, 1, 6000)
@@ -51,7 +51,7 @@ def test_batch_without_room_can_be_retried(tmp_path: Path, number: int) -> None:
     assert (image.entries, image.hard_state) == (first + second.entries, second.hard_state)
 
 
-def test_retried_batch_ends_each_shortage(tmp_path: Path) -> None:
+def test_successful_retry_clears_each_space_shortage(tmp_path: Path) -> None:
     files = FullFiles()
     wal = Wal.create(files, tmp_path, b"me", SEGMENT)
     for index in (1, 2):
@@ -78,7 +78,7 @@ def test_write_after_io_error_is_refused(tmp_path: Path) -> None:
         wal.write(batch)
 
 
-def test_next_segment_is_allocated_when_half_full(tmp_path: Path) -> None:
+def test_next_segment_is_preallocated_when_the_current_one_is_half_full(tmp_path: Path) -> None:
     files = FullFiles()
     wal = Wal.create(files, tmp_path, b"me", SEGMENT)
     assert not wal.wants_room
@@ -98,7 +98,7 @@ def test_next_segment_is_allocated_when_half_full(tmp_path: Path) -> None:
     assert len(list(tmp_path.glob("*.wal"))) == 2
 
 
-def test_disk_without_room_for_a_batch_is_full_until_it_has_this_room(tmp_path: Path) -> None:
+def test_disk_counts_as_full_until_the_failed_batch_fits(tmp_path: Path) -> None:
     """Otherwise, the server would try the same batch again and again."""
     files = FullFiles()
     wal = Wal.create(files, tmp_path, b"me", SEGMENT)

@@ -51,7 +51,7 @@ def test_bind_to_a_wildcard_address_works_without_ipv6(monkeypatch: pytest.Monke
         assert bound.family == socket.AF_INET
 
 
-def test_describe_explains_a_connection_that_ended_during_the_handshake() -> None:
+def test_describe_explains_a_connection_closed_during_the_handshake() -> None:
     error = describe(ConnectionResetError(), "dial tcp 127.0.0.1:1")
     assert str(error) == "dial tcp 127.0.0.1:1: connection reset by peer"
 

@@ -52,7 +52,7 @@ async def call(url: str) -> Connection:
         ([b"HTTP/1.1 400 Bad Request\r\n\r\n"], PeerRejected, "is it the URL of a raft.Server"),
     ],
 )
-def test_dial_without_a_valid_answer_raises(
+def test_dial_without_a_valid_response_raises(
     run: Run, pieces: list[bytes], error: type, text: str
 ) -> None:
     async def scenario() -> None:
@@ -134,7 +134,7 @@ def test_dial_turns_nagles_algorithm_off(run: Run) -> None:
     run(scenario())
 
 
-def test_drain_waits_for_a_slow_reader_and_ends_with_its_answer(run: Run) -> None:
+def test_drain_waits_for_a_slow_reader_and_finishes_on_its_response(run: Run) -> None:
     accepted, go_on = asyncio.Event(), asyncio.Event()
 
     async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

@@ -152,7 +152,7 @@ def test_timeouts_grow_with_the_election_timeout() -> None:
 
 
 @virtual_time
-async def test_each_step_has_its_own_limit_and_slow_ones_are_logged(
+async def test_each_step_has_its_own_timeout_and_slow_ones_are_logged(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     caplog.set_level(logging.INFO)

@@ -50,7 +50,7 @@ def changed(position: int, value: object) -> bytes:
     return pack([*fields[:position], value, *fields[position + 1 :]])
 
 
-def test_hello_is_decoded_as_it_was_encoded() -> None:
+def test_hello_survives_a_round_trip() -> None:
     assert check(HELLO.encode()) == HELLO
 
 
@@ -77,7 +77,7 @@ def test_hello_is_decoded_as_it_was_encoded() -> None:
         (HELLO._replace(cluster_id=1, sender=0xDEAD00000000), REJECTED, "cluster ID mismatch"),
     ],
 )
-def test_hello_of_a_wrong_dialer_is_refused(hello: Hello, answer: int, text: str) -> None:
+def test_hello_from_an_unexpected_dialer_is_rejected(hello: Hello, answer: int, text: str) -> None:
     refused = refusal(hello.encode())
     assert refused.answer == answer
     assert text in str(refused)
@@ -141,7 +141,7 @@ def test_version_that_this_server_lacks_is_never_used() -> None:
     assert [read_version(text) for text in ("0", "9", "many")] == [2, 5, 2]
 
 
-def test_hello_with_many_urls_is_cut_to_eight() -> None:
+def test_hello_with_many_urls_is_truncated_to_eight() -> None:
     urls = tuple(f"http://h:{port}" for port in range(1, 100))
     assert check(HELLO._replace(peer_urls=urls).encode()).peer_urls == urls[:8]
 
@@ -157,11 +157,11 @@ def test_hello_with_many_urls_is_cut_to_eight() -> None:
         (encode_answer(REJECTED, "\udcff" * 5000), PeerRejected, "refuses this member: ????"),
     ],
 )
-def test_answer_becomes_the_error_that_fits(data: bytes, error: type, text: str) -> None:
+def test_refusal_response_raises_the_matching_error(data: bytes, error: type, text: str) -> None:
     with pytest.raises(error, match=text.replace("?", r"\?")) as raised:
         check_answer(data, peer_id=0xAB00000000, url="http://h:1")
     assert type(raised.value) is error
 
 
-def test_answer_accepted_raises_nothing() -> None:
+def test_accepting_response_raises_nothing() -> None:
     check_answer(encode_answer(ACCEPTED), peer_id=0xAB00000000, url="http://h:1")

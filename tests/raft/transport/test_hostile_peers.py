@@ -58,7 +58,7 @@ def odd_greeting(rng: Random) -> bytes:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_odd_greetings_do_no_harm(run: Run, seed: int) -> None:
+def test_malformed_greetings_do_no_harm(run: Run, seed: int) -> None:
     async def scenario() -> None:
         rng, b = Random(seed), Member(2)
         codes = set()
@@ -82,7 +82,7 @@ def test_odd_greetings_do_no_harm(run: Run, seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_odd_answers_do_not_end_the_dialing(run: Run, seed: int) -> None:
+def test_malformed_responses_do_not_stop_the_dialer(run: Run, seed: int) -> None:
     rng = Random(seed)
     calls: list[bytes] = []
 

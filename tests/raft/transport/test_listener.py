@@ -38,7 +38,7 @@ def test_server_listens_on_several_addresses(run: Run) -> None:
     run(scenario())
 
 
-def test_server_on_a_used_port_names_it_and_listens_nowhere(run: Run) -> None:
+def test_port_in_use_is_reported_and_no_listener_stays_open(run: Run) -> None:
     """The text is that of etcd."""
 
     async def scenario() -> None:
@@ -80,7 +80,7 @@ class Echo(asyncio.Protocol):
         self.transport.write(data)  # type: ignore[attr-defined]
 
 
-def test_server_gives_other_connections_to_the_other_protocol(run: Run) -> None:
+def test_server_hands_other_connections_to_the_fallback_protocol(run: Run) -> None:
     async def scenario() -> None:
         a = Member(1)
         a.addresses = await a.transport.start([("127.0.0.1", 0)], other_protocol=Echo)
@@ -93,7 +93,7 @@ def test_server_gives_other_connections_to_the_other_protocol(run: Run) -> None:
     run(scenario())
 
 
-def test_server_without_another_protocol_closes_other_connections(run: Run) -> None:
+def test_server_without_a_fallback_protocol_closes_other_connections(run: Run) -> None:
     async def scenario() -> None:
         a = Member(1)
         async with cluster(a), connection(a, b"GET / HTTP/1.1\r\n\r\n") as (reader, _):
@@ -161,7 +161,7 @@ def _is_closed(client: socket.socket) -> bool:
         return True
 
 
-def test_peer_that_comes_and_goes_is_logged_in_etcds_words(
+def test_peer_connects_and_disconnects_are_logged_as_in_etcd(
     run: Run, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def scenario() -> None:

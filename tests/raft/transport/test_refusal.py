@@ -72,7 +72,7 @@ def test_removed_member_gets_member_removed_from_any_peer(run: Run) -> None:
     run(scenario())
 
 
-def test_removal_is_believed_from_members_only(run: Run) -> None:
+def test_removal_notice_is_trusted_only_from_members(run: Run) -> None:
     """An unknown server chooses its URL itself, and its answers prove nothing."""
     asked = asyncio.Semaphore(0)
 
@@ -220,7 +220,7 @@ def test_malformed_frame_closes_its_stream_only(run: Run, seed: int) -> None:
     run(scenario())
 
 
-def test_message_with_a_false_sender_or_recipient_is_dropped(
+def test_message_with_a_forged_sender_or_recipient_is_dropped(
     run: Run, caplog: pytest.LogCaptureFixture
 ) -> None:
     """So is an `InstallSnapshot`, because it comes without its file."""
@@ -259,7 +259,7 @@ def test_second_stream_of_a_peer_replaces_the_first(run: Run) -> None:
     run(scenario())
 
 
-def test_copy_of_a_running_member_is_refused(run: Run) -> None:
+def test_duplicate_of_a_running_member_is_rejected(run: Run) -> None:
     """Two processes with one id would vote twice."""
     original = greeting(hello(sender=3)._replace(peer_urls=("http://c:1",)))
     copy = greeting(hello(sender=3)._replace(peer_urls=("http://copy:1",)))

@@ -183,7 +183,7 @@ async def test_relay_that_fails_to_connect_does_not_block_the_others() -> None:
 
 
 @virtual_time
-async def test_messages_take_at_most_one_relay() -> None:
+async def test_messages_pass_through_at_most_one_relay() -> None:
     network, everyone = members(4)
     a = everyone[0]
     async with cluster(*everyone):
@@ -193,7 +193,7 @@ async def test_messages_take_at_most_one_relay() -> None:
 
 
 @virtual_time
-async def test_snapshot_takes_the_same_relay() -> None:
+async def test_snapshot_uses_the_same_relay() -> None:
     network, everyone = members()
     a, b, c = everyone
     a.disk.sent = [bytes([number]) * 100_000 for number in range(5)]
@@ -269,7 +269,7 @@ async def test_suspect_link_is_used_again_once_its_peer_is_rolled_back(narrow, m
 
 
 @virtual_time
-async def test_relay_refuses_strangers_other_clusters_and_removed_members() -> None:
+async def test_relay_rejects_unknown_servers_other_clusters_and_removed_members() -> None:
     network, everyone = members()
     b = everyone[1]
     async with cluster(*everyone):
@@ -288,7 +288,7 @@ async def test_relay_refuses_strangers_other_clusters_and_removed_members() -> N
 
 @pytest.mark.parametrize("informed", [2, 3], ids=["relay", "recipient"])
 @virtual_time
-async def test_removed_member_is_shut_out_even_if_only_one_side_knows(informed: int) -> None:
+async def test_removed_member_is_rejected_even_if_only_one_side_knows(informed: int) -> None:
     network, everyone = members()
     a, _, c = everyone
     async with cluster(*everyone):

@@ -44,7 +44,9 @@ def connect_around_firewall(a: Member, b: Member, c: Member) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("has_tls", [False, True], ids=["plain", "tls"])
-def test_messages_and_snapshots_pass_a_relay(run: Run, tmp_path: Path, has_tls: bool) -> None:
+def test_messages_and_snapshots_pass_through_a_relay(
+    run: Run, tmp_path: Path, has_tls: bool
+) -> None:
     async def scenario() -> None:
         tls = secure(tmp_path) if has_tls else {}
         a, b, c = (Member(id_, tuning=TUNING, **tls) for id_ in (1, 2, 3))

@@ -50,7 +50,7 @@ def test_snapshot_is_committed_before_its_message_is_delivered(run: Run) -> None
     run(scenario())
 
 
-def test_snapshot_of_no_bytes_is_delivered(run: Run) -> None:
+def test_empty_snapshot_is_delivered(run: Run) -> None:
     async def scenario() -> None:
         a, b = Member(1), Member(2)
         a.disk.sent = []
@@ -167,7 +167,7 @@ def test_snapshot_in_progress_is_replaced_by_a_newer_one_only(run: Run) -> None:
     run(scenario())
 
 
-def test_snapshot_to_a_removed_peer_ends_without_a_report(run: Run) -> None:
+def test_snapshot_to_a_removed_peer_is_dropped_without_a_report(run: Run) -> None:
     async def scenario() -> None:
         a, b = Member(1), Member(2)
         a.disk.may_read.clear()
@@ -182,7 +182,7 @@ def test_snapshot_to_a_removed_peer_ends_without_a_report(run: Run) -> None:
     run(scenario())
 
 
-def test_second_snapshot_at_the_same_time_is_refused(run: Run) -> None:
+def test_second_concurrent_snapshot_is_rejected(run: Run) -> None:
     async def scenario() -> None:
         a, b, c = Member(1), Member(2), Member(3)
         a.disk.may_read.clear()
@@ -221,7 +221,7 @@ def test_snapshot_to_an_unreachable_peer_is_reported(run: Run) -> None:
     run(scenario())
 
 
-def test_snapshot_whose_sender_falls_silent_is_given_up(run: Run) -> None:
+def test_snapshot_whose_sender_stalls_is_aborted(run: Run) -> None:
     async def scenario() -> None:
         b = Member(2, tuning=replace(QUICK, stall_seconds=0.05))
         async with cluster(b), connection(b, begun(1)) as (reader, _):
@@ -232,7 +232,7 @@ def test_snapshot_whose_sender_falls_silent_is_given_up(run: Run) -> None:
     run(scenario())
 
 
-def test_snapshot_that_arrives_by_single_bytes_is_given_up(run: Run) -> None:
+def test_snapshot_that_arrives_byte_by_byte_is_aborted(run: Run) -> None:
     """It would delay other snapshots without limit."""
 
     async def scenario() -> None:
@@ -249,7 +249,7 @@ def test_snapshot_that_arrives_by_single_bytes_is_given_up(run: Run) -> None:
     run(scenario())
 
 
-def test_snapshot_of_a_member_replaces_one_of_an_unknown_server(run: Run) -> None:
+def test_snapshot_from_a_member_replaces_one_from_an_unknown_server(run: Run) -> None:
     async def scenario() -> None:
         a, b = Member(1), Member(2)
         async with cluster(a, b), connection(b, begun(9)) as (reader, _):

@@ -19,7 +19,7 @@ MAX = 1000
 
 @settings(deadline=None, max_examples=200)
 @given(payloads=st.lists(st.binary(max_size=40), max_size=8), data=st.data())
-def test_frame_reader_returns_the_same_frames_for_any_cuts(
+def test_frame_reader_returns_the_same_frames_however_the_input_is_split(
     payloads: list[bytes], data: st.DataObject
 ) -> None:
     wire = b"".join(map(frame, payloads))
@@ -43,7 +43,7 @@ def test_frame_reader_keeps_no_more_bytes_than_arrived(pieces: list[bytes]) -> N
     assert len(reader._rest) <= sum(map(len, pieces))
 
 
-def test_frame_reader_refuses_a_large_frame_by_its_length() -> None:
+def test_frame_reader_rejects_an_oversized_frame_by_its_length_prefix() -> None:
     assert FrameReader(MAX).feed(frame(bytes(MAX))) == [bytes(MAX)]
     with pytest.raises(FrameError, match="1001"):
         FrameReader(MAX).feed(frame(bytes(MAX + 1))[:4])
@@ -149,7 +149,7 @@ def test_stream_sends_an_empty_frame_only_when_idle(run: Run) -> None:
     in_loop(run, body)
 
 
-def test_stream_without_data_for_too_long_is_aborted(run: Run) -> None:
+def test_stream_that_is_silent_for_too_long_is_aborted(run: Run) -> None:
     def body() -> None:
         f = Fixture()
         f.connect()
@@ -232,7 +232,7 @@ def test_stream_reset_by_the_peer_can_be_closed(run: Run) -> None:
     run(scenario())
 
 
-def test_stream_with_a_too_large_frame_is_aborted(run: Run) -> None:
+def test_stream_with_an_oversized_frame_is_aborted(run: Run) -> None:
     def body() -> None:
         f = Fixture()
         f.connect()

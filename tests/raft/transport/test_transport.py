@@ -88,7 +88,7 @@ def test_batch_above_the_frame_limit_is_split(run: Run) -> None:
     run(scenario())
 
 
-def test_peer_that_is_down_is_reported_unreachable_once(run: Run) -> None:
+def test_peer_that_is_down_is_reported_as_unreachable_once(run: Run) -> None:
     """Messages to it are dropped."""
 
     async def scenario() -> None:
@@ -153,7 +153,7 @@ def test_peer_that_restarts_on_its_port_is_reached_again(run: Run) -> None:
     run(scenario())
 
 
-def test_incoming_stream_ends_the_wait_before_dialing(run: Run) -> None:
+def test_incoming_stream_cancels_the_dial_backoff(run: Run) -> None:
     async def scenario() -> None:
         patient = replace(QUICK, first_backoff_seconds=3600, last_backoff_seconds=3600)
         a, b = Member(1, tuning=patient), Member(2)
@@ -187,7 +187,7 @@ def test_peer_with_several_urls_is_dialed_at_each(run: Run) -> None:
     run(scenario())
 
 
-def test_server_does_not_dial_itself_as_the_one_that_it_has_replaced(run: Run) -> None:
+def test_server_does_not_dial_a_replaced_peer_that_had_its_own_url(run: Run) -> None:
     """Its log says that the removed one had the same URL."""
 
     async def scenario() -> None:
@@ -202,7 +202,7 @@ def test_server_does_not_dial_itself_as_the_one_that_it_has_replaced(run: Run) -
     run(scenario())
 
 
-def test_peer_is_dialed_again_after_its_urls_were_those_of_this_server(
+def test_peer_is_dialed_again_once_its_urls_no_longer_point_to_this_server(
     run: Run, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def scenario() -> None:
@@ -250,7 +250,7 @@ def test_update_peer_keeps_a_working_stream(run: Run) -> None:
     run(scenario())
 
 
-def test_update_peer_ends_the_wait_before_dialing(run: Run) -> None:
+def test_update_peer_cancels_the_dial_backoff(run: Run) -> None:
     async def scenario() -> None:
         patient = replace(QUICK, first_backoff_seconds=3600, last_backoff_seconds=3600)
         a, b = Member(1, tuning=patient), Member(2)
@@ -304,7 +304,7 @@ def test_silent_connection_is_closed(run: Run) -> None:
     run(scenario())
 
 
-def test_dial_without_an_answer_times_out(run: Run) -> None:
+def test_dial_without_a_response_times_out(run: Run) -> None:
     """The kernel accepts connections for a stopped process."""
 
     async def say_nothing(_: asyncio.StreamReader, __: asyncio.StreamWriter) -> None:
@@ -342,7 +342,7 @@ def test_stream_shorter_than_a_tick_counts_as_a_failure(run: Run) -> None:
     run(scenario())
 
 
-def test_unknown_peer_is_dialed_at_the_urls_it_gave(run: Run) -> None:
+def test_unknown_peer_is_dialed_at_its_advertised_urls(run: Run) -> None:
     """A follower with an old log must answer a leader that it does not know yet."""
 
     async def scenario() -> None:

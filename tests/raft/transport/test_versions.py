@@ -36,7 +36,7 @@ def test_members_tell_each_other_their_command_versions(run: Run) -> None:
     run(scenario())
 
 
-def test_command_version_is_unknown_after_a_member_returns_with_an_old_release(run: Run) -> None:
+def test_command_version_is_unknown_after_a_member_is_rolled_back(run: Run) -> None:
     async def scenario() -> None:
         a, b = Member(1, command_version=4), Member(2, command_version=5)
         async with cluster(a, b):
@@ -50,7 +50,7 @@ def test_command_version_is_unknown_after_a_member_returns_with_an_old_release(r
     run(scenario())
 
 
-def test_old_member_receives_only_what_it_knows(run: Run) -> None:
+def test_old_member_receives_only_messages_that_it_understands(run: Run) -> None:
     """It would drop the connection at an unknown message or version."""
 
     async def scenario() -> None:
@@ -74,7 +74,7 @@ def test_old_member_receives_only_what_it_knows(run: Run) -> None:
     run(scenario())
 
 
-def test_message_of_a_later_release_does_not_end_the_connection(run: Run) -> None:
+def test_message_from_a_later_release_does_not_close_the_connection(run: Run) -> None:
     async def scenario() -> None:
         a = Member(1)
         unknown = b"\x03\x91\x94\x63\x02\x01\x01"
@@ -86,7 +86,7 @@ def test_message_of_a_later_release_does_not_end_the_connection(run: Run) -> Non
     run(scenario())
 
 
-def test_required_version_separates_old_members_and_says_what_to_install(run: Run) -> None:
+def test_required_version_rejects_old_members_and_says_what_to_install(run: Run) -> None:
     async def scenario() -> None:
         greetings: list[bytes] = []
 

@@ -51,7 +51,9 @@ CALLS: list[tuple[Call, str, str]] = [
 
 
 @pytest.mark.parametrize(("call", "target", "body"), CALLS)
-async def test_key_call_sends_query_and_form_of_etcd(call: Call, target: str, body: str) -> None:
+async def test_key_call_sends_the_query_and_form_that_etcd_expects(
+    call: Call, target: str, body: str
+) -> None:
     async with FakeMember() as server, Client([server.url]) as client:
         server.tell(event(), X_Etcd_Index="77")
         answer = await call(client)
@@ -60,7 +62,7 @@ async def test_key_call_sends_query_and_form_of_etcd(call: Call, target: str, bo
         assert answer.etcd_index == 77
 
 
-async def test_key_call_raises_the_error_of_its_code() -> None:
+async def test_key_call_raises_the_exception_for_its_error_code() -> None:
     async with FakeMember() as server, Client([server.url]) as client:
         body = {"errorCode": 100, "message": "Key not found", "cause": "/a", "index": 3}
         server.tell(body, status=404)
@@ -69,7 +71,7 @@ async def test_key_call_raises_the_error_of_its_code() -> None:
     assert (caught.value.cause, caught.value.index) == ("/a", 3)
 
 
-async def test_value_that_is_no_text_raises_type_error() -> None:
+async def test_non_string_value_raises_type_error() -> None:
     async with FakeMember() as server, Client(server.url) as client:
         with pytest.raises(TypeError, match="value must be a str, not NoneType"):
             await client.set("/a", None)  # type: ignore[arg-type]
@@ -91,7 +93,7 @@ async def test_sync_without_advertised_urls_keeps_endpoints() -> None:
         assert client.endpoints == (server.url,)
 
 
-async def test_member_calls_send_requests_of_etcd() -> None:
+async def test_member_calls_send_the_requests_that_etcd_expects() -> None:
     async with FakeMember() as server, Client([server.url]) as client:
         server.tell({"members": [member("a", "http://h:1")]})
         server.tell(member("a"))
@@ -173,7 +175,9 @@ AUTH_CALLS: list[tuple[Call, str, str]] = [
 
 
 @pytest.mark.parametrize(("call", "target", "body"), AUTH_CALLS)
-async def test_auth_call_sends_path_and_json_of_etcd(call: Call, target: str, body: str) -> None:
+async def test_auth_call_sends_the_path_and_json_that_etcd_expects(
+    call: Call, target: str, body: str
+) -> None:
     async with FakeMember() as server, Client([server.url]) as client:
         server.tell({"user": "u", "role": "r", "permissions": {"kv": {}}})
         await call(client)
@@ -194,7 +198,7 @@ async def test_auth_lists_return_names() -> None:
             await client.auth.users()
 
 
-async def test_auth_error_shows_text_of_server() -> None:
+async def test_auth_error_shows_the_server_message() -> None:
     async with FakeMember() as server, Client([server.url]) as client:
         server.tell({"message": "auth: User u does not exist."}, status=404)
         with pytest.raises(Refused, match="User u does not exist"):
@@ -205,13 +209,13 @@ async def test_auth_error_shows_text_of_server() -> None:
     ("body", "well"),
     [({"health": "true"}, True), ({"health": True}, True), ({"health": "false"}, False)],
 )
-async def test_health_is_read_in_every_form_of_etcd(body: Any, well: bool) -> None:
+async def test_health_parses_every_etcd_response_format(body: Any, well: bool) -> None:
     async with FakeMember() as server, Client(["http://127.0.0.1:1"]) as client:
         server.tell(body, status=200 if well else 503)
         assert await client.healthy(server.url) is well
 
 
-async def test_health_of_other_server_or_none_raises() -> None:
+async def test_health_raises_for_a_non_etcd_or_missing_server() -> None:
     async with FakeMember() as server, Client([server.url]) as client:
         server.tell({"status": "fine"})
         with pytest.raises(NotEtcd):

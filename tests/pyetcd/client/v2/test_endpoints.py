@@ -43,7 +43,7 @@ async def test_error_names_every_endpoint_and_its_reason() -> None:
     assert "localhost:1" in str(error)
 
 
-async def test_address_of_ipv6_has_brackets_in_errors() -> None:
+async def test_ipv6_address_is_bracketed_in_errors() -> None:
     """As in Go."""
     for error in (ConnectionRefusedError(), TimeoutError("late")):
         assert not_connected(error, ("::1", 1), "").startswith("dial tcp [::1]:1: ")
@@ -67,7 +67,7 @@ async def test_wrong_scheme_is_reported_with_the_right_one() -> None:
 
 
 @pytest.mark.parametrize("failure", ["close", "silent"])
-async def test_read_without_answer_is_retried_on_next_endpoint(failure: str) -> None:
+async def test_read_without_response_is_retried_on_next_endpoint(failure: str) -> None:
     async with (
         FakeMember() as bad,
         FakeMember() as good,
@@ -79,7 +79,7 @@ async def test_read_without_answer_is_retried_on_next_endpoint(failure: str) -> 
 
 
 @pytest.mark.parametrize("failure", ["close", "silent"])
-async def test_write_without_answer_is_not_retried(failure: str) -> None:
+async def test_write_without_response_is_not_retried(failure: str) -> None:
     async with FakeMember() as bad, FakeMember() as good:
         async with client_of(bad.url, good.url, timeout_seconds=1) as client:
             bad.fail(failure)
@@ -102,7 +102,7 @@ async def test_write_on_reused_connection_is_not_retried(method: str) -> None:
         assert len(member.asked) == 2
 
 
-async def test_read_answered_with_5xx_is_retried_on_next_endpoint() -> None:
+async def test_read_is_retried_on_next_endpoint_after_5xx() -> None:
     async with (
         FakeMember() as bad,
         FakeMember() as good,
@@ -124,9 +124,7 @@ async def test_read_answered_with_5xx_is_retried_on_next_endpoint() -> None:
         (429, "too many requests"),
     ],
 )
-async def test_write_that_a_member_did_not_begin_goes_to_the_next_endpoint(
-    status: int, reason: str
-) -> None:
+async def test_write_that_a_member_did_not_start_fails_over(status: int, reason: str) -> None:
     async with (
         FakeMember() as refusing,
         FakeMember() as other,
@@ -140,7 +138,7 @@ async def test_write_that_a_member_did_not_begin_goes_to_the_next_endpoint(
         assert len(refusing.asked) == 1
 
 
-async def test_write_answered_with_5xx_is_not_retried() -> None:
+async def test_write_is_not_retried_after_5xx() -> None:
     async with (
         FakeMember() as bad,
         FakeMember() as good,
@@ -195,7 +193,7 @@ async def test_redirect_without_usable_location_is_reported(location: str) -> No
     assert "Location header" in caught.value.attempts[0].reason
 
 
-async def test_redirect_loop_ends_after_ten() -> None:
+async def test_redirect_loop_stops_after_ten_redirects() -> None:
     async with FakeMember() as member, client_of(member.url) as client:
         for _ in range(20):
             member.tell(status=301, Location="/v2/keys/a")
@@ -214,7 +212,7 @@ async def test_password_in_endpoint_is_sent_but_not_shown() -> None:
         assert member.asked[0].headers["Authorization"] == "Basic cm9vdDpoQHNo"
 
 
-async def test_endpoint_without_scheme_or_port_is_completed() -> None:
+async def test_endpoint_gets_the_default_scheme_and_port() -> None:
     given = ["localhost", "h:1", "http://h:2/", " https://h:3/x/ ", "http://h"]
     assert client_of(*given).endpoints == (
         *("http://localhost:2379", "http://h:1", "http://h:2", "https://h:3/x", "http://h"),
@@ -222,7 +220,7 @@ async def test_endpoint_without_scheme_or_port_is_completed() -> None:
     assert Client("localhost").endpoints == ("http://localhost:2379",)
 
 
-async def test_endpoints_with_spaces_between_them_are_explained() -> None:
+async def test_space_separated_endpoints_get_a_helpful_error() -> None:
     with pytest.raises(BadSetting, match="separate endpoints with commas"):
         Client("h:1 h:2")
 
@@ -233,7 +231,7 @@ async def test_invalid_endpoint_is_refused(text: str) -> None:
         Client([text])
 
 
-async def test_endpoints_can_be_one_text_with_commas() -> None:
+async def test_endpoints_can_be_a_comma_separated_string() -> None:
     async with Client("http://a:1, b,") as client:
         assert sorted(client.endpoints) == ["http://a:1", "http://b:2379"]
 

@@ -75,7 +75,7 @@ async def test_briefly_held_lock_takes_three_requests() -> None:
 
 
 @virtual
-async def test_lock_of_a_closed_client_is_lost_and_free_after_its_ttl() -> None:
+async def test_lock_of_a_closed_client_is_lost_and_expires_after_its_ttl() -> None:
     cluster = FakeCluster()
     async with cluster.client() as client:
         abandoned = Lock(client, "l", ttl_seconds=10)
@@ -131,7 +131,7 @@ async def test_lock_that_expired_during_the_last_read_is_not_acquired() -> None:
 
 @virtual
 @pytest.mark.parametrize("state", ["down", "hung", "leaderless"])
-async def test_lock_survives_on_one_second_of_one_member_per_ttl(state: State) -> None:
+async def test_lock_survives_if_one_member_works_for_one_second_per_ttl(state: State) -> None:
     cluster = FakeCluster(3)
     async with Lock(cluster.client(), "l", ttl_seconds=20) as lock:
         for url in cluster.urls * 2:
@@ -195,7 +195,7 @@ async def test_refresh_reveals_a_deletion_that_the_watch_missed(comes_back: bool
 
 @virtual
 @pytest.mark.parametrize("comes_back", [False, True])
-async def test_waiting_lock_with_deleted_key_raises(comes_back: bool) -> None:
+async def test_waiter_raises_if_its_key_is_deleted(comes_back: bool) -> None:
     cluster = FakeCluster()
     first, second, third = (Lock(cluster.client(), "l") for _ in range(3))
     await first.acquire()
@@ -337,7 +337,7 @@ async def test_lock_gets_a_new_key_and_token_after_a_failed_release() -> None:
 
 
 @virtual
-async def test_lock_without_cluster_raises_and_leaves_no_task() -> None:
+async def test_lock_on_unreachable_cluster_raises_and_leaves_no_task() -> None:
     cluster = FakeCluster()
     cluster.become("down")
     with pytest.raises(Unavailable):

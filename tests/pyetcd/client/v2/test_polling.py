@@ -48,7 +48,9 @@ async def poll(items: AsyncIterator[Any], seconds: float, wait_seconds: float = 
 @both
 @pytest.mark.parametrize("wait_seconds", [0, 1, 30])
 @pytest.mark.parametrize("state", ["down", "hung", "leaderless"])
-async def test_polling_leaves_a_failed_member(follow: Follow, state: State, wait_seconds) -> None:
+async def test_polling_fails_over_from_a_failed_member(
+    follow: Follow, state: State, wait_seconds
+) -> None:
     cluster = FakeCluster(3)
     cluster.before = lambda _: asyncio.sleep(0.2)
     items = follow(cluster.client())

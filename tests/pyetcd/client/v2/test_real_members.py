@@ -63,7 +63,7 @@ async def test_watch_returns_every_event_when_its_member_is_killed(etcd_cluster:
         assert seen == [f"/w/{number}" for number in range(100)]
 
 
-async def test_polled_watch_leaves_a_member_without_a_leader(
+async def test_polled_watch_fails_over_from_a_member_without_a_leader(
     etcd_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("pyetcd.client.v2.watch.CHECK_SECONDS", 0.1)

@@ -74,7 +74,7 @@ async def test_client_tries_secure_endpoints_and_low_priorities_first() -> None:
                 seen.add(tuple(middle))
 
 
-async def test_discover_uses_the_search_domains_of_the_machine() -> None:
+async def test_discover_uses_the_system_search_domains() -> None:
     async with resolver({"_etcd-client._tcp.etcd.svc.local.": ["0 0 1 a.local."]}) as asking:
         asking.search = [dns.name.from_text("svc.local.")]
         assert await discover("etcd", asking) == ("http://a.local:1",)

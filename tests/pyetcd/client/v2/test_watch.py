@@ -25,7 +25,7 @@ async def test_watch_continues_after_the_last_event() -> None:
         assert "recursive=true" in member.targets[0]
 
 
-async def test_watch_after_index_starts_behind_it() -> None:
+async def test_watch_with_after_index_starts_at_the_next_index() -> None:
     async with FakeMember() as member, Client([member.url]) as client:
         member.tell(event(index=7))
         async for _ in Watcher(client, "/a", after_index=4):
@@ -37,14 +37,14 @@ async def test_watch_after_index_starts_behind_it() -> None:
         assert indexes(member) == ["5", "8"]
 
 
-async def test_watch_continues_after_an_empty_answer() -> None:
+async def test_watch_continues_after_an_empty_response() -> None:
     async with FakeMember() as member, Client([member.url]) as client:
         member.tell(b"")
         member.tell(event(index=7))
         assert (await anext(Watcher(client, "/a"))).node.modified_index == 7
 
 
-async def test_broken_watch_continues_from_its_start_elsewhere() -> None:
+async def test_broken_watch_resumes_from_its_start_index_on_another_member() -> None:
     async with FakeMember() as one, FakeMember() as two:
         async with Client([one.url, two.url], rng=InOrder()) as client:
             one.fail("break", X_Etcd_Index="41")
@@ -55,7 +55,7 @@ async def test_broken_watch_continues_from_its_start_elsewhere() -> None:
         assert indexes(two) == ["42"]
 
 
-async def test_broken_watch_of_history_keeps_its_index() -> None:
+async def test_broken_historical_watch_keeps_its_index() -> None:
     async with FakeMember() as member, Client([member.url]) as client:
         member.fail("break", X_Etcd_Index="41")
         member.tell(event(index=12))
@@ -70,7 +70,7 @@ async def test_watch_of_cleared_events_raises() -> None:
             await anext(Watcher(client, "/a", after_index=1))
 
 
-async def test_watch_without_cluster_raises() -> None:
+async def test_watch_on_unreachable_cluster_raises() -> None:
     async with Client(["http://127.0.0.1:1"]) as client:
         with pytest.raises(Unavailable):
             await anext(Watcher(client, "/a"))

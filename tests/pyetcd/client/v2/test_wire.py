@@ -33,7 +33,7 @@ def answer(value: Any, status: int = 200) -> Answer:
         ("../../v2/members", "/v2/members"),
     ],
 )
-def test_key_becomes_canonical(key: str, clean: str) -> None:
+def test_key_is_normalized(key: str, clean: str) -> None:
     assert clean_key(key) == clean
 
 
@@ -89,7 +89,7 @@ def test_event_keeps_all_fields() -> None:
         b'{"action":"get","node":{"key":"/","createdIndex":"x"}}',
     ],
 )
-def test_invalid_event_raises_not_etcd(body: bytes) -> None:
+def test_invalid_event_raises_the_not_etcd_error(body: bytes) -> None:
     with pytest.raises(NotEtcd):
         event_from(Answer(200, body))
 
@@ -122,6 +122,6 @@ def test_unstarted_member_has_no_name() -> None:
         (member_from, {"id": "1", "peerURLs": "x"}),
     ],
 )
-def test_invalid_object_raises_not_etcd(read: Any, fields: Any) -> None:
+def test_invalid_object_raises_the_not_etcd_error(read: Any, fields: Any) -> None:
     with pytest.raises(NotEtcd):
         read(fields)

@@ -110,7 +110,7 @@ def test_users_have_the_permissions_of_their_roles(server: Server) -> None:
     assert client.user_list() == client.role_list() == ()
 
 
-def test_unknown_access_is_refused_before_a_role_gets_another_one(etcd: Server) -> None:
+def test_unknown_access_type_is_rejected_without_changing_the_role(etcd: Server) -> None:
     etcd.client.role_add("r")
     with pytest.raises(ValueError, match="unknown access 'rw'; use read, write, readwrite"):
         etcd.client.role_grant_permission("r", "rw", "a")

@@ -47,7 +47,7 @@ def test_progress_reports_the_revision_of_an_idle_watch(any_client: Client) -> N
     assert [result[0] for result in seen] == sorted(result[0] for result in seen)
 
 
-def test_progress_from_before_an_event_does_not_follow_it(any_client: Client) -> None:
+def test_stale_progress_is_not_delivered_after_an_event(any_client: Client) -> None:
     with (
         any_client.watch("k", wait_seconds=20) as events,
         any_client.watch("other", wait_seconds=20) as other,

@@ -34,7 +34,7 @@ def test_method_has_the_same_parameters_and_a_docstring_of_its_own(name: str) ->
 
 # These two do not call their counterparts, and their own tests use both clients.
 @pytest.mark.parametrize("name", sorted({*NAMES} - {"namespace", "stm"}))
-def test_method_passes_on_every_argument(name: str) -> None:
+def test_method_forwards_every_argument(name: str) -> None:
     signature = inspect.signature(getattr(Client, name))
     arguments = {parameter: object() for parameter in signature.parameters if parameter != "self"}
     client: Any = Mock()
@@ -46,6 +46,6 @@ def test_method_passes_on_every_argument(name: str) -> None:
     assert signature.bind(None, *call.args, **call.kwargs) == signature.bind(None, **arguments)
 
 
-def test_wrong_argument_is_reported_for_the_blocking_client() -> None:
+def test_invalid_argument_is_reported_for_the_blocking_client() -> None:
     with Client() as client, pytest.raises(TypeError, match=r"^Client\.put\(\) got an unexpected"):
         client.put("k", "v", ttl=5)  # type: ignore[call-arg]

@@ -36,7 +36,7 @@ def keys(etcd: Server) -> list[str]:
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("kind", ["lock", "shared lease", "lease", "register"])
-async def test_block_that_is_cancelled_at_every_await_leaves_no_key(etcd: Server, kind: str):
+async def test_cancellation_at_any_await_leaves_no_key(etcd: Server, kind: str):
     """Cancel scopes such as anyio's also cancel the cleanup, and then the closing of the client."""
     entered = asyncio.Event()
     lease = etcd.client.lease_grant(LONG_TTL)
@@ -96,7 +96,7 @@ async def test_lease_that_expired_only_in_the_client_is_still_revoked(etcd: Serv
 
 
 @pytest.mark.asyncio
-async def test_lost_lock_takes_the_other_keys_of_its_lease_along(etcd: Server, client):
+async def test_lost_lock_deletes_the_other_keys_on_its_lease(etcd: Server, client):
     with pytest.raises(LeaseLost):  # noqa: PT012
         async with client.campaign("e", "", ttl_seconds=LONG_TTL) as lock:
             await client.put("address", "", lease=lock.lease)
@@ -107,7 +107,7 @@ async def test_lost_lock_takes_the_other_keys_of_its_lease_along(etcd: Server, c
 
 
 @pytest.mark.asyncio
-async def test_release_whose_response_is_lost_is_not_taken_for_a_lost_lock(etcd: Server, client):
+async def test_lost_release_response_is_not_mistaken_for_a_lost_lock(etcd: Server, client):
     async with client.lock("l") as lock:
         etcd.disturb_next_write("lost", key=lock.key)
     assert etcd.client.lease_list() == ()
@@ -152,7 +152,7 @@ async def test_key_that_a_delayed_request_creates_is_deleted(etcd, client, monke
 
 
 @pytest.mark.parametrize("is_noticed", [False, True])
-def test_key_that_a_former_leader_puts_again_does_not_block_the_election(etcd, is_noticed):
+def test_key_recreated_by_a_former_leader_does_not_block_the_election(etcd, is_noticed):
     client = etcd.client
     with client.lease(LONG_TTL) as lease:
         with pytest.raises(LeaseLost), client.campaign("e", "1", lease=lease) as lock:  # noqa: PT012
@@ -190,7 +190,9 @@ async def test_timeout_while_the_key_is_being_created_leaves_no_key(etcd, client
 
 
 @pytest.mark.asyncio
-async def test_waiter_whose_ttl_passes_just_before_its_turn_never_enters(client, monkeypatch):
+async def test_waiter_whose_lease_expires_just_before_acquiring_never_gets_the_lock(
+    client, monkeypatch
+):
     call = GatewayClient.call
 
     async def pause_after_reading_the_queue(*args, **options):

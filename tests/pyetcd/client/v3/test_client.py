@@ -83,7 +83,7 @@ async def test_prefix_selects_exactly_its_keys(client: AsyncClient) -> None:
 
 
 @pytest.mark.asyncio
-async def test_transaction_executes_one_branch(client: AsyncClient) -> None:
+async def test_transaction_executes_exactly_one_branch(client: AsyncClient) -> None:
     await client.put("stock", "3")
     buy = [Put("stock", "2"), Put("sold", "1"), Get("stock"), Get("none")]
     has_three = Compare("stock", "value", "==", "3")
@@ -142,7 +142,7 @@ async def test_watch_returns_changes_after_its_start(client: AsyncClient) -> Non
 
 
 @pytest.mark.asyncio
-async def test_watch_ends_with_its_block(client: AsyncClient) -> None:
+async def test_watch_closes_when_its_context_exits(client: AsyncClient) -> None:
     async with client.watch("k") as events:
         await client.put("k", "1")
         await anext(events)
@@ -151,7 +151,7 @@ async def test_watch_ends_with_its_block(client: AsyncClient) -> None:
 
 
 @pytest.mark.asyncio
-async def test_watch_returns_the_key_before_each_change(client: AsyncClient) -> None:
+async def test_watch_returns_the_previous_value_with_each_change(client: AsyncClient) -> None:
     revision = await client.put("a", "1")
     await client.put("a", "2")
     await client.delete("a")
@@ -161,7 +161,7 @@ async def test_watch_returns_the_key_before_each_change(client: AsyncClient) -> 
 
 
 @pytest.mark.asyncio
-async def test_watch_of_compacted_revision_tells_where_to_start(client: AsyncClient) -> None:
+async def test_watch_of_compacted_revision_reports_where_to_resume(client: AsyncClient) -> None:
     first = await client.put("a", "1")
     last = await client.put("a", "2")
     await client._gateway.call("kv/compaction", {"revision": str(last)})
@@ -172,7 +172,7 @@ async def test_watch_of_compacted_revision_tells_where_to_start(client: AsyncCli
 
 
 @pytest.mark.asyncio
-async def test_keys_of_lease_end_with_its_block(client: AsyncClient) -> None:
+async def test_leased_keys_are_deleted_when_the_context_exits(client: AsyncClient) -> None:
     async with client.lease(3) as lease, client.watch("clock") as events:
         await client.put("a", "1", lease=lease)
         # Nobody renews the other lease, which has the same TTL.
@@ -186,7 +186,7 @@ async def test_keys_of_lease_end_with_its_block(client: AsyncClient) -> None:
 
 
 @pytest.mark.asyncio
-async def test_block_of_lost_lease_is_cancelled(client: AsyncClient) -> None:
+async def test_losing_a_lease_cancels_the_body_of_its_context(client: AsyncClient) -> None:
     async def lose_lease() -> None:
         async with client.lease(2) as lease:
             await client._gateway.call("lease/revoke", {"ID": str(lease.id)})
@@ -200,14 +200,14 @@ async def test_block_of_lost_lease_is_cancelled(client: AsyncClient) -> None:
 
 
 @pytest.mark.asyncio
-async def test_end_of_short_block_reports_lost_lease(client: AsyncClient) -> None:
+async def test_short_lease_context_reports_a_lost_lease_on_exit(client: AsyncClient) -> None:
     with pytest.raises(LeaseLost):
         async with client.lease() as lease:
             await client._gateway.call("lease/revoke", {"ID": str(lease.id)})
 
 
 @pytest.mark.asyncio
-async def test_registered_key_comes_back_after_loss(client: AsyncClient) -> None:
+async def test_registered_key_is_recreated_after_its_lease_is_lost(client: AsyncClient) -> None:
     async with client.watch("services/web") as events:
         async with client.register("services/web", "10.0.0.5", ttl_seconds=2):
             registered = (await anext(events)).kv
@@ -218,7 +218,7 @@ async def test_registered_key_comes_back_after_loss(client: AsyncClient) -> None
 
 
 @pytest.mark.asyncio
-async def test_lock_has_one_owner_and_growing_tokens(client: AsyncClient) -> None:
+async def test_lock_has_one_owner_and_increasing_tokens(client: AsyncClient) -> None:
     tokens: list[int] = []
     owners = 0
 
@@ -238,7 +238,7 @@ async def test_lock_has_one_owner_and_growing_tokens(client: AsyncClient) -> Non
 
 
 @pytest.mark.asyncio
-async def test_lock_that_takes_too_long_leaves_no_key(client: AsyncClient) -> None:
+async def test_lock_that_times_out_leaves_no_key(client: AsyncClient) -> None:
     async with client.lock("l") as owner:
         for seconds in (0.1, 0):
             text = (
@@ -257,7 +257,7 @@ async def test_free_lock_is_acquired_without_waiting(client: AsyncClient) -> Non
 
 
 @pytest.mark.asyncio
-async def test_lock_is_shared_with_the_service_of_the_server(client: AsyncClient) -> None:
+async def test_lock_interoperates_with_the_servers_lock_service(client: AsyncClient) -> None:
     async with client.watch_prefix("l/") as events:
         async with client.lock("l") as lock:
             assert (await anext(events)).kv.key == lock.key
@@ -288,12 +288,12 @@ async def test_observer_sees_leaders_in_order(client: AsyncClient) -> None:
 
 
 @pytest.mark.asyncio
-async def test_refusal_has_the_reason_of_the_server(client: AsyncClient) -> None:
+async def test_refusal_includes_the_reason_from_the_server(client: AsyncClient) -> None:
     with pytest.raises(Refused, match="etcdserver: key is not provided"):
         await client.put("", "")
 
 
-def test_client_without_asyncio_has_the_same_methods(url: str) -> None:
+def test_blocking_client_has_the_same_methods(url: str) -> None:
     with Client(url) as client:
         client.put("a", "1")
         found = client.get("a")
@@ -307,7 +307,7 @@ def test_client_without_asyncio_has_the_same_methods(url: str) -> None:
         assert client.get("a") is None
 
 
-def test_block_without_asyncio_ends_before_the_loss_of_its_lease_is_raised(url: str) -> None:
+def test_blocking_lease_context_raises_a_lost_lease_only_on_exit(url: str) -> None:
     def lose_lease(client: Client) -> None:
         with client.lease(2) as lease:
             client._run(client._client._gateway.call("lease/revoke", {"ID": str(lease.id)}))
@@ -318,7 +318,7 @@ def test_block_without_asyncio_ends_before_the_loss_of_its_lease_is_raised(url: 
         lose_lease(client)
 
 
-def test_lost_lease_does_not_hide_an_error_of_the_block(url: str) -> None:
+def test_lost_lease_does_not_mask_an_exception_from_the_body(url: str) -> None:
     def lose_lease(client: Client) -> None:
         with client.lease() as lease:
             client._run(client._client._gateway.call("lease/revoke", {"ID": str(lease.id)}))
@@ -328,7 +328,7 @@ def test_lost_lease_does_not_hide_an_error_of_the_block(url: str) -> None:
         lose_lease(client)
 
 
-def test_client_that_is_not_closed_prints_nothing(url: str) -> None:
+def test_unclosed_client_prints_nothing(url: str) -> None:
     script = f"""
 from pyetcd.client import Client
 collected, open_at_exit = Client({url!r}), Client({url!r})
@@ -341,7 +341,7 @@ del collected
 
 
 @pytest.mark.filterwarnings("ignore::ResourceWarning")
-def test_asyncio_client_that_is_not_closed_says_how_to_close_it(
+def test_unclosed_asyncio_client_warns_how_to_close_it(
     url: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def forget() -> None:
@@ -352,7 +352,7 @@ def test_asyncio_client_that_is_not_closed_says_how_to_close_it(
     assert "open it with `async with`, or call `await client.close()`" in caplog.text
 
 
-def test_call_without_asyncio_can_be_interrupted(url: str) -> None:
+def test_blocking_call_can_be_interrupted(url: str) -> None:
     with (
         Client(url) as client,
         client.lock("l"),
@@ -364,7 +364,7 @@ def test_call_without_asyncio_can_be_interrupted(url: str) -> None:
         assert next(events).is_deletion
 
 
-def test_events_that_have_arrived_need_no_call_of_the_other_thread(
+def test_buffered_events_are_returned_without_a_thread_switch(
     url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     names = [f"b/{number:02}" for number in range(100)]
@@ -385,7 +385,7 @@ def test_events_that_have_arrived_need_no_call_of_the_other_thread(
             assert next(events).kv.key == "b/later"
 
 
-def test_closed_client_returns_no_events_that_have_arrived(url: str) -> None:
+def test_closed_client_returns_no_buffered_events(url: str) -> None:
     with Client(url) as client:
         client.txn([], [Put("c/1", ""), Put("c/2", "")])
         with suppress(RuntimeError), client.watch_prefix("c/") as events:
@@ -396,7 +396,7 @@ def test_closed_client_returns_no_events_that_have_arrived(url: str) -> None:
                 next(events)
 
 
-def test_closed_client_says_so_and_can_be_closed_again() -> None:
+def test_closed_client_raises_and_can_be_closed_again() -> None:
     with Client("http://127.0.0.1:1") as client:
         client.close()
     with pytest.raises(RuntimeError, match="the client is closed"):
@@ -405,7 +405,7 @@ def test_closed_client_says_so_and_can_be_closed_again() -> None:
         raise AssertionError("locked")
 
 
-def test_block_that_closes_its_client_says_so(url: str) -> None:
+def test_closing_the_client_inside_a_context_is_reported(url: str) -> None:
     client = Client(url)
     with pytest.raises(RuntimeError, match="the client is closed"), client.watch("k"):
         client.close()
@@ -414,7 +414,7 @@ def test_block_that_closes_its_client_says_so(url: str) -> None:
         client.close()
 
 
-def test_error_of_a_block_that_closes_its_client_is_raised(url: str) -> None:
+def test_exception_from_a_context_that_closes_its_client_is_raised(url: str) -> None:
     def fail() -> None:
         client.close()
         raise ZeroDivisionError
@@ -424,7 +424,7 @@ def test_error_of_a_block_that_closes_its_client_is_raised(url: str) -> None:
         fail()
 
 
-def test_calls_end_while_another_thread_closes_the_client(url: str) -> None:
+def test_calls_terminate_while_another_thread_closes_the_client(url: str) -> None:
     def use(client: Client) -> None:
         with suppress(RuntimeError):
             while True:

@@ -18,7 +18,7 @@ CALLS: dict[str, Callable[[Any], Any]] = {
 
 
 @pytest.mark.parametrize("name", CALLS)
-def test_call_of_another_thread_ends_with_the_reason(etcd: Server, name: str) -> None:
+def test_close_fails_a_call_in_another_thread_with_the_reason(etcd: Server, name: str) -> None:
     client = Client(etcd.url)
     errors: list[str] = []
 
@@ -41,7 +41,7 @@ def test_call_of_another_thread_ends_with_the_reason(etcd: Server, name: str) ->
 
 
 @pytest.mark.asyncio
-async def test_watch_of_another_task_ends_with_the_reason(etcd: Server) -> None:
+async def test_close_fails_a_watch_in_another_task_with_the_reason(etcd: Server) -> None:
     client = AsyncClient(etcd.url)
     async with client.watch("k") as events:
         waiting = asyncio.ensure_future(anext(events))

@@ -15,7 +15,7 @@ from tests.cluster.processes import wait_for
 from tests.pyetcd.client.v3.interruption import interrupted
 
 
-def test_threads_get_their_own_answers(etcd: Server) -> None:
+def test_threads_get_their_own_responses(etcd: Server) -> None:
     def work(number: int) -> bool:
         key = f"k/{number}"
         return all(
@@ -27,7 +27,7 @@ def test_threads_get_their_own_answers(etcd: Server) -> None:
         assert all(threads.map(work, range(8)))
 
 
-def test_call_that_waits_ends_with_its_client(etcd: Server) -> None:
+def test_pending_call_fails_when_its_client_is_closed(etcd: Server) -> None:
     client = Client(etcd.url)
     client.put("k", "v")
     errors: list[str] = []
@@ -49,7 +49,7 @@ def test_call_that_waits_ends_with_its_client(etcd: Server) -> None:
     assert errors == ["the client is closed"]
 
 
-def test_answer_to_an_interrupted_call_is_not_that_of_the_next_one(
+def test_response_to_an_interrupted_call_is_not_returned_to_the_next_one(
     etcd: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     has_sent = False

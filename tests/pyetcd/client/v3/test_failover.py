@@ -53,7 +53,7 @@ async def test_watch_and_lock_survive_loss_of_their_member(cluster: Cluster) -> 
             assert lock.is_held
 
 
-async def test_watch_and_lock_leave_a_member_without_leader() -> None:
+async def test_watch_and_lock_fail_over_from_a_member_without_a_leader() -> None:
     with Cluster(3) as cluster:
         async with (
             asyncio.timeout(WAIT_SECONDS),

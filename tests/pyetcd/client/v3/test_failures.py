@@ -27,7 +27,7 @@ async def relay(etcd: Server) -> AsyncIterator[Relay]:
         yield relay
 
 
-async def test_read_is_repeated_after_a_lost_answer(relay: Relay) -> None:
+async def test_read_is_retried_after_a_lost_response(relay: Relay) -> None:
     async with relay.client() as client:
         await client.put("a", "1")
         for read in (client.get("a"), client.txn([Compare("a", "version", "==", 1)], [Get("a")])):
@@ -35,7 +35,7 @@ async def test_read_is_repeated_after_a_lost_answer(relay: Relay) -> None:
             assert await read
 
 
-async def test_write_is_executed_once_although_its_answer_is_lost(relay: Relay) -> None:
+async def test_write_is_executed_once_although_its_response_is_lost(relay: Relay) -> None:
     async with relay.client() as client:
         for version, write in enumerate(
             (client.put("a", "1"), client.txn([], [Put("a", "2")])), start=1
@@ -48,7 +48,7 @@ async def test_write_is_executed_once_although_its_answer_is_lost(relay: Relay) 
             assert found.version == version
 
 
-async def test_lease_and_lock_whose_first_answers_were_lost_are_used(relay: Relay) -> None:
+async def test_lease_and_lock_are_usable_if_their_first_responses_were_lost(relay: Relay) -> None:
     async with relay.client() as client:
         relay.lose_answer()
         async with client.lease() as lease:
@@ -74,7 +74,7 @@ async def test_watch_continues_after_last_complete_message(relay: Relay, length:
         ]
 
 
-async def test_watch_waits_while_no_member_answers(
+async def test_watch_waits_while_no_member_responds(
     etcd: Server, relay: Relay, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with relay.client() as client, client.watch("a") as events:
@@ -94,7 +94,7 @@ def warnings_of(caplog: pytest.LogCaptureFixture) -> list[str]:
 
 
 @pytest.mark.slow
-async def test_refused_watch_and_registration_have_the_reason(etcd: Server) -> None:
+async def test_rejected_watch_and_registration_report_the_reason(etcd: Server) -> None:
     etcd.client.user_add("ann", "hush")
     etcd.enable_auth("secret")
     async with AsyncClient(etcd.url, username="ann", password="hush") as client:
@@ -121,7 +121,7 @@ async def test_wrong_password_is_reported(etcd: Server) -> None:
             await client.get("a")
 
 
-async def test_password_is_ignored_by_a_server_without_users(etcd: Server) -> None:
+async def test_password_is_ignored_if_authentication_is_disabled(etcd: Server) -> None:
     async with (
         AsyncClient(etcd.url, username="ann", password="hush") as client,
         client.watch("a") as events,
@@ -166,7 +166,7 @@ async def test_lost_token_is_replaced_once_for_all_requests() -> None:
         assert [request.headers.get("Authorization") for request in member.asked[-2:]] == ["T", "T"]
 
 
-async def test_reason_of_the_http_server_is_reported(etcd_factory: Callable[..., Server]) -> None:
+async def test_http_error_reason_is_reported(etcd_factory: Callable[..., Server]) -> None:
     etcd = etcd_factory("--host-whitelist=etcd.example.com")
     async with AsyncClient(etcd.url) as client, v2.Client(etcd.url) as client_v2:
         for call in (client.get("a"), client_v2.get("a")):
@@ -175,7 +175,7 @@ async def test_reason_of_the_http_server_is_reported(etcd_factory: Callable[...,
             assert caught.value.status == 421
 
 
-async def test_too_large_request_is_reported(etcd: Server) -> None:
+async def test_oversized_request_is_reported(etcd: Server) -> None:
     async with AsyncClient(etcd.url) as client:
         with pytest.raises(Refused, match="Too Large"):
             await client.put("a", bytes(20_000_000))
@@ -191,7 +191,7 @@ async def test_too_large_request_is_reported(etcd: Server) -> None:
         {"header": HEADER, "kvs": [{"mod_revision": []}]},
     ],
 )
-async def test_answer_of_another_server_is_reported(answer: Any) -> None:
+async def test_response_from_a_non_etcd_server_is_reported(answer: Any) -> None:
     async with FakeMember() as member, AsyncClient(member.url) as client:
         member.tell(answer)
         with pytest.raises(NotEtcd, match="probably not valid etcd cluster endpoint"):

@@ -34,7 +34,7 @@ def lines_of(process: subprocess.Popen[str], count: int) -> list[str]:
     return [process.stdout.readline().rstrip("\n") for _ in range(count)]
 
 
-def test_lock_has_one_owner_among_programs_in_go_and_python() -> None:
+def test_lock_excludes_both_go_and_python_programs() -> None:
     with Server() as etcd, Client(etcd.url) as client:
         with etcdctl(etcd, "lock", "l") as holding:
             (key,) = lines_of(holding, 1)
@@ -50,7 +50,7 @@ def test_lock_has_one_owner_among_programs_in_go_and_python() -> None:
                 assert lines_of(waiting, 1) == [key]
 
 
-def test_leader_in_go_is_seen_in_python() -> None:
+def test_leader_elected_in_go_is_observed_in_python() -> None:
     with Server() as etcd, Client(etcd.url) as client:
         with etcdctl(etcd, "elect", "e", "from Go") as leading:
             key, value = lines_of(leading, 2)

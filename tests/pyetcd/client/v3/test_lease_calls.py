@@ -9,7 +9,7 @@ from tests.pyetcd.client.v3.relay import Relay
 
 
 @pytest.mark.slow
-def test_lease_from_grant_to_revocation(any_client: Client) -> None:
+def test_lease_lifecycle_from_grant_to_revocation(any_client: Client) -> None:
     lease = any_client.lease_grant(100)
     for key in ("b", "\udcff", "a"):
         any_client.put(key, "", lease=lease)

@@ -86,7 +86,7 @@ class Program:
 
 
 @losses
-async def test_program_that_loses_its_place_while_it_waits_never_owns_the_lock(
+async def test_waiter_that_loses_its_queue_position_never_owns_the_lock(
     client: AsyncClient, lose: Loss
 ) -> None:
     inside: list[str] = []
@@ -107,16 +107,14 @@ async def test_program_that_loses_its_place_while_it_waits_never_owns_the_lock(
         await asyncio.gather(first.task, last.task)
 
 
-async def test_key_of_a_lock_names_its_process_unless_it_has_a_value(client: AsyncClient) -> None:
+async def test_lock_value_defaults_to_the_process_identity(client: AsyncClient) -> None:
     async with client.lock("l") as lock, client.lock("m", value="") as other:
         assert (await found(client, lock)).value.decode() == f"{gethostname()}:{os.getpid()}"
         assert (await found(client, other)).value == b""
 
 
 @losses
-async def test_owner_learns_at_the_end_that_the_lock_was_lost(
-    client: AsyncClient, lose: Loss
-) -> None:
+async def test_owner_learns_on_exit_that_the_lock_was_lost(client: AsyncClient, lose: Loss) -> None:
     async def hold() -> None:
         async with client.lock("l") as lock:
             await lose(client, await found(client, lock))
@@ -149,7 +147,9 @@ async def test_decorated_function_owns_the_lock_during_each_call(
 
 @pytest.mark.slow
 @losses
-async def test_block_is_cancelled_when_the_lock_is_lost(client: AsyncClient, lose: Loss) -> None:
+async def test_losing_the_lock_cancels_the_body_of_its_context(
+    client: AsyncClient, lose: Loss
+) -> None:
     async def hold() -> None:
         async with client.lock("l", ttl_seconds=1) as lock:
             await lose(client, await found(client, lock))
@@ -190,7 +190,7 @@ async def test_observer_sees_the_leader_after_compaction(etcd: Server, client: A
         assert value_of(await anext(leaders)) == b"two"
 
 
-async def test_observer_and_condition_follow_a_leader_that_was_replaced(
+async def test_observer_and_condition_detect_that_the_leader_was_replaced(
     client: AsyncClient,
 ) -> None:
     async def lead() -> Lock:
@@ -215,7 +215,7 @@ def value_of(leader: KeyValue | None) -> bytes:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
-async def test_lock_has_one_owner_while_waiting_programs_lose_their_keys(seed: int) -> None:
+async def test_lock_has_one_owner_while_waiters_lose_their_keys(seed: int) -> None:
     """Also while answers are lost, and leaders change."""
     random = Random(seed)
     inside: list[int] = []

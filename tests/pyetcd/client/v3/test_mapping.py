@@ -61,7 +61,7 @@ async def test_mapping_has_the_keys_and_follows_their_changes(client: AsyncClien
 
 
 @pytest.mark.asyncio
-async def test_mapping_tells_how_long_its_connection_is_lost(
+async def test_mapping_reports_how_long_it_has_been_disconnected(
     etcd: Server, client: AsyncClient
 ) -> None:
     changes = Changes()
@@ -120,7 +120,7 @@ async def test_mapping_and_watch_notice_that_the_cluster_has_lost_its_history() 
 
 @pytest.mark.slow
 @pytest.mark.asyncio
-async def test_mapping_leaves_a_member_that_has_stopped_answering() -> None:
+async def test_mapping_fails_over_from_an_unresponsive_member() -> None:
     with Cluster(3) as cluster:
         async with asyncio.timeout(2 * WAIT_SECONDS), AsyncClient(cluster.endpoints) as client:
             changes = Changes()
@@ -173,7 +173,7 @@ async def test_callback_that_raises_is_logged_and_called_again(
     assert "the on_change callback failed for key k" in caplog.text
 
 
-def test_mapping_without_asyncio_follows_and_its_callback_can_use_the_client(etcd: Server) -> None:
+def test_blocking_mapping_follows_changes_and_its_callback_can_use_the_client(etcd: Server) -> None:
     called = threading.Event()
     found = []
     with Client(etcd.url) as client:
@@ -189,7 +189,7 @@ def test_mapping_without_asyncio_follows_and_its_callback_can_use_the_client(etc
             assert found[0] is not None
 
 
-def test_mapping_in_a_forked_process_says_so(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mapping_raises_in_a_forked_process(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
     with Client(etcd.url) as client, client.mapping("config/") as config:
         child_id = os.getpid() + 1
         monkeypatch.setattr("os.getpid", lambda: child_id)
@@ -198,7 +198,7 @@ def test_mapping_in_a_forked_process_says_so(etcd: Server, monkeypatch: pytest.M
                 read(config)  # type: ignore[operator]
 
 
-def test_mapping_keeps_its_client(etcd: Server) -> None:
+def test_mapping_keeps_its_client_alive(etcd: Server) -> None:
     def create() -> LiveMapping:
         return Client(etcd.url).mapping("config/")
 
@@ -223,7 +223,7 @@ def test_mapping_without_permission_is_refused(etcd: Server) -> None:
 @pytest.mark.slow
 @pytest.mark.asyncio
 @pytest.mark.parametrize("seed", range(2))
-async def test_mapping_has_the_last_state_after_faults_and_compactions(seed: int) -> None:
+async def test_mapping_converges_after_faults_and_compactions(seed: int) -> None:
     random = Random(seed)
     with Cluster(3) as cluster:
         direct = cluster.endpoints

@@ -39,12 +39,12 @@ def client() -> Any:
         lambda client: client.lease().id,
     ],
 )
-def test_use_without_a_block_is_explained(client: Client, use: Use) -> None:
+def test_use_without_a_with_statement_is_explained(client: Client, use: Use) -> None:
     with pytest.raises((TypeError, AttributeError), match=r"use a block: `with client\.lock"):
         use(client)
 
 
-def test_decorator_that_would_end_before_the_function_runs_is_refused(client: Client) -> None:
+def test_decorator_that_would_release_before_the_function_runs_is_rejected(client: Client) -> None:
     async def coroutine() -> None: ...
 
     def generator() -> Iterator[int]:
@@ -55,13 +55,13 @@ def test_decorator_that_would_end_before_the_function_runs_is_refused(client: Cl
             client.lock("l")(function)  # type: ignore[operator]
 
 
-def test_forgotten_block_is_reported(client: Client) -> None:
+def test_forgotten_with_statement_is_reported(client: Client) -> None:
     with pytest.warns(RuntimeWarning, match="this call had no effect; use a block: `with"):
         client.lock("l")
 
 
 @pytest.mark.asyncio
-async def test_use_without_an_asynchronous_block_is_explained() -> None:
+async def test_use_without_async_with_is_explained() -> None:
     async with AsyncClient(URL) as client:
         with pytest.raises(TypeError, match=r"use a block: `async with client\.lock"):
             await client.lock("l")  # type: ignore[misc]
@@ -69,7 +69,7 @@ async def test_use_without_an_asynchronous_block_is_explained() -> None:
             client.lease()
 
 
-def test_whole_numbers_of_other_types_are_accepted(etcd: Server) -> None:
+def test_integer_like_types_are_accepted(etcd: Server) -> None:
     ten: Any = 20 / 2
     with Client(etcd.url, tls=False) as client:  # type: ignore[arg-type]
         revision: Any = str(client.put("k", "v"))
@@ -94,7 +94,7 @@ def test_negative_and_empty_arguments_mean_what_they_mean_in_etcd(etcd: Server) 
             pass
 
 
-def test_wait_that_has_already_run_out_tries_once(etcd: Server) -> None:
+def test_expired_timeout_still_tries_once(etcd: Server) -> None:
     with Client(etcd.url) as client, client.lock("l", wait_seconds=-0.5):
         with pytest.raises(TimeoutError), client.lock("l", wait_seconds=-0.5):
             pass
@@ -147,7 +147,7 @@ def test_argument_that_the_server_would_ignore_is_refused(
 
 
 @pytest.mark.parametrize("create", [Client, AsyncClient, v2.Client])
-def test_client_shows_its_address_and_cannot_be_pickled(create: Callable[..., Any]) -> None:
+def test_client_repr_shows_its_address_and_pickling_fails(create: Callable[..., Any]) -> None:
     client = create(URL, username="ann", password="hush")
     assert repr(client) == f"<{create.__name__} {URL}>"
     with pytest.raises(TypeError, match="create one in each process"):
@@ -165,7 +165,7 @@ def test_client_in_a_second_event_loop_is_refused(etcd: Server, create: Callable
         first.run(client.close())
 
 
-def test_value_of_a_missing_key_is_no_none(etcd: Server) -> None:
+def test_get_value_raises_key_error_for_a_missing_key(etcd: Server) -> None:
     etcd.client.put("k", "v")
     assert etcd.client.get_value("k") == b"v"
     with pytest.raises(KeyError, match="missing"):
@@ -181,7 +181,7 @@ def test_lease_of_another_program_is_used_by_its_id(etcd: Server) -> None:
     assert etcd.client.get_prefix("").kvs == ()
 
 
-def test_key_with_a_ttl_ends_although_its_client_runs(
+def test_key_with_a_ttl_expires_while_its_client_is_running(
     etcd: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     stop_clock(monkeypatch)
@@ -192,7 +192,7 @@ def test_key_with_a_ttl_ends_although_its_client_runs(
     assert etcd.client.get("session") is None
 
 
-def test_wait_for_an_event_has_a_limit(etcd: Server) -> None:
+def test_waiting_for_an_event_can_time_out(etcd: Server) -> None:
     with (
         etcd.client.watch("k", wait_seconds=0.01) as events,
         etcd.client.observe("e", wait_seconds=0.01) as leaders,
@@ -207,7 +207,7 @@ def test_wait_for_an_event_has_a_limit(etcd: Server) -> None:
         assert next(events).kv.value == b"v"
 
 
-def test_block_that_a_forked_process_leaves_says_so(
+def test_exiting_a_context_in_a_forked_process_is_reported(
     etcd: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     child_id = os.getpid() + 1
@@ -224,7 +224,7 @@ def test_password_of_another_type_is_refused_without_showing_it() -> None:
         Client(URL, username="ann", password=b"hush")  # type: ignore[arg-type]
 
 
-def test_failed_transaction_and_empty_listing_are_false_with_a_warning(etcd: Server) -> None:
+def test_failed_transaction_and_empty_listing_are_falsy_with_a_warning(etcd: Server) -> None:
     client = etcd.client
     create = [Compare("k", "version", "==", 0)], [Put("k", "v")]
     with warnings.catch_warnings(action="error"):
@@ -237,7 +237,7 @@ def test_failed_transaction_and_empty_listing_are_false_with_a_warning(etcd: Ser
         assert not client.get_prefix("other")
 
 
-def test_iterating_over_a_listing_names_its_keys(etcd: Server) -> None:
+def test_iterating_over_a_listing_points_to_its_keys(etcd: Server) -> None:
     with pytest.raises(TypeError, match=r"its keys are in `\.kvs`"):
         list(etcd.client.get_prefix("k"))  # type: ignore[call-overload]
 
@@ -251,12 +251,12 @@ def test_iterating_over_a_listing_names_its_keys(etcd: Server) -> None:
         lambda client: client.leader(None),
     ],
 )
-def test_none_is_not_the_name_of_a_lock(client: Client, use: Use) -> None:
+def test_none_is_rejected_as_a_lock_name(client: Client, use: Use) -> None:
     with pytest.raises(TypeError, match="must be a str, not None"):
         use(client)
 
 
-def test_other_names_keep_their_keys(etcd: Server) -> None:
+def test_non_string_lock_names_keep_their_existing_keys(etcd: Server) -> None:
     client: Any = etcd.client
     with client.lock(42) as lock:
         assert lock.key.startswith("42/")
@@ -280,7 +280,7 @@ def test_coroutine_behind_a_lambda_is_reported_when_a_change_arrives(etcd: Serve
         wait_for(lambda: "use AsyncClient" in caplog.text, 30, "the error")
 
 
-def test_block_that_is_entered_twice_says_how_to_avoid_that(etcd: Server) -> None:
+def test_entering_a_context_twice_raises_a_helpful_error(etcd: Server) -> None:
     slot = etcd.client.semaphore("pool", 2)
     with slot as lock:
         with pytest.raises(RuntimeError, match="cannot be reused"), slot:

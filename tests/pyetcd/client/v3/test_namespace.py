@@ -28,7 +28,9 @@ def contents(client: Client) -> dict[str, bytes]:
         ("", []),
     ],
 )
-def test_ranges_end_at_the_borders(any_client: Client, prefix: str, neighbours: list[str]) -> None:
+def test_ranges_are_clipped_to_the_namespace(
+    any_client: Client, prefix: str, neighbours: list[str]
+) -> None:
     for key in neighbours:
         any_client.put(key, "outside")
     outside = contents(any_client)
@@ -88,7 +90,7 @@ def test_lock_excludes_only_the_same_absolute_name(any_client: Client) -> None:
             pass
 
 
-def test_lease_lists_only_the_keys_inside(any_client: Client) -> None:
+def test_lease_lists_only_keys_inside_the_namespace(any_client: Client) -> None:
     lease = any_client.lease_grant(60)
     for key in ("app/k", "app/", "other/k"):
         any_client.put(key, "", lease=lease)

@@ -29,7 +29,7 @@ def test_history_has_times_and_users(etcd: Server) -> None:
         assert [change.user for change in root.history("f/a")] == ["root", "", ""]
 
 
-def test_keys_go_back_to_a_moment(etcd: Server) -> None:
+def test_keys_can_be_reverted_to_a_point_in_time(etcd: Server) -> None:
     before = etcd.client.put("f/a", "1")
     assert etcd.client.revision_at(datetime.now(UTC)) == before
     etcd.client.put("f/a", "2")
@@ -43,7 +43,7 @@ def test_keys_go_back_to_a_moment(etcd: Server) -> None:
         etcd.client.revision_at(datetime(2020, 1, 1, tzinfo=UTC))
 
 
-def test_revert_keeps_and_names_a_renamed_key_whose_old_name_is_in_use(etcd: Server) -> None:
+def test_revert_keeps_and_reports_a_renamed_key_whose_old_name_is_in_use(etcd: Server) -> None:
     before = etcd.client.put("f/old", "precious")
     etcd.client.txn([], [Put("f/new", "precious"), Delete("f/old")])
     etcd.client.put("f/old", "default", ttl_seconds=60)

@@ -97,7 +97,7 @@ async def test_closing_stops_a_watch_that_is_reconnecting(etcd: Server):
 
 
 @pytest.mark.asyncio
-async def test_waiter_behind_a_silent_watch_still_gets_its_turn(etcd: Server, monkeypatch):
+async def test_waiter_with_a_silent_watch_still_acquires_the_lock(etcd: Server, monkeypatch):
     monkeypatch.setattr(liveness, "CHECK_SECONDS", 1000)
     link = etcd.link()
     etcd.client.put("l/holder", "")

@@ -151,7 +151,7 @@ def test_locks_on_one_lease_exclude_each_other_and_leave_the_lease(any_client, b
         assert any_client.lease_time_to_live(lease, with_keys=True).keys == ("other",)
 
 
-def test_lock_on_a_lease_that_has_ended_is_refused(any_client):
+def test_lock_on_an_expired_lease_is_rejected(any_client):
     with any_client.lease() as lease:
         pass
     for ended in (lease, lease.id):
@@ -168,7 +168,7 @@ def test_lease_id_is_renewed_only_while_its_lock_is_held(any_server: Server):
     assert client.wait_lost(lock.lease, wait_seconds=0)
 
 
-def test_deleted_key_ends_its_lock_but_not_the_shared_lease(any_server: Server):
+def test_deleting_the_key_loses_the_lock_but_not_the_shared_lease(any_server: Server):
     client = any_server.client
     with client.lease(LONG_TTL) as lease, client.lock("other", lease=lease) as other:
         with pytest.raises(LeaseLost), ExitStack() as stack:  # noqa: PT012
@@ -181,7 +181,7 @@ def test_deleted_key_ends_its_lock_but_not_the_shared_lease(any_server: Server):
 
 
 @pytest.mark.asyncio
-async def test_lock_is_lost_when_the_block_of_its_lease_exits(client: AsyncClient):
+async def test_lock_is_lost_when_its_lease_context_exits(client: AsyncClient):
     entered = asyncio.Event()
 
     async def hold(lease) -> None:

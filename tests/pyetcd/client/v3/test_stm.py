@@ -59,7 +59,7 @@ def test_function_sees_its_own_writes_and_others_see_them_together(client: Clien
 
 
 @pytest.mark.parametrize(("before", "after"), [(b"1", b"2"), (None, b"2"), (b"1", None)])
-def test_change_of_a_key_that_was_read_repeats_the_function(
+def test_conflicting_write_retries_the_function(
     client: Client, before: bytes | None, after: bytes | None
 ) -> None:
     def store(value: bytes | None) -> object:
@@ -97,7 +97,7 @@ def test_reads_see_one_revision_in_every_attempt(client: Client) -> None:
 
 
 @pytest.mark.parametrize("handling", ["none", "wrapped", "swallowed"])
-def test_compaction_between_reads_repeats_the_function(client: Client, handling: str) -> None:
+def test_compaction_between_reads_retries_the_function(client: Client, handling: str) -> None:
     attempts = count()
 
     def read(stm: Stm) -> bytes | None:
@@ -131,7 +131,7 @@ def test_exception_discards_the_writes_and_ends_the_transaction(client: Client) 
         kept[0].put("k", "v")
 
 
-def test_conflicts_end_after_wait_seconds(client: Client) -> None:
+def test_conflict_retries_stop_after_wait_seconds(client: Client) -> None:
     def conflict(stm: Stm) -> None:
         stm.get("k")
         client.put("k", "theirs")

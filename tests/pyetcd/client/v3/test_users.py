@@ -39,7 +39,9 @@ async def test_user_with_password_can_use_all_services(server: str) -> None:
 
 
 @pytest.mark.parametrize("server", SERVERS)
-async def test_client_with_user_does_not_notice_the_start_of_authentication(server: str) -> None:
+async def test_enabling_authentication_is_transparent_to_a_client_with_credentials(
+    server: str,
+) -> None:
     with Server(command=command_of(server)) as etcd:
         async with (
             AsyncClient(etcd.url, username="root", password="secret") as client,
@@ -51,7 +53,7 @@ async def test_client_with_user_does_not_notice_the_start_of_authentication(serv
             assert [(await anext(events)).kv.value for _ in range(2)] == [b"1", b"2"]
 
 
-async def test_password_has_priority_over_the_certificate_of_the_client(tmp_path: Path) -> None:
+async def test_password_takes_precedence_over_the_client_certificate(tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     cert_file, key_file = authority.issue("somebody")
     flags = [f"--cert-file={cert_file}", f"--key-file={key_file}"]
@@ -85,7 +87,7 @@ async def test_password_has_priority_over_the_certificate_of_the_client(tmp_path
                 await client.get("a")
 
 
-async def test_refused_certificate_leaves_no_doubt_about_a_write(tmp_path: Path) -> None:
+async def test_write_with_a_rejected_certificate_is_known_to_have_failed(tmp_path: Path) -> None:
     cert_file, key_file = Authority(tmp_path).issue("somebody")
     with Server(f"--trusted-ca-file={certificates().ca_file}", tls=True) as etcd:
         tls = tls_context(ca_file=etcd.ca_file, cert_file=cert_file, key_file=key_file)
@@ -95,7 +97,7 @@ async def test_refused_certificate_leaves_no_doubt_about_a_write(tmp_path: Path)
             assert not raised.value.maybe_done
 
 
-async def test_refusal_with_the_status_of_a_failure_is_a_refusal() -> None:
+async def test_rejection_with_a_server_error_status_raises_refused() -> None:
     with Server() as etcd:
         async with AsyncClient(etcd.url) as client:
             with pytest.raises(Refused, match="password length exceeds"):
@@ -158,7 +160,7 @@ async def test_watch_without_permission_is_refused_until_it_is_granted(server: s
             assert (await anext(events)).kv.value == b"v"
 
 
-async def test_renewal_logs_in_again_at_a_member_that_responds(etcd: Server) -> None:
+async def test_renewal_reauthenticates_with_a_responsive_member(etcd: Server) -> None:
     etcd.enable_auth("secret")
     link = etcd.link()
     endpoints = Ranked([link.url, etcd.url])

@@ -47,7 +47,7 @@ def progress(revision: int) -> dict[str, Any]:
 
 
 @virtual
-async def test_all_events_that_have_arrived_come_before_the_error_behind_them() -> None:
+async def test_buffered_events_are_delivered_before_a_later_error() -> None:
     canceled = {"header": {"revision": "9"}, "canceled": True, "compact_revision": "8"}
     gateway = ScriptedGateway(CREATED, put("a", 5), put("b", 6), canceled)
     async with EventStream(gateway, {}, 5) as stream:
@@ -67,7 +67,7 @@ async def test_progress_never_overtakes_or_trails_events() -> None:
 
 
 @virtual
-async def test_progress_before_a_future_start_is_not_taken_for_lost_history() -> None:
+async def test_progress_before_a_future_start_revision_is_not_mistaken_for_lost_history() -> None:
     gateway = ScriptedGateway(CREATED, progress(4), None, CREATED, put("a", 100))
     async with EventStream(gateway, {}, 100) as stream:
         batches = stream.batches(progress=True)

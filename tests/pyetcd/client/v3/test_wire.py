@@ -16,11 +16,11 @@ from pyetcd.client import Compare, Put
         (("k", "version", "==", "1"), "compare the version with an int, not '1'"),
     ],
 )
-def test_wrong_condition_says_what_to_write(condition: Any, error: str) -> None:
+def test_invalid_condition_error_shows_the_correct_form(condition: Any, error: str) -> None:
     with pytest.raises((ValueError, TypeError), match=error):
         Compare(*condition)
 
 
-def test_value_of_wrong_type_says_what_to_use() -> None:
+def test_wrong_value_type_error_suggests_the_right_type() -> None:
     with pytest.raises(TypeError, match="expected str or bytes, not 8080"):
         Put("port", 8080).to_json()  # type: ignore[arg-type]

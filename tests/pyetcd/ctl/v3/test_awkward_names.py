@@ -67,7 +67,7 @@ def test_undo_commands_restore_exactly_their_key(etcd: Server, capfd) -> None:
             assert etcd.client.get_value(name) == expected
 
 
-def test_variables_of_a_new_member_hold_its_name(capfd) -> None:
+def test_variables_for_a_new_member_preserve_its_name(capfd) -> None:
     with Server() as server:
         ctl = ["--endpoints", server.url, "member"]
         for number, name in enumerate(NAMES, 1):
@@ -81,7 +81,7 @@ def test_variables_of_a_new_member_hold_its_name(capfd) -> None:
             capfd.readouterr()
 
 
-def test_suggested_commands_hold_the_name() -> None:
+def test_suggested_commands_preserve_the_name() -> None:
     for name in TEXT_NAMES:
         assert printed(f"{PRINT} {v3_command('get', name)}")[-1] == name
         curl = EndpointRequest("POST", f"/{name} ", name.encode()).curl("http://h", name)
@@ -185,7 +185,7 @@ def test_tab_and_enter_pass_the_key_unchanged(
     assert type_lines([program, *flags], [f"{setup}; source ./completion", *lines]) == COMPLETED
 
 
-def test_fish_receives_each_key_as_one_proposal(install) -> None:
+def test_fish_receives_each_key_as_one_completion(install) -> None:
     installed("fish")
     install("fish")
     lines = [

@@ -40,7 +40,7 @@ def test_check_writes_keys_and_deletes_them(
 
 
 @pytest.mark.parametrize("command", PREFIXES)
-def test_check_keeps_keys_of_others(
+def test_check_leaves_unrelated_keys_alone(
     server: Server, capsys: pytest.CaptureFixture[str], command: str
 ) -> None:
     key = f"{PREFIXES[command]}a"
@@ -52,7 +52,7 @@ def test_check_keeps_keys_of_others(
     assert server.client.get(key) is not None
 
 
-def test_check_with_unknown_load_names_the_loads(capsys: pytest.CaptureFixture[str]) -> None:
+def test_check_with_unknown_load_lists_the_valid_loads(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["check", "perf", "--load=x"]) == 4
     assert capsys.readouterr().err == "Error: unknown load option x\nexpected s, m, l or xl\n"
 

@@ -21,7 +21,7 @@ def has_secret(member: FakeMember) -> bool:
 
 
 @pytest.mark.parametrize("credentials", CREDENTIALS)
-async def test_mirror_sends_the_destination_nothing_of_the_source(
+async def test_mirror_sends_no_source_credentials_to_the_destination(
     server: FakeMember, ctl: Ctl, credentials: str
 ) -> None:
     header = {"header": {"cluster_id": "1", "revision": "1"}}
@@ -34,7 +34,7 @@ async def test_mirror_sends_the_destination_nothing_of_the_source(
         assert not has_secret(other)
 
 
-async def test_mirror_withholds_the_token_if_only_some_endpoints_are_the_sources(
+async def test_mirror_withholds_the_token_if_only_some_endpoints_belong_to_the_source(
     server: FakeMember, capsys: pytest.CaptureFixture[str]
 ) -> None:
     server.always("POST", "/v3/kv/range", {"header": {"cluster_id": "1", "revision": "1"}})
@@ -76,7 +76,7 @@ async def test_advertised_url_gets_credentials_unless_another_cluster_responds(
         assert ("leads to a different cluster" in outcome.err) != is_trusted
 
 
-async def test_health_asks_advertised_urls_anonymously(server: FakeMember, ctl: Ctl) -> None:
+async def test_health_queries_advertised_urls_anonymously(server: FakeMember, ctl: Ctl) -> None:
     async with FakeMember() as other:
         server.always("GET", "/members", [{"id": 7, "clientURLs": [other.url]}])
         await ctl("--auth-jwt-token=hush", "health")

@@ -24,7 +24,7 @@ def status(capsys):
     return ask
 
 
-def test_answer_needs_no_login(status):
+def test_status_needs_no_login(status):
     with Server() as server:
         server.enable_auth("secret")
         assert status(server.url) == (
@@ -73,7 +73,7 @@ def test_only_a_member_with_a_quorum_promises_a_rollback(status, monkeypatch):
 
 
 @pytest.mark.slow
-def test_beside_a_newer_member_the_previous_release_is_this_one(status, monkeypatch):
+def test_rollback_target_is_this_release_if_a_newer_member_exists(status, monkeypatch):
     monkeypatch.setattr(leader_priority, "VERSION", "1.100.0")
     with Cluster(2, "--leader-priority=1") as cluster:
         code, printed = status(cluster.members[0].url)
@@ -82,7 +82,7 @@ def test_beside_a_newer_member_the_previous_release_is_this_one(status, monkeypa
     assert printed.endswith(" runs 1.100.0\n")
 
 
-def test_without_a_member_the_answer_is_unknown(status):
+def test_status_is_unknown_if_no_member_responds(status):
     code, printed = status(f"http://127.0.0.1:{free_port()}", "-w", "json")
     page = json.loads(printed)
     assert (code, page["status"], page["release"]) == (3, "unknown", "")
@@ -91,7 +91,7 @@ def test_without_a_member_the_answer_is_unknown(status):
 
 @needs_etcd
 @pytest.mark.slow
-def test_etcd_has_its_own_command(status, tmp_path):
+def test_status_against_etcd_suggests_downgrade_validate(status, tmp_path):
     (member,) = Processes(tmp_path, size=1, command=[str(ETCD)]).members
     member.start()
     try:

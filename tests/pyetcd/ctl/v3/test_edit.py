@@ -51,7 +51,7 @@ def value(etcd: Server) -> bytes | None:
     return found.value if found else None
 
 
-def test_new_lines_after_a_lost_line_end_are_a_conflict() -> None:
+def test_lines_appended_after_a_removed_final_newline_conflict() -> None:
     base, longer, shorter = "a\nb\nc\n", "a\nb\nc\ny\n", "a\nb\nc"
     for mine, theirs in ((longer, shorter), (shorter, longer)):
         merged, is_clean = merge(base, mine, theirs)
@@ -60,7 +60,7 @@ def test_new_lines_after_a_lost_line_end_are_a_conflict() -> None:
     assert merge(base, "x\nb\nc\n", shorter) == ("x\nb\nc", True)
 
 
-def test_edit_shows_the_difference_and_writes_the_text(etcd: Server, edit: Edit) -> None:
+def test_edit_shows_the_diff_and_writes_the_value(etcd: Server, edit: Edit) -> None:
     etcd.client.put("k", "one\ntwo")
     code, out = edit("file.write_text(text.replace('two', 'three'))")
     assert (code, value(etcd)) == (0, b"one\nthree")

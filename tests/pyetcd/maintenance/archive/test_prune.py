@@ -52,7 +52,8 @@ def three_branches(tmp_path_factory: pytest.TempPathFactory) -> Path:
                 await write(site, key)
                 site.step_clocks(HOUR)
                 await site.back_up()
-                await write(site, key)
+                for _ in range(2):
+                    await write(site, key)
                 await asyncio.sleep(2)
 
             await site.start()
@@ -147,3 +148,16 @@ def test_branch_is_kept_while_it_proves_that_another_one_is_replaced(
     assert not plan_deletions(branches, [link.name.file], math.inf).deletions
     order = [deletion.history for deletion in plan_deletions(branches, [], math.inf).deletions]
     assert order == [[root], [cousin], [link], [parent]]
+
+
+@pytest.mark.parametrize("current_time", [HOUR, 3 * HOUR])
+def test_branch_from_the_future_is_kept_until_the_current_one_has_a_later_backup(
+    current_time: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old = recorded(backup(2 * HOUR))
+    current = [recorded(backup(current_time, cluster=2), old, parent=1)]
+    monkeypatch.setattr(replaced, "_restorable_history", lambda _: current)
+    plan = plan_deletions(Branches(Storage(), Listing([[old], current], {})), [], math.inf)
+    assert (len(plan.postponed), len(plan.deletions)) == (
+        (1, 0) if current_time == HOUR else (0, 1)
+    )

@@ -47,7 +47,8 @@ class SnapshotService(WaitingService):
         versions = store.key_count + store.history.count_since(store.compact_revision)
         # Cap the charge, so that a small budget limits concurrent downloads instead of refusing all
         # of them. Undercharging is tolerable, because a download holds only references, which take
-        # much less memory than the versions that they point to.
+        # much less memory than the versions that they point to. The cap is a fixed share, because
+        # the allowance shrinks with each download and would admit any number of them.
         charge(call, min(REFERENCE_BYTES * versions, call.account.budget.limit // 4))
         frozen = store.freeze()
         v2 = self.server.applier.states[0]

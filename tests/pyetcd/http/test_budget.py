@@ -31,6 +31,14 @@ def test_greedy_connection_gets_three_quarters_and_the_log_names_it_once(caplog)
     assert budget.refusals == {"connection_quota": 2, "connection_closed": 0, "slow_reader": 0}
 
 
+def test_ordinary_request_is_admitted_however_many_connections_are_greedy() -> None:
+    budget = ConnectionBudget(100 * MB)
+    for port in range(3):
+        fill(Client(budget, f"10.0.0.1:{port}"))
+    assert not budget.refusals["connection_closed"]
+    assert Client(budget, "10.0.0.2:1").account.admit(4 * MB)
+
+
 def test_greedy_host_with_many_connections_displaces_only_itself(caplog) -> None:
     budget = ConnectionBudget(10 * MB)
     other = Client(budget, "10.0.0.2:1")

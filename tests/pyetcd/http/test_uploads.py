@@ -185,6 +185,15 @@ def test_oversized_messages_count_only_as_much_as_is_read_of_them() -> None:
     assert server.answer_all() == 1
 
 
+def test_request_that_announces_more_than_the_budget_causes_no_refusals() -> None:
+    server = Server()
+    huge = request("PUT", body=bytes(BUDGET + 1))[:READ_BYTES]
+    Wire(server.later, listener=server.listener).send(huge)
+    for _ in range(10):
+        server.connect("length")
+    assert (server.answer_all(), server.refusals) == (10, (0, 0))
+
+
 def test_requests_are_refused_when_even_their_beginnings_fill_the_budget() -> None:
     server = Server()
     for _ in range(160):

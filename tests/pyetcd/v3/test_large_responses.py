@@ -230,13 +230,15 @@ def test_json_events_that_wait_before_a_large_one_are_sent_and_released():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("fragment", [False, True])
-def test_slow_lists_hold_up_no_value_or_event(fragment):
+@pytest.mark.parametrize(("fragment", "keys"), [(False, ALL), (True, (b"few", b"fex"))])
+def test_slow_lists_hold_up_no_value_or_event(fragment, keys):
     cluster, messages = start(4 << 20), []
     store, budget = cluster.leader.v3_state.store, cluster.leader._listener.budget
+    for number in range(5):
+        store.put(PutRequest(b"few%d" % number, bytes(1_000_000)))
     for _ in range(30):
         reader = connect(cluster, Dialect.GRPC, bytes_per_second=50_000)
-        reader.stream(*REQUESTS["range"], print, print)
+        reader.stream("KV.Range", RangeRequest(*keys), print, print)
     cluster.run(5)
     assert budget.is_crowded
     bystander = connect(cluster, Dialect.GRPC)

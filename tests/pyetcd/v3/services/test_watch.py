@@ -494,6 +494,24 @@ def test_watch_receives_each_change_after_a_very_large_deletion(buffered_bytes):
     assert received == {0: expected, 1: expected}
 
 
+def test_watch_asks_for_memory_only_while_its_client_reads():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    for number in range(2 * HISTORY_LIMIT):
+        client.store.put(PutRequest(b"k%03d" % number))
+    client.store.delete_range(DeleteRangeRequest(b"k", b"l"))
+    call, requests = client.open("Watch.Watch")
+    budget = call.account.budget
+    budget.limit, budget.collectors = WINDOW_BYTES, 1
+    create(requests, b"k", range_end=b"l", start_revision=client.store.revision)
+    for call.buffered_bytes, is_queued in ((0, True), (WINDOW_BYTES + 1, False), (0, True)):
+        cluster.run(0.1)
+        assert bool(budget.queue) == is_queued
+    budget.collectors = 0
+    cluster.run(0.1)
+    assert len(revisions(call)) == 2 * HISTORY_LIMIT
+
+
 def test_large_earlier_values_are_sent_in_steps():
     cluster = SimulatedCluster(1)
     keys = [b"a%d" % number for number in range(5)]

@@ -207,7 +207,8 @@ class Outbox:
 
     def end_output(self) -> None:
         """Stop accepting data, and call `on_delivered` once the queue is empty."""
-        self.break_off()
+        if self._large is not None:
+            self.break_off()
         if self.state == OPEN:
             self.state = ENDING
             self.after_take()

@@ -52,11 +52,13 @@ def write_paced(
 ) -> Work:
     """Write `pieces` in batches of at most a window, one batch per step."""
     batch: list[bytes] = []
-    size = 0
+    size = limit = 0
     for piece in pieces:
+        if not batch:
+            limit = min(STEP_BYTES, outbox.window_bytes())
         batch.append(piece)
         size += len(piece)
-        if size >= min(STEP_BYTES, outbox.window_bytes()) or not piece:
+        if size >= limit or not piece:
             write(batch)
             batch, size = [], 0
             yield outbox

@@ -6,14 +6,14 @@ not list. With `--harmless`, it fails if the check rejects one of those.
 
 import ast
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from raft.lab.exercise.mistakes import Mistake
 from raft.lab.exercise.report import _find, _make_cluster, load_core
-from raft.lab.exercise.steps import STEPS
+from raft.lab.exercise.steps import STEPS, Step
 from raft.lab.exercise.watchdog import Watchdog
 
 SOLUTION = Path(__file__).with_name("solution.py").read_text()
@@ -113,23 +113,23 @@ def mutants() -> dict[str, str]:
     return found
 
 
-def first_mistake(name: str) -> Mistake | None:
+def first_mistake(name: str, steps: Sequence[Step]) -> Mistake | None:
     """Return the mistake that the lab would report, without searching for a short trace."""
     make_core, watchdog = load_core(name), Watchdog(str(Path(name).resolve()))
     with watchdog.watch():
-        for step in STEPS:
+        for step in steps:
             silent = partial(_make_cluster, make_core, step, watchdog, is_silent=True)
             if found := _find(step, silent):
                 return found[1]
     return None
 
 
-def check(code: str) -> Mistake | None:
+def check(code: str, steps: Sequence[Step] = STEPS) -> Mistake | None:
     """Return the first mistake that the check finds."""
     with TemporaryDirectory() as directory:
         path = Path(directory, "mutant.py")
         path.write_text(code)
-        return first_mistake(str(path))
+        return first_mistake(str(path), steps)
 
 
 def main() -> int:

@@ -307,6 +307,19 @@ BROKEN = {
 }
 
 
+# These mistakes need a slow disk, a crash or a snapshot, which the earlier steps lack. Their tests
+# start at this step, because the earlier ones would only repeat the test of the solution.
+FIRST_STEP = {
+    "sends votes before they are written": 3,
+    "acknowledges entries before they are written": 3,
+    "forgets its vote at a restart": 3,
+    "counts its own copy before it is written": 3,
+    "does not write entries that were replaced": 3,
+    "forgets that entries on its disk were replaced": 3,
+    "loses later entries to a snapshot": 4,
+    "returns to an older snapshot": 4,
+    "restores a snapshot before it is written": 4,
+}
 # The others need more than a quarter of a second.
 QUICK = ("votes twice", "counts half of the votes", "never tries earlier entries")
 
@@ -316,7 +329,10 @@ QUICK = ("votes twice", "counts half of the votes", "never tries earlier entries
     "name",
     [name if name in QUICK else pytest.param(name, marks=pytest.mark.slow) for name in BROKEN],
 )
-def test_mistake_is_found_with_a_short_trace(name: str, tmp_path: Path) -> None:
+def test_mistake_is_found_with_a_short_trace(
+    name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raft.lab.exercise.report.STEPS", STEPS[FIRST_STEP.get(name, 1) - 1 :])
     before, after, rule, count = BROKEN[name]
     assert SOLUTION.count(before) == 1
     report = judge(tmp_path / "mine.py", SOLUTION.replace(before, after))

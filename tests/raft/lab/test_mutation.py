@@ -2,6 +2,7 @@
 
 import pytest
 
+from raft.lab.exercise.steps import STEPS
 from tests.raft.lab.mutation import HARMLESS, check, mutants
 
 pytestmark = pytest.mark.slow
@@ -33,6 +34,8 @@ def test_harmless_mutants_still_exist(all_mutants: dict[str, str]) -> None:
     ],
 )
 def test_mutant_is_rejected_with_its_rule(all_mutants: dict[str, str], name: str, rule: str):
-    mistake = check(all_mutants[name])
+    # Only the last step has snapshots.
+    steps = STEPS[-1:] if name.startswith("install_snapshot") else STEPS
+    mistake = check(all_mutants[name], steps)
     assert mistake is not None
     assert rule in mistake.rule

@@ -12,6 +12,7 @@ import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from functools import cache
 from pathlib import Path
 from typing import NamedTuple, TypeAlias
 
@@ -36,6 +37,7 @@ class Ended(NamedTuple):
 
 
 Program: TypeAlias = Callable[[list[str]], Ended]
+Played: TypeAlias = list[tuple[str, int, str, str]]
 
 pytestmark = [
     pytest.mark.slow,
@@ -220,23 +222,41 @@ def etcdctl(arguments: list[str]) -> Ended:
     return Ended(ended.returncode, ended.stdout, ended.stderr)
 
 
+@pytest.fixture(scope="module")
+def etcdctl_output(tmp_path_factory: pytest.TempPathFactory) -> Callable[[str, str], Played]:
+    """Runs a script with etcdctl on a new server, once for all the tests that compare with it."""
+
+    @cache
+    def output(server: str, script: str) -> Played:
+        with started(tmp_path_factory.mktemp("etcdctl") / server, SERVERS[server]) as member:
+            played = play(etcdctl, member, script)
+            assert ("Go Version" in member.log) == (server == "etcd"), "only etcd logs this"
+        return played
+
+    return output
+
+
 @pytest.mark.parametrize("script", [KEYS, MEMBERS, USERS], ids=["keys", "members", "users"])
+@pytest.mark.parametrize("name", SERVERS)
 def test_pyetcdctl_prints_the_same_as_etcdctl(
-    server: Callable[[], Member], pyetcdctl: Program, script: str
+    tmp_path: Path,
+    pyetcdctl: Program,
+    etcdctl_output: Callable[[str, str], Played],
+    name: str,
+    script: str,
 ) -> None:
-    ours = play(pyetcdctl, server(), script)
-    theirs = play(etcdctl, server(), script)
+    with started(tmp_path / name, SERVERS[name]) as member:
+        ours = play(pyetcdctl, member, script)
+    theirs = etcdctl_output(name, script)
     differing = [pair for pair in zip(ours, theirs, strict=True) if pair[0] != pair[1]]
     assert differing == []
 
 
 @pytest.mark.parametrize("script", [KEYS, MEMBERS, USERS], ids=["keys", "members", "users"])
-def test_etcdctl_prints_the_same_for_pyetcd_and_etcd(tmp_path: Path, script: str) -> None:
-    with started(tmp_path / "pyetcd", SERVERS["pyetcd"]) as member:
-        ours = play(etcdctl, member, script)
-    with started(tmp_path / "etcd", SERVERS["etcd"]) as member:
-        theirs = play(etcdctl, member, script)
-        assert "Go Version" in member.log, "only the real etcd logs this"
+def test_etcdctl_prints_the_same_for_pyetcd_and_etcd(
+    etcdctl_output: Callable[[str, str], Played], script: str
+) -> None:
+    ours, theirs = etcdctl_output("pyetcd", script), etcdctl_output("etcd", script)
     differing = [pair for pair in zip(ours, theirs, strict=True) if pair[0] != pair[1]]
     assert differing == []
 
@@ -266,7 +286,7 @@ def member_index(member: Member) -> int:
     return int(member.request("GET", "/v2/keys/").headers["X-Etcd-Index"])
 
 
-def play(program: Program, member: Member, script: str) -> list[tuple[str, int, str, str]]:
+def play(program: Program, member: Member, script: str) -> Played:
     """Run the commands; return each one with its exit code, output and first line of errors."""
     member_id = member.request("GET", "/v2/members").json()["members"][0]["id"]
     played = []

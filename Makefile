@@ -32,7 +32,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .PHONY: setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: test-slow-sim test-slow-scripts sim-coordination sim-links long-run test-kubernetes helm
-.PHONY: mutants mutation-test bench scoreboard run start kill docs site site-serve messages ci clean
+.PHONY: mutants mutation-test bench scoreboard run start kill docs site site-serve messages ci clean venv
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
 ifeq ($(filter-out 0,$(COMPILED)),)
@@ -49,8 +49,11 @@ start kill:
 	@PYTHONPATH=. $(or $(RUNNING),$(error no cluster is running; start one with: make run))python \
 		scripts/local_cluster.py $@ $(or $(MEMBER),$(error name a member: make $@ MEMBER=infra0))
 
+# The quick tests run in one process per core, or with WORKERS=0 in pytest's own.
+WORKERS ?= logical
+QUICK := -m "not slow" --numprocesses=$(WORKERS) --maxprocesses=8 --dist=worksteal
 test: $(TOOLS)
-	$(PYTEST) -m "not slow" --durations=10
+	$(PYTEST) $(QUICK) --durations=10
 
 # `make -j3 test-slow` runs the parts at the same time. They wait more than they compute.
 test-slow: test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-sim test-slow-scripts test-slow-others
@@ -133,7 +136,7 @@ test-conda: $(CONDA)
 
 # What a commit must pass. Changes no files, and generates the same examples each time.
 check: lint
-	$(PYTEST) -q -m "not slow" --hypothesis-profile=ci
+	$(PYTEST) -q $(QUICK) --hypothesis-profile=ci
 
 # The parts that Windows can run. Members with data on a disk need Linux or macOS.
 ON_WINDOWS := -p pyetcd.client -p pyetcd.ctl -p pyetcd.testing -m pyetcd.pytest_plugin -m pyetcd.cli
@@ -256,12 +259,16 @@ setup: $(TOOLS)
 clean:
 	rm -rf .venv build .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache *.egg-info
 
-# Nothing to do after `pip install .`, so that `make run` also works offline. An existing environment
-# is kept, because creating it again with another Python would break it.
+# An existing environment is kept, because creating it again with another Python would break it.
+CREATE_VENV = { test -x $(BIN)/python -a -x $(BIN)/pip || $(PYTHON) -m venv .venv; }
+venv:
+	@$(CREATE_VENV)
+
+# Nothing to do after `pip install .`, so that `make run` also works offline.
 $(RUNTIME): pyproject.toml
 	@test $(BIN)/pyetcd -nt pyproject.toml || { \
 		echo "installing pyetcd into .venv: half a minute" && \
-		{ test -x $(BIN)/python -a -x $(BIN)/pip || $(PYTHON) -m venv .venv; } && \
+		$(CREATE_VENV) && \
 		$(BIN)/python $(PIP) --editable .; }
 	@touch $@
 

@@ -79,13 +79,16 @@ test-slow-scripts: $(TOOLS)
 test-slow-others: $(TOOLS)
 	$(PYTEST) -m slow --durations=10 $(addprefix --ignore tests/,cluster docs pyetcd clients scripts $(SIMULATIONS))
 
+# The tests that also run on the compiled wheel and on the newest Python
+EVERY_BUILD := not slow or every_build
+
 # Tests the compiled modules, also in real members. Tests that replace parts of the sources are left out,
 # as are those of packages that have no compiled modules and hardly use any.
 UNCOMPILED := raft/sim raft/lab $(addprefix pyetcd/,sim bbolt config parsers)
 test-wheel: $(WHEEL)
 	$(INSTALLED) -c 'from raft.consensus import core; assert core.__file__.endswith(".so"), f"not compiled: {core}"'
-	$(INSTALLED) -m pytest -q -o pythonpath= -m "not slow and not sources_only" tests/raft tests/pyetcd \
-		$(addprefix --ignore tests/,$(UNCOMPILED))
+	$(INSTALLED) -m pytest -q -o pythonpath= -m "($(EVERY_BUILD)) and not sources_only" \
+		tests/raft tests/pyetcd $(addprefix --ignore tests/,$(UNCOMPILED))
 	$(INSTALLED) -m pytest -q -o pythonpath= $(CRASHES) tests/cluster/test_user_story.py
 
 wheel: $(WHEEL)
@@ -128,7 +131,7 @@ test-pure: $(TOOLS)
 PORTABLE := docs mutants releases soak raft/consensus raft/sim $(addprefix pyetcd/,sim bbolt v2/store \
 	http/test_hpack.py http/test_http2.py v3/machine v3/messages v3/services v3/store v3/test_small_steps.py)
 test-conda: $(CONDA)
-	build/conda/bin/python -m pytest -q -m "not slow" $(addprefix --ignore tests/,$(PORTABLE))
+	build/conda/bin/python -m pytest -q -m "$(EVERY_BUILD)" $(addprefix --ignore tests/,$(PORTABLE))
 	build/conda/bin/python -W error -m pyetcd.sim --seeds 1
 	build/conda/bin/python -W error -m pyetcd.sim.coordination --seeds 1
 	build/conda/bin/python -m pytest -q $(CRASHES)::test_restart_after_snapshots_keeps_everything \

@@ -49,7 +49,7 @@ source_paths = raft
     pyetcd
 only_mutate = {sources}
 pytest_add_cli_args_test_selection = {tests}
-pytest_add_cli_args = -m=not slow
+pytest_add_cli_args = -m=not slow or every_build
     --assert=plain
     --tb=line
     --disable-plugin-autoload

@@ -271,6 +271,8 @@ def test_version_and_help_are_printed_without_side_effects(tmp_path: Path, flag:
     assert names_in(tmp_path) == []
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_help_piped_to_a_reader_that_stops_is_no_error() -> None:
     command = '"$0" -m pyetcd -help | head -n 1'
     done = subprocess.run(

@@ -5,6 +5,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import pyetcd
 import raft
 from tests.cluster.processes import free_port
@@ -41,6 +43,7 @@ OTHERS = {
 }
 
 
+@pytest.mark.slow
 def test_member_imports_nothing_of_other_programs(tmp_path: Path) -> None:
     url, peer_url = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
     flags = [

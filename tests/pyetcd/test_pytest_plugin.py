@@ -308,6 +308,8 @@ def test_second(etcd, lasting):
     run(pytester, tests).assert_outcomes(passed=2, warnings=0)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_factories_start_other_servers_and_clusters(pytester: pytest.Pytester) -> None:
     result = run(
         pytester,
@@ -326,6 +328,8 @@ def test_cluster(etcd_cluster):
     result.assert_outcomes(passed=2)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_option_selects_a_running_server(pytester: pytest.Pytester) -> None:
     tests = """
 def test_server(etcd):
@@ -418,6 +422,7 @@ def test_server_with_keys_is_refused(pytester: pytest.Pytester) -> None:
         assert etcd.client.get("k").value == b"v"
 
 
+@pytest.mark.slow
 def test_plugin_imports_nothing_before_it_is_used() -> None:
     program = "import sys, pyetcd.pytest_plugin; print(*sys.modules)"
     imported = subprocess.run([sys.executable, "-c", program], capture_output=True, check=True)
@@ -443,6 +448,7 @@ def test_loader(monkeypatch, name):
     result.assert_outcomes(passed=2)
 
 
+@pytest.mark.slow
 def test_server_is_imported_without_its_client() -> None:
     """Many tests have a client of their own, and aiohttp takes long to import."""
     program = "import sys, pyetcd.testing; print('aiohttp' in sys.modules)"

@@ -83,6 +83,8 @@ durations = st.lists(st.sampled_from([0.0, 0.0001, 0.001, 0.003, 0.02]), min_siz
 clients = st.sampled_from(["a:1", "b:1", "c:1"])
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(st.lists(st.tuples(clients, durations), max_size=8), st.lists(st.tuples(clients, durations)))
 def test_all_work_is_done_in_short_turns(works, calls) -> None:
     loop = Loop()

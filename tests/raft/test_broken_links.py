@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from raft.testing import Cluster, virtual_time
 
 
@@ -33,6 +35,8 @@ async def test_proposal_in_flight_survives_the_loss_of_the_link_to_the_leader() 
         assert {server.leader for server in cluster.servers.values()} == {leader}
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_new_server_joins_through_a_relay() -> None:
     async with Cluster(Counter, snapshot_entries=5) as cluster:

@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 PROGRAM = """
 import sys
 before = set(sys.modules)
@@ -20,6 +22,7 @@ def test_raft_has_few_dependencies() -> None:
     assert {"msgpack", "raft"} <= set(done.stdout.split()) <= others
 
 
+@pytest.mark.slow
 def test_raft_runs_on_a_python_without_the_optional_compression_modules() -> None:
     program = """
 import sys

@@ -152,6 +152,8 @@ def assert_quorums_overlap(first: Configuration, second: Configuration) -> None:
                 assert not has_quorum(second, others), f"{some} of {first}, {others} of {second}"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(max_examples=60, deadline=None)
 @given(st.lists(changes, max_size=8))
 def test_random_changes_keep_invariants_and_overlapping_quorums(

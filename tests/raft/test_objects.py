@@ -101,6 +101,7 @@ async def test_invalid_arguments_are_rejected_before_they_reach_the_log() -> Non
         assert server.status().last_index == last_index
 
 
+@pytest.mark.slow
 @virtual_time
 async def test_each_call_takes_effect_once_while_servers_fail() -> None:
     async with Cluster(Objects, seed=3, snapshot_entries=20) as cluster:
@@ -181,6 +182,7 @@ async def test_waiter_acquires_a_released_lock_quickly_with_few_writes() -> None
         await second.release()
 
 
+@pytest.mark.slow
 @virtual_time
 async def test_lock_has_one_owner_at_a_time() -> None:
     async with Cluster(Objects) as cluster:
@@ -215,6 +217,7 @@ async def test_lock_is_free_after_a_call_that_was_cancelled() -> None:
                 assert clock() - began_at < 2
 
 
+@pytest.mark.slow
 @virtual_time
 async def test_lock_expires_when_its_owner_is_partitioned() -> None:
     async with Cluster(Objects) as cluster:
@@ -311,6 +314,7 @@ async def test_new_operations_wait_until_no_server_runs_release_1_1() -> None:
         assert await Dict(new, "d").compare_and_set("new", 2, 3)
 
 
+@pytest.mark.slow
 @virtual_time
 async def test_blocking_take_waits_for_an_item_without_log_entries() -> None:
     async with Cluster(Objects) as cluster:
@@ -411,6 +415,7 @@ async def test_call_whose_responses_are_lost_is_applied_once(
         assert await Counter(server, "count").get() == 1
 
 
+@pytest.mark.slow
 @virtual_time
 async def test_holder_learns_of_a_lost_lock_before_others_get_it() -> None:
     async with Cluster(Objects) as cluster:
@@ -428,6 +433,7 @@ async def test_holder_learns_of_a_lost_lock_before_others_get_it() -> None:
         assert [*held, second.is_held] == [False, True, False, True, False]
 
 
+@pytest.mark.slow
 @virtual_time
 async def test_slow_response_does_not_extend_how_long_a_lock_counts_as_held(
     monkeypatch: pytest.MonkeyPatch,

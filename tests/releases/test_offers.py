@@ -71,6 +71,7 @@ def offered() -> set[str]:
     return offers()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.stem)
 def test_nothing_that_a_release_offered_is_missing(release: Path, offered: set[str]) -> None:
     recorded = {line for line in release.read_text().splitlines() if NEEDS not in line}

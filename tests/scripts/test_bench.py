@@ -66,6 +66,7 @@ def member():
         yield SimpleNamespace(name="infra0", client_url=server.url)
 
 
+@pytest.mark.slow
 def test_requests_with_deadlines_are_answered(member):
     """More than one cycle of headers, because the next one begins with an empty table."""
     keys, values = some_keys(2 * http2.CYCLE), {}

@@ -51,6 +51,7 @@ sizes = st.sampled_from([0, 1, 100, 2000, PAGE_BYTES, 3 * PAGE_BYTES])
 rows = st.dictionaries(st.binary(min_size=1, max_size=300), sizes.map(bytes), max_size=40)
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.dictionaries(st.binary(min_size=1, max_size=9), rows, max_size=5))
 def test_database_is_read_as_written(buckets: dict[bytes, Rows]) -> None:
@@ -170,6 +171,7 @@ positions = st.builds(
 )
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.dictionaries(positions, st.integers(0, 255), min_size=1, max_size=5))
 def test_any_damage_is_refused_or_harmless(damage: dict[int, int]) -> None:

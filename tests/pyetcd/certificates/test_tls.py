@@ -223,6 +223,8 @@ def test_server_certificate_needs_an_alternative_name(
             handshake(server, client)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_created_certificates_encrypt_until_they_end(tmp_path: Path) -> None:
     files = TlsFiles(
         *(str(tmp_path / "fixtures" / name) for name in ("cert.pem", "key.pem")),
@@ -383,6 +385,8 @@ def test_certificate_without_its_new_key_is_not_used(
         assert serial(server, certificates.client()) != before
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual
 async def test_timer_loads_changed_files(ca: Authority) -> None:
     certificates = Certificates(TlsFiles(*ca.issue("member")))

@@ -57,6 +57,7 @@ class Members:
             self.in_flight -= 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hangs", [True, False])
 @pytest.mark.parametrize("count", [1, 3, 5])
 @virtual
@@ -74,6 +75,7 @@ async def test_lease_survives_if_any_member_works_for_one_second(monkeypatch, co
             members.tasks[0].cancel()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("hangs", [True, False])
 @pytest.mark.parametrize("period", [TTL / 2, TTL - 1, TTL])
 @virtual

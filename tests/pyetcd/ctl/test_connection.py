@@ -189,6 +189,8 @@ async def test_invalid_command_line_is_explained(
     assert outcome.err.startswith(error)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 async def test_control_characters_are_escaped_on_terminals_only(
     server: FakeMember,
 ) -> None:
@@ -214,6 +216,8 @@ async def test_control_characters_are_escaped_on_terminals_only(
     os.close(screen)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 async def test_unwritable_output_is_reported_in_one_line(tmp_path) -> None:
     command = f"ulimit -f 0; {sys.executable} -B -m pyetcd.ctl help >output"
     process = await asyncio.create_subprocess_shell(command, stderr=subprocess.PIPE, cwd=tmp_path)
@@ -269,6 +273,8 @@ async def test_shell_completes_commands_and_flags(
     assert {each.removeprefix("plain,") for each in printed} == completions
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 async def test_https_endpoint_needs_a_trusted_certificate(ctl: Ctl, tmp_path: Path) -> None:
     authority = Authority(tmp_path)
     cert, key = authority.issue("client")

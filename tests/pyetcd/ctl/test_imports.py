@@ -20,6 +20,7 @@ sys.exit(code)
 HEAVY = {"aiohttp", "asyncio", "cryptography", "dns", "http", "logging", "raft", "ssl"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("api", "words"),
     [

@@ -68,6 +68,8 @@ def test_fields_with_bad_escape_fail(encoded: bytes, escape: str) -> None:
     assert str(raised.value) == f'invalid URL escape "{escape}"'
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(
     st.lists(st.sampled_from([b"%", b"%4", b"%41", b"%c3", b"=", b"\r", b"\n", b"a", b"_", b" "]))
 )

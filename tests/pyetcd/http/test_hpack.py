@@ -14,6 +14,8 @@ from pyetcd.http.hpack import HEADER_BYTES, Decoder, Encoder, Field, HeaderError
 VALUES = st.binary(max_size=8) | st.text("abcxyz019-_/", max_size=300).map(str.encode)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(max_examples=20, deadline=None)
 @given(st.lists(VALUES, min_size=1, max_size=30), st.randoms(use_true_random=False))
 def test_decoder_reads_the_blocks_of_another_encoder(
@@ -29,6 +31,8 @@ def test_decoder_reads_the_blocks_of_another_encoder(
         assert decoder.decode(encoder.encode(fields, huffman=rng.random() < 0.7)) == headers
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(max_examples=100, deadline=None)
 @given(st.lists(st.tuples(VALUES, st.integers(0, 20)), max_size=60), st.integers(-1, 60))
 def test_encoder_writes_blocks_for_another_decoder(
@@ -50,6 +54,8 @@ def test_repeated_fields_take_one_byte_each() -> None:
     assert len(encoder.encode(fields)) == 2
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(max_examples=500, deadline=None)
 @given(st.lists(st.binary(min_size=1, max_size=40), min_size=1, max_size=10))
 def test_any_bytes_are_headers_or_an_error(blocks: list[bytes]) -> None:
@@ -81,6 +87,8 @@ def test_remembered_block_does_not_inherit_the_verdict_on_a_large_one() -> None:
     assert (decoder.is_too_large, decoder.pseudo_fields) == (False, 3)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(max_examples=500, deadline=None)
 @given(st.lists(st.sampled_from([0xFF, 0xFE, 0x07]) | st.integers(0, 255), max_size=8).map(bytes))
 def test_huffman_decoder_accepts_exactly_what_another_one_does(data: bytes) -> None:

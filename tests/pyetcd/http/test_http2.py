@@ -123,6 +123,8 @@ def test_answers_do_not_depend_on_pieces_and_windows(rng: random.Random) -> None
     assert server.connections.budget.used <= CONNECTION_BYTES
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(max_examples=200, deadline=None)
 @given(st.data())
 def test_damaged_frames_end_the_connection_or_stream(data: st.DataObject) -> None:

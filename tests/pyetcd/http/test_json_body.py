@@ -18,6 +18,8 @@ from pyetcd.http.json_body import (
 from tests.http import Wire, request
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(st.binary(max_size=40) | st.text(max_size=40).map(lambda text: text.encode()))
 @settings(deadline=None, max_examples=200)
 def test_random_body_is_read_or_refused(body):

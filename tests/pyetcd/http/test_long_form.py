@@ -46,6 +46,8 @@ def outcome(request: Request) -> Fields | str:
         return str(error)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(max_examples=300)
 @given(body=st.lists(st.sampled_from(PARTS), max_size=12).map(b"".join), step=st.integers(1, 9))
 @example(body=b"x=%%41", step=3)

@@ -90,6 +90,8 @@ class Recorded(Outbox):
 ACTIONS = ["send"] * 4 + ["read"] * 4 + ["pieces", "hold", "OK", "error", "give up", "reset"]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(derandomize=True, max_examples=150, deadline=None)
 @given(st.lists(st.tuples(st.sampled_from(ACTIONS), st.integers(1, 9)), max_size=15))
 def test_client_receives_a_prefix_and_a_status_only_after_everything(actions) -> None:

@@ -152,6 +152,8 @@ def test_answers_do_not_depend_on_one_split(data: bytes) -> None:
         assert answers([data[:cut], data[cut:]]) == whole, cut
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(
     st.lists(st.sampled_from(REQUESTS * 3 + MALFORMED), min_size=1, max_size=4),
     st.lists(st.integers(1, 400), max_size=6),
@@ -195,6 +197,8 @@ LLHTTP_METHODS = (b"GET", b"HEAD", b"PUT", b"POST", b"DELETE", b"OPTIONS")
 DAMAGE = [b"", b"\r", b"\n", b"\r\n", b" ", b"\t", b":", b",", b"0", b"1", b"\0", b";"]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(
     st.sampled_from([it for it in REQUESTS + MALFORMED if it.isascii() and b"pgrade" not in it]),
     st.lists(
@@ -225,6 +229,8 @@ def test_llhttp_reads_each_accepted_request_equally(
         assert tuple(headers[: len(got.headers)]) == got.headers  # trailers follow
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(st.lists(st.binary(max_size=60) | st.sampled_from(REQUESTS), max_size=6))
 @settings(max_examples=150, deadline=None)
 def test_random_input_never_raises_and_ends_by_timeout(parts: list[bytes]) -> None:
@@ -238,6 +244,8 @@ def test_random_input_never_raises_and_ends_by_timeout(parts: list[bytes]) -> No
     assert wire.listener.connections == 0
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(st.sampled_from(REQUESTS), st.integers(0, 200), st.binary(max_size=4))
 @settings(max_examples=150, deadline=None)
 def test_damaged_request_never_raises(data: bytes, position: int, damage: bytes) -> None:

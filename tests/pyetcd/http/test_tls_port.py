@@ -38,6 +38,8 @@ def test_closed_peer_port_can_be_bound_again_at_once(run: Run, context: ssl.SSLC
     run(scenario())
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_simultaneous_handshakes_are_spread_over_loop_iterations(
     run: Run, context: ssl.SSLContext
 ) -> None:

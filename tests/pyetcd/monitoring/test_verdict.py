@@ -212,6 +212,7 @@ def test_skew_is_blamed_on_the_odd_clock_even_if_that_one_judges():
     assert checks([own, *(other._replace(clock_ahead=(-0.1, 5)) for other in others)]) == []
 
 
+@pytest.mark.slow
 def test_damaged_reports_are_refused_or_judged_without_an_error():
     rng, first, (*others, last) = random.Random(1), members()[0].report, members()
     assert Report.decode(first.encode()) == first

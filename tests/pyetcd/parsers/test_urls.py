@@ -142,6 +142,7 @@ def test_loopback_urls_are_those_that_only_one_machine_reaches() -> None:
     assert [url for url in parse_urls([*inside, *outside]) if is_loopback(url)] == sorted(inside)
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(st.text(st.sampled_from("htps:/[]@?#%., a1\u00e9\n"), max_size=24))
 def test_any_text_is_a_url_with_an_address_or_refused(text: str) -> None:

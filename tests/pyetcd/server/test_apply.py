@@ -226,6 +226,8 @@ COMMANDS = st.one_of(
 )
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(deadline=None, max_examples=200)
 @given(st.lists(COMMANDS, max_size=8))
 def test_every_accepted_proposal_can_be_applied(commands: list[Command]):

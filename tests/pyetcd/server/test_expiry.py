@@ -2,6 +2,8 @@
 
 import itertools
 
+import pytest
+
 from pyetcd.server.expiry import CHECK_SECONDS, FIRST_LIMIT, IDLE_SECONDS, SYNC_LIMIT
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.v2.commands import Set, Ttl
@@ -28,6 +30,8 @@ def test_key_expires_on_all_members_when_its_ttl_has_passed():
     assert [keys(member) for member in cluster.running()] == [1, 1, 1]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_many_expired_keys_are_removed_in_steps_without_a_pause():
     cluster = SimulatedCluster(1)
     for number in range(2 * SYNC_LIMIT + 1):
@@ -70,6 +74,8 @@ def test_each_wave_of_expirations_starts_with_a_small_step(monkeypatch):
     assert steps == [FIRST_LIMIT, 2 * FIRST_LIMIT] * 2
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_restarted_cluster_continues_the_ttl_of_its_keys():
     """While a key has a TTL, an entry is written every few seconds. The next leader continues."""
     cluster = SimulatedCluster()
@@ -85,6 +91,8 @@ def test_restarted_cluster_continues_the_ttl_of_its_keys():
     assert keys(cluster.leader) == 0
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_idle_cluster_without_ttls_writes_nothing():
     cluster = SimulatedCluster()
     propose(cluster.leader, put("/a"))
@@ -118,6 +126,8 @@ def test_removal_is_retried_after_a_pause_while_the_disk_is_full():
     assert keys(member) == 0
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_cluster_time_stops_without_a_leader():
     """Otherwise a member would show that keys grow older."""
     cluster = SimulatedCluster()

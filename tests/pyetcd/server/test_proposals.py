@@ -372,6 +372,8 @@ def test_proposals_are_refused_at_once_while_all_disks_are_full():
         assert "etcdserver: no space left on the disk of member" in error.cause
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_full_disk_of_one_member_refuses_no_proposals():
     """Also those of its own clients, and if it is the leader when its disk fills."""
     cluster = SimulatedCluster(segment_bytes=4096)
@@ -434,6 +436,8 @@ def test_stopped_server_answers_all_requests():
         assert error.cause == "etcdserver: server stopped"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_failed_reads_do_not_pile_up_while_there_is_no_leader(monkeypatch):
     monkeypatch.setattr(proposals, "MAX_ABANDONED_READS", 10)
     cluster = SimulatedCluster()

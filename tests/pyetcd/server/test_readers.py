@@ -130,6 +130,8 @@ def test_removed_directories_are_freed_during_a_listing(cluster):
     assert nodes_below("/job") <= 2
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_download_through_the_v2_api_does_not_block_v3_writes(cluster):
     client = start(cluster, QUOTA)
     wire = stall(cluster, V2_SNAPSHOT)

@@ -107,6 +107,7 @@ def test_member_without_majority_says_whom_it_cannot_reach(caplog: pytest.LogCap
     assert stale_read(cluster, alone).ended == "OK"
 
 
+@pytest.mark.slow
 def test_member_whose_disk_is_full_says_so_after_a_restart() -> None:
     cluster = SimulatedCluster(load=Load(snapshot_count=5), catch_up_entries=0, segment_bytes=4096)
     member = cluster.followers[0]
@@ -124,6 +125,7 @@ def test_member_whose_disk_is_full_says_so_after_a_restart() -> None:
     assert stale_read(cluster, cluster.member(number)).ended == "OK"
 
 
+@pytest.mark.slow
 def test_log_names_the_missing_members_while_there_is_no_majority(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -205,6 +207,7 @@ def test_refusal_of_a_member_that_was_replaced_is_no_reason_to_wait():
     assert "it is waiting for a quorum" in member.server.start_problem
 
 
+@pytest.mark.slow
 def test_refusal_is_forgotten_once_the_member_accepts_a_connection():
     cluster = SimulatedCluster()
     member = restart_behind(cluster)

@@ -28,6 +28,7 @@ def shortened(seed: int) -> Scenario:
     return replace(scenario, options=replace(scenario.options, fault_seconds=3))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [5, 6, 8, 9], ids=["locks", "services", "leases", "watches"])
 def test_short_run_keeps_the_promises(seed: int) -> None:
     passed(shortened(seed))

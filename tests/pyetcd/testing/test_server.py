@@ -247,6 +247,8 @@ def test_seed_decides_which_answers_are_lost(etcd: Server) -> None:
     assert kv.version == 180
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_server_with_tls_needs_its_authority() -> None:
     with Server(tls=True) as etcd:
         assert etcd.url.startswith("https://")

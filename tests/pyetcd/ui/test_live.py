@@ -103,6 +103,7 @@ def test_page_sees_messages_and_writes(etcd_cluster):
         assert event["writes"] == first["writes"] + 1
 
 
+@pytest.mark.slow
 def test_too_many_pages_are_refused(etcd):
     with ExitStack() as pages:
         for _ in range(MAX_PAGES):

@@ -352,6 +352,7 @@ commands = st.one_of(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(st.lists(commands, max_size=20), st.lists(commands, max_size=5))
 def test_restored_users_behave_like_the_original(before, after):

@@ -160,6 +160,8 @@ def test_other_work_runs_between_the_steps_that_free_versions():
     assert max(later - earlier for earlier, later in pairwise(freed)) == 200
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_member_with_less_memory_than_the_leader_compacts():
     cluster = SimulatedCluster(3)
     client = start(cluster)
@@ -647,6 +649,8 @@ def test_given_number_of_revisions_is_kept():
     assert client.store.compact_revision == 200
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_revisions_of_the_last_seconds_are_kept():
     cluster = SimulatedCluster(1)
     client = start(cluster, history_seconds=100)
@@ -657,6 +661,8 @@ def test_revisions_of_the_last_seconds_are_kept():
     assert client.store.compact_revision == pytest.approx(21, abs=1)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_constant_writes_cause_few_compactions():
     cluster = SimulatedCluster(1)
     client = start(cluster, history_seconds=1000)

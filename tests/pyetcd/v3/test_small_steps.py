@@ -26,6 +26,7 @@ def server(request: pytest.FixtureRequest) -> Iterator[Server]:
         yield server
 
 
+@pytest.mark.slow
 def test_clients_get_complete_answers(server: Server) -> None:
     every = RangeRequest(b"k", b"l")
     deletion = DeleteRangeRequest(b"k", b"l", prev_kv=True)

@@ -167,6 +167,8 @@ def test_log_matches_a_list_model_after_any_operations() -> None:
     )
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(max_examples=100, deadline=None)
 @given(
     shared=st.lists(st.integers(1, 3), max_size=5).map(sorted),

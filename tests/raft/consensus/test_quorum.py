@@ -3,6 +3,7 @@
 from collections.abc import Collection, Mapping
 from itertools import chain, combinations, product
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -56,6 +57,8 @@ def search_result(configuration: Configuration, votes: Mapping[int, bool]) -> Vo
     return VoteResult.WON if outcomes == {True} else VoteResult.LOST
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @SETTINGS
 @given(CONFIGURATIONS, st.dictionaries(st.integers(1, 9), st.booleans()))
 def test_vote_is_decided_when_the_missing_votes_cannot_change_it(

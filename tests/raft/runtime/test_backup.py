@@ -17,6 +17,8 @@ async def save(path: Path, number: int) -> None:
         assert await cluster.servers[1].save_snapshot(path)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_new_cluster_starts_from_the_backup(tmp_path: Path) -> None:
     path = tmp_path / "backup"

@@ -2,6 +2,7 @@
 
 from collections.abc import Sequence
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -43,6 +44,8 @@ def test_single_proposal_after_a_burst_waits_one_iteration():
     assert iterations(batcher, [1]) == (1, 0)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(st.lists(st.lists(st.integers(0, 3), max_size=12), max_size=6))
 def test_batch_waits_for_a_limited_number_of_iterations(batches: list[list[int]]):
     batcher = Batcher()

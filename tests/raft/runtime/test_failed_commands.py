@@ -64,6 +64,8 @@ async def test_failing_command_raises_only_for_its_caller() -> None:
         assert await cluster.servers[1].propose(b"1") == 16
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_many_failing_commands_keep_their_order() -> None:
     async with Cluster(Counter) as cluster:

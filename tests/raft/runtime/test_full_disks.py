@@ -9,6 +9,8 @@ from raft.testing import Cluster, virtual_time
 from tests.raft.runtime.applications import Counter
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("crashed", [[1], [1, 2, 3]])
 @pytest.mark.parametrize("full", [[2, 3], [1, 2, 3]])
 @virtual_time

@@ -228,6 +228,8 @@ async def test_initial_members_that_lost_their_data_do_not_bootstrap_a_second_cl
         assert await (await cluster.start(3)).propose(b"1") == 6
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_second_bootstrapped_cluster_is_not_mixed_with_the_first() -> None:
     async with Cluster(Counter) as cluster:
@@ -312,6 +314,8 @@ async def test_non_voter_has_the_state_but_does_not_count_toward_quorum() -> Non
         assert first.status().servers[4].votes
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_url_of_a_moved_server_is_stored() -> None:
     async with Cluster(Counter) as cluster:

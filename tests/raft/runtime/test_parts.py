@@ -47,6 +47,8 @@ def test_parts_from_a_crashed_server_are_discarded() -> None:
         parts.add(last)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_large_commands_are_applied_once_while_leaders_fail() -> None:
     async with Cluster(Counter, snapshot_bytes=2 * PART_BYTES) as cluster:
@@ -65,6 +67,8 @@ async def test_large_commands_are_applied_once_while_leaders_fail() -> None:
         assert await cluster.servers[2].propose(b"0") == 3
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_failing_large_command_does_not_affect_later_commands() -> None:
     async with Cluster(Counter) as cluster:

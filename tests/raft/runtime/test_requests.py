@@ -89,6 +89,8 @@ class Slow(Counter):
         yield b"%d" % self.total
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_slow_capture_keeps_the_leader_and_its_state() -> None:
     leaders: list[int] = []

@@ -4,6 +4,8 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from raft import ProposalDropped
 from raft.runtime.server_snapshots import ServerSnapshots
 from raft.runtime.snapshot_policy import RETRY_SECONDS
@@ -56,6 +58,8 @@ async def test_each_abandoned_snapshot_delays_the_next_attempt() -> None:
     policy.stop()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_log_that_has_filled_all_disks_is_replaced_by_a_snapshot() -> None:
     async with Cluster(Counter, snapshot_entries=1_000_000) as cluster:

@@ -116,6 +116,7 @@ async def test_non_voters_cannot_outvote_a_voter() -> None:
         await stop_all(cluster)
 
 
+@pytest.mark.slow
 @virtual_time
 async def test_state_change_outside_a_command_is_detected() -> None:
     async with Cluster(Store, **CALM) as cluster:
@@ -127,6 +128,7 @@ async def test_state_change_outside_a_command_is_detected() -> None:
         await stop_all(cluster)
 
 
+@pytest.mark.slow
 @virtual_time
 async def test_restart_of_all_servers_with_a_changed_program_is_reported(
     caplog: pytest.LogCaptureFixture,

@@ -36,6 +36,8 @@ def make(server_id: int, urls: dict[int, str], tls: TLS, directory: Path) -> Ser
     )
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.asyncio
 async def test_servers_need_certificates_from_the_same_ca(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -86,6 +86,7 @@ def test_same_seed_gives_same_trace() -> None:
     assert simulate(options).trace_hash == simulate(options).trace_hash
 
 
+@pytest.mark.slow
 def test_verbose_run_has_same_trace() -> None:
     options = Options(8, kill_seconds=1.0, **SHORT)
     lines: list[str] = []

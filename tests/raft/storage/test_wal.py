@@ -164,6 +164,8 @@ def test_segments_are_named_and_preallocated(tmp_path: Path) -> None:
 # ------------------------------------------------------------------------------------------ damage
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_any_flipped_byte_is_harmless_or_detected(tmp_path: Path) -> None:
     path, offsets = written(tmp_path, 3, 400, 3)
     good = path.read_bytes()

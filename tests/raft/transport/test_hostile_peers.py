@@ -57,6 +57,8 @@ def odd_greeting(rng: Random) -> bytes:
     return bytes(data) + rng.choice(BODIES)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("seed", range(3))
 def test_malformed_greetings_do_no_harm(run: Run, seed: int) -> None:
     async def scenario() -> None:
@@ -81,6 +83,8 @@ def test_malformed_greetings_do_no_harm(run: Run, seed: int) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("seed", range(3))
 def test_malformed_responses_do_not_stop_the_dialer(run: Run, seed: int) -> None:
     rng = Random(seed)

@@ -54,6 +54,8 @@ async def ask_for_tunnel(network: MemoryNetwork, relay: Member, sender: int, tar
     return await dial(relay.url, request, tls=None, network=Host(network, sender))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_cut_link_is_bypassed_and_restored_repeatedly_without_losing_a_message() -> None:
     network, everyone = members()
@@ -104,6 +106,8 @@ async def test_command_version_stays_known_while_the_direct_link_is_on_standby()
         assert (a.transport.relay_to(3), c.transport.command_version(1)) == (2, 7)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_flapping_link_stays_relayed() -> None:
     network, everyone = members()
@@ -119,6 +123,8 @@ async def test_flapping_link_stays_relayed() -> None:
         assert a.reachable.count(3) == 2
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_slow_restarted_or_isolated_members_are_not_relayed() -> None:
     network, everyone = members()
@@ -315,6 +321,8 @@ async def test_member_that_is_removed_while_the_relay_dials_gets_no_tunnel() -> 
             await asking
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_tunnels_are_limited_and_expire_without_harming_a_busy_one() -> None:
     network, everyone = members()

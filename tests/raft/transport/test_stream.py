@@ -17,6 +17,8 @@ from tests.raft.transport.members import frame
 MAX = 1000
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(deadline=None, max_examples=200)
 @given(payloads=st.lists(st.binary(max_size=40), max_size=8), data=st.data())
 def test_frame_reader_returns_the_same_frames_however_the_input_is_split(
@@ -31,6 +33,8 @@ def test_frame_reader_returns_the_same_frames_however_the_input_is_split(
     assert frames == [payload for payload in payloads if payload]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(deadline=None, max_examples=200)
 @given(pieces=st.lists(st.binary(max_size=20), max_size=20))
 def test_frame_reader_keeps_no_more_bytes_than_arrived(pieces: list[bytes]) -> None:

@@ -91,6 +91,8 @@ def test_edit_keeps_the_lease_and_the_line_of_json(etcd: Server, edit: Edit) -> 
         assert (found.value, found.lease != 0) == (b'{"a": 1.50, "b": [1, 3]}', True)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_edit_names_the_mistake_in_json_and_opens_the_editor_again(
     etcd: Server, edit: Edit
 ) -> None:
@@ -105,6 +107,8 @@ def other(value: str) -> str:
     return f"import subprocess; subprocess.run([*ctl, 'put', 'k', {value!r}], check=True)\n"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_edit_keeps_changes_of_somebody_else(etcd: Server, edit: Edit) -> None:
     etcd.client.put("k", '{"port":1,"debug":false}')
     code = other('{"port":2,"debug":false}') + "file.write_text(text.replace('false', 'true'))"
@@ -112,6 +116,8 @@ def test_edit_keeps_changes_of_somebody_else(etcd: Server, edit: Edit) -> None:
     assert value(etcd) == b'{"port":2,"debug":true}'
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_edit_shows_both_versions_of_the_same_line(etcd: Server, edit: Edit) -> None:
     etcd.client.put("k", "port=1")
     code = (

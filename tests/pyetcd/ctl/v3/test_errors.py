@@ -236,6 +236,8 @@ async def test_key_that_was_typed_without_quotes_is_explained(server: FakeMember
     assert 'use: "my key"' in outcome.err
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 async def test_key_command_of_the_v2_api_is_explained_on_terminals_only(
     server: FakeMember,
 ) -> None:

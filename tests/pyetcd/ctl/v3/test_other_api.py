@@ -67,6 +67,8 @@ def test_key_of_the_v3_api_is_named_when_the_v2_api_lacks_it(
     assert err.startswith(NOTE.format("v3", "shape", "ETCDCTL_API=3 pyetcdctl get shape"))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_auth_enable_names_the_keys_that_stay_open(
     ctl: Ctl, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -81,6 +83,8 @@ def test_auth_enable_names_the_keys_that_stay_open(
     assert V3_IS_OPEN not in caplog.text
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_auth_enable_of_the_v2_api_names_the_open_v3_api(
     ctl: Ctl, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

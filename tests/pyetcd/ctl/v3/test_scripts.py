@@ -82,6 +82,8 @@ def test_lines_of_an_interactive_watch_use_the_key_of_the_environment(etcd: Serv
     assert script(etcd, text) == "PUT\nk\nv\n"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_interactive_watch_tells_its_progress_after_all_events(etcd: Server) -> None:
     ctl = [sys.executable, "-m", "pyetcd.ctl", "--endpoints", etcd.url]
     pipe = subprocess.PIPE
@@ -193,6 +195,8 @@ def test_undelete_restores_the_key_of_an_ended_lease_only_when_asked(
         assert found.lease == lease.id
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_observer_of_an_election_waits_for_its_first_leader(etcd: Server) -> None:
     ctl = [sys.executable, "-m", "pyetcd.ctl", "--endpoints", etcd.url, "--debug"]
     pipe = subprocess.PIPE

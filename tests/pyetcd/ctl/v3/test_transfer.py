@@ -71,6 +71,8 @@ def test_key_is_copied_and_renamed_with_its_lease(etcd: Server, ctl: Ctl) -> Non
         assert values(etcd.client) == {"c": b"1"}
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_folder_with_many_keys_is_moved_in_one_change(etcd: Server, ctl: Ctl) -> None:
     for number in range(300):
         last = etcd.client.put(f"old/{number}", str(number))

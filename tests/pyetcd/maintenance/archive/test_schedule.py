@@ -26,6 +26,7 @@ def assert_all_restorable(cluster: BackedUpCluster) -> None:
         assert restored_content(restored) == cluster.content()
 
 
+@pytest.mark.slow
 def test_members_that_share_a_location_save_and_ship_once() -> None:
     with BackedUpCluster(interval=5) as cluster:
         cluster.write(11)
@@ -39,12 +40,14 @@ def test_members_that_share_a_location_save_and_ship_once() -> None:
             assert cluster.metric(member, "failures_total") == 0
 
 
+@pytest.mark.slow
 def test_members_with_separate_locations_each_have_everything() -> None:
     with BackedUpCluster(is_shared=False, interval=20) as cluster:
         cluster.write(6)
         assert_all_restorable(cluster)
 
 
+@pytest.mark.slow
 def test_changes_continue_across_leader_changes_and_restarts() -> None:
     with BackedUpCluster() as cluster:
         for _ in range(3):
@@ -65,6 +68,7 @@ def test_follower_takes_over_while_the_storage_of_the_leader_hangs() -> None:
         assert_all_restorable(cluster)
 
 
+@pytest.mark.slow
 def test_member_that_caught_up_from_a_snapshot_starts_a_new_chain() -> None:
     options = {"interval": 20, "snapshot_count": 5, "catch_up_entries": 0}
     with BackedUpCluster(is_shared=False, **options) as cluster:
@@ -80,6 +84,7 @@ def test_member_that_caught_up_from_a_snapshot_starts_a_new_chain() -> None:
         assert "stopped before this gap" in storage.restore(in_gap).problems[0]
 
 
+@pytest.mark.slow
 def test_cut_off_member_never_reports_a_stale_backup() -> None:
     with BackedUpCluster(is_shared=False, interval=4) as cluster:
         cluster.write(1)
@@ -141,6 +146,7 @@ def test_long_outage_keeps_memory_bounded_and_ends_with_a_full_backup(
         assert cluster.metric(cluster.leader, COVERED) > cluster.now - 2
 
 
+@pytest.mark.slow
 def test_changes_during_a_slow_full_backup_outlast_the_buffer(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -180,6 +186,7 @@ def test_backup_is_abandoned_if_it_holds_up_writes_for_long(
         assert restored_content(cluster.storage.restore()) == cluster.content()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("jump", [YEAR, -YEAR])
 def test_backups_continue_when_the_clock_jumps_and_returns(jump: int) -> None:
     with BackedUpCluster(1, interval=3, max_files=2) as cluster:
@@ -191,6 +198,7 @@ def test_backups_continue_when_the_clock_jumps_and_returns(jump: int) -> None:
             assert_all_restorable(cluster)
 
 
+@pytest.mark.slow
 def test_cluster_that_starts_again_empty_leaves_the_good_backups_alone(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -226,6 +234,7 @@ def test_cluster_whose_keys_are_only_in_its_changes_is_not_taken_for_empty() -> 
             new.storage.restore()
 
 
+@pytest.mark.slow
 def test_cluster_whose_disks_return_continues_its_own_backups() -> None:
     with BackedUpCluster(1, interval=2, max_files=2, snapshot_count=5, catch_up_entries=0) as old:
         old.write(5)

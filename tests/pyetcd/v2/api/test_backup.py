@@ -158,6 +158,8 @@ def test_backup_interrupted_by_stop_is_an_error_for_client(world: World) -> None
     assert wire.responses("GET")[0].status == 200
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_number_of_simultaneous_backups_is_limited(world: World) -> None:
     wires = [world.begin() for _ in range(MAX_BACKUPS + 1)]
     for _ in wires:

@@ -75,6 +75,8 @@ def random_request(rng: random.Random) -> bytes:
     return request(method, f"/v2/keys/{path}?{query}", body, [FORM])
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_random_requests_on_keys_never_crash():
     rng, client = random.Random(4), Client()
     for _ in range(3000):

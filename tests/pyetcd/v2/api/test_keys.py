@@ -113,6 +113,8 @@ def test_ttl_has_wall_clock_of_member(ttl: int):
     assert command == Set("/k", "", False, Ttl(ttl, NOW), False)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(
     st.one_of(
         st.binary(max_size=20),

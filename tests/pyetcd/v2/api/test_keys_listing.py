@@ -40,6 +40,8 @@ def test_large_listing_is_sent_in_several_turns():
     assert answer.body == whole.body()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("path", ["/d", "/large"])
 def test_large_answers_take_turns(path: str):
     client = client_with_many_keys()
@@ -53,6 +55,8 @@ def test_large_answers_take_turns(path: str):
     assert len({wire.response().body for wire in wires}) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_large_listing_for_slow_client_pauses():
     client = client_with_many_keys()
     wire = client.begin("GET", "/d")
@@ -89,6 +93,8 @@ def test_half_closed_connection_receives_whole_listing():
     assert wire.lost
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_stopping_server_completes_large_listing():
     client = client_with_many_keys()
     wire = client.begin("GET", "/d")
@@ -111,6 +117,8 @@ def test_large_listing_interrupted_by_stop_is_an_error_for_client():
     assert wire.response().framing == "chunked, not ended"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_large_listing_has_no_later_writes():
     client = client_with_many_keys()
     wire = client.begin("GET", "/d")

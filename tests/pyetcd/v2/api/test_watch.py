@@ -394,6 +394,8 @@ def test_refresh_is_not_sent_to_watch():
     assert seen(wire) == [("set", "/k", 3)]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("version", ["1.1", "1.0"])
 @pytest.mark.parametrize("has_head", [True, False])
 def test_long_event_is_sent_in_pieces_to_polls(has_head: bool, version: str):
@@ -417,6 +419,8 @@ def read_events(wire: Wire) -> list[tuple[str, int]]:
     return [(node["key"], len(node["value"])) for node in nodes]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_long_event_is_sent_in_pieces_to_streams():
     client = Client()
     streams = [client.begin("GET", "/?wait=true&recursive=true&stream=true") for _ in range(2)]
@@ -450,6 +454,8 @@ def test_stream_whose_server_stops_gets_the_long_event():
     assert is_ended(wire)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_stream_that_does_not_read_a_long_event_is_dropped():
     client = Client()
     wire = client.begin("GET", "/?wait=true&recursive=true&stream=true")

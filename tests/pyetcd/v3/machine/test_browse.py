@@ -36,6 +36,8 @@ def search(
     return found.found
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(st.sets(_NAMES), _NAMES | st.just(b""), st.none() | st.lists(st.tuples(_NAMES, _NAMES)))
 def test_folder_has_the_next_part_of_each_readable_key(
     keys: set[bytes], folder: bytes, granted: list[KeyRange] | None
@@ -173,6 +175,8 @@ def test_history_has_each_version_that_can_be_read(compacted: int, expected: lis
     assert {it.value for it in versions} == {b""}
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(st.sets(_NAMES), _NAMES | st.just(b""), st.none() | st.lists(st.tuples(_NAMES, _NAMES)))
 def test_usage_counts_each_readable_key_once(
     keys: set[bytes], folder: bytes, granted: list[KeyRange] | None

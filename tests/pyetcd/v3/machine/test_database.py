@@ -229,6 +229,8 @@ SMALL_FILE = small_file()
 POSITIONS = [position for position, byte in enumerate(SMALL_FILE) if byte]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(deadline=None)
 @given(st.dictionaries(st.sampled_from(POSITIONS), st.integers(0, 255), min_size=1, max_size=5))
 def test_any_damage_is_refused_or_leaves_a_valid_store(damage: dict[int, int]) -> None:

@@ -56,6 +56,8 @@ _ranges = st.tuples(_keys, st.sampled_from([b"", *KEYS])).filter(
 )
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(st.lists(_ranges, max_size=5), _ranges)
 def test_set_contains_a_range_if_it_contains_all_its_keys(
     granted: list[KeyRange], requested: KeyRange

@@ -160,6 +160,8 @@ def test_values_are_not_copied_for_each_level_of_a_transaction() -> None:
     assert most < 10_000_000
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_large_transaction_is_checked_in_little_time() -> None:
     """The event loop waits for the check. Comparing each key with each deletion takes minutes."""
     names = [b"%d" % number for number in range(50_000)]

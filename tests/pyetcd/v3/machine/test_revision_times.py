@@ -123,6 +123,8 @@ def test_only_moments_next_to_undated_revisions_are_uncertain():
     assert revision_at(written_under(86400, 0), 15) is None
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(st.lists(st.sampled_from([0, 0, 0, -86400, -60, 60, 86400]), max_size=8))
 def test_time_is_right_or_unknown_between_two_right_clocks(errors: list[int]):
     state = written_under(0, *errors, 0)
@@ -170,6 +172,8 @@ def test_state_at_a_time_has_all_changes_up_to_it():
     assert found == [0, 1, 3, 3, 4, 4, 5, 5]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_snapshot_keeps_times_and_users():
     state = dated()
     for number in range(25_000):
@@ -269,6 +273,8 @@ def test_command_has_the_user_only_if_there_is_one():
     assert decode(encode(2**60, put, 7)) == (2**60, put, 7, "")
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_all_members_know_the_same_times_after_changes_of_the_leader():
     cluster = SimulatedCluster(3)
     Client(cluster, cluster.leader).ask("KV.Put", PutRequest(b"a"))

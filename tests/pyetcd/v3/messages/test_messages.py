@@ -119,6 +119,8 @@ def test_request_in_the_log_equals_the_proposed_one(name, data):
     assert logged.to_json() == proposed.to_json()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(deadline=None)
 @given(data=st.data())
 def test_damaged_message_raises_only_decode_error(data):
@@ -198,6 +200,8 @@ def test_base64_is_read_as_other_languages_write_it(text):
     assert PutRequest.from_json({"key": text}) == PutRequest(b"\xff\xef\x00")
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.usefixtures("collector_off")
 def test_json_with_many_unknown_fields_needs_few_steps():
     """One request with 100,000 of them would stop all others."""

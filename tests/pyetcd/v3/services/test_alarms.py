@@ -39,6 +39,8 @@ def change(client: Client, action: AlarmAction, kind: AlarmType) -> list[AlarmMe
     return found
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_write_above_the_quota_blocks_writes_until_keys_are_deleted():
     """etcd's users complain that its alarm stays when there is space again."""
     cluster = SimulatedCluster(3)

@@ -329,6 +329,8 @@ def grants(world: Secured, count: int) -> list[RecordedCall]:
     return calls
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_changes_at_once_need_few_entries_and_let_others_write():
     world = secured(3)
     before = world.client.member.server.raft_index
@@ -341,6 +343,8 @@ def test_changes_at_once_need_few_entries_and_let_others_write():
     assert world.client.member.server.raft_index - before < 1000
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_changes_at_once_end_without_a_leader():
     world = secured(3)
     calls = grants(world, 100)

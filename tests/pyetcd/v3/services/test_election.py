@@ -1,5 +1,7 @@
 from itertools import count
 
+import pytest
+
 from pyetcd.scheduler import SLICE_SECONDS
 from pyetcd.v3.errors import LEASE_NOT_FOUND, UNKNOWN
 from pyetcd.v3.messages import Message
@@ -89,6 +91,8 @@ def test_second_campaign_of_leader_changes_its_value():
     assert (response.kv.key, response.kv.value) == (first.key, b"two")
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_leader_is_found_among_many_deleted_keys():
     """Other reads in the order of creation are answered in parts then."""
     _, client = start()

@@ -184,6 +184,8 @@ def test_moment_has_its_revision():
     assert compacted.now - compacted.first_time == pytest.approx(3, abs=1)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("skew", [-3600, -15, 15, 3600])
 def test_duration_does_not_depend_on_the_clock_of_the_member_that_is_asked(skew: int):
     cluster = SimulatedCluster()

@@ -143,6 +143,8 @@ def put_2000_keys(client: Client) -> None:
         client.ask("KV.Txn", TxnRequest(success=puts))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize(
     "options",
     [{"sort_target": 4, "limit": 1}, {"min_mod_revision": 1 << 60}, {"revision": 2, "limit": 1}],
@@ -165,6 +167,8 @@ def test_writing_transaction_that_examines_too_many_keys_is_refused(options: dic
     assert client.ask("KV.Txn", TxnRequest(success=[write, *old])) == TOO_LARGE_RANGES
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_writing_transaction_that_examines_too_many_old_versions_is_refused():
     """Without a write, they are examined in steps."""
     cluster = SimulatedCluster(1)
@@ -237,6 +241,8 @@ def test_transaction_with_a_later_revision_is_measured():
     assert client.ask("KV.Txn", TxnRequest(success=later)) == TOO_LARGE_RANGES
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_transaction_that_compares_too_much_is_refused():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)

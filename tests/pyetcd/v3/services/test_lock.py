@@ -107,6 +107,8 @@ def test_member_that_lags_behind_gives_no_lock_to_an_expired_lease():
     assert expired.ended == SESSION_EXPIRED
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_lock_is_answered_after_snapshot_from_leader():
     cluster, client = start(3, snapshot_entries=10)
     follower = Client(cluster, cluster.followers[0])

@@ -141,6 +141,8 @@ def test_winner_keeps_a_value_that_was_put_while_it_waited(begin):
     assert (waiter.ended, kv.value, kv.lease) == ("OK", b"new", 2)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_holder_that_calls_again_keeps_the_lock_whenever_it_disconnects(begin):
     cluster, client, follower = three_members()
     outcomes = set()
@@ -170,6 +172,8 @@ def test_waiter_that_gives_up_after_a_retry_leaves_the_queue(begin):
     assert keys(client) == [b"l/1"]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_withdrawal_is_retried_until_the_member_reaches_a_leader(begin):
     cluster, client, follower = three_members()
     lock(cluster, client, 1)

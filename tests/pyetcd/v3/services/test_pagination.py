@@ -84,6 +84,8 @@ VERSIONS = st.builds(
 )
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(derandomize=True, max_examples=60, deadline=None)
 @given(st.lists(VERSIONS, max_size=4), st.booleans())
 def test_pieces_add_up_to_the_measured_message(versions, is_nested) -> None:

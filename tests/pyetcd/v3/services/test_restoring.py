@@ -131,6 +131,8 @@ def test_watch_of_past_revisions_waits_without_reporting_progress(client):
     assert events == [(0, 2), (0, 3), (1, 3)]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_neither_a_paused_reader_nor_an_observer_keeps_the_old_keys(client):
     def old_versions() -> int:
         return sum(type(it) is Version and it.value is OLD_VALUE for it in gc.get_objects())

@@ -21,6 +21,8 @@ def ask(server: Server, path: str, body: object = None, token: str = "") -> dict
         return answer
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_slow_requests_are_shown_to_root_only() -> None:
     # The test's own requests must not be counted on a busy machine.
     with Server("--warning-unary-request-duration=1h", "--warning-apply-duration=1h") as server:

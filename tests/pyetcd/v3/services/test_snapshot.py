@@ -3,6 +3,8 @@
 import gc
 from hashlib import sha256
 
+import pytest
+
 from pyetcd.bbolt import Database
 from pyetcd.http.budget import WINDOW_BYTES, ConnectionBudget
 from pyetcd.scheduler import finish
@@ -31,6 +33,8 @@ def finished(cluster: SimulatedCluster, call: RecordedCall) -> Store:
     return read_store(Database(lambda at, size: data[at : at + size], len(data)), 0)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_snapshot_has_the_writes_that_were_acknowledged_before() -> None:
     cluster = SimulatedCluster(3)
     leader, follower = (Client(cluster, it) for it in (cluster.leader, cluster.followers[0]))

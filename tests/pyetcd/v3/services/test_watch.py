@@ -336,6 +336,8 @@ def test_slow_client_learns_that_its_revision_is_compacted():
     assert client.store.behind_count == 0
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_watch_continues_after_snapshot_from_leader():
     cluster = SimulatedCluster(3, snapshot_entries=10)
     follower = cluster.followers[0]
@@ -381,6 +383,8 @@ def test_idle_watch_is_notified_of_progress():
     assert len(call.take()) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize(("setting", "seconds", "count"), [(0, 600, 1), (0.001, 0.1, 3)])
 def test_notifications_of_progress_never_flood(setting, seconds, count):
     cluster = SimulatedCluster(1)

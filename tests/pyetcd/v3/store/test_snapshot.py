@@ -57,6 +57,8 @@ def test_snapshot_is_complete_if_another_one_replaces_the_store() -> None:
     assert [*drawn, *chunks] == expected
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_store_is_restored_in_short_steps() -> None:
     """Other requests are answered between two of them."""
 

@@ -2,9 +2,13 @@
 
 import random
 
+import pytest
+
 from pyetcd.v3.store.sorted_keys import SortedKeys
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_neighbours_in_sorted_keys_equal_those_in_a_list():
     rng = random.Random(5)
     keys, expected = SortedKeys(), []

@@ -253,6 +253,8 @@ def test_transaction_may_not_read_a_large_value_many_times(keys_only):
             next(steps)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("range_end", [b"", b"l"])
 def test_old_version_of_a_busy_key_is_found_in_steps(range_end):
     store = Store()
@@ -269,6 +271,8 @@ def test_old_version_of_a_busy_key_is_found_in_steps(range_end):
         assert next(step.count for step in steps if step) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.usefixtures("collector_off")
 def test_large_deletions_do_not_look_at_each_lease():
     """A transaction can have more than a hundred of them."""

@@ -426,6 +426,8 @@ def prefixed(message: Message) -> bytes:
     return len(data).to_bytes(5, "big") + data
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(deadline=None)
 @given(st.lists(st.integers(1, 2**40), max_size=9), st.data())
 def test_messages_do_not_depend_on_the_pieces(ids: list[int], data: st.DataObject) -> None:

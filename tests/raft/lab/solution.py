@@ -166,9 +166,7 @@ class Core:
                 return
         for entry in message.entries:
             if entry.index > self.commit_index and self.term_at(entry.index) != entry.term:
-                self.log = [earlier for earlier in self.log if earlier.index < entry.index] + [
-                    entry
-                ]
+                self.log = [kept for kept in self.log if kept.index < entry.index] + [entry]
                 self.disk_index = min(self.disk_index, entry.index - 1)
         last_new = message.prev_index + len(message.entries)
         self.commit_index = max(self.commit_index, min(message.commit, last_new))

@@ -127,7 +127,7 @@ BROKEN = {
         16,
     ),
     "keeps entries that differ": (
-        "self.log = [it for it in self.log if it.index < entry.index] + [entry]",
+        "self.log = [kept for kept in self.log if kept.index < entry.index] + [entry]",
         "self.log += [entry] if entry.index > self.last_index() else []",
         "Broken rule: A follower removes an entry that differs from the leader's",
         12,
@@ -148,7 +148,7 @@ BROKEN = {
         "        last_new = message.prev_index + len(message.entries)\n",
         "        last_new = message.prev_index + len(message.entries)\n"
         "        end = max(last_new, self.commit_index)\n"
-        "        self.log = [it for it in self.log if it.index <= end]\n",
+        "        self.log = [kept for kept in self.log if kept.index <= end]\n",
         "remove_entries_after_a_delayed_append",
         10,
     ),
@@ -201,8 +201,8 @@ BROKEN = {
         6,
     ),
     "counts its own copy before it is written": (
-        "self.disk_index if it == self.id",
-        "self.last_index() if it == self.id",
+        "self.disk_index if voter == self.id",
+        "self.last_index() if voter == self.id",
         "count_the_leader_before_write",
         14,
     ),

@@ -158,7 +158,9 @@ class RunningMember:
                 tuning=Tuning.for_election_timeout(config.election_milliseconds / 1000),
                 server_tls=certificates.peers.server,
                 client_tls=certificates.peers.client,
-                answer_question=lambda it: server.replacements.answer(it.text, it.sender),
+                answer_question=lambda refusal: server.replacements.answer(
+                    refusal.text, refusal.sender
+                ),
                 on_other_cluster=self._on_other_cluster,
                 network=environment.peer_network or PeerNetwork(),
             )

@@ -82,5 +82,5 @@ def _flags(config: Config, own_urls: Urls, remote: RemoteCluster) -> str:
 
 def _command(remote: RemoteCluster, besides: int = 0) -> str:
     """Return the prefix of a `pyetcdctl member` command aimed at a member other than `besides`."""
-    urls = [url for it in remote.members if it.id != besides for url in it.client_urls]
+    urls = [url for member in remote.members if member.id != besides for url in member.client_urls]
     return f"pyetcdctl --endpoints={urls[0] if urls else 'CLIENT_URL'} member"

@@ -126,24 +126,26 @@ class AutoStart:
         urls |= {url for dialer in self._waiting.dialers for url in dialer.peer_urls}
         urls -= {*self._own.peer_urls}
         findings = await look(sorted(urls), self._network, timeout_seconds=self._look_seconds)
-        clusters = [it for it in findings if isinstance(it, RemoteCluster)]
+        clusters = [finding for finding in findings if isinstance(finding, RemoteCluster)]
         if not clusters:
-            is_slow = any(isinstance(it, Failure) and it.timed_out for it in findings)
+            is_slow = any(
+                isinstance(finding, Failure) and finding.timed_out for finding in findings
+            )
             if is_slow and self._look_seconds < LONGEST_LOOK_SECONDS:
                 self._look_seconds *= 2
             is_alone = not urls and self._loop.time() - self._began >= QUIET_SECONDS
             if is_alone and self._unusable is not None:
                 raise self._unusable
-            if all(isinstance(it, WithoutData) for it in findings):
+            if all(isinstance(finding, WithoutData) for finding in findings):
                 self._may_have_run = False  # No member has data, so none can remember this ID.
             return await self._founding.advance(findings)
         self._founding.withdraw()
-        ids = sorted({it.cluster_id for it in clusters})
+        ids = sorted({cluster.cluster_id for cluster in clusters})
         if len(ids) > 1:
-            where = ", ".join(f"{it.cluster_id:x} at {it.url}" for it in clusters)
+            where = ", ".join(f"{cluster.cluster_id:x} at {cluster.url}" for cluster in clusters)
             return f"members of several clusters responded: {where}; stop those of the wrong one"
         for remote in clusters:
-            same = next((it for it in remote.members if it.id == self._own.id), None)
+            same = next((member for member in remote.members if member.id == self._own.id), None)
             if same is not None:
                 await self._check_is_own(same)
                 return self._claim_own_entry(remote, findings)
@@ -157,10 +159,10 @@ class AutoStart:
         could be the only member that remembers a quorum.
         """
         if self._may_have_run:
-            clusters = [it for it in findings if isinstance(it, RemoteCluster)]
-            if any(member.client_urls for it in clusters for member in it.members):
+            clusters = [finding for finding in findings if isinstance(finding, RemoteCluster)]
+            if any(member.client_urls for cluster in clusters for member in cluster.members):
                 return self._draw_again()
-            answered = {it.url for it in findings if not isinstance(it, Failure)}
+            answered = {finding.url for finding in findings if not isinstance(finding, Failure)}
             for member in remote.members:
                 if member.id != self._own.id and answered.isdisjoint(member.peer_urls):
                     return (
@@ -184,17 +186,23 @@ class AutoStart:
         leader. Each member is therefore asked to replace the entry that appears in its own list.
         """
         config = self._config
-        entries = {it: old for it in clusters if (old := await self._find_old(it)) is not None}
-        places = {it: old for it, old in entries.items() if old.name in ("", config.name)}
+        entries = {
+            cluster: old
+            for cluster in clusters
+            if (old := await self._find_old(cluster)) is not None
+        }
+        places = {cluster: old for cluster, old in entries.items() if old.name in ("", config.name)}
         # Whether all lists agree that the old ID came from `member add` and has never been used.
-        is_unused = len({*entries.values()}) == 1 and not any(it.name for it in entries.values())
-        if is_unused and all(_is_second_voter(old, it) for it, old in places.items()):
+        is_unused = len({*entries.values()}) == 1 and not any(
+            entry.name for entry in entries.values()
+        )
+        if is_unused and all(_is_second_voter(old, cluster) for cluster, old in places.items()):
             # With two voters, a replacement cannot be committed without this member, so reuse the
             # old ID. This is safe because that ID can only have voted for the other voter, which
             # has every entry.
             remote, old = places.popitem()
             return self._join(remote, old.id)
-        answers = await self._ask_for(places, {it.url for it in clusters})
+        answers = await self._ask_for(places, {cluster.url for cluster in clusters})
         if ACCEPTED in answers:
             return f"the leader is replacing the previous member ID with {self._own.id:x}"
         for answer in answers:
@@ -203,8 +211,8 @@ class AutoStart:
                 return answer.removeprefix(REFUSED)
         self._refused_since = None
         # Use the most common member list to explain why no leader accepted the request.
-        counts = Counter(it.members for it in clusters)
-        remote = max(clusters, key=lambda it: counts[it.members])
+        counts = Counter(cluster.members for cluster in clusters)
+        remote = max(clusters, key=lambda cluster: counts[cluster.members])
         if remote not in entries:
             return self._describe_stranger(remote)
         old = entries[remote]
@@ -217,7 +225,7 @@ class AutoStart:
             return lost
         if not answers:
             return f"no member of cluster {remote.cluster_id:x} is responding"
-        reasons = [it.removeprefix(LATER) for it in answers if it.startswith(LATER)]
+        reasons = [text.removeprefix(LATER) for text in answers if text.startswith(LATER)]
         if len(reasons) == len(answers):
             # Pick the longest reason: the leader usually gives more detail than the followers.
             reason = max(reasons, key=len)
@@ -272,12 +280,12 @@ class AutoStart:
             for url in member.peer_urls
             if member != old and (url == remote.url or url not in responded)
         )
-        answers = await asyncio.gather(*(self._ask(*it) for it in questions))
-        return [it for it in answers if it is not None]
+        answers = await asyncio.gather(*(self._ask(*question) for question in questions))
+        return [answer for answer in answers if answer is not None]
 
     async def _ask(self, cluster: int, recipient: int, url: str, old_id: int) -> str | None:
         """Ask a member to replace `old_id`, and return its response, or None on failure."""
-        is_reached = any(it.expected_id == old_id for it in self._waiting.dialers)
+        is_reached = any(dialer.expected_id == old_id for dialer in self._waiting.dialers)
         token_hash = hash_token(self._config.initial_cluster_token)
         text = ReplaceRequest(old_id, COMMAND_VERSION, is_reached, token_hash).encode()
         own = self._own
@@ -306,15 +314,18 @@ class AutoStart:
 
     def _describe_lost(self, old: Member, remote: RemoteCluster, findings: list[Finding]) -> str:
         """Return recovery advice if data loss has left the cluster without a quorum, or else ""."""
-        empty = {it.url for it in findings if isinstance(it, WithoutData)}
-        voters = [it for it in remote.members if not it.is_learner]
-        lost = [it for it in voters if it.id == old.id or not empty.isdisjoint(it.peer_urls)]
+        empty = {finding.url for finding in findings if isinstance(finding, WithoutData)}
+        voters = [member for member in remote.members if not member.is_learner]
+        lost = [
+            voter for voter in voters if voter.id == old.id or not empty.isdisjoint(voter.peer_urls)
+        ]
         if 2 * len(lost) < len(voters):
             return ""
-        rest = [it.name for it in remote.members if it not in lost]
+        rest = [member.name for member in remote.members if member not in lost]
         return (
             f"{len(lost)} of {len(voters)} members have lost their data, so the others have no"
-            f" quorum: {' '.join(it.name for it in lost)}. Mount their old disks and start them"
+            f" quorum: {' '.join(member.name for member in lost)}."
+            " Mount their old disks and start them"
             f" again, restore a backup, or start {' or '.join(rest)} with --force-new-cluster,"
             " which loses the writes that it has not received"
         )
@@ -326,8 +337,8 @@ class AutoStart:
         # so this member can write the first log entries itself instead of waiting for a leader.
         is_founder = (
             own_id == self._own.id
-            and not any(it.client_urls or it.is_learner for it in identity.members)
-            and cluster_id(it.id for it in identity.members) == remote.cluster_id
+            and not any(member.client_urls or member.is_learner for member in identity.members)
+            and cluster_id(member.id for member in identity.members) == remote.cluster_id
         )
         if is_founder:
             return identity._replace(token=self._config.initial_cluster_token, joined=False)
@@ -335,5 +346,5 @@ class AutoStart:
 
 
 def _is_second_voter(member: Member, remote: RemoteCluster) -> bool:
-    voters = [it for it in remote.members if not it.is_learner]
+    voters = [listed for listed in remote.members if not listed.is_learner]
     return member in voters and len(voters) == 2

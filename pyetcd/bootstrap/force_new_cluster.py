@@ -138,7 +138,7 @@ async def require_stopped(
     running = running_clusters(others, network, timeout_seconds=ASK_SECONDS)
     async with aclosing(running) as clusters:
         async for cluster in clusters:
-            if any(it.id == member_id and it.client_urls for it in cluster.members):
+            if any(listed.id == member_id and listed.client_urls for listed in cluster.members):
                 raise BootstrapError(
                     "--force-new-cluster: another member of the cluster is running at one of these"
                     f" URLs: {' '.join(others)}; stop it first, or start this member without the"

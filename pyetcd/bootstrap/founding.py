@@ -138,12 +138,12 @@ class Founding:
         # cluster. Each sets `is_creating` before checking the other's flag, so at least one of them
         # sees the conflict.
         self._waiting.is_creating = True
-        members = tuple(sorted(it.member for it in pages))
-        is_contested = any(it.is_creating and it is not creator for it in pages)
-        if not self._is_quiet(() if is_contested else tuple(it.id for it in members)):
+        members = tuple(sorted(page.member for page in pages))
+        is_contested = any(page.is_creating and page is not creator for page in pages)
+        if not self._is_quiet(() if is_contested else tuple(member.id for member in members)):
             return reason
         config = self._config
-        new_id = cluster_id(it.id for it in members)
+        new_id = cluster_id(member.id for member in members)
         identity = Identity(
             own.member.id, new_id, config.name, config.initial_cluster_token, False, members
         )
@@ -162,7 +162,7 @@ class Founding:
     def _pages(self, findings: list[Finding]) -> list[WithoutData] | str:
         """Return each member's status in order, or the reason why bootstrapping has to wait."""
         own = self._waiting.describe()
-        empty = {it.url: it for it in findings if isinstance(it, WithoutData)}
+        empty = {finding.url: finding for finding in findings if isinstance(finding, WithoutData)}
         empty |= dict.fromkeys(own.member.peer_urls, own)
         pages: list[WithoutData] = []
         for member in self._flags.in_order():
@@ -180,9 +180,11 @@ class Founding:
                     " --initial-cluster-token; set the same on all members"
                 )
             pages.append(page._replace(member=page.member._replace(peer_urls=member.peer_urls)))
-        if len({it.member.id for it in pages}) < len(pages):
+        if len({other.member.id for other in pages}) < len(pages):
             return "two members have the same ID; each needs its own --data-dir, not a copy"
-        if silent := sorted({url for it in empty.values() for url in it.dialers} - empty.keys()):
+        if silent := sorted(
+            {url for other in empty.values() for url in other.dialers} - empty.keys()
+        ):
             return f"a member with data runs at {' '.join(silent)}, but is not responding"
         for page in pages:
             if page.has_unusable_data:

@@ -50,14 +50,14 @@ async def joining_identity(
         lists = [remote]
         seconds = probe_seconds(config, _ASK_AGAIN_SECONDS)
         while other := await first_cluster(
-            [url for url in urls if url not in {it.url for it in lists}],
+            [url for url in urls if url not in {view.url for view in lists}],
             network,
             timeout_seconds=seconds,
             failure_level=logging.DEBUG,
         ):
             lists.append(other)
-        counts = Counter(it.members for it in lists)
-        common = max(lists, key=lambda it: counts[it.members])
+        counts = Counter(view.members for view in lists)
+        common = max(lists, key=lambda view: counts[view.members])
         if common is remote:
             raise
     return await _identity_in(config, cluster, member, common, network)

@@ -102,7 +102,7 @@ async def _is_running(
             if remote.cluster_id == cluster.id:
                 _check_is_founder(config, member, remote)
                 # Members publish their client URLs as soon as the cluster has a quorum.
-                is_running = is_running or any(it.client_urls for it in remote.members)
+                is_running = is_running or any(listed.client_urls for listed in remote.members)
             else:
                 foreign.add(remote.url)
                 _check_is_other(config, cluster, member, remote, foreign)
@@ -131,7 +131,7 @@ async def check_advertised(
 
 def _check_is_founder(config: Config, member: Member, remote: RemoteCluster) -> None:
     """Raise BootstrapError if this member has been removed from the cluster or has run before."""
-    entry = next((it for it in remote.members if it.id == member.id), None)
+    entry = next((listed for listed in remote.members if listed.id == member.id), None)
     if entry is None:
         raise BootstrapError(
             f"member {member.id:x} was removed from cluster {remote.cluster_id:x}; to rejoin,"
@@ -150,10 +150,10 @@ def _check_is_other(
     learn from the new members that they must rejoin.
     """
     is_expected = any(
-        it.peer_urls == member.peer_urls and not it.client_urls for it in remote.members
+        listed.peer_urls == member.peer_urls and not listed.client_urls for listed in remote.members
     )
-    voters = [it for it in remote.members if not it.is_learner]
-    running = [it for it in voters if not answered.isdisjoint(it.peer_urls)]
+    voters = [listed for listed in remote.members if not listed.is_learner]
+    running = [voter for voter in voters if not answered.isdisjoint(voter.peer_urls)]
     if is_expected or 2 * len(running) > len(voters):
         raise BootstrapError(
             f"cluster ID mismatch: cluster {remote.cluster_id:x} runs at URLs of"

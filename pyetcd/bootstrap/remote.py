@@ -72,7 +72,9 @@ class RemoteCluster(NamedTuple):
 
     def identity_of(self, own_id: int, name: str) -> Identity:
         """Return the identity for joining this cluster as `own_id`, which must be in `members`."""
-        members = sorted(it._replace(name=name) if it.id == own_id else it for it in self.members)
+        members = sorted(
+            member._replace(name=name) if member.id == own_id else member for member in self.members
+        )
         return Identity(own_id, self.cluster_id, name, "", joined=True, members=tuple(members))
 
 
@@ -201,7 +203,7 @@ async def resolve_host(host: str) -> str | None:
         # Retry without the trailing dot, because /etc/hosts lists names without it.
         return await resolve_host(host[:-1]) if host.endswith(".") else None
     # Choose an address deterministically, because DNS servers vary the order of their results.
-    return str(min(found, key=lambda it: (it[0] != socket.AF_INET, it[4]))[4][0])
+    return str(min(found, key=lambda info: (info[0] != socket.AF_INET, info[4]))[4][0])
 
 
 async def ask_member(
@@ -269,7 +271,7 @@ def _read_without_data(url: str, body: bytes) -> Finding:
                     url,
                     Member.decode(page.get("member") or page.get("held")),
                     int(flags, 16),
-                    tuple(it for it in dialers if isinstance(it, str)),
+                    tuple(dialer for dialer in dialers if isinstance(dialer, str)),
                     has_unusable_data=bool(page.get("unusable")),
                     obstacle=str(page.get("obstacle", "")),
                     backup=_read_backup(page.get("backup")),

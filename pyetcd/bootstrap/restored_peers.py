@@ -50,9 +50,13 @@ class RestoredPeers:
         reported, repeat_at = "", 0.0
         # Poll until the cluster has a quorum, at which point members publish their client URLs.
         while not server.cluster.client_urls():
-            peers = [it for it in server.cluster.in_order() if it.id != server.member_id]
+            peers = [
+                member for member in server.cluster.in_order() if member.id != server.member_id
+            ]
             records = await asyncio.gather(*map(self._ask, peers))
-            foreign = {peer.name: it for peer, it in zip(peers, records, strict=True) if it}
+            foreign = {
+                peer.name: record for peer, record in zip(peers, records, strict=True) if record
+            }
             problem = _explain({server.name: own, **foreign}) if foreign else ""
             if problem and (problem != reported or clock() >= repeat_at):
                 log.error("%s", problem)

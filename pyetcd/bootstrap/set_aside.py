@@ -32,7 +32,7 @@ def require_space(storage: raft.StorageConfig) -> None:
 
     This keeps repeated repairs from filling the disk. Raises OSError if a size cannot be read.
     """
-    largest = max((it.stat().st_size for it in _files(storage.snapshot_path)), default=0)
+    largest = max((path.stat().st_size for path in _files(storage.snapshot_path)), default=0)
     # Allow for two snapshots, because a member writes a new one before it deletes the previous one.
     needed = 2 * largest + _SEGMENTS * storage.segment_bytes
     import shutil  # Imported lazily: it pulls in compression modules that are slow to load.
@@ -53,7 +53,9 @@ def set_aside(storage: raft.StorageConfig) -> None:
         # Mark the log as outdated first. Otherwise, the files left by a crash during the move could
         # be mistaken for a complete log.
         raft.DiskStorage.mark_outdated(storage)
-        taken = [int(it.name) for it in list_copies(storage) if it.name.isdecimal()]
+        taken = [
+            int(existing.name) for existing in list_copies(storage) if existing.name.isdecimal()
+        ]
         number = str(max(taken, default=0) + 1)
         copy = raft.StorageConfig(storage.directory / SET_ASIDE / number)
         places = {copy.directory}
@@ -77,11 +79,11 @@ def set_aside(storage: raft.StorageConfig) -> None:
 def list_copies(storage: raft.StorageConfig) -> list[Path]:
     """Return the directories that `set_aside` has created."""
     parents = {storage.directory, storage.snapshot_path, storage.wal_path}
-    return sorted(it for parent in parents for it in (parent / SET_ASIDE).glob("*"))
+    return sorted(copy for parent in parents for copy in (parent / SET_ASIDE).glob("*"))
 
 
 def _files(directory: Path) -> list[Path]:
-    return sorted(it for it in directory.glob("*") if it.suffix in (".snap", ".wal"))
+    return sorted(path for path in directory.glob("*") if path.suffix in (".snap", ".wal"))
 
 
 def _move_files(source: Path, target: Path) -> None:

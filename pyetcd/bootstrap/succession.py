@@ -32,8 +32,8 @@ async def is_superseded(own: Member, cluster: Membership, config: Config, networ
     for _ in range(_ATTEMPTS):
         views = await _views_of(cluster.id, urls, network)
         # Ignore lagging members, which do not know of the removal yet.
-        views = [view for view in views if all(it.id != own.id for it in view.members)]
-        for member in sorted({it for view in views for it in view.members}):
+        views = [view for view in views if all(listed.id != own.id for listed in view.members)]
+        for member in sorted({listed for view in views for listed in view.members}):
             is_namesake = member.name in ("", own.name)
             if is_namesake and await same_urls(member.peer_urls, own.peer_urls, network):
                 return True
@@ -49,7 +49,7 @@ def may_have_rival(identity: Identity) -> bool:
     Random IDs never exceed MAX_EXACT_ID, whereas IDs computed by a restore or by
     `--initial-cluster-state=new` use all 64 bits.
     """
-    return all(it.id <= MAX_EXACT_ID for it in identity.members)
+    return all(member.id <= MAX_EXACT_ID for member in identity.members)
 
 
 async def find_rival(hello: Hello, own: Member, cluster: Membership, network: Network) -> str:
@@ -61,17 +61,17 @@ async def find_rival(hello: Hello, own: Member, cluster: Membership, network: Ne
     """
     views = await _views_of(hello.cluster_id, hello.peer_urls, network)
     members = views[0].members if views else ()
-    earlier = next((it for it in members if it.id == hello.recipient), None)
+    earlier = next((member for member in members if member.id == hello.recipient), None)
     if earlier is None or earlier.name != own.name or not earlier.client_urls:
         return ""
     if not await same_urls(earlier.peer_urls, own.peer_urls, network):
         return ""
-    voters = [it for it in members if not it.is_learner]
+    voters = [member for member in members if not member.is_learner]
     views = await _views_of(hello.cluster_id, _peer_urls(voters), network)
-    running = [it for it in voters if any(view.url in it.peer_urls for view in views)]
+    running = [voter for voter in voters if any(view.url in voter.peer_urls for view in views)]
     ours = _peer_urls(cluster.in_order())
-    outside = [it for it in running if ours.isdisjoint(it.peer_urls)]
-    our_voters = sum(not it.is_learner for it in cluster.in_order())
+    outside = [voter for voter in running if ours.isdisjoint(voter.peer_urls)]
+    our_voters = sum(not member.is_learner for member in cluster.in_order())
     if 2 * len(running) <= len(voters) and len(outside) < max(our_voters, 1):
         return ""
     return (
@@ -130,7 +130,11 @@ def _conflict(path: Path, rival: str) -> BootstrapError:
 
 async def _views_of(cluster_id: int, urls: Iterable[str], network: Network) -> list[RemoteCluster]:
     findings = await look(sorted(urls), network, timeout_seconds=_LOOK_SECONDS)
-    return [it for it in findings if isinstance(it, RemoteCluster) and it.cluster_id == cluster_id]
+    return [
+        finding
+        for finding in findings
+        if isinstance(finding, RemoteCluster) and finding.cluster_id == cluster_id
+    ]
 
 
 def _peer_urls(members: Iterable[Member]) -> set[str]:

@@ -115,7 +115,9 @@ class SuccessionWatch:
         while True:
             unlisted = await succession.find_unlisted(server.config, server.cluster, self._network)
             self.unlisted = len(unlisted)
-            text = format_urls_map({it.name or f"{it.id:x}": it.peer_urls for it in unlisted})
+            text = format_urls_map(
+                {member.name or f"{member.id:x}": member.peer_urls for member in unlisted}
+            )
             if unlisted and (text != last or loop.time() >= remind_at):
                 remind_at = loop.time() + _REMIND_SECONDS
                 log.warning(

@@ -78,7 +78,7 @@ class Waiting:
             self.member.peer_urls[0],
             self.member,
             self.flags_id,
-            tuple(sorted({url for it in self.dialers for url in it.peer_urls})),
+            tuple(sorted({url for dialer in self.dialers for url in dialer.peer_urls})),
             has_unusable_data=self.has_unusable_data,
             obstacle=self.obstacle,
             backup=self.backup,

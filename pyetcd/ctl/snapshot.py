@@ -103,12 +103,26 @@ def _show_status(settings: Settings, found: "list[tuple[str, Status]]") -> None:
     json: list[dict[str, object]] = []
     fields: list[tuple[str, object]] = []
     rows: list[list[str]] = []
-    for file, it in found:
-        values = (file, it.hash, it.revision, it.keys, it.size_bytes, it.version)
+    for file, summary in found:
+        values = (
+            file,
+            summary.hash,
+            summary.revision,
+            summary.keys,
+            summary.size_bytes,
+            summary.version,
+        )
         json.append(dict(zip(names[begin:], values[begin:], strict=True)))
-        fields += zip(titles[begin:], (*values[begin:-1], Plain(it.version)), strict=True)
-        size = size_text(it.size_bytes)
-        row = [file, f"{it.hash:x}", str(it.revision), str(it.keys), size, it.version]
+        fields += zip(titles[begin:], (*values[begin:-1], Plain(summary.version)), strict=True)
+        size = size_text(summary.size_bytes)
+        row = [
+            file,
+            f"{summary.hash:x}",
+            str(summary.revision),
+            str(summary.keys),
+            size,
+            summary.version,
+        ]
         rows.append(row[begin:])
     show_report(settings, json[0] if begin else json, fields, columns[begin:], rows)
 

@@ -182,7 +182,11 @@ class ConnectionBudget:
         """Apply timeouts, and reset stalled streams if memory is short. Called every second."""
         self._seconds += 1
         self._largest_host = None
-        readers = [it for it in self.accounts if it.unsent or it.waiting or it.stalled_seconds]
+        readers = [
+            candidate
+            for candidate in self.accounts
+            if candidate.unsent or candidate.waiting or candidate.stalled_seconds
+        ]
         for account in readers:
             account.tick()
         waiters = [waiter for account in readers for waiter in account.waiting]
@@ -214,7 +218,9 @@ class ConnectionBudget:
         """Close connections until the whole reserve is free, to avoid shedding again soon."""
         self._close_stalled([*self.accounts])
         hosts: dict[str, list[Account]] = {}
-        for account in sorted(self.accounts, key=lambda it: (it.stalled_seconds, it.used)):
+        for account in sorted(
+            self.accounts, key=lambda candidate: (candidate.stalled_seconds, candidate.used)
+        ):
             hosts.setdefault(account.host, []).append(account)
         sizes = self._sizes_by_host()
         while self.spare < 0:

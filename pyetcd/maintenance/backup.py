@@ -81,7 +81,11 @@ async def save(
     try:
         async with fetch("GET", page, headers or {}, tls=tls, seconds=TIMEOUT_SECONDS) as response:
             if response.status != 200:
-                text = b"".join([it async for it in response.body]).decode(errors="replace").strip()
+                text = (
+                    b"".join([chunk async for chunk in response.body])
+                    .decode(errors="replace")
+                    .strip()
+                )
                 kind = NotServed if response.status == 404 else BackupError
                 raise kind(f"{url} responded with status {response.status}: {text:.500}")
             async with _unfinished(path, response.body, progress) as unfinished:

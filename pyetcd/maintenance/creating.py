@@ -124,8 +124,8 @@ def _files_in(directory: Path) -> Iterator[str]:
     Raises OSError for an unreadable directory, because it could contain a member's log.
     """
     for _, directories, files in os.walk(directory, onerror=_raise):
-        yield from (it for it in files if it not in _FILES_WITHOUT_DATA)
-        directories[:] = (it for it in directories if it not in _OF_NO_MEMBER)
+        yield from (name for name in files if name not in _FILES_WITHOUT_DATA)
+        directories[:] = (name for name in directories if name not in _OF_NO_MEMBER)
 
 
 def _raise(error: OSError) -> None:

@@ -38,11 +38,11 @@ def find_newest(catalog: Catalog) -> NewestBackup:
         return NewestBackup()
     branches = Branches(location, listing)
     current = current_histories(branches, partial(has_no_keys, branches))
-    name = max([*listing.unreadable, *(it.name for history in current for it in history)])
+    name = max([*listing.unreadable, *(backup.name for history in current for backup in history)])
     path = f"{location}/{name.file}"
     copies = tuple(_describe(branches, history) for history in listing.histories)
     for history in listing.histories:
-        if any(it.name == name for it in history):
+        if any(backup.name == name for backup in history):
             summary = history[-1].summary
             index = last_index(newest_chain(location, history), summary.position.index)
             return NewestBackup(path, f"{name.cluster_id:x}-{summary.generation}", index, copies)

@@ -135,7 +135,7 @@ def _find_member(path: Path) -> Path:
         return path
     if path.resolve().name == "member" and ((path / "wal").is_dir() or (path / "snap").is_dir()):
         return path.resolve().parent
-    below = sorted(it.parent for it in path.glob("*/member") if it.is_dir())
+    below = sorted(directory.parent for directory in path.glob("*/member") if directory.is_dir())
     if below:
         raise BackupError(
             f"{path} contains no member data, but its subdirectories do; specify one of them:"

@@ -66,7 +66,7 @@ def read_member(storage: raft.StorageConfig) -> Files | None:
     version, *fields, members = _unpack(recovered.metadata)
     if version != 1:
         raise ValueError(f"{storage.wal_path} has no identity of a member of pyetcd 0.1")
-    identity = _pack([2, *fields, [_member(it) for it in members]])
+    identity = _pack([2, *fields, [_member(member) for member in members]])
     Identity.decode(identity)
     clock = _Clock(_is_alone(recovered))
     meta = recovered.snapshot
@@ -177,7 +177,7 @@ def _convert_snapshot(
     found, (cluster_id, version, members, removed), auth, *time = _unpack(next(chunks, b""))
     if found != _SNAPSHOT_FORMAT:
         raise raft.CorruptRecord(f"snapshot {meta.id}", 0, f"the format is {found!r:.40}")
-    members = [_member(it) for it in members]
+    members = [_member(member) for member in members]
     version = STORAGE_VERSION if version else ""
     cluster = Membership.decode([cluster_id, version, 1, members, removed])
     store = list(_convert_store(chunks, clock))

@@ -72,10 +72,12 @@ def declare(*rows: CommandRow, parts: tuple[type, ...] = ()) -> dict[type[Comman
     """
     table = {row.kind: row for row in rows}
     for module in {kind.__module__ for kind in table if issubclass(kind, tuple)}:
-        for it in vars(sys.modules[module]).values():
-            is_own = isinstance(it, type) and issubclass(it, tuple) and it.__module__ == module
-            if is_own and it not in table and it not in parts:
-                raise ValueError(f"{module}.{it.__name__} needs a row in the table of commands")
+        for value in vars(sys.modules[module]).values():
+            is_own = (
+                isinstance(value, type) and issubclass(value, tuple) and value.__module__ == module
+            )
+            if is_own and value not in table and value not in parts:
+                raise ValueError(f"{module}.{value.__name__} needs a row in the table of commands")
     for row in rows:
         kind, name = row.kind, row.kind.__name__
         if row.number in _DECODERS or kind in DECLARED:

@@ -115,7 +115,7 @@ class ConsistencyCheck:
         own = self._own.get(raft_index)
         if own is None:
             return
-        counted = Counter(it for member, it in reports.items() if member in members)
+        counted = Counter(checksum for member, checksum in reports.items() if member in members)
         most, count = max(counted.items(), key=lambda item: item[1])
         if 2 * count > len(members):
             if most != own:
@@ -124,7 +124,9 @@ class ConsistencyCheck:
             log.error(
                 "the members differ at entry %d, and no majority agrees: %s",
                 raft_index,
-                ", ".join(f"{member:x} has {it:08x}" for member, it in sorted(reports.items())),
+                ", ".join(
+                    f"{member:x} has {checksum:08x}" for member, checksum in sorted(reports.items())
+                ),
             )
 
     def _digest_gathered(self) -> None:

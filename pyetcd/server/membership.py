@@ -340,7 +340,9 @@ class Membership:
 
         If the command removes a member, pass its ID as `besides` to exempt it from the check.
         """
-        others = [it.command_version for it in self.members.values() if it.id != besides]
+        others = [
+            member.command_version for member in self.members.values() if member.id != besides
+        ]
         if version > self.command_version and not (besides and version <= min(others, default=0)):
             raise ValueError(
                 f"not all members understand commands of version {version} yet: upgrade and start "

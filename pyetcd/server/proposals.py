@@ -358,7 +358,7 @@ class Pending:
         if self._retry_timer is not None:
             self._retry_timer.cancel()
             self._retry_timer = None
-        queued = (it for it in self._waiters.values() if it.place is Place.QUEUED)
+        queued = (waiter for waiter in self._waiters.values() if waiter.place is Place.QUEUED)
         if self._reaches_leader():
             for proposal in list(queued):
                 if proposal.is_abandoned:
@@ -454,5 +454,5 @@ def _client_has_left() -> RaftInternal:
 
 
 def _take_due(waiting: dict[int, W], sweep: int) -> list[W]:
-    due = [request_id for request_id, it in waiting.items() if it.last_sweep <= sweep]
+    due = [request_id for request_id, waiter in waiting.items() if waiter.last_sweep <= sweep]
     return [waiting.pop(request_id) for request_id in due]

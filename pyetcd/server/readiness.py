@@ -178,12 +178,18 @@ class Readiness:
         own, peers = self._member_id, self._peers
         voters = self._node.core.configuration.voters or peers.peer_ids
         # Ignore rejections by former voters, such as a member that has been replaced.
-        if refusals := [text for it, text in self._rejections.items() if it in voters]:
+        if refusals := [
+            text for member_id, text in self._rejections.items() if member_id in voters
+        ]:
             return refusals[0]
-        lost = [it for it in voters if it != own and not peers.is_connected(it)]
+        lost = [
+            member_id
+            for member_id in voters
+            if member_id != own and not peers.is_connected(member_id)
+        ]
         if not lost:
             return "it is waiting for a leader election"
-        silent = [it for it in lost if peers.active_since(it) is not None]
+        silent = [member_id for member_id in lost if peers.active_since(member_id) is not None]
         if silent and own in self._cluster().members:
             known = " ".join(self._cluster().members[own].peer_urls)
             return (
@@ -198,8 +204,9 @@ class Readiness:
     def _describe(self, member_ids: list[int]) -> str:
         members = self._cluster().members
         return ", ".join(
-            f"{it:x} ({members[it].name or 'not started'} at {' '.join(members[it].peer_urls)})"
-            if it in members
-            else f"{it:x}"
-            for it in member_ids
+            f"{member_id:x} ({members[member_id].name or 'not started'} at "
+            f"{' '.join(members[member_id].peer_urls)})"
+            if member_id in members
+            else f"{member_id:x}"
+            for member_id in member_ids
         )

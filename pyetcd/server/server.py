@@ -404,7 +404,7 @@ class MemberServer:
 
     def remove_member(self, member: int, done: Done, client: Client | None = None) -> None:
         """Remove a member permanently; `done` receives None or a MembershipError."""
-        if [it.id for it in self.cluster.in_order() if not it.is_learner] == [member]:
+        if [listed.id for listed in self.cluster.in_order() if not listed.is_learner] == [member]:
             done(LastMember(member))
         else:
             self._change_members(RemoveMember(member), done, client)
@@ -474,7 +474,9 @@ class MemberServer:
             return
         if self.config.strict_reconfig_check:
             peers = self.transport.peer_ids
-            connected = {it for it in peers if self.transport.active_since(it) is not None}
+            connected = {
+                peer_id for peer_id in peers if self.transport.active_since(peer_id) is not None
+            }
             try:
                 check_change(change, self.cluster.in_order(), connected | {self.member_id})
             except MembershipError as refusal:

@@ -36,7 +36,7 @@ def pack_in_steps(record: list[object]) -> Iterator[bytes]:
     Until that chunk is complete, the iterator yields an empty chunk after each step. Empty chunks
     are not saved.
     """
-    return _pack([it.frozen() if isinstance(it, Table) else it for it in record])
+    return _pack([field.frozen() if isinstance(field, Table) else field for field in record])
 
 
 def _pack(record: list[object]) -> Iterator[bytes]:

@@ -224,7 +224,7 @@ class Etcd:
 
     def _change_learners(self, process: Process, members: list[Member]) -> None:
         server = self.members[process.server_id].server
-        learner = next((it.id for it in members if it.is_learner), 0)
+        learner = next((member.id for member in members if member.is_learner), 0)
         url = peer_url(next(self._machines))
 
         def change() -> None:
@@ -247,9 +247,11 @@ class Etcd:
         """Remove a member, provided that a quorum of the remaining voters has intact disks."""
         configuration = self.world.facts.configuration
         servers = self._cluster.servers
-        stay = [it for it in configuration.voters if it != server_id]
+        stay = [voter for voter in configuration.voters if voter != server_id]
         lost = [
-            it for it in stay if it in servers and (servers[it].is_gone or servers[it].is_spoiled)
+            voter
+            for voter in stay
+            if voter in servers and (servers[voter].is_gone or servers[voter].is_spoiled)
         ]
         if stay and 2 * len(lost) < len(stay):
             self._ask(process, "DELETE", f"/{server_id:x}", "")

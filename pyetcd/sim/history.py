@@ -74,7 +74,7 @@ class History:
     def version(self, key: str, etcd_index: int) -> Version | None:
         """Return a key's version at `etcd_index`, or None for a directory or a missing key."""
         versions = self._versions.get(key, [])
-        position = bisect_right(versions, etcd_index, key=lambda it: it[0])
+        position = bisect_right(versions, etcd_index, key=lambda version: version[0])
         return versions[position - 1][1] if position else None
 
     def below(self, directory: str, etcd_index: int) -> dict[str, Version]:
@@ -88,7 +88,7 @@ class History:
 
     def rights(self, etcd_index: int) -> Rights:
         """Return the permissions in effect once `etcd_index` has been applied."""
-        position = bisect_right(self._rights, etcd_index, key=lambda it: it[0])
+        position = bisect_right(self._rights, etcd_index, key=lambda change: change[0])
         return self._rights[position - 1][1]
 
     def rights_between(self, first: int, last: int) -> Iterator[Rights]:

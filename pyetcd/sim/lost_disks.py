@@ -38,12 +38,12 @@ class LostDisks:
         configuration = self._world.facts.configuration
         servers = self._cluster.servers
         candidates = [
-            it
-            for it in configuration.servers
-            if it in servers
-            and not servers[it].is_gone
-            and self._has_published(it)
-            and self._cluster.has_quorum_left(configuration, besides=it)
+            server_id
+            for server_id in configuration.servers
+            if server_id in servers
+            and not servers[server_id].is_gone
+            and self._has_published(server_id)
+            and self._cluster.has_quorum_left(configuration, besides=server_id)
         ]
         if candidates:
             lost = self._random.choice(candidates)
@@ -60,8 +60,13 @@ class LostDisks:
         Only then may `member` lose its disk. A member can be replaced only if the versions of all
         others are known, so two lost members with unknown versions would block each other.
         """
-        known = (self._members[it.server_id].server.cluster for it in self._cluster.running())
-        return any(member in it.members and it.members[member].command_version for it in known)
+        known = (
+            self._members[server.server_id].server.cluster for server in self._cluster.running()
+        )
+        return any(
+            member in cluster.members and cluster.members[member].command_version
+            for cluster in known
+        )
 
     def _come_back(self, lost: int, new_id: int) -> None:
         """Keep asking random members to replace `lost` with `new_id`, until one has done so."""

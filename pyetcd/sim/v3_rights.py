@@ -64,6 +64,6 @@ class V3Rights:
         Unsafe if the permissions never matched that outcome.
         """
         accesses = [access for _, access in self._changes[first:]]
-        if all((it.write if write else it.read) != permitted for it in accesses):
+        if all((access.write if write else access.read) != permitted for access in accesses):
             done = "permitted" if permitted else "refused"
             raise Unsafe(f"a {'write' if write else 'read'} was {done}, but {USER} had {accesses}")

@@ -63,7 +63,7 @@ class VerdictCheck:
         """Call `run` with random faults on one or two random members."""
         members = self._configuration.servers
         victims = rng.sample(members, min(rng.randint(1, 2), len(members)))
-        self.run({it: rng.choice(list(FAULTS)) for it in victims}, rng.choice(members))
+        self.run({victim: rng.choice(list(FAULTS)) for victim in victims}, rng.choice(members))
 
     def run(self, faults: dict[int, str], next_victim: int) -> None:
         """Inject `faults`, keyed by member ID, and raise Unsafe if a health verdict is wrong.
@@ -73,7 +73,7 @@ class VerdictCheck:
         """
         self._world.trace(f"lasting faults: {faults}")
         # Fill disks first, because that requires writes, which the other faults could block.
-        in_order = sorted(faults.items(), key=lambda it: it[1] != "full disk")
+        in_order = sorted(faults.items(), key=lambda item: item[1] != "full disk")
         faults = {victim: fault for victim, fault in in_order if self._inject(victim, fault)}
         if self._world.options.mixed_versions:
             # Old-protocol heartbeats omit the disk state, so write once to expose disk faults.
@@ -86,7 +86,7 @@ class VerdictCheck:
                 raise Unsafe(f"with {faults}, a write contradicts {member:x}'s {verdict}")
             if _sees_leader(verdict):
                 self._check_blame(verdict, faults)
-        if any(it.failure_tolerance > 0 for it in verdicts.values()):
+        if any(result.failure_tolerance > 0 for result in verdicts.values()):
             self._cluster.servers[next_victim].stop(power=False)
             if not self._writers():
                 raise Unsafe(f"with {faults}, writes stop without {next_victim:x}: {verdicts}")
@@ -96,7 +96,7 @@ class VerdictCheck:
     def _inject(self, victim: int, fault: str) -> bool:
         """Inject a fault, and return whether it has any effect."""
         server, blocked = self._cluster.servers[victim], self._cluster.network.blocked
-        others = [it for it in self._configuration.servers if it != victim]
+        others = [server_id for server_id in self._configuration.servers if server_id != victim]
         assert server.process is not None, f"{victim:x} is not running"
         match fault:
             case "hung disk":
@@ -110,13 +110,13 @@ class VerdictCheck:
             case "paused":
                 server.process.pause(_FOREVER_US)
             case "deaf":
-                blocked.update((it, victim) for it in others)
+                blocked.update((other, victim) for other in others)
                 return bool(others)
             case "mute":
-                blocked.update((victim, it) for it in others)
+                blocked.update((victim, other) for other in others)
                 return bool(others)
             case _:
-                blocked.update((victim, it) for it in others[:1])
+                blocked.update((victim, other) for other in others[:1])
                 return bool(others)
         return True
 
@@ -142,7 +142,7 @@ class VerdictCheck:
             name = self._members[victim].server.name
             # A partition can hide the member's actual fault, so also accept these generic checks.
             checks = FAULTS[fault] + (_UNREACHABLE if is_partitioned else ())
-            if not any(it.check in checks and name in it.text for it in verdict.issues):
+            if not any(issue.check in checks and name in issue.text for issue in verdict.issues):
                 # If two members cannot reach each other, the verdict may name either one. The only
                 # voter remains the leader however it is cut off, and names the learners.
                 is_mutual = fault == "cut from one" or (
@@ -153,25 +153,28 @@ class VerdictCheck:
 
     def _check_recovery(self) -> None:
         self._cluster.heal()
-        if any(it.is_spoiled for it in self._cluster.servers.values()):
+        if any(server.is_spoiled for server in self._cluster.servers.values()):
             return  # Restarting may have exposed a flipped bit, which can prevent recovery.
         deadline = self._clock.now + 2 * _NOTICE_US
-        while unhealthy := [it for it in self._verdicts().values() if it.status != HEALTHY]:
+        while unhealthy := [
+            verdict for verdict in self._verdicts().values() if verdict.status != HEALTHY
+        ]:
             if self._clock.now > deadline:
                 raise Unsafe(f"the faults have ended, but the verdict is {unhealthy[0]}")
             self._wait(_STEP_US)
 
     def _responding(self) -> list[int]:
         return [
-            it.server_id
-            for it in self._cluster.running()
-            if it.paused_until <= self._clock.now and it.server_id in self._configuration.servers
+            server.server_id
+            for server in self._cluster.running()
+            if server.paused_until <= self._clock.now
+            and server.server_id in self._configuration.servers
         ]
 
     def _verdicts(self) -> dict[int, Verdict]:
         reports = {
-            it: Reporter(self._members[it].server, list, lambda: iter(())).report()
-            for it in self._responding()
+            server_id: Reporter(self._members[server_id].server, list, lambda: iter(())).report()
+            for server_id in self._responding()
         }
         return {own.id: judge(own, self._observe(own, reports)) for own in reports.values()}
 
@@ -220,4 +223,4 @@ class VerdictCheck:
 
 
 def _sees_leader(verdict: Verdict) -> bool:
-    return not any(it.check in ("no_quorum", "no_leader") for it in verdict.issues)
+    return not any(issue.check in ("no_quorum", "no_leader") for issue in verdict.issues)

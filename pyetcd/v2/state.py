@@ -217,11 +217,11 @@ _COMMANDS: Final = declare(
 
     CommandRow(12, commands.CreateUser, 1, _auth(V2Auth.create_user), None, size_of, NOSPACE),
     CommandRow(13, commands.UpdateUser, 1, _auth(V2Auth.update_user),
-        None, lambda it: size_of(it.grant), NOSPACE),
+        None, lambda command: size_of(command.grant), NOSPACE),
     CommandRow(14, commands.DeleteUser, 1, _auth(V2Auth.delete_user), None, None, NO_ALARM),
     CommandRow(15, commands.CreateRole, 1, _auth(V2Auth.create_role), None, size_of, NOSPACE),
     CommandRow(16, commands.UpdateRole, 1, _auth(V2Auth.update_role),
-        None, lambda it: size_of((it.grant_read, it.grant_write)), NOSPACE),
+        None, lambda command: size_of((command.grant_read, command.grant_write)), NOSPACE),
     CommandRow(17, commands.DeleteRole, 1, _auth(V2Auth.delete_role), None, None, NO_ALARM),
     CommandRow(18, commands.EnableAuth, 1, _auth(V2Auth.enable), None, None, NO_ALARM),
     CommandRow(19, commands.DisableAuth, 1, _auth(V2Auth.disable), None, None, NO_ALARM),

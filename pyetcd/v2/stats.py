@@ -63,7 +63,9 @@ def self_document(server: MemberServer, loop_now: float) -> bytes:
 def leader_document(leader: int, followers: Mapping[int, PeerStats], traffic: Traffic) -> bytes:
     documents: dict[str, object] = {}
     # Sort by the hexadecimal ID, because Go sorts map keys as strings.
-    for name, follower, stats in sorted((f"{it:x}", it, stats) for it, stats in followers.items()):
+    for name, follower, stats in sorted(
+        (f"{member_id:x}", member_id, stats) for member_id, stats in followers.items()
+    ):
         latency = traffic.latencies.get(follower, Latency())
         documents[name] = {
             "latency": {

@@ -60,8 +60,13 @@ def _key_of(request: object) -> bytes:
             return request.compare[0].key
         if not request.success:
             return b""
-        it = request.success[0]
-        request = it.request_range or it.request_put or it.request_delete_range or it.request_txn
+        operation = request.success[0]
+        request = (
+            operation.request_range
+            or operation.request_put
+            or operation.request_delete_range
+            or operation.request_txn
+        )
     if isinstance(request, WatchRequest):
         request = request.create_request
     key = getattr(request, "key", None) or getattr(request, "name", None)

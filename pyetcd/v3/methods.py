@@ -55,7 +55,9 @@ FINITE, ENDLESS = Lifetime.FINITE, Lifetime.ENDLESS
 
 
 def _has_only_ranges(request: rpc.TxnRequest) -> bool:
-    return all(it.request_range is not None for it in (*request.success, *request.failure))
+    return all(
+        operation.request_range is not None for operation in (*request.success, *request.failure)
+    )
 
 
 def _lists_alarms(request: maintenance.AlarmRequest) -> bool:

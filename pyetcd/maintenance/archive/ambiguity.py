@@ -38,7 +38,9 @@ class AmbiguityCheck:
             return self._is_empty.setdefault(end, known[end])
 
         current = current_histories(branches, is_empty)
-        others = [it[-1].name.file for it in current if it[0].history_id != history_id]
+        others = [
+            history[-1].name.file for history in current if history[0].history_id != history_id
+        ]
         if others and not self.is_ambiguous:
             log.warning(
                 "a restore from %s would not choose this cluster, because it also holds the backups"
@@ -47,7 +49,7 @@ class AmbiguityCheck:
                 " ".join(others),
             )
         self.is_ambiguous = bool(others)
-        ids = [it[0].history_id for it in current]
+        ids = [history[0].history_id for history in current]
         successors = [] if history_id in ids else ids
         if successors != self._successors:
             self._successors, self.needs_full_backup = successors, bool(successors)

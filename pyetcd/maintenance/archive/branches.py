@@ -25,12 +25,12 @@ def ancestry_of(history: History) -> Ancestry | None:
 
 def beginning_of(history: History) -> Beginning | None:
     """Return what the location held when a history began, or None if that was not recorded."""
-    return next(filter(None, (it.summary.beginning for it in reversed(history))), None)
+    return next(filter(None, (backup.summary.beginning for backup in reversed(history))), None)
 
 
 def began_at(history: History) -> int:
     """Return when a history's first backup was saved, even if that backup has been deleted."""
-    oldest, beginning = min(it.name.time for it in history), beginning_of(history)
+    oldest, beginning = min(backup.name.time for backup in history), beginning_of(history)
     return oldest if beginning is None else min(oldest, beginning.time)
 
 
@@ -50,12 +50,15 @@ class Branches:
 
     def end_of(self, history: History) -> End:
         newest = history[-1]
-        indexes = [newest.summary.position.index, *(it.last.index for it in self._chain(history))]
-        return End(*newest.history_id, max(indexes), max(it.name.time for it in history))
+        indexes = [
+            newest.summary.position.index,
+            *(file.last.index for file in self._chain(history)),
+        ]
+        return End(*newest.history_id, max(indexes), max(backup.name.time for backup in history))
 
     def ends(self) -> tuple[End, ...]:
         """Return where each history ends, counting backups that are unreadable for now."""
-        times = {it.cluster_id: it.time for it in sorted(self.listing.unreadable)}
+        times = {name.cluster_id: name.time for name in sorted(self.listing.unreadable)}
         unreadable = (End(cluster_id, UNREADABLE, 0, time) for cluster_id, time in times.items())
         return *map(self.end_of, self.listing.histories), *unreadable
 
@@ -126,11 +129,15 @@ class Branches:
         # A cluster with no readable full backup may itself have come from a restore, which skips
         # revisions, so leave a margin for each such cluster.
         names = (*self.listing.unreadable, *list_folders(self.location))
-        unknown = {it.cluster_id for it in names if not self._of_cluster(it.cluster_id)}
+        unknown = {name.cluster_id for name in names if not self._of_cluster(name.cluster_id)}
         return highest - revision + 2 * SKIPPED_REVISIONS * len(unknown - {cluster_id})
 
     def _of_cluster(self, cluster_id: int) -> list[History]:
-        return [it for it in self.listing.histories if it[0].name.cluster_id == cluster_id]
+        return [
+            history
+            for history in self.listing.histories
+            if history[0].name.cluster_id == cluster_id
+        ]
 
     def _ancestors(self, history: History) -> set[int]:
         """Return the IDs of a history's cluster and of its known ancestors."""
@@ -140,7 +147,7 @@ class Branches:
             if (cluster_id := pending.pop()) and cluster_id not in found:
                 found.add(cluster_id)
                 records = map(ancestry_of, self._of_cluster(cluster_id))
-                pending += [it.cluster_id for it in records if it is not None]
+                pending += [record.cluster_id for record in records if record is not None]
         return found
 
     def _chain(self, history: History) -> list[ChangeFile]:

@@ -41,7 +41,9 @@ class Name(NamedTuple):
     @staticmethod
     def of_file(file: str) -> "Name | None":
         """Parse the file name of a full backup. Return None for any other file."""
-        return next((it for it in _parse([file.removesuffix(_SUFFIX)]) if it.file == file), None)
+        return next(
+            (name for name in _parse([file.removesuffix(_SUFFIX)]) if name.file == file), None
+        )
 
     @property
     def file(self) -> str:
@@ -87,7 +89,9 @@ class Listing(NamedTuple):
     @property
     def names(self) -> set[Name]:
         """The names of all full backups, readable or not."""
-        return {it.name for history in self.histories for it in history} | set(self.unreadable)
+        return {backup.name for history in self.histories for backup in history} | set(
+            self.unreadable
+        )
 
 
 class Catalog:
@@ -100,8 +104,10 @@ class Catalog:
 
     def read(self, cluster_id: int | None = None) -> Listing:
         """List the backups of the given cluster, or of all clusters. Blocks; may raise OSError."""
-        files = [it for it in list_files(self.location).items() if cluster_id in (None, it[0][1])]
-        known = self._summaries = {it: self._summaries.get(it, "") for it in files}
+        files = [
+            item for item in list_files(self.location).items() if cluster_id in (None, item[0][1])
+        ]
+        known = self._summaries = {file: self._summaries.get(file, "") for file in files}
         histories: dict[tuple[int, int], list[Backup]] = {}
         unreadable: dict[Name, str] = {}
         for name, size in files:
@@ -143,7 +149,7 @@ def list_folders(location: Location) -> list[Name]:
 
 def newest_chain(location: Location, history: Sequence[Backup]) -> list[ChangeFile]:
     """Return the change files of the newest continuous backup in a history. Raises OSError."""
-    continuous = [it for it in history if it.summary.has_changes]
+    continuous = [backup for backup in history if backup.summary.has_changes]
     return list_changes(location, continuous[-1].name.folder) if continuous else []
 
 

@@ -108,7 +108,7 @@ def encode(changes: Changes) -> Iterator[bytes]:
     yield piece
     for start in range(0, len(changes.entries), _BATCH_ENTRIES):
         batch = changes.entries[start : start + _BATCH_ENTRIES]
-        piece = msgpack.packb([(it.term, it.kind, it.data, it.time) for it in batch])
+        piece = msgpack.packb([(entry.term, entry.kind, entry.data, entry.time) for entry in batch])
         checksum = crc32c(piece, checksum)
         yield piece
     yield checksum.to_bytes(_CHECKSUM_BYTES, "big")

@@ -35,7 +35,7 @@ def choose(
             raise BackupError(f"no backup is readable: {location}/{name.file} is damaged: {reason}")
         raise BackupError(f"{location} has no backups that a member has saved (--backup-dir)")
     if start:
-        histories = [it for it in listing.histories if _until(it, start)]
+        histories = [candidate for candidate in listing.histories if _until(candidate, start)]
         if not histories:
             raise BackupError(f"{location} has no readable backup named {start}")
     else:
@@ -64,7 +64,7 @@ def current_histories(
     branches: Branches, is_empty: IsEmpty, moment: float = math.inf
 ) -> list[History]:
     """Return the histories that had begun by `moment` and had not been replaced yet."""
-    begun = [it for it in branches.listing.histories if began_at(it) <= moment]
+    begun = [history for history in branches.listing.histories if began_at(history) <= moment]
 
     def is_false_start(history: History, other: History) -> bool:
         """Return whether `history` is an empty cluster that was started in place of `other`."""
@@ -78,5 +78,5 @@ def current_histories(
 def _until(history: History, start: str) -> History:
     if not start:
         return history
-    files = [it.name.file for it in history]
+    files = [backup.name.file for backup in history]
     return history[: files.index(start) + 1] if start in files else []

@@ -185,7 +185,7 @@ def _with_records(summary: Summary, records: list[Any]) -> Summary:
         if beginning is not None:
             time, others = beginning
             beginning = Beginning(
-                operator.index(time), tuple(End(*map(operator.index, it)) for it in others)
+                operator.index(time), tuple(End(*map(operator.index, record)) for record in others)
             )
         return summary._replace(
             ancestry=Ancestry.decode(ancestry),

@@ -46,5 +46,5 @@ def _awaits(branches: Branches, history: History, name: str) -> bool:
         members = newest_members(branches, history)
     except BackupError:
         return False
-    absent = [it.name for it in members if not it.client_urls]
+    absent = [member.name for member in members if not member.client_urls]
     return name in absent and 2 * len(absent) < len(members)

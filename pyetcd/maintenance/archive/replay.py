@@ -134,7 +134,9 @@ def read_history(
             break
         del replay.state  # Free the memory before loading the next backup.
     else:
-        raise BackupError(next(damaged[it.name] for it in candidates if it.name in damaged))
+        raise BackupError(
+            next(damaged[candidate.name] for candidate in candidates if candidate.name in damaged)
+        )
     replay.run(*_change_files(branches, history, backup))
     problems, warnings = replay.problems, list[str]()
     if backup.summary.has_changes and not problems and not replay.has_reached_moment:
@@ -145,7 +147,7 @@ def read_history(
                 f"{show_moment(moment)} is past the end of the backups, which are complete up to"
                 f" {show_moment(last_second)}; any later writes may be missing"
             )
-    indexes = {it.name: it.summary.position.index for it in history}
+    indexes = {listed.name: listed.summary.position.index for listed in history}
     for name, reason in damaged.items():
         if name in indexes:
             is_covered = replay.position.index >= indexes[name]
@@ -167,7 +169,7 @@ def read_history(
     # Add a nanosecond, so that the new cluster's log position differs from the old cluster's.
     # Otherwise, the new cluster could continue the old chain of change files.
     meta = raft.SnapshotMeta(last.index, last.term, raft.Configuration(), last.time + 1)
-    following = next((it for it in history if it.name.time > moment), None)
+    following = next((listed for listed in history if listed.name.time > moment), None)
     count = last.index - backup.summary.position.index
     later = branches.revisions_after(backup.name.cluster_id, last.index, v3.store.revision)
     known = branches.highest_revision()
@@ -202,7 +204,7 @@ def find_unusable(branches: Branches, cluster_id: int) -> dict[Name, str]:
 
 def has_no_keys(branches: Branches, history: History) -> bool:
     """Return whether a history has no keys. If it is damaged, return False to be safe."""
-    if any(it.summary.keys for it in history):
+    if any(backup.summary.keys for backup in history):
         return False
     try:
         replay = _replay_newest(branches, history)
@@ -228,7 +230,7 @@ def _choose(branches: Branches, moment: float, start: str) -> tuple[History, lis
     try:
         chosen = choose(branches, moment, start, is_empty)
     except Ambiguous as error:
-        flags = " or ".join(describe_choice(branches, it) for it in error.histories)
+        flags = " or ".join(describe_choice(branches, candidate) for candidate in error.histories)
         raise BackupError(f"{error}; choose one with {flags}") from None
     for history in empty:
         warn_of_false_start(branches, history)
@@ -272,13 +274,13 @@ def _prefer_continuous(location: Location, candidates: list[Backup]) -> list[Bac
     example, one running release 1.1) and the other members keep shipping to the earlier folder.
     """
     newest = candidates[0]
-    earlier = next((it for it in candidates if it.summary.has_changes), newest)
+    earlier = next((backup for backup in candidates if backup.summary.has_changes), newest)
     if earlier is newest:
         return candidates
     files = list_changes(location, earlier.name.folder)
     if last_index(files, earlier.summary.position.index) <= newest.summary.position.index:
         return candidates
-    return [earlier, *(it for it in candidates if it is not earlier)]
+    return [earlier, *(backup for backup in candidates if backup is not earlier)]
 
 
 def _change_files(
@@ -287,21 +289,26 @@ def _change_files(
     """Return the files that may continue a backup, and the last index that they should reach."""
     location, place = branches.location, history.index(backup)
     if not backup.summary.has_changes:
-        return [], max((it.last.index for it in newest_chain(location, history[:place])), default=0)
-    others = {it.name for each in branches.listing.histories for it in each}
+        return [], max(
+            (file.last.index for file in newest_chain(location, history[:place])), default=0
+        )
+    others = {listed.name for each in branches.listing.histories for listed in each}
     # Change folders whose full backup is damaged, deleted or incomplete
     orphans: list[Name] = [
         name
         for name in list_folders(location)
         if name not in others and name.cluster_id == backup.name.cluster_id and name > backup.name
     ]
-    names = [it.name for it in history[place:]] + orphans
+    names = [later.name for later in history[place:]] + orphans
     files = [file for name in names for file in list_changes(location, name.folder)]
-    known_index = max([history[-1].summary.position.index, *(it.last.index for it in files)])
+    known_index = max([history[-1].summary.position.index, *(file.last.index for file in files)])
     if place:
         # Include the previous backup's folder: members ship to it until they notice the new backup.
         files += list_changes(location, history[place - 1].name.folder)
-    return sorted(it for it in files if it.last.index > backup.summary.position.index), known_index
+    return (
+        sorted(file for file in files if file.last.index > backup.summary.position.index),
+        known_index,
+    )
 
 
 class _Replay:
@@ -423,7 +430,9 @@ class _Replay:
             elif times.offset != offset:
                 # The leader's clock has jumped, possibly several writes before this entry announced
                 # the jump, so recheck the times of the recent writes.
-                self._stop_before([(index, times.time_of(it)) for index, it in self._writes])
+                self._stop_before(
+                    [(index, times.time_of(written)) for index, written in self._writes]
+                )
         else:
             self.shipped_at = shipped_at
         self.state = self.state._replace(last=last)
@@ -440,7 +449,9 @@ class _Replay:
             return
         self._undated.append(entry)
         if offset != before:
-            self._stop_before([(it.index, (it.time + offset) // _SECOND) for it in self._undated])
+            self._stop_before(
+                [(write.index, (write.time + offset) // _SECOND) for write in self._undated]
+            )
             self.time = (entry.time + offset) // _SECOND
             self._undated = None
 

@@ -28,10 +28,10 @@ def retained(
     rules count backups in log order, and skip days and weeks that have no backup.
     """
     if not config.max_files:
-        return {it.name for it in history}, {it.name for it in history}
+        return {backup.name for backup in history}, {backup.name for backup in history}
     # A backup dated in the future indicates a wrong clock. Keep it, but exempt it from the limits.
-    future = {it.name for it in history if it.name.time > now + 1}
-    names = [it.name for it in history if it.name not in future]
+    future = {backup.name for backup in history if backup.name.time > now + 1}
+    names = [backup.name for backup in history if backup.name not in future]
     # Keep the last `max_files` backups, and also the last `max_files` scheduled ones, which a burst
     # of unscheduled backups would otherwise displace.
     recent = {*names[-config.max_files :], *_scheduled(names, config)}
@@ -97,7 +97,7 @@ def prune(
     if not history:
         return
     kept, with_changes = retained(history, config, now)
-    own, existing = {it.name for it in history}, listing.names
+    own, existing = {backup.name for backup in history}, listing.names
     # A failed full backup leaves behind a change folder with no matching backup file.
     orphaned_before = min(now - _ABANDONED_SECONDS, history[-1].name.time)
     for name in list_folders(location):
@@ -116,7 +116,7 @@ def prune(
 
 def _scheduled(names: Sequence[Name], config: BackupConfig) -> list[Name]:
     """Return the first backup in each of the last `max_files` non-empty schedule slots."""
-    slots = groupby(names, key=lambda it: it.time // config.interval_seconds)
+    slots = groupby(names, key=lambda name: name.time // config.interval_seconds)
     return [next(backups) for _, backups in slots][-config.max_files :]
 
 

@@ -175,7 +175,7 @@ class Bucket:
             ) from None
 
     def _has_backup_after(self, name: str) -> bool:
-        return any(it.endswith(".db") for it in self.files(after=name))
+        return any(file.endswith(".db") for file in self.files(after=name))
 
     @cached_property
     def _client(self) -> Any:

@@ -209,7 +209,11 @@ class ScheduledBackups:
         """Return how long this member waits for another member to save a backup that is due."""
         if self._server.is_leader:
             return 0.0
-        before = [it for it in self._server.cluster.members if it < self._server.member_id]
+        before = [
+            member_id
+            for member_id in self._server.cluster.members
+            if member_id < self._server.member_id
+        ]
         longest = _FIRST_BACKUP_SECONDS if self._is_missing else _FOLLOWER_SECONDS
         step = min(longest, self._config.interval_seconds / _FOLLOWERS_PER_SLOT)
         return step * (1 + len(before))
@@ -226,7 +230,9 @@ class ScheduledBackups:
         """
         listing, history = await self._list()
         slot_start, now = slot * self._config.interval_seconds, self._now()
-        in_slot = [it.name.time for it in history if slot_start <= it.name.time <= now + 1]
+        in_slot = [
+            listed.name.time for listed in history if slot_start <= listed.name.time <= now + 1
+        ]
         if in_slot and not (is_needed and self._shipper.has_tried(history)):
             self._last_success, self._history_id = max(in_slot), history[-1].history_id
             return
@@ -267,8 +273,8 @@ class ScheduledBackups:
         # Round the time up, so that the backup contains no later writes. Skip names that are taken,
         # so that no backup is overwritten.
         moments = count(math.ceil(self._now()))
-        names = (Name.create(it, server.cluster_id, server.name) for it in moments)
-        name = next(it for it in names if it not in taken)
+        names = (Name.create(moment, server.cluster_id, server.name) for moment in moments)
+        name = next(candidate for candidate in names if candidate not in taken)
         generation = history[-1].summary.generation if history else self._begin_history(listing)
         has_changes = bool(self._config.changes_seconds)
         summary = summarize(server, self._state, generation, has_changes=has_changes)
@@ -299,8 +305,10 @@ class ScheduledBackups:
     def _shipped(self, history: History, chain: list[ChangeFile], summary: Summary) -> list[Span]:
         """Return the log ranges before a new backup that have been shipped or soon will be."""
         spans = list(history[-1].summary.kept_changes) if history else []
-        if continuous := [it.summary.position for it in history if it.summary.has_changes]:
-            end = max([continuous[-1], *(it.last for it in chain)])
+        if continuous := [
+            backup.summary.position for backup in history if backup.summary.has_changes
+        ]:
+            end = max([continuous[-1], *(file.last for file in chain)])
             is_intact = summary.has_changes and self._recent.contains(end)
             spans.append((continuous[-1].index, (summary.position if is_intact else end).index))
         return spans

@@ -123,7 +123,7 @@ class Shipper:
 
     def has_tried(self, history: list[Backup]) -> bool:
         """Return whether `needs_full_backup` already reflects the newest backup in `history`."""
-        usable = [it for it in history if it.summary.has_changes]
+        usable = [backup for backup in history if backup.summary.has_changes]
         return not usable or (self._chain is not None and self._chain.backup == usable[-1])
 
     def begin_full_backup(self, backup: Backup) -> None:
@@ -168,7 +168,7 @@ class Shipper:
         listing = await self._worker.run(partial(self._catalog.read, self._server.cluster_id))
         await self._catch_up()
         history = self._recent.own_history(listing, self._state)
-        usable = [it for it in history if it.summary.has_changes]
+        usable = [backup for backup in history if backup.summary.has_changes]
         if not usable:
             self._chain = None
             return
@@ -218,7 +218,8 @@ class Shipper:
         if chain.last_file and not files:  # The files were deleted.
             files = await self._worker.run(list_from)
         end, chain.last_file = max(
-            ((it.last, it.first_index) for it in files), default=(chain.backup.summary.position, 0)
+            ((file.last, file.first_index) for file in files),
+            default=(chain.backup.summary.position, 0),
         )
         if end.index > chain.end.index:
             self._other_shipped_at = asyncio.get_running_loop().time()

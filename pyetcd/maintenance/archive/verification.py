@@ -94,22 +94,26 @@ class _Verification:
 
     def run(self) -> tuple[Verified, list[str]]:
         location, listing = self._location, self._catalog.read()
-        folders = {it: list_changes(location, it.folder) for it in list_folders(location)}
-        readable = {it.name for history in listing.histories for it in history}
+        folders = {name: list_changes(location, name.folder) for name in list_folders(location)}
+        readable = {backup.name for history in listing.histories for backup in history}
         periods, problems = {}, []
         for history in listing.histories:
             # A restore also uses the changes of full backups that are damaged or missing.
-            names = [it.name for it in history] + [
-                it
-                for it in folders.keys() - readable
-                if it.cluster_id == history[0].name.cluster_id
+            names = [backup.name for backup in history] + [
+                name
+                for name in folders.keys() - readable
+                if name.cluster_id == history[0].name.cluster_id
             ]
-            own = [file for it in history for file in folders.get(it.name, [])]
+            own = [file for backup in history for file in folders.get(backup.name, [])]
             files = sorted(file for name in names for file in folders.get(name, []))
             self._read(files)
-            problems += [self._errors[it] for it in own if it in self._errors]
-            for first, last in _gaps(history, files, [folders.get(it.name, []) for it in history]):
-                owner = next(it for it in reversed(history) if it.summary.position.index < first)
+            problems += [self._errors[name] for name in own if name in self._errors]
+            for first, last in _gaps(
+                history, files, [folders.get(backup.name, []) for backup in history]
+            ):
+                owner = next(
+                    backup for backup in reversed(history) if backup.summary.position.index < first
+                )
                 folder = owner.name.folder
                 # Entries are shipped in order, unless the folder is marked.
                 has_continued = any(file.first_index == last + 1 for file in files)
@@ -122,7 +126,7 @@ class _Verification:
         return Verified(Branches(location, listing), periods, count, len(self._archived)), problems
 
     def _read(self, files: list[ChangeFile]) -> None:
-        unread = [it for it in files if it not in self._shipped_at]
+        unread = [change_file for change_file in files if change_file not in self._shipped_at]
         for file, content in read_ahead(self._location, unread):
             try:
                 changes = content.result()
@@ -140,10 +144,10 @@ class _Verification:
 
     def _periods(self, history: History, files: list[ChangeFile]) -> Iterator[Period]:
         """Yield a period for each unbroken run of changes that begins at a full backup."""
-        known_index = max([_index(history[-1]), *(it.last.index for it in files)])
-        intact = [it for it in files if it in self._shipped_at]
-        backups = [it for it in history if it.summary.has_changes]
-        backups = [it for it in backups if it.name.file not in self._damaged]
+        known_index = max([_index(history[-1]), *(change_file.last.index for change_file in files)])
+        intact = [change_file for change_file in files if change_file in self._shipped_at]
+        backups = [backup for backup in history if backup.summary.has_changes]
+        backups = [backup for backup in backups if backup.name.file not in self._damaged]
         while backups:
             first, reached, last = backups[0], _index(backups[0]), 0
             offset = first.summary.offset or first.summary.clock
@@ -161,7 +165,7 @@ class _Verification:
                     offset = offsets.get(reached, offset)
             if reached >= known_index:
                 last = max(last, backups[-1].last_complete_second)
-            backups = [it for it in backups if _index(it) > reached]
+            backups = [backup for backup in backups if _index(backup) > reached]
             if start <= last:
                 yield Period(start, last)
 
@@ -197,7 +201,7 @@ def _gaps(
     Entries should exist up to the last file in each folder, and in every range kept by retention.
     """
     expected = [
-        (_index(backup), max(it.last.index for it in folder))
+        (_index(backup), max(change_file.last.index for change_file in folder))
         for backup, folder in zip(history, folders, strict=True)
         if folder
     ]
@@ -210,7 +214,7 @@ def _gaps(
     ]
     reached, remaining = 0, iter(files)
     file = next(remaining, None)
-    for after, last in sorted(it for it in expected if it[0] < it[1]):
+    for after, last in sorted(gap for gap in expected if gap[0] < gap[1]):
         reached = max(reached, after)
         while reached < last:
             if file is not None and file.first_index <= reached + 1:

@@ -86,10 +86,12 @@ class Faults:
     async def _resolve_conflicts(self) -> None:
         """If a second cluster has reported a conflict, wipe its members, as an operator would."""
         site = self._site
-        if not any((it.directory / "member" / CONFLICT).exists() for it in site.machines):
+        if not any(
+            (candidate.directory / "member" / CONFLICT).exists() for candidate in site.machines
+        ):
             return
         site.counts["second clusters resolved"] += 1
-        second = [it for it in site.machines if not site.is_member(it)]
+        second = [candidate for candidate in site.machines if not site.is_member(candidate)]
         assert set(second) <= set(self._harmed), "a member of the original cluster has stopped"
         for machine in second:
             await machine.wipe()

@@ -126,7 +126,7 @@ class Machine:
             f"--listen-peer-urls={self.url}",
             f"--initial-advertise-peer-urls={self.url}",
             f"--advertise-client-urls={self.url.replace('2380', '2379')}",
-            f"--initial-cluster={','.join(f'{it.name}={it.url}' for it in self.listed)}",
+            f"--initial-cluster={','.join(f'{peer.name}={peer.url}' for peer in self.listed)}",
             "--initial-cluster-state=auto",
             "--heartbeat-interval=200",
             "--snapshot-count=40",

@@ -55,7 +55,7 @@ class Site:
         self._violations: list[str] = []
 
     async def __aenter__(self) -> Self:
-        self._loop.set_exception_handler(lambda _, it: self._violations.append(f"{it}"))
+        self._loop.set_exception_handler(lambda _, context: self._violations.append(f"{context}"))
         self._client = asyncio.create_task(self._send_requests())
         return self
 
@@ -92,7 +92,7 @@ class Site:
 
     def isolate(self, *machines: Machine) -> None:
         """Cut `machines` off from the rest of the network."""
-        self.network.partition([[it.number for it in machines]])
+        self.network.partition([[machine.number for machine in machines]])
         self._connected_since = math.inf
 
     def reconnect(self) -> None:
@@ -119,12 +119,16 @@ class Site:
             machine.start()
 
         def missing() -> list[Machine]:
-            return [it for it in machines if not self.is_member(it)]
+            return [candidate for candidate in machines if not self.is_member(candidate)]
 
         is_complete = await self.wait(lambda: not missing())
-        assert is_complete, f"no progress: {[(it.name, it.errors[-1:]) for it in missing()]}"
+        assert is_complete, (
+            f"no progress: {[(absent.name, absent.errors[-1:]) for absent in missing()]}"
+        )
         expected = set(self.acknowledged[self.cluster_id])
-        is_kept = await self.wait(lambda: all(expected <= keys(it.state) for it in machines))
+        is_kept = await self.wait(
+            lambda: all(expected <= keys(member.state) for member in machines)
+        )
         assert is_kept, "acknowledged writes are lost"
 
     async def grow(self) -> None:
@@ -184,4 +188,4 @@ class Site:
 
 
 def keys(state: V3State) -> set[bytes]:
-    return {it.key for it in state.store.range(_ALL_KEYS).kvs}
+    return {kv.key for kv in state.store.range(_ALL_KEYS).kvs}

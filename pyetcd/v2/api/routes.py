@@ -87,7 +87,7 @@ def _after_start(server: MemberServer, *routes: Route) -> list[Route]:
         return handle
 
     return [
-        Route(pattern, {method: wait(it) for method, it in handlers.items()}, allow)
+        Route(pattern, {method: wait(handler) for method, handler in handlers.items()}, allow)
         for pattern, handlers, allow in routes
     ]
 

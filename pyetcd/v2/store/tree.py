@@ -206,7 +206,10 @@ class Tree:
         if len(self.expirations):
             self.expirations.remove_all(chain.from_iterable(lost))
         if self._loans:
-            lost = [it.copy() if len(it) > _FREED_NODES else it for it in lost]
+            lost = [
+                directory.copy() if len(directory) > _FREED_NODES else directory
+                for directory in lost
+            ]
         self._removed += lost
         lost.reverse()
         return lost

@@ -79,7 +79,9 @@ def parse(
             cause += "; if this is YAML, name the file *.yaml or begin it with ---"
         raise InvalidFile(cause + _likely_cause(text, error.lineno), error.lineno) from None
     except yaml.MarkedYAMLError as error:
-        start, end = (it.line + 1 if it else 0 for it in (error.context_mark, error.problem_mark))
+        start, end = (
+            mark.line + 1 if mark else 0 for mark in (error.context_mark, error.problem_mark)
+        )
         context = (
             f" ({error.context} from line {start})" if error.context and 0 < start < end else ""
         )

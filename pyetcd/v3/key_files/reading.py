@@ -19,7 +19,7 @@ _OVERHEAD_BYTES: Final = 32
 _MAX_WARNINGS: Final = 20
 _RANGE_FIELDS: Final = {"header", "kvs", "more", "count"}
 _LEASE: Final = re.compile(r"-?[0-9]{1,19}")
-_UI_ESCAPES: Final = {it: f"\\x{it:02x}" for it in range(256) if not 0x20 <= it < 0x7F}
+_UI_ESCAPES: Final = {byte: f"\\x{byte:02x}" for byte in range(256) if not 0x20 <= byte < 0x7F}
 
 NO_VALUES: Final = "the file lists keys without values, as get --keys-only does"
 USE_EXPORT: Final = "create the file with pyetcdctl export"
@@ -79,7 +79,9 @@ class KeyFileReader:
         if (listed := _range_response(root.content)) is not None:
             for node in listed:
                 yield self._add(_listed_key(node), node.line)
-            self.lacks_values = bool(listed) and not any("value" in _fields(it) for it in listed)
+            self.lacks_values = bool(listed) and not any(
+                "value" in _fields(item) for item in listed
+            )
             if self.lacks_values and self._needs_values:
                 raise InvalidFile(f"{NO_VALUES}, so importing it would empty them; {USE_EXPORT}")
         else:
@@ -170,7 +172,9 @@ def _record(name: str, node: Node) -> KeyValue | None:
     fields = node.content
     if not isinstance(fields, dict) or len(fields) > 3:
         return None
-    texts = {field: it.content for field, it in fields.items() if isinstance(it.content, str)}
+    texts = {
+        field: child.content for field, child in fields.items() if isinstance(child.content, str)
+    }
     if len(texts) < len(fields) or fields.keys() - {"key", "lease"} not in ({"text"}, {"base64"}):
         return None
     if not _LEASE.fullmatch(lease := texts.get("lease", "0")):
@@ -214,7 +218,7 @@ def _listed_key(node: Node) -> KeyValue:
     fields = _fields(node)
     wanted = {name: fields[name].content for name in ("key", "value", "lease") if name in fields}
     try:
-        if all(isinstance(it, str) for it in wanted.values()):
+        if all(isinstance(value, str) for value in wanted.values()):
             return KeyValue.from_json(wanted)
     except DecodeError:
         pass

@@ -34,7 +34,7 @@ def to_text(kvs: Iterable[KeyValue], *, as_yaml: bool) -> str:
             unique += " (binary)"
         content[unique] = value
     if as_yaml:
-        return "".join(f"{_yaml_name(name)}: {_yaml(it)}\n" for name, it in content.items())
+        return "".join(f"{_yaml_name(name)}: {_yaml(item)}\n" for name, item in content.items())
     return json.dumps(content, indent=2, ensure_ascii=False) + "\n"
 
 

@@ -179,7 +179,7 @@ class Search:
             self._add_deletions([keys.newest(name) for name in matching], compact_revision)
         else:
             versions = [keys.get(name) for name in matching[: MAX_FOUND - len(self.found)]]
-            self.found += [without_value(it) for it in versions if it]
+            self.found += [without_value(version) for version in versions if version]
         return True
 
     def _texts(self, keys: Keys, names: list[bytes]) -> list[bytes]:
@@ -210,15 +210,15 @@ class Search:
         """Merge restorable deletions into the results, keeping only the newest."""
         is_full = len(self.found) == MAX_FOUND and not self.found[-1].lease
         oldest = self.found[-1].mod_revision if is_full else compact_revision
-        for it in versions:
-            if it and it.mod_revision > oldest:
-                last = it.at(it.mod_revision - 1)
+        for version in versions:
+            if version and version.mod_revision > oldest:
+                last = version.at(version.mod_revision - 1)
                 # A key that was created and deleted in one revision has no earlier content.
                 if last is not None:
-                    deletion = without_value(it)
+                    deletion = without_value(version)
                     deletion.lease = 0 if self._has_lease(last.lease) else last.lease
                     self.found.append(deletion)
-        self.found = nlargest(MAX_FOUND, self.found, lambda it: (not it.lease, it.mod_revision))
+        self.found = nlargest(MAX_FOUND, self.found, lambda kv: (not kv.lease, kv.mod_revision))
 
 
 def _check_search_size(size: int, limit: int, unit: str) -> None:
@@ -243,5 +243,11 @@ def history(keys: Keys, key: bytes, compact_revision: int) -> list[KeyValue]:
     return found
 
 
-def without_value(it: Version) -> KeyValue:
-    return KeyValue(it.key, it.create_revision, it.mod_revision, it.version, lease=it.lease)
+def without_value(version: Version) -> KeyValue:
+    return KeyValue(
+        version.key,
+        version.create_revision,
+        version.mod_revision,
+        version.version,
+        lease=version.lease,
+    )

@@ -215,7 +215,10 @@ def _user_row(name: str, user: User) -> Row:
 
 
 def _role_row(name: str, permissions: tuple[Permission, ...]) -> Row:
-    granted = [StoredPermission(it.kind, it.key, it.range_end) for it in permissions]
+    granted = [
+        StoredPermission(permission.kind, permission.key, permission.range_end)
+        for permission in permissions
+    ]
     return name.encode(), Role(name.encode(), granted).encode()
 
 
@@ -238,7 +241,7 @@ def read_compact_revision(database: Database) -> int:
     meta = dict(database.rows(b"meta"))
     # Include a compaction that is only scheduled, because etcd would resume it at startup.
     compactions = [meta[name] for name in _COMPACTIONS if name in meta]
-    return max((_read_revision(it)[0] for it in compactions), default=-1)
+    return max((_read_revision(revision)[0] for revision in compactions), default=-1)
 
 
 def read_revision(database: Database) -> int:
@@ -273,7 +276,15 @@ def read_auth(database: Database) -> V3Auth:
         users.append([read_text(key), password_hash, sorted(user.roles)])
     for key, value in database.rows(b"authRoles"):
         granted = Role.decode(value).keyPermission
-        roles.append([read_text(key), [[it.key, it.range_end, it.permType] for it in granted]])
+        roles.append(
+            [
+                read_text(key),
+                [
+                    [permission.key, permission.range_end, permission.permType]
+                    for permission in granted
+                ],
+            ]
+        )
     revision = _read_number(meta.get(b"authRevision", b"\1"))
     return V3Auth.decode([revision, meta.get(b"authEnabled") == b"\1", users, roles, []])
 

@@ -53,12 +53,16 @@ def changed_keys(
     if history.count_since(revision + 1) == count_examined(store, key, range_end, revision):
         changes = history.between(revision + 1, store.revision)
         while page := [*islice(changes, STEP)]:
-            yield [it.key for it in page if is_between(it.key, key, range_end)]
+            yield [version.key for version in page if is_between(version.key, key, range_end)]
         return
     # Scan live and deleted keys together, as a key may be deleted or recreated between steps.
     while names := keys.first_names(key, range_end, STEP):
         versions = [keys.newest(name) for name in names]
-        yield [it.key for it in versions if it is not None and it.mod_revision > revision]
+        yield [
+            version.key
+            for version in versions
+            if version is not None and version.mod_revision > revision
+        ]
         key = names[-1] + b"\0"
 
 
@@ -176,7 +180,7 @@ class Comparison:
             last = last.previous
         change = None if last is None else describe(last, self._times, keys_only=True)
         self.found.append(Difference(before, after, change))
-        self._size += sum([it.size for it in (before, after) if it is not None])
+        self._size += sum([version.size for version in (before, after) if version is not None])
 
 
 def are_equal(one: Version | None, other: Version | None) -> bool:
@@ -269,7 +273,7 @@ class Reversion:
         """Return a response with the totals and up to `MAX_ITEMS` of the affected keys."""
         changed = [Reverted(past.key, Outcome.PUT) for past, _ in self._puts[:MAX_ITEMS]]
         changed += [Reverted(key, Outcome.DELETE) for key in self._deleted[:MAX_ITEMS]]
-        changed.sort(key=lambda it: it.key)
+        changed.sort(key=lambda difference: difference.key)
         return RevertResponse(
             None,
             len(self._puts),

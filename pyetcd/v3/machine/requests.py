@@ -158,9 +158,9 @@ def _branch_bytes(operations: list[RequestOp], overhead: int) -> int:
 
 def count_operations(request: TxnRequest) -> int:
     """Count the operations in the longest list of each transaction, including nested ones."""
-    nested = [it.request_txn for it in (*request.success, *request.failure)]
+    nested = [operation.request_txn for operation in (*request.success, *request.failure)]
     longest = max(len(request.compare), len(request.success), len(request.failure))
-    return longest + sum([count_operations(it) for it in nested if it is not None])
+    return longest + sum([count_operations(txn) for txn in nested if txn is not None])
 
 
 def _max_cost(max_operations: int) -> int:
@@ -175,9 +175,11 @@ def ranges_read(request: TxnRequest, branch: Iterable[RequestOp]) -> list[RangeR
     Both branches of nested transactions are included.
     """
     found = [
-        RangeRequest(it.key, it.range_end, keys_only=it.target != CompareTarget.VALUE)
-        for it in request.compare
-        if it.range_end
+        RangeRequest(
+            compare.key, compare.range_end, keys_only=compare.target != CompareTarget.VALUE
+        )
+        for compare in request.compare
+        if compare.range_end
     ]
     for operation in branch:
         nested = operation.request_txn
@@ -276,9 +278,13 @@ def _check_changed_keys(operations: list[RequestOp]) -> tuple[set[bytes], _Delet
     """
     put: set[bytes] = set()
     deleted = _Deleted()
-    deletions = [it.request_delete_range for it in operations if it.request_delete_range]
+    deletions = [
+        listed.request_delete_range for listed in operations if listed.request_delete_range
+    ]
     # Sort first, because appending a range is faster than inserting one.
-    for start, end in sorted((it.key, it.range_end or it.key + b"\0") for it in deletions):
+    for start, end in sorted(
+        (deletion.key, deletion.range_end or deletion.key + b"\0") for deletion in deletions
+    ):
         deleted.add(start, end)
     for operation in operations:
         nested = operation.request_txn

@@ -70,16 +70,16 @@ class RevertPlan(Reversion):
         """
         by_revision: dict[int, Renames] = {}
         renames: Renames = {}
-        for count, it in enumerate(self._left_out, 1):
-            deleted_at, version = 0, self._store.keys.newest(it.key)
+        for count, left_out in enumerate(self._left_out, 1):
+            deleted_at, version = 0, self._store.keys.newest(left_out.key)
             while version is not None and version.mod_revision > self._revision:
                 deleted_at = version.mod_revision if version.is_deletion else deleted_at
                 version = version.previous
             if deleted_at:
                 if deleted_at not in by_revision:
                     by_revision[deleted_at] = yield from self._find_renames([deleted_at])
-                if copies := by_revision[deleted_at].get(it.key):
-                    renames[it.key] = copies
+                if copies := by_revision[deleted_at].get(left_out.key):
+                    renames[left_out.key] = copies
             if count % STEP == 0:
                 yield
         return renames
@@ -88,7 +88,9 @@ class RevertPlan(Reversion):
         """Match the keys deleted in `revisions` with keys that were given the same content."""
         first: dict[bytes, Version] = {}
         last: dict[bytes, Version] = {}
-        changes = chain.from_iterable(self._store.history.between(it, it) for it in revisions)
+        changes = chain.from_iterable(
+            self._store.history.between(revision, revision) for revision in revisions
+        )
         while page := [*islice(changes, STEP)]:
             for version in page:
                 first.setdefault(version.key, version)
@@ -119,7 +121,7 @@ class RevertPlan(Reversion):
         """Skip each renamed key whose value will not be restored to its old name."""
         self.reverses_rename = bool(renames)
         restored = {past.key: past for past, _ in self._puts}
-        reasons = {it.key: it.outcome for it in self._left_out}
+        reasons = {left_out.key: left_out.outcome for left_out in self._left_out}
         pending = [*renames]
         while pending:
             if len(pending) % STEP == 0:
@@ -141,15 +143,19 @@ class RevertPlan(Reversion):
                     # This key may itself be the old name of another rename, so examine it again.
                     pending.append(copy.key)
         if self.kept:
-            self._puts = [it for it in self._puts if it[0].key not in self.kept]
-            self._deleted = [it for it in self._deleted if it not in self.kept]
-            self._left_out = sorted(self.kept.values(), key=lambda it: it.key) + self._left_out
+            self._puts = [put for put in self._puts if put[0].key not in self.kept]
+            self._deleted = [key for key in self._deleted if key not in self.kept]
+            self._left_out = (
+                sorted(self.kept.values(), key=lambda reverted: reverted.key) + self._left_out
+            )
 
     @property
     def transaction_bytes(self) -> int:
         """The approximate size of `transaction`."""
         keys = chain(self._deleted, (past.key for past, _ in self._puts))
-        return sum(2 * len(it) + 32 for it in keys) + sum(len(it.value) for it, _ in self._puts)
+        return sum(2 * len(key) + 32 for key in keys) + sum(
+            len(version.value) for version, _ in self._puts
+        )
 
     def transaction(self) -> TxnRequest:
         """Return the plan as a transaction that fails if any affected key has since changed."""
@@ -158,7 +164,11 @@ class RevertPlan(Reversion):
             revision = self._examined[key].mod_revision if key in self._examined else 0
             conditions.append(Compare(target=CompareTarget.MOD, key=key, mod_revision=revision))
         puts = [
-            RequestOp(request_put=PutRequest(it.key, it.value, lease)) for it, lease in self._puts
+            RequestOp(request_put=PutRequest(version.key, version.value, lease))
+            for version, lease in self._puts
         ]
-        deletions = [RequestOp(request_delete_range=DeleteRangeRequest(it)) for it in self._deleted]
+        deletions = [
+            RequestOp(request_delete_range=DeleteRangeRequest(deleted_key))
+            for deleted_key in self._deleted
+        ]
         return TxnRequest(conditions, puts + deletions)

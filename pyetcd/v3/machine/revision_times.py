@@ -117,7 +117,7 @@ class RevisionTimes:
             # the new clock is behind, assume that the first clock was wrong all along.
             second = self._second_at(since) or 0
             earliest = min(first.earliest, second + offset // SECOND)
-        kept = [it for it in clocks[1 - _MAX_CLOCKS :] if it.revision < since]
+        kept = [earlier for earlier in clocks[1 - _MAX_CLOCKS :] if earlier.revision < since]
         self._set_clocks([*kept, Clock(since, offset, earliest)])
 
     def compact(self, revision: int) -> None:

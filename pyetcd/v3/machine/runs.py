@@ -128,4 +128,7 @@ def _pages(first: int, revisions: "array[int]", numbers: "array[int]", end: int)
         else:
             steps = array("q", [-first, *revisions[:stop]])
             page = array("q", [0, *numbers[:stop]])
-        yield [after - it for it, after in pairwise(steps)], [b - a for a, b in pairwise(page)]
+        yield (
+            [after - before for before, after in pairwise(steps)],
+            [b - a for a, b in pairwise(page)],
+        )

@@ -144,11 +144,13 @@ class V3Auth:
         self._accesses, self._ranges, self._merged_bytes = {}, {}, 0
 
     def _merge(self, roles: tuple[str, ...]) -> tuple[KeyRanges, KeyRanges]:
-        granted = [it for role in roles for it in self.roles.get(role, ())]
+        granted = [permission for role in roles for permission in self.roles.get(role, ())]
 
         def ranges(kind: Type) -> KeyRanges:
             return KeyRanges(
-                (it.key, it.range_end) for it in granted if it.kind in (kind, Type.READWRITE)
+                (permission.key, permission.range_end)
+                for permission in granted
+                if permission.kind in (kind, Type.READWRITE)
             )
 
         return ranges(Type.READ), ranges(Type.WRITE)
@@ -227,7 +229,9 @@ class V3Auth:
         permissions = self._role(role)
         start, end = _positions(permissions, key)
         # Remove every match, because data imported from etcd can contain duplicates.
-        kept = [it for it in permissions[start:end] if it.range_end != range_end]
+        kept = [
+            permission for permission in permissions[start:end] if permission.range_end != range_end
+        ]
         if len(kept) == end - start:
             raise V3Error(*PERMISSION_NOT_GRANTED)
         self.roles[role] = (*permissions[:start], *kept, *permissions[end:])
@@ -269,7 +273,9 @@ class V3Auth:
 
     def _take_role(self, name: str, role: str) -> None:
         user = self.users[name]
-        self.users[name] = User(user.password_hash, tuple([it for it in user.roles if it != role]))
+        self.users[name] = User(
+            user.password_hash, tuple([other for other in user.roles if other != role])
+        )
         self.size -= user.roles.count(role) * name_size(role)
 
     def _protect_root(self, is_about_root: bool) -> None:
@@ -303,7 +309,7 @@ class V3Auth:
         del self.tokens[next(iter(self.tokens))]
 
     def _drop_tokens(self, user: str) -> None:
-        self.tokens = {digest: it for digest, it in self.tokens.items() if it.user != user}
+        self.tokens = {digest: token for digest, token in self.tokens.items() if token.user != user}
 
     # ------------------------------------------------------------------------------ snapshots
 
@@ -370,7 +376,9 @@ def _user_size(name: str, user: User) -> int:
 
 
 def _role_size(name: str, permissions: tuple[Permission, ...]) -> int:
-    return name_size(name) + sum(permission_size(it.key, it.range_end) for it in permissions)
+    return name_size(name) + sum(
+        permission_size(permission.key, permission.range_end) for permission in permissions
+    )
 
 
 def _positions(permissions: tuple[Permission, ...], key: bytes) -> tuple[int, int]:

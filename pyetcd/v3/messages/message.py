@@ -122,7 +122,11 @@ class Message:
         message = cls()
         form = _form_of(message)
         # Iterate over the smaller collection, in case the object has many unknown fields.
-        keys = value if len(value) < len(form.names) else [it for it in form.names if it in value]
+        keys = (
+            value
+            if len(value) < len(form.names)
+            else [spelling for spelling in form.names if spelling in value]
+        )
         for key in keys:
             name, item = form.names.get(key), value[key]
             if name is not None and item is not None:

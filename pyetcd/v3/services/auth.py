@@ -64,13 +64,15 @@ def _grant_permission(request: api.AuthRoleGrantPermissionRequest) -> GrantPermi
 COMMANDS: Final[Mapping[type[Message], Callable[[Any], Command]]] = {
     api.AuthEnableRequest: lambda _: EnableAuth(),
     api.AuthDisableRequest: lambda _: DisableAuth(),
-    api.AuthUserDeleteRequest: lambda it: DeleteUser(it.name),
-    api.AuthUserGrantRoleRequest: lambda it: GrantRole(it.user, it.role),
-    api.AuthUserRevokeRoleRequest: lambda it: RevokeRole(it.name, it.role),
-    api.AuthRoleAddRequest: lambda it: AddRole(it.name),
-    api.AuthRoleDeleteRequest: lambda it: DeleteRole(it.role),
+    api.AuthUserDeleteRequest: lambda request: DeleteUser(request.name),
+    api.AuthUserGrantRoleRequest: lambda request: GrantRole(request.user, request.role),
+    api.AuthUserRevokeRoleRequest: lambda request: RevokeRole(request.name, request.role),
+    api.AuthRoleAddRequest: lambda request: AddRole(request.name),
+    api.AuthRoleDeleteRequest: lambda request: DeleteRole(request.role),
     api.AuthRoleGrantPermissionRequest: _grant_permission,
-    api.AuthRoleRevokePermissionRequest: lambda it: RevokePermission(it.role, it.key, it.range_end),
+    api.AuthRoleRevokePermissionRequest: lambda request: RevokePermission(
+        request.role, request.key, request.range_end
+    ),
 }
 # The log format for each command, filled in with the command's leading fields. A permission's key
 # range is not logged, because key names may be secret.
@@ -174,8 +176,8 @@ class AuthService(WaitingService):
         if isinstance(command, EnableAuth):
             if open_access := self._v2_access():
                 log.warning("auth: %s", open_access)
-            administrators = [it for it in self._auth.users.values() if ROOT in it.roles]
-            if self._needs_passwords and not any(it.password_hash for it in administrators):
+            administrators = [user for user in self._auth.users.values() if ROOT in user.roles]
+            if self._needs_passwords and not any(user.password_hash for user in administrators):
                 # Only warn, because some operators add users first and configure TLS afterwards.
                 log.warning(
                     "auth: no administrator has a password, so nobody can change users or roles;"
@@ -210,7 +212,11 @@ class AuthService(WaitingService):
         if request.role == ROOT:
             return api.AuthRoleGetResponse(self.header(), [_ALL_KEYS])
         return api.AuthRoleGetResponse(
-            self.header(), [Permission(it.kind, it.key, it.range_end) for it in permissions]
+            self.header(),
+            [
+                Permission(permission.kind, permission.key, permission.range_end)
+                for permission in permissions
+            ],
         )
 
     async def role_list(self, request: api.AuthRoleListRequest, call: Call) -> Message:

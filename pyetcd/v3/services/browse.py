@@ -56,7 +56,7 @@ class BrowseService(WaitingService):
             return search.step(self.store.keys, self.store.compact_revision)
 
         await self.in_steps(request, call, iter(step, False))
-        revisions = {it.mod_revision for it in search.found} if request.deleted else ()
+        revisions = {kv.mod_revision for kv in search.found} if request.deleted else ()
         writings = []
         for revision in sorted(revisions, reverse=True):
             time, user = self.state.revision_times.origin_of(revision)

@@ -75,7 +75,9 @@ class CandidateQueue:
         changes = store.changes_since(self._revision, limit) if is_same else None
         self._installs, self._revision = store.installs, store.revision
         if changes is None:
-            self._created = {it.key: it.create_revision for it in store.keys.select(*self._range)}
+            self._created = {
+                version.key: version.create_revision for version in store.keys.select(*self._range)
+            }
             self._order = sorted((created, key) for key, created in self._created.items())
             return
         for change in changes:

@@ -97,7 +97,8 @@ class HistoryService(WaitingService):
             await self.catch_up(request, call)
         comparison = Comparison(self.store, self.state.revision_times, request)
         first = min(
-            it or self.store.revision for it in (request.from_revision, request.to_revision)
+            revision or self.store.revision
+            for revision in (request.from_revision, request.to_revision)
         )
         charge_work(
             call, ITEM_BYTES * count_examined(self.store, request.key, request.range_end, first)

@@ -39,7 +39,7 @@ class KeepAliveService(Service):
         if lease is not None:
             self.holders[lease_id] = user, address, lease.expiration
         if len(self.holders) > 2 * len(leases) + 1000:
-            self.holders = {id: it for id, it in self.holders.items() if leases.get(id)}
+            self.holders = {id: holder for id, holder in self.holders.items() if leases.get(id)}
 
     def renew(self, renewal: "Renewal") -> None:
         if not self._renewals:

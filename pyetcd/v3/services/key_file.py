@@ -58,7 +58,7 @@ class KeyFileService(WaitingService):
                 raise V3Error(INVALID_ARGUMENT, str(error)) from None
 
         await self.in_steps(request, call, steps())
-        largest = max(reader.kvs, key=lambda it: len(it.key) + len(it.value))
+        largest = max(reader.kvs, key=lambda kv: len(kv.key) + len(kv.value))
         if len(largest.key) + len(largest.value) > self.config.max_request_bytes:
             name = excerpt(largest.key.decode(errors="backslashreplace"))
             raise V3Error(INVALID_ARGUMENT, f"{name} is larger than --max-request-bytes")

@@ -128,9 +128,9 @@ class KVService(Service):
         for branch in (request.success, request.failure):
             ranges = ranges_read(request, branch)
             yield from self.store.check_ranges(ranges, at_once=content.can_write)
-            for it in ranges:
-                if content.can_write and it.range_end and not it.count_only:
-                    self._charge_for(it, call)
+            for range_request in ranges:
+                if content.can_write and range_request.range_end and not range_request.count_only:
+                    self._charge_for(range_request, call)
 
     def _execute_after(
         self, steps: Iterator[None], request: TxnRequest, content: TxnContent, call: Call
@@ -210,4 +210,6 @@ def _streamed(response: Parts) -> Iterator[Message | None]:
 def _is_serializable(request: TxnRequest) -> bool:
     """Return whether a transaction consists only of serializable reads."""
     ranges = [operation.request_range for operation in (*request.success, *request.failure)]
-    return bool(ranges) and all(it is not None and it.serializable for it in ranges)
+    return bool(ranges) and all(
+        range_request is not None and range_request.serializable for range_request in ranges
+    )

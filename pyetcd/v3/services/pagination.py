@@ -148,7 +148,7 @@ def divided_listing(response: Message, name: str) -> Message:
     if sum(map(_key_size, items)) <= PAGE_BYTES:
         return response
     setattr(response, name, [])
-    return listing(name, response, items, _key_size, lambda it: type(response)(**{name: it}))
+    return listing(name, response, items, _key_size, lambda part: type(response)(**{name: part}))
 
 
 def _key_size(item: Any) -> int:

@@ -60,7 +60,7 @@ class Quota:
 
     def _on_update(self) -> None:
         budget, alarms = self._budget, self._state.alarms
-        budget.has_alarm = bool(alarms) and AlarmType.NOSPACE in [it.kind for it in alarms]
+        budget.has_alarm = bool(alarms) and AlarmType.NOSPACE in [alarm.kind for alarm in alarms]
         if not self._has_started and self._server.is_ready:
             self._has_started = True
             if budget.room < 0:

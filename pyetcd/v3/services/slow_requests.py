@@ -16,29 +16,29 @@ class SlowRequestsService(Service):
     async def list(self, request: SlowRequestsRequest, call: Call) -> SlowRequestsResponse:
         slow = self.server.pending.slow
         cluster = self.server.cluster
-        names = cluster.former_names | {id: it.name for id, it in cluster.members.items()}
+        names = cluster.former_names | {id: member.name for id, member in cluster.members.items()}
         requests = [
             SlowRequest(
-                ended_at=_time_text(it.ended_at),
-                seconds=round(it.seconds, 3),
-                kind=it.kind,
-                key=it.key,
-                range_end=it.range_end,
-                client=it.client,
-                waited_for=it.cause.value,
+                ended_at=_time_text(record.ended_at),
+                seconds=round(record.seconds, 3),
+                kind=record.kind,
+                key=record.key,
+                range_end=record.range_end,
+                client=record.client,
+                waited_for=record.cause.value,
             )
-            for it in reversed(slow.latest)
+            for record in reversed(slow.latest)
         ]
         leaders = [
             LeaderChange(
-                at=_time_text(it.at),
-                term=it.term,
-                leader=it.leader,
-                name=names.get(it.leader, ""),
-                seconds_without=round(it.seconds_without, 3),
-                reason=it.reason,
+                at=_time_text(change.at),
+                term=change.term,
+                leader=change.leader,
+                name=names.get(change.leader, ""),
+                seconds_without=round(change.seconds_without, 3),
+                reason=change.reason,
             )
-            for it in reversed(self.server.leaders.latest)
+            for change in reversed(self.server.leaders.latest)
         ]
         return SlowRequestsResponse(requests, slow.count, leaders)
 

@@ -98,7 +98,7 @@ def _leaders(totals: dict[K, list[float]]) -> Generator[None, None, list[K]]:
     """Return the top MAX_ROWS names for each metric, busiest first. Yields between steps."""
     leaders: dict[K, None] = {}
     for column in range(len(FIGURES)):
-        amounts = {name: it[column] for name, it in totals.items() if it[column]}
+        amounts = {name: figures[column] for name, figures in totals.items() if figures[column]}
         leaders |= dict.fromkeys(nlargest(MAX_ROWS, amounts, key=amounts.__getitem__))
         yield None
     return sorted(leaders, key=totals.__getitem__, reverse=True)

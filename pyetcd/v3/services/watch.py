@@ -258,7 +258,9 @@ class WatchStream:
         """
         if self._progress != self.service.store.revision:
             if self._behind is None or not self._behind.is_behind:
-                self._behind = next((it for it in self._watches.values() if it.is_behind), None)
+                self._behind = next(
+                    (watch for watch in self._watches.values() if watch.is_behind), None
+                )
             if self._behind is not None:
                 return
             self._progress = self.service.store.revision

@@ -73,7 +73,7 @@ class Events:
 
     def select(self, changes: list[KeyChange]) -> list[KeyChange]:
         """Return the changes that pass the filters, or `changes` itself (not a copy) if all do."""
-        kept = [it for it in changes if self._passes(it)]
+        kept = [change for change in changes if self._passes(change)]
         return kept if len(kept) < len(changes) else changes
 
     def _passes(self, change: KeyChange) -> bool:
@@ -99,7 +99,9 @@ class Events:
 
     def _part_with(self, changes: list[KeyChange]) -> Message:
         # Avoid `KeyChange.encode`, which would cache a copy of each value for the whole transfer.
-        return WatchResponse(events=[it.event(with_prev_kv=self.with_prev_kv) for it in changes])
+        return WatchResponse(
+            events=[change.event(with_prev_kv=self.with_prev_kv) for change in changes]
+        )
 
     def _size_of(self, change: KeyChange) -> int:
         return change.size if self.with_prev_kv else len(change.kv.key) + len(change.kv.value)

@@ -34,15 +34,15 @@ def holds(compare: Compare, keys: Keys) -> bool:
         # For a missing key, all other targets compare as 0.
         kvs.append(KeyValue())
     if target == _MOD:  # the most common target
-        return _hold([it.mod_revision for it in kvs], result, compare.mod_revision or 0)
+        return _hold([kv.mod_revision for kv in kvs], result, compare.mod_revision or 0)
     if target == _VERSION:
-        return _hold([it.version for it in kvs], result, compare.version or 0)
+        return _hold([kv.version for kv in kvs], result, compare.version or 0)
     if target == _CREATE:
-        return _hold([it.create_revision for it in kvs], result, compare.create_revision or 0)
+        return _hold([kv.create_revision for kv in kvs], result, compare.create_revision or 0)
     if target == _LEASE:
-        return _hold([it.lease for it in kvs], result, compare.lease or 0)
+        return _hold([kv.lease for kv in kvs], result, compare.lease or 0)
     if target == _VALUE:
-        return _hold([it.value for it in kvs], result, compare.value or b"")
+        return _hold([kv.value for kv in kvs], result, compare.value or b"")
     return _hold([0], result, 0)  # As in etcd, an unknown target compares as equal.
 
 

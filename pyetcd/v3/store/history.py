@@ -89,7 +89,7 @@ class History:
             # Leave out a revision that only partly fits, unless it is the only one in the batch.
             begin = self._position(versions[end].mod_revision)
             end = begin if begin > start else end
-        matching = [it for it in versions[start:end] if watcher.matches(it.key)]
+        matching = [version for version in versions[start:end] if watcher.matches(version.key)]
         if len(matching) > 1 and (count := _count_sendable(matching)) < len(matching):
             end = self._position(matching[count].mod_revision)
             del matching[count:]

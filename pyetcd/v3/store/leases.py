@@ -49,7 +49,7 @@ class Lease:
             if checked is keys and (outside is None or outside in self.keys):
                 return outside is None
         outside = keys.first_outside(self.keys)
-        others = [it for it in self._checked if it[0] is not keys]
+        others = [record for record in self._checked if record[0] is not keys]
         self._checked = [*others[1 - MAX_CHECKED :], (keys, outside)]
         return outside is None
 

@@ -71,8 +71,15 @@ def visible(request: RangeRequest, versions: list[Version]) -> list[KeyValue]:
     if not request.keys_only:
         return [*versions]
     return [
-        KeyValue(it.key, it.create_revision, it.mod_revision, it.version, b"", it.lease)
-        for it in versions
+        KeyValue(
+            version.key,
+            version.create_revision,
+            version.mod_revision,
+            version.version,
+            b"",
+            version.lease,
+        )
+        for version in versions
     ]
 
 

@@ -156,7 +156,11 @@ class ReadableStore:
             return
         self.check_not_dropped()
         # Skip reads at compacted revisions, which will be rejected anyway if their branch runs.
-        requests = [it for it in requests if not 0 < it.revision < self.compact_revision]
+        requests = [
+            candidate
+            for candidate in requests
+            if not 0 < candidate.revision < self.compact_revision
+        ]
         allowed = self.size + _READ_AGAIN_BYTES
         if at_once:
             for request in requests:

@@ -495,13 +495,17 @@ class Store(ReadableStore):
     @staticmethod
     def restore_in_steps(chunks: Iterator[bytes]) -> "Steps[Store]":
         """Decode the chunks of a capture in steps. Raises CorruptSnapshot if they are invalid."""
-        it = Decoder()
-        yield from it.take(chunks)
+        decoder = Decoder()
+        yield from decoder.take(chunks)
         store = yield from Store.create_in_steps(
-            it.revision, it.compact_revision, it.leases, it.newest, it.history
+            decoder.revision,
+            decoder.compact_revision,
+            decoder.leases,
+            decoder.newest,
+            decoder.history,
         )
-        store.history_size = it.size - store.size
-        store.deleted_size = it.deleted_size
+        store.history_size = decoder.size - store.size
+        store.deleted_size = decoder.deleted_size
         return store
 
     @staticmethod

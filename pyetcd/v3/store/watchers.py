@@ -32,8 +32,8 @@ Match: TypeAlias = tuple[RangeWatcher, int, int]
 
 def in_order(versions: list[Version]) -> tuple[list[int], list[bytes]]:
     """Return the indexes that would sort `versions` by key, and the keys in that order."""
-    positions = sorted(range(len(versions)), key=lambda it: versions[it].key)
-    return positions, [versions[it].key for it in positions]
+    positions = sorted(range(len(versions)), key=lambda position: versions[position].key)
+    return positions, [versions[position].key for position in positions]
 
 
 class Watchers:
@@ -130,7 +130,9 @@ class Watchers:
             shared = lists.get((start, end))
             if shared is None and left >= LISTED_BYTES * (end - start):
                 left -= LISTED_BYTES * (end - start)
-                matching = changes_of([versions[it] for it in sorted(positions[start:end])])
+                matching = changes_of(
+                    [versions[position] for position in sorted(positions[start:end])]
+                )
                 shared = lists[start, end] = (matching, _size_of(matching))
             self._notify(watcher, revision, shared[0] if shared and left > 0 else None)
             left -= 0 if shared is None else shared[1]
@@ -184,7 +186,7 @@ class Watchers:
         for prefix in self._prefixes.find(key):
             found += self._of_prefix.get(prefix, ())
             if prefix in self._of_range:
-                found += [it for it in self._of_range[prefix] if it.matches(key)]
+                found += [watcher for watcher in self._of_range[prefix] if watcher.matches(key)]
         return found
 
     def find_all(self, keys: list[bytes]) -> list[Match]:
@@ -197,9 +199,11 @@ class Watchers:
             for at, key in enumerate(keys):
                 if key in self._of_key and (at == 0 or keys[at - 1] != key):
                     end = bisect_right(keys, key, at)
-                    found += [(it, at, end) for it in self._of_key[key]]
+                    found += [(key_watcher, at, end) for key_watcher in self._of_key[key]]
         for prefix, start, end in self._prefixes.find_all(keys):
-            found += [(it, start, end) for it in self._of_prefix.get(prefix, ())]
+            found += [
+                (prefix_watcher, start, end) for prefix_watcher in self._of_prefix.get(prefix, ())
+            ]
             for watcher in self._of_range.get(prefix, ()):
                 first, last = bisect_left(keys, watcher.key, start, end), end
                 if watcher.range_end != b"\0":

@@ -44,7 +44,7 @@ needs_s3 = pytest.mark.skipif(
 
 def isolate_aws(patch: pytest.MonkeyPatch, endpoint: str) -> None:
     """Make sure that boto3 uses test credentials, and contacts nothing but this endpoint."""
-    for name in [it for it in os.environ if it.startswith("AWS_")]:
+    for name in [variable for variable in os.environ if variable.startswith("AWS_")]:
         patch.delenv(name)
     for name, value in {
         "AWS_ENDPOINT_URL": endpoint,

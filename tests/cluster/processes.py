@@ -127,7 +127,10 @@ class Cluster:
             listed = member.request("GET", "/v2/members").json()["members"]
             page = member.request("GET", "/metrics").body.decode()
             peers = re.findall(r"^etcd_network_active_peers\S+ 1$", page, re.MULTILINE)
-            return all(it["name"] for it in listed) and len(peers) == len(running) - 1
+            return (
+                all(listed_member["name"] for listed_member in listed)
+                and len(peers) == len(running) - 1
+            )
 
         wait_for(lambda: all(map(is_connected, running)), START_SECONDS, "the members to connect")
 

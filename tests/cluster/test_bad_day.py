@@ -43,7 +43,7 @@ def ctl(capfd: pytest.CaptureFixture[str]) -> Ctl:
 def history(ctl: Ctl, member: Member) -> list[tuple[str, str, str]]:
     """Return time, user and change for all changes in the shop."""
     lines = [CHANGE.fullmatch(line) for line in ctl(member, "ann", "history", *SHOP)]
-    return [(it[2], it[3], it[4]) for it in lines if it is not None]
+    return [(match[2], match[3], match[4]) for match in lines if match is not None]
 
 
 def test_spoilt_folder_is_found_and_taken_back(tmp_path: Path, ctl: Ctl) -> None:

@@ -144,7 +144,7 @@ def test_discovery_url_with_password_and_proxy_works(make: Make, store: Member) 
     assert refused.wait_exit() == 1
     assert "returned 401" in refused.log.splitlines()[-1]
     secret = "(pass|wrong)(:|%3A)word"
-    assert [it.name for it in (*members, refused) if re.search(secret, it.log)] == []
+    assert [member.name for member in (*members, refused) if re.search(secret, member.log)] == []
 
 
 def gets_status(member: Member) -> int:

@@ -20,11 +20,11 @@ ELECTION_SECONDS = 10
 
 
 def test_killed_leader_is_replaced_before_an_election_timeout() -> None:
-    (way,) = (it for it in WAYS if it.name == "kill -9")
+    (way,) = (candidate for candidate in WAYS if candidate.name == "kill -9")
     way = way._replace(flags=("-election-timeout", str(ELECTION_SECONDS * 1000)))
     results = list(run(way, COMMAND, 2, random.Random(1), ELECTION_SECONDS))
-    assert [len(it.catch_ups) for it in results] == [1, 1]
-    assert all(0 < it.seconds_without_writes < ELECTION_SECONDS for it in results)
+    assert [len(result.catch_ups) for result in results] == [1, 1]
+    assert all(0 < result.seconds_without_writes < ELECTION_SECONDS for result in results)
 
 
 @pytest.mark.skipif(not HAS_STRACE, reason="needs strace")

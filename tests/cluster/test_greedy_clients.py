@@ -61,7 +61,9 @@ def call(member: Member, path: str, body: dict[str, Any]) -> dict[str, Any]:
     """Return the response of the JSON gateway, which must be a success or a refusal for space."""
     response = member.request("POST", f"/v3/{path}", body=body, seconds=60)
     result: dict[str, Any] = response.json()
-    assert response.status == 200 or any(it in result["message"] for it in REFUSALS), result
+    assert response.status == 200 or any(refusal in result["message"] for refusal in REFUSALS), (
+        result
+    )
     return result
 
 
@@ -103,7 +105,9 @@ class GreedyClient:
         response = self._member.request(
             "PUT", key_path(key), form={"value": "v" * LARGE}, seconds=60
         )
-        assert response.status < 300 or any(it.encode() in response.body for it in REFUSALS)
+        assert response.status < 300 or any(
+            refusal.encode() in response.body for refusal in REFUSALS
+        )
 
     def delete_and_disarm(self) -> None:
         prefix = b"k/%x" % self._random.randrange(16)
@@ -232,7 +236,7 @@ class Program:
 
     def write_watch_and_list(self) -> None:
         revision = self.call("Put", PutRequest(self._name, b"v"), PutResponse).header.revision
-        assert [it.kv.mod_revision for it in next(self._events).events] == [revision]
+        assert [event.kv.mod_revision for event in next(self._events).events] == [revision]
         assert len(self.call("Range", LIST, RangeResponse).kvs) == LISTED_KEYS
         self.keep_alive()
 
@@ -262,8 +266,8 @@ def test_bystanders_do_not_pay_for_clients_that_stop_reading(tmp_path, monkeypat
             while time.monotonic() < deadline:
                 bystander.write_watch_and_list()
                 greedy[0].write_watch_and_list()
-            for it in stalled:
-                it.cancel()
+            for stream in stalled:
+                stream.cancel()
             bystander.write_watch_and_list()
         assert (
             bystander.call("Range", RangeRequest(b"list/0", revision=2), RangeResponse).count == 1

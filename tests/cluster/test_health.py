@@ -108,8 +108,10 @@ def test_idle_cluster_notices_hung_disks_and_their_recovery_without_writing(
         code = run(["--endpoints", url, "--command-timeout=20s", "health"])
         printed = capsys.readouterr().out
         assert (code, "All 3 members are up, but writes have stopped" in printed) == (2, True)
-        assert all(f"The disk of {it.name} hangs" in printed for it in followers)
-        wait_for(lambda: all(probes(it) == [503, 503, 200] for it in cluster.members), 20, "503")
+        assert all(f"The disk of {follower.name} hangs" in printed for follower in followers)
+        wait_for(
+            lambda: all(probes(peer) == [503, 503, 200] for peer in cluster.members), 20, "503"
+        )
         assert tolerance(url) == -1
         assert run(["--endpoints", url, "--command-timeout=500ms", "endpoint", "health"]) == 1
 
@@ -159,7 +161,7 @@ def test_members_of_release_1_1_are_up_and_lead_to_a_member_with_a_verdict(tmp_p
         code, printed = health(old[0].client_url, "an earlier release on infra0, infra1")
         assert code == 1
         assert "All 3 members are up; writes continue if 1 fails" in printed
-        next(it for it in cluster.followers() if it in old).kill()
+        next(follower for follower in cluster.followers() if follower in old).kill()
         health(new.client_url, "2 of 3 members are up; one more failure")
 
 

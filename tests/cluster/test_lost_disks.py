@@ -88,7 +88,7 @@ def start_without_data(member: Member) -> float:
 
 def keys(member: Member) -> set[str]:
     node = member.get("/keys", quorum="true").json()["node"]
-    return {it["key"] for it in node["nodes"]}
+    return {child["key"] for child in node["nodes"]}
 
 
 def test_disks_vanish_one_after_the_other(tmp_path: Path) -> None:
@@ -182,7 +182,7 @@ def test_only_peers_with_certificates_replace_members(tmp_path: Path) -> None:
         assert first.request("PUT", "/v2/auth/users/root", body=root).status == 201
         assert first.request("PUT", "/v2/auth/enable").status == 200
         entries = first.request("GET", "/members").json()
-        ids = {url: it["id"] for it in entries for url in it["peerURLs"]}
+        ids = {url: entry["id"] for entry in entries for url in entry["peerURLs"]}
         cluster_id = int(first.request("GET", "/members").headers["X-Etcd-Cluster-Id"], 16)
         lose_disk(lost)
         text = ReplaceRequest(ids[lost.peer_url], COMMAND_VERSION, True, 0).encode()
@@ -192,7 +192,7 @@ def test_only_peers_with_certificates_replace_members(tmp_path: Path) -> None:
                 asyncio.run(ask_member(first.peer_url, hello, partial(files.context, pair)))
         start_without_data(lost)
         assert ids[lost.peer_url] not in {
-            it["id"] for it in first.request("GET", "/members").json()
+            entry["id"] for entry in first.request("GET", "/members").json()
         }
 
 
@@ -235,7 +235,9 @@ def test_empty_members_wait_for_a_decision_and_then_all_get_the_newest_backup(
             lose_disk(member)
         for member in cluster.members:
             member.start()
-        wait_for(lambda: all(str(path) in reason(it) for it in cluster.members), 60, "the reason")
+        wait_for(
+            lambda: all(str(path) in reason(peer) for peer in cluster.members), 60, "the reason"
+        )
         second.kill()
         second.flags.append("--if-backups-exist=restore")
         second.start()

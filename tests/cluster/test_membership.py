@@ -131,7 +131,7 @@ def test_member_with_two_peer_urls_is_reached_through_one(tmp_path: Path) -> Non
         cluster.wait_agreed()
         for member in cluster.members:
             listed = member.request("GET", "/v2/members").json()["members"]
-            urls = next(it["peerURLs"] for it in listed if it["name"] == several.name)
+            urls = next(entry["peerURLs"] for entry in listed if entry["name"] == several.name)
             assert sorted(urls) == sorted([several.peer_url, dead_url])
         several.kill()
         several.start()

@@ -104,7 +104,9 @@ def fill(member: Member) -> int:
     call(member, "kv/put", key=b"large", value=bytes(range(256)) * 40)
     compacted = revision_of(member) - 20
     call(member, "kv/compaction", revision=compacted)
-    puts = [{"requestPut": {"key": b64encode(b"txn/%d" % it).decode()}} for it in range(20)]
+    puts = [
+        {"requestPut": {"key": b64encode(b"txn/%d" % position).decode()}} for position in range(20)
+    ]
     call(member, "kv/txn", success=puts)
     call(member, "kv/deleterange", key=b"txn/0")
     call(member, "kv/put", key=b"last", value=b"1")
@@ -127,7 +129,7 @@ def test_snapshot_of_pyetcd_is_served_by_etcd(tmp_path: Path, etcd: Etcd) -> Non
         compacted = fill(member)
         run(etcd.client, "--endpoints", member.client_url, "snapshot", "save", path)
         last = revision_of(member)
-        history = {it: contents(member, it) for it in range(compacted, last + 1)}
+        history = {revision: contents(member, revision) for revision in range(compacted, last + 1)}
         old_leases = leases(member)
     assert f'"revision":{last}' in run(etcd.restorer, "snapshot", "status", path, "-w", "json")
     new = etcd_cluster(tmp_path / "new", etcd)
@@ -135,7 +137,7 @@ def test_snapshot_of_pyetcd_is_served_by_etcd(tmp_path: Path, etcd: Etcd) -> Non
     with new:
         (member,) = new.members
         assert revision_of(member) == last
-        assert {it: contents(member, it) for it in history} == history
+        assert {revision: contents(member, revision) for revision in history} == history
         assert leases(member) == old_leases
         call(member, "kv/put", key=b"last", value=b"2")
         call(member, "lease/revoke", ID="77")
@@ -145,7 +147,7 @@ def test_snapshot_of_pyetcd_is_served_by_etcd(tmp_path: Path, etcd: Etcd) -> Non
 
 def restore(source: Path, cluster: Cluster) -> None:
     """Create the data directories of a cluster of pyetcd."""
-    initial_cluster = ",".join(f"{it.name}={it.peer_url}" for it in cluster.members)
+    initial_cluster = ",".join(f"{member.name}={member.peer_url}" for member in cluster.members)
     command = [sys.executable, "-m", "pyetcd.ctl", "snapshot", "restore", source]
     run(*command, "--initial-cluster", initial_cluster, "--data-dir", cluster.directory)
 
@@ -187,7 +189,7 @@ def test_killed_member_of_etcd_is_replaced_by_pyetcd(tmp_path: Path, etcd: Etcd)
         (member,) = new.members
         found = contents(member)
         assert found[: len(expected)] == expected
-        assert [it["key"] for it in found[len(expected) :]] == new_keys
+        assert [kv["key"] for kv in found[len(expected) :]] == new_keys
         assert leases(member) == old_leases
 
 

@@ -40,13 +40,17 @@ def check(cluster: Cluster, *expected: str) -> None:
     """Fail if the page lacks a line, or if no member logs one of the expected words."""
     for words in expected:
         wait_for(
-            lambda words=words: any(words in it for m in cluster.members for it in warnings(m)),
+            lambda words=words: any(
+                words in warning for m in cluster.members for warning in warnings(m)
+            ),
             30,
             f"a line with {words!r}",
         )
     known = explained()
     lines = [line for member in cluster.members for line in warnings(member)]
-    assert sorted({line for line in lines if not any(it.search(line) for it in known)}) == []
+    assert (
+        sorted({line for line in lines if not any(pattern.search(line) for pattern in known)}) == []
+    )
 
 
 def test_lines_about_lost_members_are_on_the_page(tmp_path: Path) -> None:
@@ -59,7 +63,8 @@ def test_lines_about_lost_members_are_on_the_page(tmp_path: Path) -> None:
         wait_for(lambda: expected in alone.log, 30, "the reason in the log")
         wait_for(
             lambda: any(
-                expected in line and all(f"({it.name} at " in line for it in (hanging, dead))
+                expected in line
+                and all(f"({member.name} at " in line for member in (hanging, dead))
                 for line in warnings(alone)
             ),
             30,
@@ -88,8 +93,12 @@ def test_lines_about_certificates_and_clocks_are_on_the_page(tmp_path: Path) -> 
         with pytest.raises(ssl.SSLError):
             request(f"{member.client_url}/health", "GET", tls=strange)
         other.kill()
-        other.flags = [files.untrusted[0] if it == files.member[0] else it for it in other.flags]
-        other.flags = [files.untrusted[1] if it == files.member[1] else it for it in other.flags]
+        other.flags = [
+            files.untrusted[0] if flag == files.member[0] else flag for flag in other.flags
+        ]
+        other.flags = [
+            files.untrusted[1] if flag == files.member[1] else flag for flag in other.flags
+        ]
         other.start()
         wait_for(lambda: "rejected connection on peer endpoint" in member.log, 30, "the refusal")
         if clocks is not None:

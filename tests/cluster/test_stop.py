@@ -80,10 +80,10 @@ def test_second_signal_ends_a_member_that_waits(tmp_path: Path) -> None:
         assert member.wait_exit() == -signal.SIGTERM
         asking.join()
         assert isinstance(outcomes[0], NO_ANSWER)
-        for it in cluster.members:
-            it.start()
-        for it in cluster.members:
-            it.wait_serving()
+        for restarted in cluster.members:
+            restarted.start()
+        for restarted in cluster.members:
+            restarted.wait_serving()
         assert member.value("kept", quorum="true") == "1"
 
 
@@ -114,4 +114,4 @@ def test_passwords_are_in_no_log_response_or_command_line(tmp_path: Path) -> Non
         ]
         assert answers[0].status == 201
         assert PASSWORD not in member.log
-        assert [it.body for it in answers if PASSWORD.encode() in it.body] == []
+        assert [answer.body for answer in answers if PASSWORD.encode() in answer.body] == []

@@ -140,10 +140,14 @@ def upgrade(cluster: Cluster, rng: random.Random, clients: Clients) -> None:
             if member is behind:
                 member.kill()
                 member.command = COMMAND if member is members[0] else old
-                others = [it for it in members if it is not member]
+                others = [other for other in members if other is not member]
                 compact_logs(*others)
                 member.start()
-                wait_for(lambda it=member: "received the snapshot" in it.log, 30, "a snapshot")
+                wait_for(
+                    lambda upgraded=member: "received the snapshot" in upgraded.log,
+                    30,
+                    "a snapshot",
+                )
                 member.wait_serving()
             elif member is not members[-1] and rng.random() < 0.5:
                 for command in (COMMAND, old):

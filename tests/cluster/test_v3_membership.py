@@ -38,7 +38,7 @@ def test_learner_replaces_the_leader_without_lost_writes(tmp_path: Path) -> None
     with Cluster(tmp_path, flags=["--election-timeout=5000"]) as cluster:
         old_leader, other = cluster.leader(), cluster.followers()[0]
         cluster.wait_connected()
-        ids = {it["name"]: it["ID"] for it in answer(other, "member", "list")["members"]}
+        ids = {entry["name"]: entry["ID"] for entry in answer(other, "member", "list")["members"]}
         with Load(cluster.members) as load:
             joining = cluster.new_member("infra3")
             arguments = "member", "add", "infra3", "--peer-urls", joining.peer_url, "--learner"
@@ -56,7 +56,9 @@ def test_learner_replaces_the_leader_without_lost_writes(tmp_path: Path) -> None
             wait_for(is_promoted, 30, "the learner to be promoted")
 
             def is_promotion_applied() -> bool:
-                return all(etcdctl(it, "get", "a").returncode == 0 for it in (old_leader, joining))
+                return all(
+                    etcdctl(peer, "get", "a").returncode == 0 for peer in (old_leader, joining)
+                )
 
             # Both sides of the transfer must know that the successor is a voter.
             wait_for(is_promotion_applied, 30, "linearizable reads after the promotion")
@@ -70,4 +72,6 @@ def test_learner_replaces_the_leader_without_lost_writes(tmp_path: Path) -> None
         for member in (joining, *cluster.followers()):
             assert load.lost(member) == []
         members = answer(joining, "member", "list")["members"]
-        assert sorted(it["name"] for it in members) == sorted({*ids, "infra3"} - {old_leader.name})
+        assert sorted(entry["name"] for entry in members) == sorted(
+            {*ids, "infra3"} - {old_leader.name}
+        )

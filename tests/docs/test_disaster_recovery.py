@@ -118,7 +118,7 @@ def test_cluster_returns_from_s3_by_the_manual(reader: Reader, tmp_path: Path) -
         _, check = restore["Restore the cluster"].split("**4. ")
         reader.read(login + shell(verify) + restore["Restore from S3"] + START + check)
         times = map(float, acknowledged.read_text().split())
-        required = [it for it in times if it < covered]
+        required = [moment for moment in times if moment < covered]
         assert required
         reader.read(
             shell(

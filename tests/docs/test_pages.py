@@ -81,7 +81,7 @@ def test_commands_of_readme_print_what_it_shows(reader: Reader) -> None:
 
 def test_example_test_of_readme_passes(etcd: Server) -> None:
     names: dict[str, Callable[[Server], None]] = {}
-    exec(next(it.text for it in blocks(README) if it.language == "python"), names)
+    exec(next(block.text for block in blocks(README) if block.language == "python"), names)
     names["test_session_expires"](etcd)
 
 
@@ -113,7 +113,7 @@ def test_testing_page_lists_all_fixtures_attributes_and_methods() -> None:
     for kind in (Server, Cluster, ClientLink):
         assert {name for name in dir(kind) if name[0] != "_"} - {"close"} <= named
     fixtures = {
-        name for name, it in vars(pytest_plugin).items() if hasattr(it, "_fixture_function")
+        name for name, value in vars(pytest_plugin).items() if hasattr(value, "_fixture_function")
     }
     assert len(fixtures) == 5
     assert fixtures <= named
@@ -130,7 +130,8 @@ def signature_of(name: str, method: Callable[..., object]) -> str:
     """Return a method as the pages write it: without `self` and types."""
     signature = inspect.signature(method)
     _, *parameters = [
-        it.replace(annotation=inspect.Parameter.empty) for it in signature.parameters.values()
+        parameter.replace(annotation=inspect.Parameter.empty)
+        for parameter in signature.parameters.values()
     ]
     shown = signature.replace(parameters=parameters, return_annotation=inspect.Signature.empty)
     return f"{'Client' if name == '__init__' else name}{shown}".replace("'", '"')
@@ -181,7 +182,7 @@ async def test_each_line_of_the_table_for_users_of_pysyncobj_runs() -> None:
     assert len(lines) == table.count("\n|") - 2
     async with raft.testing.Cluster(raft.objects.Objects) as cluster:
         names = vars(raft.objects) | {"raft": raft, "server": cluster.servers[1]}
-        names["urls"] = {it: cluster.url(it) for it in cluster.servers}
+        names["urls"] = {founder: cluster.url(founder) for founder in cluster.servers}
         for server_id in (4, 5):
             await cluster.start(server_id)
         for line in lines:
@@ -288,7 +289,9 @@ def test_commands_of_recovery_page_bring_the_data_back(reader: Reader) -> None:
 @pytest.mark.slow
 def test_recovery_procedures_for_systemd_bring_the_data_back(reader: Reader) -> None:
     """The members' terminals stand in for systemd, and the reader's directory for its paths."""
-    restore, force = (it.text for it in blocks(RESTORE + RECOVERY) if "/etc/pyetcd.env" in it.text)
+    restore, force = (
+        block.text for block in blocks(RESTORE + RECOVERY) if "/etc/pyetcd.env" in block.text
+    )
     stop = "```sh\n# In terminals infra0, infra1, infra2: press Ctrl-C\n```\n"
     check = "```sh\npyetcdctl cluster-health --wait\npyetcdctl get message\n```\n"
     check += "```text\nhello\n```\n"
@@ -527,7 +530,7 @@ def test_limits_page_has_a_remedy_for_each_cause_of_a_refusal() -> None:
 
 
 def test_page_of_errors_lists_all_refusals_of_the_v3_api() -> None:
-    texts = [it[1] for it in vars(errors).values() if isinstance(it, tuple)]
+    texts = [value[1] for value in vars(errors).values() if isinstance(value, tuple)]
     texts += [text for _, text in _REFUSALS.values()]
     assert len(texts) > 50
     for text in texts:
@@ -563,7 +566,7 @@ def test_first_line_of_block_names_its_terminal() -> None:
             "",
         )
     )
-    found = [(it.language, it.terminal, it.ctrl_c, it.text) for it in blocks(page)]
+    found = [(block.language, block.terminal, block.ctrl_c, block.text) for block in blocks(page)]
     assert found == [
         ("sh", "a", True, "x\n"),
         ("sh", "b", True, ""),

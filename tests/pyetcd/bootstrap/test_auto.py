@@ -40,7 +40,8 @@ RUNNING = Membership(
 UNNAMED = Member(1, "", (A,))
 # A new cluster in which no member has published its client URLs
 UNPUBLISHED = Membership(
-    cluster_id([1, 2, 3]), {it.id: it._replace(client_urls=()) for it in RUNNING.in_order()}
+    cluster_id([1, 2, 3]),
+    {member.id: member._replace(client_urls=()) for member in RUNNING.in_order()},
 )
 
 
@@ -139,14 +140,14 @@ async def test_timeout_grows_until_slow_members_respond(tmp_path: Path) -> None:
 async def test_all_members_without_data_create_one_cluster(tmp_path: Path) -> None:
     """One decides, and the others take the list of members from it."""
     order = Membership.initial(parse_urls_map(PEERS), "etcd-cluster").in_order()
-    founder, second, third = (it.peer_urls[0] for it in order)
+    founder, second, third = (member.peer_urls[0] for member in order)
     world = World()
     world.add_empty(second, 20)
     world.add_empty(third, 30)
     first = (await start(world, tmp_path, NAMES[founder])).identity
     assert not first.joined
-    assert {20, 30, first.member_id} == {it.id for it in first.members}
-    assert first.cluster_id == cluster_id(it.id for it in first.members)
+    assert {20, 30, first.member_id} == {member.id for member in first.members}
+    assert first.cluster_id == cluster_id(member.id for member in first.members)
     # The third has drawn 30 before.
     (tmp_path / NAMES[third]).mkdir()
     (tmp_path / NAMES[third] / "new-member-id").write_text("30")
@@ -308,7 +309,7 @@ async def test_copied_directory_is_refused(tmp_path: Path) -> None:
 async def test_no_other_member_takes_a_listed_id(tmp_path: Path, members: tuple[Member]) -> None:
     """That ID may have voted and acknowledged entries, even if it has not published its name."""
     world = World()
-    world.serve(Membership(RUNNING.id, {it.id: it for it in members}), B)
+    world.serve(Membership(RUNNING.id, {member.id: member for member in members}), B)
     world.replies = {B: ["later: there is no leader"]}
     await reason(world, tmp_path)
     assert world.questions[0].text.startswith("replace 1 ")
@@ -321,7 +322,7 @@ async def test_earlier_release_lets_a_member_join_with_the_id_of_member_add(tmp_
     world.replies = {B: ["3"], C: ["3"]}
     identity = (await start(world, tmp_path)).identity
     assert (identity.member_id, identity.joined) == (1, True)
-    assert [it.name for it in identity.members] == ["a", "b", "c"]
+    assert [member.name for member in identity.members] == ["a", "b", "c"]
 
 
 @virtual_time
@@ -350,8 +351,8 @@ class StaleWorld(World):
     def __init__(self, stale: list[Member], current: list[Member], first: str) -> None:
         super().__init__()
         self._first = first
-        self.current = Membership(RUNNING.id, {it.id: it for it in current})
-        self.serve(Membership(RUNNING.id, {it.id: it for it in stale}), B)
+        self.current = Membership(RUNNING.id, {member.id: member for member in current})
+        self.serve(Membership(RUNNING.id, {member.id: member for member in stale}), B)
         self.serve(self.current, C)
 
     async def _get(self, url: str) -> Answer:
@@ -442,7 +443,10 @@ async def test_member_counts_as_reached_only_if_its_old_id_was_dialed(
     world.replies = {B: ["later: 3 leads"], C: ["later: there is no leader"]}
     assert await reason(world, tmp_path) == "there is no leader"
     request = ReplaceRequest.decode(world.questions[0].text)
-    assert (request.is_reached, {it.recipient for it in world.questions}) == (is_reached, {2, 3})
+    assert (request.is_reached, {question.recipient for question in world.questions}) == (
+        is_reached,
+        {2, 3},
+    )
 
 
 @virtual_time
@@ -481,7 +485,7 @@ async def test_member_does_not_take_the_place_of_one_with_another_name(tmp_path:
 @virtual_time
 async def test_running_cluster_restarts_the_quiet_period(tmp_path: Path) -> None:
     order = Membership.initial(parse_urls_map(PEERS), "etcd-cluster").in_order()
-    first, second, third = (it.peer_urls[0] for it in order)
+    first, second, third = (member.peer_urls[0] for member in order)
     world = World()
     world.add_empty(third, 30)
     task = asyncio.create_task(start(world, tmp_path, NAMES[first]))
@@ -513,7 +517,7 @@ async def test_saved_id_is_given_up_once_the_cluster_has_worked(tmp_path: Path) 
     world.replies = {C: ["accepted"]}
     identity = (await start(world, tmp_path)).identity
     assert identity.member_id != 1
-    assert {it.sender for it in world.questions} == {identity.member_id}
+    assert {question.sender for question in world.questions} == {identity.member_id}
 
 
 @virtual_time
@@ -556,7 +560,7 @@ async def test_removed_id_is_replaced_by_a_new_one(tmp_path: Path) -> None:
     world.serve(RUNNING, B, C)
     world.replies = {B: ["removed", "later: 3 leads"], C: ["later: busy", "accepted"]}
     new_id = (await start(world, tmp_path)).identity.member_id
-    assert [it.sender for it in world.questions] == [9, new_id, new_id, new_id]
+    assert [question.sender for question in world.questions] == [9, new_id, new_id, new_id]
     assert new_id != 9
 
 
@@ -565,7 +569,7 @@ async def test_removed_id_is_replaced_by_a_new_one(tmp_path: Path) -> None:
 
 async def start_unusable(world: World, directory: Path, peers: str, error: Exception) -> Identity:
     flags = Membership.initial(parse_urls_map(peers), "etcd-cluster")
-    (own,) = (it for it in flags.in_order() if it.name == "a")
+    (own,) = (member for member in flags.in_order() if member.name == "a")
     config = parse(["--name=a", f"--data-dir={directory / 'a'}"], {})
     return await AutoStart(config, flags, own, world.network(), Hooks(), error).find()
 

@@ -207,10 +207,14 @@ async def test_backups_of_its_running_cluster_do_not_hold_back_a_late_initial_me
     task = start_new(world, backups, tmp_path, WAIT)
     await asyncio.sleep(3 * BACKUP_SECONDS)
     assert not task.done(), "one member that sees no backups is not a running cluster"
-    others = {it.id: it._replace(client_urls=(B,)) for it in cluster.in_order() if it.name != "a"}
+    others = {
+        member.id: member._replace(client_urls=(B,))
+        for member in cluster.in_order()
+        if member.name != "a"
+    }
     world.serve(Membership(cluster.id, cluster.members | others), B)
     assert (await asyncio.wait_for(task, BACKUP_SECONDS + 1)).start is Start.NEW
-    has_run = {it.id: it._replace(client_urls=(A,)) for it in cluster.in_order()}
+    has_run = {member.id: member._replace(client_urls=(A,)) for member in cluster.in_order()}
     world.serve(Membership(cluster.id, has_run), B)
     with pytest.raises(BootstrapError, match="already been bootstrapped"):
         await asyncio.wait_for(start_new(world, backups, tmp_path, WAIT), 1)

@@ -65,7 +65,9 @@ async def test_member_without_an_answer_counts_as_unreachable(
     fake = FakeNetwork(silent={f"{A}/members"})
     assert await first_cluster([A], fake.network(), timeout_seconds=0) is None
     assert caplog.messages == [f"could not get cluster response from {A}: no response in 0 s"]
-    assert not [it async for it in running_clusters([A], fake.network(), timeout_seconds=0)]
+    assert not [
+        cluster async for cluster in running_clusters([A], fake.network(), timeout_seconds=0)
+    ]
 
 
 async def test_invalid_url_of_another_member_equals_no_other() -> None:
@@ -104,7 +106,7 @@ async def test_host_is_the_same_with_a_dot_at_its_end(monkeypatch: pytest.Monkey
         return rows
 
     monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", find)
-    assert [await resolve_host(it) for it in ("h.example.", "h.example")] == ["1.0.0.1"] * 2
+    assert [await resolve_host(host) for host in ("h.example.", "h.example")] == ["1.0.0.1"] * 2
 
 
 Serve = Callable[[web.Request], Awaitable[web.Response]]

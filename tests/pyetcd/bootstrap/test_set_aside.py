@@ -36,7 +36,7 @@ def test_each_copy_is_a_data_directory_inside_the_original_one(tmp_path: Path) -
     create(storage, b"third")
     assert os.listdir(tmp_path) == ["data"]
     places = ("set-aside/1", "set-aside/2", ".")
-    found = [metadata(raft.StorageConfig(tmp_path / "data" / it)) for it in places]
+    found = [metadata(raft.StorageConfig(tmp_path / "data" / place)) for place in places]
     assert found == [b"first", b"second", b"third"]
 
 

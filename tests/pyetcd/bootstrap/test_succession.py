@@ -22,7 +22,7 @@ def cluster_on(cluster_id: int, hosts: str) -> Membership:
         Member(cluster_id + at, host, (f"http://{host}:2380",), (f"http://{host}:2379",))
         for at, host in enumerate(hosts)
     ]
-    return Membership(cluster_id, {it.id: it for it in members})
+    return Membership(cluster_id, {member.id: member for member in members})
 
 
 @pytest.mark.parametrize(

@@ -145,7 +145,7 @@ def settings(name: int, value: int) -> bytes:
         (head(1, b"\x00\x84\xff\xff\xff\xff"), f.COMPRESSION_ERROR, "invalid Huffman code"),
         (head(1, b"\x00\x82\x1f\xff"), f.COMPRESSION_ERROR, "invalid Huffman code"),
     ],
-    ids=lambda it: it if isinstance(it, str) else "",
+    ids=lambda value: value if isinstance(value, str) else "",
 )
 def test_violation_closes_the_connection_with_its_reason(
     server: Server, data: bytes, code: int, text: str

@@ -13,7 +13,11 @@ def test_connections_are_closed_in_several_turns():
     closed: list[int] = []
     departures = Departures(scheduled.append)
     count = 2 * CLOSED_PER_ITERATION + 1
-    later = [it for it in range(count) if departures.add(lambda it=it: closed.append(it))]
+    later = [
+        number
+        for number in range(count)
+        if departures.add(lambda added=number: closed.append(added))
+    ]
     assert later == [*range(CLOSED_PER_ITERATION, count)]
     turns = []
     while scheduled:

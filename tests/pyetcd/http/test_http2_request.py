@@ -54,7 +54,7 @@ def test_handler_sees_the_deadline_of_each_request() -> None:
     for number, value in enumerate(deadlines):
         fields = GET if value is None else GET + field(b"grpc-timeout", value)
         server.receive(head(2 * number + 1, fields))
-    assert [it.header(b"grpc-timeout") for it in server.requests] == deadlines
+    assert [request.header(b"grpc-timeout") for request in server.requests] == deadlines
 
 
 def test_stream_of_events_ends_with_its_client() -> None:

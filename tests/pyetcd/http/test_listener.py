@@ -488,7 +488,7 @@ def test_log_names_the_client_and_the_side_that_refuses(
                 await asyncio.to_thread(fail, port, tls, text)
 
     run(main())
-    assert [it.partition(": ")[2] for it in caplog.messages] == expected
+    assert [message.partition(": ")[2] for message in caplog.messages] == expected
 
 
 def test_second_listener_on_an_address_is_refused(run: Callable[[Awaitable[None]], None]) -> None:

@@ -216,7 +216,7 @@ def test_shutdown_waits_for_the_body_of_a_request() -> None:
     wire = Wire(later).send(data[:-4])
     wire.protocol.shut_down()
     wire.send(b"body" + request("PUT", "/1"))
-    assert [it.body for it in later.requests] == [b"body"]
+    assert [received.body for received in later.requests] == [b"body"]
     later.respond(0)
     assert wire.settle().lost
     assert b"Connection: close" in wire.sent
@@ -323,7 +323,7 @@ def test_short_chunks_are_read_in_several_turns() -> None:
     assert 5 < count < 20
     assert later.requests[0].body == b"abcdef" * 10_000
     later.requests[0].respond(200, b"", b"")
-    assert [it.method for it in later.requests] == [b"PUT", b"GET"]
+    assert [received.method for received in later.requests] == [b"PUT", b"GET"]
     assert wire.transport.reading
 
 

@@ -38,8 +38,13 @@ def log_file(records: Iterable[tuple[int, bytes]], checksum: int = 0) -> bytes:
 def entries(*requests: Message | bytes, first: int = 1) -> list[tuple[int, bytes]]:
     """Return the records of log entries with these requests."""
     return [
-        (ENTRY, LogEntry(0, 3, index, it if isinstance(it, bytes) else it.encode()).encode())
-        for index, it in enumerate(requests, start=first)
+        (
+            ENTRY,
+            LogEntry(
+                0, 3, index, request if isinstance(request, bytes) else request.encode()
+            ).encode(),
+        )
+        for index, request in enumerate(requests, start=first)
     ]
 
 

@@ -197,7 +197,7 @@ def test_backup_of_another_format_is_refused_with_advice(tmp_path: Path) -> None
     path = tmp_path / "file"
     meta = SnapshotMeta(2, 1, Configuration(voters=(ME.id,)))
     path.write_bytes(b"".join(encode_snapshot(meta, [b"\x92\xa8pyetcd/0\x90"])))
-    for use in (check, lambda it: restore(it, [], initial_cluster=NEW)):
+    for use in (check, lambda source: restore(source, [], initial_cluster=NEW)):
         with pytest.raises(BackupError, match=r"file: .* use the release that wrote it"):
             use(path)
 

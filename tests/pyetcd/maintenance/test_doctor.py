@@ -95,7 +95,9 @@ def test_damaged_log_is_repaired_on_demand_and_kept(data_dir: Path) -> None:
     assert f"pyetcdctl doctor --repair {data_dir}" in worst(report).advice
     assert "pyetcdctl member remove" in worst(report).advice
     assert [line[:2] for line in worst(report).advice.splitlines()[1:]] == ["1.", "2.", "3.", "4."]
-    assert [it.level for it in report.findings if it.text.startswith("log: ")] == [Level.WRONG]
+    assert [finding.level for finding in report.findings if finding.text.startswith("log: ")] == [
+        Level.WRONG
+    ]
     assert {path: path.read_bytes() for path in data_dir.rglob("*.wal")} == before
     repaired = repair(data_dir)
     assert repaired.is_healthy
@@ -213,7 +215,7 @@ def test_conflict_between_two_clusters_is_reported(data_dir: Path) -> None:
 
 
 def advice_for_auto(report: Report) -> str:
-    (line,) = (it for it in str(report).splitlines() if "--initial-cluster-state=auto" in it)
+    (line,) = (text for text in str(report).splitlines() if "--initial-cluster-state=auto" in text)
     return line
 
 
@@ -232,9 +234,9 @@ def lose_snapshot(data_dir: Path) -> None:
 @pytest.mark.parametrize(
     "damage",
     [
-        lambda it: spoil(it, b"value-2"),
-        lambda it: spoil(it, b"raft"),
-        lambda it: DiskStorage.mark_outdated(StorageConfig(it)),
+        lambda directory: spoil(directory, b"value-2"),
+        lambda directory: spoil(directory, b"raft"),
+        lambda directory: DiskStorage.mark_outdated(StorageConfig(directory)),
         lose_log,
         lose_snapshot,
     ],

@@ -127,7 +127,7 @@ def test_number_of_alarms_is_limited(monkeypatch):
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     for action, member_id in [
-        *[(AlarmAction.ACTIVATE, it) for it in (7, 8, 9)],
+        *[(AlarmAction.ACTIVATE, owner) for owner in (7, 8, 9)],
         (AlarmAction.DEACTIVATE, 7),
     ]:
         client.ask("Maintenance.Alarm", AlarmRequest(action, member_id, AlarmType.NOSPACE))
@@ -163,7 +163,7 @@ def test_v2_refresh_needs_space_only_if_it_creates_a_key(method, query, is_refus
     set_quota(cluster.leader, 1)
     cluster.leader.server.propose(command, results.append, client=RecordedCall(PutRequest, {}))
     cluster.run(0.1)
-    assert [isinstance(it, budget.OverBudget) for it in results] == [is_refused]
+    assert [isinstance(result, budget.OverBudget) for result in results] == [is_refused]
 
 
 def test_status_shows_nothing_to_defragment():
@@ -250,7 +250,7 @@ def test_concurrent_writes_do_not_overshoot_the_quota(members):
     clients = [Client(cluster, member, quota_bytes=90_000) for member in cluster.running()]
     calls = []
     for number, client in enumerate(clients):
-        calls += flood(client, [b"%d/%d" % (number, it) for it in range(20)])
+        calls += flood(client, [b"%d/%d" % (number, position) for position in range(20)])
     cluster.run(1)
     assert {call.ended for call in calls} == {"OK", NO_SPACE}
     assert 80_000 < cluster.leader.server.budget.size < 90_000 + members * 11_000
@@ -269,7 +269,7 @@ def test_concurrent_commands_reserve_the_space_that_they_declare(monkeypatch):
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, quota_bytes=90_000)
     for _ in range(2):
-        calls = [client.begin("KV.Put", PutRequest(b"k%d" % it)) for it in range(50)]
+        calls = [client.begin("KV.Put", PutRequest(b"k%d" % number)) for number in range(50)]
         cluster.run(1)
         assert {call.ended for call in calls} == {"OK", NO_SPACE}
         assert 80_000 < cluster.leader.server.budget.size < 101_000
@@ -409,7 +409,9 @@ def test_writes_of_the_v2_api_wait_too():
         server.propose(command, results.append, client=RecordedCall(PutRequest, {}))
     assert len(server.budget.waiting) == 3
     cluster.run(0.1)
-    assert [isinstance(it, EtcdError) for it in results] == [False] * 2 + [True] + [False] * 3
+    assert [isinstance(result, EtcdError) for result in results] == [False] * 2 + [True] + [
+        False
+    ] * 3
 
 
 def test_waiting_v2_writes_are_limited_by_the_connection_budget(monkeypatch):
@@ -421,7 +423,9 @@ def test_waiting_v2_writes_are_limited_by_the_connection_budget(monkeypatch):
         server.propose(put("/a", LONG), results.append, client=call)
     assert (len(server.budget.waiting), call.held_bytes > len(LONG)) == (1, True)
     cluster.run(0.1)
-    assert [it.cause for it in results if isinstance(it, EtcdError)] == [budget.TOO_MANY_REQUESTS]
+    assert [result.cause for result in results if isinstance(result, EtcdError)] == [
+        budget.TOO_MANY_REQUESTS
+    ]
     assert call.held_bytes == 0
 
 

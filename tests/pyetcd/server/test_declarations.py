@@ -66,7 +66,7 @@ def new_replica() -> Replica:
 
 
 def test_every_command_has_an_example() -> None:
-    missing = DECLARED.keys() - {type(it) for it in EXAMPLES} - {Reset}
+    missing = DECLARED.keys() - {type(example) for example in EXAMPLES} - {Reset}
     assert not missing, "add an example to tests/releases/record.py"
 
 

@@ -52,6 +52,6 @@ async def test_two_members_do_not_split_the_votes_again_and_again(later: int) ->
     undisturbed = [
         check
         for check in first
-        if check >= begin and all(abs(check - it) >= CHECKS_APART // 2 for it in second)
+        if check >= begin and all(abs(check - other) >= CHECKS_APART // 2 for other in second)
     ]
     assert undisturbed[0] <= begin + 15 * CHECKS_APART

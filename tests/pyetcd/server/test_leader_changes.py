@@ -20,7 +20,7 @@ def test_each_new_leader_has_its_reason_and_the_time_without_one():
         if now == 4.0:
             reachable.remove(2)
         changes.note(term, leader)
-    assert [it[1:] for it in changes.latest] == [
+    assert [change[1:] for change in changes.latest] == [
         (1, 1, 0.0, FIRST),
         (2, 2, 0.0, REPLACED),
         (3, 3, 0.5, UNREACHABLE),
@@ -35,7 +35,7 @@ def test_members_remember_the_leader_that_replaced_a_killed_one():
     cluster.run(5)
     for member in cluster.running():
         latest = member.server.leaders.latest
-        assert [it.leader for it in latest][-2:] == [
+        assert [change.leader for change in latest][-2:] == [
             first.server.member_id,
             cluster.leader.server.member_id,
         ]

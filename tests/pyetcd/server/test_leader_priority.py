@@ -22,10 +22,10 @@ class World:
         self.core = self
         self.log = SimpleNamespace(commit_index=10)
         self.configuration = Configuration(tuple(range(1, len(priorities) + 1)))
-        self.introductions = {at: introduce(it) for at, it in enumerate(priorities, 1)}
+        self.introductions = {at: introduce(priority) for at, priority in enumerate(priorities, 1)}
         self.followers = {
-            it: FollowerStatus(10, 11, ProgressState.REPLICATE, True)
-            for it in self.configuration.voters[1:]
+            voter: FollowerStatus(10, 11, ProgressState.REPLICATE, True)
+            for voter in self.configuration.voters[1:]
         }
         self.connections = dict.fromkeys(self.followers, 0.0)
         self.refuses = self.disk_stalled = False
@@ -89,13 +89,13 @@ async def test_leader_hands_over_to_the_highest_priority_above_its_own(
 
 
 FAULTS: dict[str, Callable[[World], object]] = {
-    "disconnected": lambda it: it.connections.pop(3),
-    "silent": lambda it: setattr(it.followers[3], "recent_active", False),
-    "behind": lambda it: setattr(it.followers[3], "match_index", 9),
-    "hung disk": lambda it: setattr(it.followers[3], "disk_stalled", True),
-    "full disk": lambda it: setattr(it.followers[3], "lacks_room", True),
-    "learner": lambda it: setattr(it, "configuration", Configuration((1, 2), learners=(3,))),
-    "restarted": lambda it: it.restart(3),
+    "disconnected": lambda world: world.connections.pop(3),
+    "silent": lambda world: setattr(world.followers[3], "recent_active", False),
+    "behind": lambda world: setattr(world.followers[3], "match_index", 9),
+    "hung disk": lambda world: setattr(world.followers[3], "disk_stalled", True),
+    "full disk": lambda world: setattr(world.followers[3], "lacks_room", True),
+    "learner": lambda world: setattr(world, "configuration", Configuration((1, 2), learners=(3,))),
+    "restarted": lambda world: world.restart(3),
 }
 
 
@@ -172,4 +172,4 @@ async def test_member_that_shuts_down_ranks_only_healthy_successors_and_moves_no
     await asyncio.sleep(1)
     world.priority.stop()
     assert await world.seconds_until_move() is None
-    assert [world.priority.rank(it) for it in (2, 3)] == [1, 0]
+    assert [world.priority.rank(member_id) for member_id in (2, 3)] == [1, 0]

@@ -29,5 +29,7 @@ def test_keys_can_be_overwritten_if_the_ceiling_is_reached_without_history(monke
     client.ask("KV.Put", PutRequest(b"last", VALUE))
     for _ in range(30):
         assert client.ask("KV.Put", PutRequest(b"0", VALUE)) != NO_SPACE
-    new_keys = [client.ask("KV.Put", PutRequest(b"new%d" % it, VALUE)) for it in range(4)]
+    new_keys = [
+        client.ask("KV.Put", PutRequest(b"new%d" % position, VALUE)) for position in range(4)
+    ]
     assert new_keys[-1] == NO_SPACE

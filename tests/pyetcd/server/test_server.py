@@ -52,7 +52,7 @@ def test_started_members_publish_name_urls_and_version(caplog: pytest.LogCapture
         cluster = SimulatedCluster()
     for member in cluster.running():
         members = member.server.cluster.in_order()
-        assert [it.name for it in members] == ["m1", "m2", "m3"]
+        assert [listed.name for listed in members] == ["m1", "m2", "m3"]
         assert members[0].client_urls == ("http://m1:2379",)
         assert member.server.cluster.version == STORAGE_VERSION
     assert "published {Name:m1 ClientURLs:[http://m1:2379]} to cluster c1" in caplog.text

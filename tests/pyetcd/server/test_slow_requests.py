@@ -48,7 +48,7 @@ def test_slow_request_is_freed_without_the_garbage_collector():
     request = PutRequest(b"k", b"v")
     client.ask("KV.Put", request)
     assert latest(client.member)
-    assert not any(isinstance(it, Waiter) for it in gc.get_referrers(request))
+    assert not any(isinstance(referrer, Waiter) for referrer in gc.get_referrers(request))
 
 
 @pytest.mark.parametrize(("limit", "count"), [(0.2, 1), (30, 0)])
@@ -75,7 +75,10 @@ def test_requests_of_an_isolated_leader_wait_for_the_majority():
     cluster.heal()
     cluster.run(2)
     assert all(call.ended == "OK" for call in calls)
-    found = {it.kind: (it.key, it.range_end, it.cause) for it in latest(client.member)}
+    found = {
+        record.kind: (record.key, record.range_end, record.cause)
+        for record in latest(client.member)
+    }
     assert found == {"Put": (b"k", b"", Cause.MAJORITY), "Range": (b"a", b"b", Cause.MAJORITY)}
 
 
@@ -126,7 +129,7 @@ def test_one_moment_does_not_replace_all_earlier_requests():
     cluster.run(0.5)
     cluster.heal()
     cluster.run(2)
-    assert b"later" in [it.key for it in latest(client.member)]
+    assert b"later" in [record.key for record in latest(client.member)]
 
 
 def test_slow_change_of_a_path_that_is_not_utf8_ends_no_member(monkeypatch: pytest.MonkeyPatch):

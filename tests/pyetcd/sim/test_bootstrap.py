@@ -30,7 +30,7 @@ def server(machine: Machine) -> MemberServer:
 
 def roles(site: Site) -> list[Machine]:
     """Return the leader, followed by the other machines."""
-    return sorted(site.machines, key=lambda it: it is not site.leader)
+    return sorted(site.machines, key=lambda machine: machine is not site.leader)
 
 
 def has_log(machine: Machine) -> bool:
@@ -41,7 +41,7 @@ async def stays_unavailable(site: Site, *machines: Machine) -> bool:
     """Start some machines, and tell whether none of them serves clients."""
     for machine in machines:
         machine.start()
-    return not await site.wait(lambda: any(it.is_voter for it in machines), 15)
+    return not await site.wait(lambda: any(member.is_voter for member in machines), 15)
 
 
 @pytest.mark.parametrize("seed", [2, 3, 5])
@@ -76,7 +76,7 @@ async def test_removal_and_addition_survive_a_crash_together(tmp_path: Path) -> 
         lost.start()
         while old_id in watched.cluster.members:  # noqa: ASYNC110
             await asyncio.sleep(0.0005)
-        assert [it.name for it in watched.cluster.in_order()].count(lost.name) == 1
+        assert [member.name for member in watched.cluster.in_order()].count(lost.name) == 1
         for machine in (leader, lost, other):
             await machine.kill()
         await site.settle()
@@ -249,7 +249,7 @@ async def test_second_cluster_with_data_stops_and_stays_down(tmp_path: Path, siz
         site.isolate(first)
         assert await stays_unavailable(site, first)
         assert len(first.errors) > 1
-        assert all("two clusters claim this member" in str(it) for it in first.errors)
+        assert all("two clusters claim this member" in str(error) for error in first.errors)
 
 
 @virtual_time
@@ -265,7 +265,7 @@ async def test_one_returning_disk_does_not_stop_a_rebuilt_cluster(tmp_path: Path
         await last.mount(disk)
         last.start()
         await asyncio.sleep(SPLIT_SECONDS)
-        assert all(site.is_member(it) and not it.errors for it in others)
+        assert all(site.is_member(other) and not other.errors for other in others)
 
 
 @virtual_time
@@ -278,8 +278,8 @@ async def test_incomplete_initial_cluster_is_reported(
         counts = []
         for machine in site.machines:
             assert machine.member is not None
-            counts += [it for it in machine.member._metrics() if "unlisted" in it.name]
-    assert [[value for *_, value in it.rows] for it in counts] == [[2], [1], [0]]
+            counts += [metric for metric in machine.member._metrics() if "unlisted" in metric.name]
+    assert [[value for *_, value in metric.rows] for metric in counts] == [[2], [1], [0]]
     assert f"--initial-cluster lacks m2={site.machines[2].url};" in caplog.text
 
 
@@ -306,10 +306,10 @@ async def test_unusable_directory_is_set_aside_without_an_exit(tmp_path: Path, f
                 await machine.wipe()
             await site.settle()
             await machine.mount(disk)
-        files = {it.name for it in machine.directory.glob("member/*/0*")}
+        files = {file.name for file in machine.directory.glob("member/*/0*")}
         await site.settle()
         assert files
-        assert files <= {it.name for it in machine.directory.glob("set-aside/1/member/*/0*")}
+        assert files <= {file.name for file in machine.directory.glob("set-aside/1/member/*/0*")}
         assert not machine.errors
 
 

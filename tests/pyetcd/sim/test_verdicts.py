@@ -26,7 +26,7 @@ def check(*faults: str, loses: int = 0, slow_us: int = 220_000, **options: bool)
     cluster.heal()
     etcd.start(cluster)
     world.clock.run_until(3 * SECOND)
-    members = sorted(cluster.servers, key=lambda it: it != cluster.leader().server_id)
+    members = sorted(cluster.servers, key=lambda server_id: server_id != cluster.leader().server_id)
     victims = {member: fault for member, fault in zip(members, faults, strict=True) if fault}
     VerdictCheck(etcd.world, etcd.members, cluster, slow_us).run(victims, members[loses])
 
@@ -57,8 +57,10 @@ def test_verdict_is_true_if_some_members_cannot_reach_the_leader(faults) -> None
 
 def test_leader_with_a_hung_disk_commits_for_followers_that_cannot_reach_each_other() -> None:
     leader = Report(1, term=1, leader=1, writes=WORKING, responsive=[1, 2, 3], stalled=[1])
-    followers = [Report(it, term=1, leader=1, responsive=[1, it]) for it in (2, 3)]
-    members = [quorum.Observed(it.id, "m", report=it) for it in (leader, *followers)]
+    followers = [
+        Report(member_id, term=1, leader=1, responsive=[1, member_id]) for member_id in (2, 3)
+    ]
+    members = [quorum.Observed(report.id, "m", report=report) for report in (leader, *followers)]
     assert quorum.assess(leader, members).tolerance == 0
 
 

@@ -38,7 +38,7 @@ def connect(member: SimulatedMember, host: str = "127.0.0.1") -> Wire:
 def watch_stream(number: int) -> bytes:
     """Return the frames of a stream with one watch, and a deadline that no other stream has."""
     if number == 0:
-        block = b"".join(field(*it, first=b"\x40") for it in GO_HEADERS.items())
+        block = b"".join(field(*header, first=b"\x40") for header in GO_HEADERS.items())
     else:
         # References to the table, whose oldest field has the highest index
         block = bytes(0x80 | 61 + len(GO_HEADERS) - at for at in range(len(GO_HEADERS)))
@@ -83,7 +83,7 @@ def test_excess_dry_runs_are_refused_and_nobody_is_disconnected(caplog):
     cluster.run(1)
     assert not any(wire.transport.closing for wire in wires)
     responses = [wire.response() for wire in wires]
-    assert {it.status for it in responses} == {200, 429}
+    assert {response.status for response in responses} == {200, 429}
     assert b"etcdserver: too many requests" in responses[-1].body
     assert "refused a request of client 127.0.0.1:4711" in caplog.text
     assert other_host.response().status == 200

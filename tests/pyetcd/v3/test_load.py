@@ -59,7 +59,9 @@ def test_memory_is_bounded_whatever_keys_users_and_addresses_clients_use():
         load.send(f"{number}:1", b"%d" % number * 100, size=number * 1000)
     (second,) = load.seconds
     assert len(second) < 3000
-    assert {(len(it.user), len(it.key) <= MAX_NAME_LENGTH) for it in second} == {(128, True)}
+    assert {(len(record.user), len(record.key) <= MAX_NAME_LENGTH) for record in second} == {
+        (128, True)
+    }
 
 
 @pytest.mark.parametrize(

@@ -44,7 +44,9 @@ def connect(server: Server) -> grpc.Channel:
 
 def assert_freed() -> None:
     def is_freed() -> bool:
-        return not any(issubclass(type(it), Request | Http2Stream) for it in gc.get_objects())
+        return not any(
+            issubclass(type(instance), Request | Http2Stream) for instance in gc.get_objects()
+        )
 
     wait_for(is_freed, 60, "requests to be freed")
 

@@ -33,12 +33,12 @@ class Outcome(NamedTuple):
 def ctl(*arguments: object) -> Outcome:
     """Run pyetcdctl in this process."""
     with redirect_stdout(io.StringIO()) as out, redirect_stderr(io.StringIO()) as err:
-        status = run([str(it) for it in arguments])
+        status = run([str(argument) for argument in arguments])
     return Outcome(status, out.getvalue(), err.getvalue())
 
 
 def content_of(state: V3State) -> Content:
-    return {it.key: it.value for it in state.store.range(RangeRequest(b"\0", b"\0")).kvs}
+    return {kv.key: kv.value for kv in state.store.range(RangeRequest(b"\0", b"\0")).kvs}
 
 
 def clock_of(machine: Machine) -> float:
@@ -93,17 +93,25 @@ class BackedUpSite:
 
     @property
     def leader(self) -> Machine | None:
-        return next((it for it in self.machines if it.is_voter and it.server.is_leader), None)
+        return next(
+            (machine for machine in self.machines if machine.is_voter and machine.server.is_leader),
+            None,
+        )
 
     @property
     def initial_cluster(self) -> str:
-        return "--initial-cluster=" + ",".join(f"{it.name}={it.url}" for it in self.machines)
+        return "--initial-cluster=" + ",".join(
+            f"{machine.name}={machine.url}" for machine in self.machines
+        )
 
     def metric(self, name: str) -> float:
         """Return a backup metric of the leader; 0 without one."""
         metrics = self.leader.member._metrics() if self.leader is not None else ()
         return sum(
-            row[1] for it in metrics if it.name == f"pyetcd_backup_{name}" for row in it.rows
+            row[1]
+            for metric in metrics
+            if metric.name == f"pyetcd_backup_{name}"
+            for row in metric.rows
         )
 
     def step_clocks(self, seconds: float) -> None:
@@ -117,7 +125,7 @@ class BackedUpSite:
     async def until(self, is_true: Callable[[], object], pause: float = 0.1) -> None:
         deadline = asyncio.get_running_loop().time() + 120
         while not is_true():
-            errors = [it.errors[-1:] for it in self.machines]
+            errors = [machine.errors[-1:] for machine in self.machines]
             assert asyncio.get_running_loop().time() < deadline, f"no progress: {errors}"
             await asyncio.sleep(pause)
 
@@ -126,7 +134,9 @@ class BackedUpSite:
         for machine in only or self.machines:
             machine.flags = [*self.flags, *flags]
             machine.start()
-        await self.until(lambda: self.leader and all(it.is_voter for it in only or self.machines))
+        await self.until(
+            lambda: self.leader and all(started.is_voter for started in only or self.machines)
+        )
 
     async def propose(self, command: Command) -> Any:
         await self.until(lambda: self.leader)
@@ -158,6 +168,6 @@ class BackedUpSite:
         """Run the restore on each machine."""
         command = "snapshot", "restore", source or self.location, self.initial_cluster, *flags
         return [
-            self.ctl(*command, "--name", it.name, "--data-dir", it.directory)
-            for it in self.machines
+            self.ctl(*command, "--name", machine.name, "--data-dir", machine.directory)
+            for machine in self.machines
         ]

@@ -46,7 +46,9 @@ class Storage:
         }
 
     def folders(self, folder: str) -> list[str]:
-        return sorted({it.split("/")[1] for it in self.content if it.startswith(f"{folder}/")})
+        return sorted(
+            {name.split("/")[1] for name in self.content if name.startswith(f"{folder}/")}
+        )
 
     def read(self, name: str, offset: int, size: int) -> bytes:
         self.check()
@@ -80,11 +82,11 @@ class Storage:
 
     @property
     def backups(self) -> list[Backup]:
-        return [it for history in Catalog(self).read().histories for it in history]
+        return [backup for history in Catalog(self).read().histories for backup in history]
 
     @property
     def changes(self) -> list[str]:
-        return sorted(it for it in self.content if it.endswith(".changes"))
+        return sorted(name for name in self.content if name.endswith(".changes"))
 
     def restore(self, moment: float = math.inf, start: str = "") -> Restored:
         return read_archive(self, moment, start=start)
@@ -156,7 +158,9 @@ class BackedUpCluster(SimulatedCluster):
     ) -> None:
         super().__init__(servers, load=Load(snapshot_count=snapshot_count), **options)
         self.storage = storage or Storage()
-        self.storages = {it: self.storage if is_shared else Storage() for it in self.servers}
+        self.storages = {
+            server_id: self.storage if is_shared else Storage() for server_id in self.servers
+        }
         self.config = BackupConfig(Path(), interval, max_files, 7, 4, changes)
         self._backups: dict[SimulatedMember, ScheduledBackups] = {}
         # For full backups, and for changes
@@ -187,7 +191,7 @@ class BackedUpCluster(SimulatedCluster):
         return self.leader.clock.now() / 1e9
 
     def metric(self, member: SimulatedMember, name: str) -> float:
-        metrics = {it.name: it for it in self._backups[member].metrics()}
+        metrics = {metric.name: metric for metric in self._backups[member].metrics()}
         ((_, value),) = metrics[f"pyetcd_backup_{name}"].rows
         return value
 
@@ -219,7 +223,7 @@ def content_of(v2: V2State, v3: V3State) -> object:
     """Return everything that a client could observe, in a comparable form."""
     store = v3.store
     revisions = range(max(store.compact_revision, 2), store.revision + 1)
-    origins = [v3.revision_times.origin_of(it) for it in revisions]
+    origins = [v3.revision_times.origin_of(revision) for revision in revisions]
     users = dict(v3.auth.users), dict(v3.auth.roles)
     return b"".join(store.capture()), origins, users, b"".join(v2.capture())
 

@@ -22,7 +22,7 @@ def test_status_fails_only_if_the_restore_needs_an_archived_object(
     with BackedUpCluster(1, interval=3) as cluster:
         cluster.write(7)
         cluster.run(1)
-    oldest, second, *_ = (it.name for it in cluster.storage.backups)
+    oldest, second, *_ = (backup.name for backup in cluster.storage.backups)
     with s3_server(tmp_path, free_port()) as url, monkeypatch.context() as patch:
         link = BadLink(url)
         request.addfinalizer(link.close)

@@ -18,13 +18,13 @@ def test_newest_full_backup_can_be_in_a_location_that_lacks_later_changes() -> N
     assert find_newest(Catalog(Storage())) == NewestBackup()
     with BackedUpCluster(is_shared=False, interval=20) as cluster:
         cluster.write(5)
-        stopped = max(cluster.followers, key=lambda it: it.server.member_id)
+        stopped = max(cluster.followers, key=lambda follower: follower.server.member_id)
         cluster.kill(stopped)
         cluster.write(2)
         cluster.run(2)
         stale, current = (
-            find_newest(Catalog(cluster.storages[it.process.server_id]))
-            for it in (stopped, cluster.leader)
+            find_newest(Catalog(cluster.storages[member.process.server_id]))
+            for member in (stopped, cluster.leader)
         )
         assert stale.path > current.path
         assert stale.history == current.history

@@ -43,7 +43,7 @@ async def write(site: BackedUpSite, key: bytes) -> None:
 
 async def restore(site: BackedUpSite, *flags: object) -> None:
     await site.lose_all_disks()
-    assert {it.status for it in site.restore(*flags)} == {0}
+    assert {result.status for result in site.restore(*flags)} == {0}
     await asyncio.sleep(2)
     await site.start()
 
@@ -223,7 +223,7 @@ async def test_cluster_that_is_forced_at_the_entry_of_a_full_backup_begins_a_bra
         await asyncio.sleep(7)
         await site.back_up()
         newest = Catalog(Directory(site.location)).read().histories[0][-1]
-        survivor = next(it for it in site.machines if it is not site.leader)
+        survivor = next(other for other in site.machines if other is not site.leader)
         assert newest.summary.position.index == survivor.server.raft_index
         await survivor.kill()
         await write(site, b"lost")
@@ -238,12 +238,12 @@ async def test_cluster_that_is_forced_at_the_entry_of_a_full_backup_begins_a_bra
 
 
 async def start_with_separate_locations(site: BackedUpSite, *flags: str) -> dict[Machine, Path]:
-    locations = {it: site.location.with_name(f"backups-{it.name}") for it in site.machines}
+    locations = {owner: site.location.with_name(f"backups-{owner.name}") for owner in site.machines}
     for machine, location in locations.items():
         location.mkdir(exist_ok=True)
         machine.flags = [*site.flags, f"--backup-dir={location}", "--backup-interval=20s", *flags]
         machine.start()
-    await site.until(lambda: all(it.is_voter for it in site.machines))
+    await site.until(lambda: all(member.is_voter for member in site.machines))
     await asyncio.sleep(5)
     return locations
 

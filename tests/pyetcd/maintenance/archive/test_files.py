@@ -17,7 +17,9 @@ from pyetcd.maintenance.errors import BackupError
 from pyetcd.parsers.backup_location import S3Url, parse_backup_location
 from raft import NORMAL, Entry
 
-CHANGES = Changes(Position(7, 70), 1.5, [Entry(it, 2, NORMAL, b"x", it * 10) for it in (8, 9)])
+CHANGES = Changes(
+    Position(7, 70), 1.5, [Entry(index, 2, NORMAL, b"x", index * 10) for index in (8, 9)]
+)
 
 
 def test_backup_has_time_cluster_and_member_in_its_name(tmp_path: Path) -> None:
@@ -55,7 +57,7 @@ def test_files_that_crashed_members_of_this_cluster_left_are_deleted(tmp_path: P
         (tmp_path / name).touch()
         os.utime(tmp_path / name, (time, time))
     Directory(tmp_path, "1-2").delete_abandoned(20)
-    assert {it.name for it in tmp_path.iterdir()} == {*names[1:]}
+    assert {path.name for path in tmp_path.iterdir()} == {*names[1:]}
 
 
 def test_changes_continue_only_their_own_history() -> None:
@@ -77,7 +79,7 @@ def test_every_damaged_or_missing_byte_of_changes_is_detected() -> None:
 
 def test_nonsense_with_a_valid_checksum_is_refused_or_well_typed() -> None:
     random, body = Random(1), b"".join(encode(CHANGES))[:-4]
-    bodies = [body[:14] + msgpack.packb(it) for it in (None, [], ["a", 1, 2], {})]
+    bodies = [body[:14] + msgpack.packb(value) for value in (None, [], ["a", 1, 2], {})]
     for _ in range(2000):
         mutated = bytearray(body)
         mutated[random.randrange(13, len(body))] = random.randrange(256)
@@ -87,8 +89,13 @@ def test_nonsense_with_a_valid_checksum_is_refused_or_well_typed() -> None:
             changes = decode(each + crc32c(each).to_bytes(4, "big"))
         except ValueError:
             continue
-        for it in changes.entries:
-            assert list(map(type, (it.term, it.kind, it.data, it.time))) == [int, int, bytes, int]
+        for entry in changes.entries:
+            assert list(map(type, (entry.term, entry.kind, entry.data, entry.time))) == [
+                int,
+                int,
+                bytes,
+                int,
+            ]
 
 
 @pytest.mark.parametrize(

@@ -71,12 +71,16 @@ def test_restore_replays_the_changes_and_keeps_their_timestamps(
 ) -> None:
     assert run(["snapshot", "restore", str(location), "--data-dir", str(tmp_path)]) == 0
     shown = capsys.readouterr()
-    assert [it.split()[0] for it in shown.out.splitlines()] == ["restoring", "added", "restored"]
+    assert [line.split()[0] for line in shown.out.splitlines()] == [
+        "restoring",
+        "added",
+        "restored",
+    ]
     assert "restored 3 keys" in shown.out
     assert ": revision 4, log entry " in shown.err
     _, _, v3 = read(tmp_path)
     assert abs(v3.revision_times.time_of(4) - time.time()) < 600
-    modes = {it.stat().st_mode & 0o777 for it in location.rglob("*")}
+    modes = {path.stat().st_mode & 0o777 for path in location.rglob("*")}
     assert modes == {0o600, 0o700}
 
 
@@ -115,14 +119,16 @@ def test_gap_is_restored_only_by_an_operator_and_with_status_1(
     assert run(["snapshot", "status", str(copy)]) == 0
     for name in "12":
         assert run(["snapshot", "restore", str(copy), "--data-dir", str(tmp_path / name)]) == 0
-    first, second = (read_member(StorageConfig(tmp_path / it)).identity for it in "12")
+    first, second = (
+        read_member(StorageConfig(tmp_path / directory)).identity for directory in "12"
+    )
     assert first == second
     restore_newest(copy, Target("a", tmp_path / "3"), IDENTITY)
     assert read(tmp_path / "3")[2].store.key_count == 3
 
     # Not by position, because a member that has stalled also ships a correction of its clock.
     put = PutRequest(b"b", b"v").encode()
-    (second_key,) = [it for it in copy.rglob("*.changes") if put in it.read_bytes()]
+    (second_key,) = [path for path in copy.rglob("*.changes") if put in path.read_bytes()]
     second_key.unlink()
     with pytest.raises(BackupError, match="stopped before this gap"):
         restore_newest(copy, Target("a", tmp_path / "new"), IDENTITY)
@@ -177,7 +183,7 @@ def test_member_with_hanging_backup_disk_serves_and_stops(
     with Server(f"--backup-dir={tmp_path}", "--backup-changes-interval=100ms") as server:
         until(lambda: metric(server, "failures_total") >= 4)
         server.client.put("k", "v")
-        assert sum(it.name == "backup" for it in set(threading.enumerate()) - earlier) <= 2
+        assert sum(thread.name == "backup" for thread in set(threading.enumerate()) - earlier) <= 2
     hanging.set()
     assert "the storage does not respond" in caplog.text
 

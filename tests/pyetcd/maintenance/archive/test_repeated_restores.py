@@ -37,8 +37,8 @@ async def write(site: BackedUpSite, key: bytes) -> None:
 
 
 async def restore_and_start(site: BackedUpSite, machines: list[Machine], *source: object) -> None:
-    for it in machines:
-        target = "--name", it.name, "--data-dir", it.directory
+    for machine in machines:
+        target = "--name", machine.name, "--data-dir", machine.directory
         assert ctl("snapshot", "restore", *source, site.initial_cluster, *target).status == 0
     await asyncio.sleep(2)
     await site.start(only=machines)

@@ -135,7 +135,7 @@ def test_full_backup_without_changes_does_not_hide_later_changes(
     with BackedUpCluster(1, interval=10) as cluster:
         cluster.write(2)
         monkeypatch.setattr(
-            schedule, "summarize", lambda *it, **_: summarize(*it, has_changes=False)
+            schedule, "summarize", lambda *args, **_: summarize(*args, has_changes=False)
         )
         cluster.write(8)
         cluster.run(2)

@@ -32,8 +32,8 @@ def survivors(backups: list[Backup], config: BackupConfig = DEFAULTS) -> list[in
     history: list[Backup] = []
     for each in backups:
         kept, _ = retained([*history, each], config, each.name.time)
-        history = [it for it in (*history, each) if it.name in kept]
-    return [it.name.time for it in history]
+        history = [saved for saved in (*history, each) if saved.name in kept]
+    return [saved.name.time for saved in history]
 
 
 def hourly(days: int) -> list[Backup]:
@@ -41,16 +41,16 @@ def hourly(days: int) -> list[Backup]:
 
 
 def test_hourly_daily_and_weekly_backups_are_kept() -> None:
-    hours = [divmod((it - MONDAY) // HOUR, 24) for it in survivors(hourly(38))]
+    hours = [divmod((moment - MONDAY) // HOUR, 24) for moment in survivors(hourly(38))]
     sundays, days = (20, 27), range(31, 37)
-    assert hours == [(day, 23) for day in (*sundays, *days)] + [(37, it) for it in range(24)]
+    assert hours == [(day, 23) for day in (*sundays, *days)] + [(37, hour) for hour in range(24)]
 
 
 @pytest.mark.parametrize("hours", [6, 24, 7 * 24, 10 * 24])
 @pytest.mark.parametrize("counts", [(2, 7, 4), (24, 7, 4), (1, 0, 0), (3, 0, 5), (5, 15, 2)])
 def test_announced_number_of_backups_is_the_most_that_is_kept(hours, counts) -> None:
     config = BackupConfig(Path(), hours * HOUR, *counts)
-    backups = [backup(MONDAY + it * hours * HOUR) for it in range(170)]
+    backups = [backup(MONDAY + number * hours * HOUR) for number in range(170)]
     kept = (retained(backups[:end], config, math.inf)[0] for end in range(142, 170))
     assert max(map(len, kept)) == most_scheduled(config)
 
@@ -64,9 +64,9 @@ def test_retention_is_described_with_its_flags() -> None:
 
 def test_extra_backups_are_bounded_and_do_not_displace_the_scheduled_ones() -> None:
     scheduled = hourly(1)
-    extra = [backup(scheduled[-1].name.time + 30 * it) for it in range(1, 100)]
-    assert survivors(scheduled + extra) == [it.name.time for it in scheduled + extra[-24:]]
-    assert {it.name for it in scheduled} <= retained(scheduled + extra, DEFAULTS, math.inf)[1]
+    extra = [backup(scheduled[-1].name.time + 30 * number) for number in range(1, 100)]
+    assert survivors(scheduled + extra) == [saved.name.time for saved in scheduled + extra[-24:]]
+    assert {saved.name for saved in scheduled} <= retained(scheduled + extra, DEFAULTS, math.inf)[1]
 
 
 def test_zero_keeps_everything() -> None:
@@ -100,7 +100,7 @@ def test_each_mass_deletion_protects_the_backup_before_it(
     counts = [keys for keys in levels for _ in range(5)]
     backups = [backup(MONDAY + hour * HOUR, keys) for hour, keys in enumerate(counts)]
     left = survivors(backups, BackupConfig(Path(), HOUR, 2))
-    assert [counts[(it - MONDAY) // HOUR] for it in left[:-2]] == protected
+    assert [counts[(moment - MONDAY) // HOUR] for moment in left[:-2]] == protected
 
 
 def test_clock_that_jumps_ahead_expires_at_most_one_backup_of_each_kind() -> None:
@@ -118,9 +118,9 @@ def test_prune_deletes_only_files_of_its_own_history() -> None:
     old, new, foreign = backup(MONDAY), backup(MONDAY + HOUR), backup(MONDAY - DAY)
     orphan, running, other_cluster = backup(0), backup(MONDAY + 2 * HOUR), backup(0, cluster=2)
     storage = Storage()
-    storage.content = {it.name.file: b"" for it in (old, new, foreign)} | {"monday.db": b""}
-    for it in (old, new, foreign, orphan, running, other_cluster):
-        storage.content[f"{it.name.folder}/x"] = b""
+    storage.content = {stored.name.file: b"" for stored in (old, new, foreign)} | {"monday.db": b""}
+    for saved in (old, new, foreign, orphan, running, other_cluster):
+        storage.content[f"{saved.name.folder}/x"] = b""
     before = set(storage.content)
     listing = Listing([[foreign], [old, new]], {})
     list(prune(storage, listing, [old, new], DEFAULTS._replace(max_files=1), running.name.time))
@@ -173,7 +173,9 @@ def test_unrelated_clusters_must_be_chosen_by_name(other: Backup) -> None:
 
 def recorded(base: Backup, *seen: Backup, parent: int | None = None, generation: int = 0) -> Backup:
     """Return the first backup of a history that began when the location held `seen`."""
-    ends = tuple(End(*it.history_id, it.summary.position.index, it.name.time) for it in seen)
+    ends = tuple(
+        End(*saved.history_id, saved.summary.position.index, saved.name.time) for saved in seen
+    )
     summary = base.summary._replace(
         generation=generation,
         ancestry=None if parent is None else Ancestry(parent, 1, 1, 9),
@@ -186,7 +188,7 @@ def test_branch_is_current_from_the_second_of_its_first_backup() -> None:
     old = recorded(backup(HOUR))
     new = recorded(backup(2 * HOUR, cluster=2), old, parent=1)
     listing = Listing([[old], [new]], {})
-    assert [chosen(listing, 2 * HOUR + it) for it in (-1, 0)] == [[old], [new]]
+    assert [chosen(listing, 2 * HOUR + offset) for offset in (-1, 0)] == [[old], [new]]
 
 
 def test_branch_does_not_replace_a_generation_that_it_has_not_seen() -> None:
@@ -215,6 +217,6 @@ def test_empty_clusters_do_not_rule_each_other_out() -> None:
 
 @pytest.mark.parametrize("count", [1, 3])
 def test_each_unreadable_cluster_may_have_raised_the_revision(count: int) -> None:
-    damaged = {backup(2 * HOUR, cluster=2 + it).name: "damaged" for it in range(count)}
+    damaged = {backup(2 * HOUR, cluster=2 + number).name: "damaged" for number in range(count)}
     branches = Branches(Storage(), Listing([[backup(HOUR)]], damaged))
     assert branches.revisions_after(1, 1, 9) > count * SKIPPED_REVISIONS

@@ -244,7 +244,7 @@ def backups(bucket: Location, saved: Storage) -> list[str]:
     """The names of the full backups, after copying all files to the bucket."""
     for name, data in saved.content.items():
         write_file(bucket.upload(name, len(data), 0), [data])
-    return [it.name.file for it in saved.backups]
+    return [backup.name.file for backup in saved.backups]
 
 
 @pytest.mark.slow
@@ -271,7 +271,7 @@ def test_restore_never_silently_omits_archived_data(
     assert read_archive(bucket).data[2].store.key_count == 30
     for name in saved.changes:
         bucket.delete(name)
-    assert any(backups[-1] in it for it in read_archive(bucket).problems)
+    assert any(backups[-1] in problem for problem in read_archive(bucket).problems)
     for name in saved.changes:
         write_file(bucket.upload(name, 0, 0), [saved.content[name]])
     link.rejects = rf"GET [^ ?]*({'|'.join(backups[1:])}|\.changes) ", 403, "InvalidObjectState"

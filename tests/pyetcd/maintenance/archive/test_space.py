@@ -27,11 +27,11 @@ class Volume:
         self.size = 10**9
 
     def usage(self, _: Path) -> SimpleNamespace:
-        used = sum(it.stat().st_size for it in self.path.rglob("*") if it.is_file())
+        used = sum(path.stat().st_size for path in self.path.rglob("*") if path.is_file())
         return SimpleNamespace(free=self.size - used)
 
     def resize(self, spare_backups: float) -> None:
-        backup = max(it.stat().st_size for it in self.path.glob("*.db"))
+        backup = max(path.stat().st_size for path in self.path.glob("*.db"))
         self.size += int(spare_backups * backup) + 3 * CHANGES_BYTES - self.usage(self.path).free
 
     def is_complete_after(self, seconds: float) -> bool:

@@ -18,14 +18,14 @@ pytestmark = pytest.mark.slow
 
 def changes_of(storage: Storage, position: int) -> list[str]:
     folder = storage.backups[position].name.folder
-    return [it for it in storage.changes if it.startswith(folder)]
+    return [name for name in storage.changes if name.startswith(folder)]
 
 
 def periods_of(storage: Storage) -> list[Period]:
     """Return the periods, each second of which must be restorable."""
     (periods,) = verify_changes(storage)[0].periods.values()
     for first, last in periods:
-        assert all(storage.restore(it).problems == [] for it in range(first, last + 1))
+        assert all(storage.restore(moment).problems == [] for moment in range(first, last + 1))
     return periods
 
 
@@ -86,7 +86,7 @@ def test_late_shipment_does_not_hide_a_gap_after_it(monkeypatch: pytest.MonkeyPa
         cluster.run(2)
     cluster.storage.delete(cluster.storage.changes[-4])
     assert "stopped before this gap" in cluster.storage.restore(moment).problems[0]
-    assert all(it.last < moment for it in periods_of(cluster.storage))
+    assert all(period.last < moment for period in periods_of(cluster.storage))
 
 
 def test_restarted_member_completes_the_previous_folder() -> None:
@@ -248,7 +248,7 @@ def test_files_that_expire_during_a_check_are_not_reported(
         cluster.write(6)
     storage, after, read = cluster.storage, cluster.storage.content, cluster.storage.read
     assert before.keys().isdisjoint(after)
-    assert any(it.endswith(".changes") for it in before)
+    assert any(name.endswith(".changes") for name in before)
 
     def read_during_retention(name: str, offset: int, size: int) -> bytes:
         if name.endswith(".changes"):

@@ -253,7 +253,9 @@ class Years:
             self._fail(f"a write got a revision that clients had passed: {revision}")
         self._highest_revision = revision if is_checked else self._highest_revision
         branch.states.append((self.site.now, content))
-        branch.guarded = [it for it in branch.guarded if 2 * len(content) <= len(branch.at(it))]
+        branch.guarded = [
+            guarded for guarded in branch.guarded if 2 * len(content) <= len(branch.at(guarded))
+        ]
 
     async def _finish_second(self) -> int:
         await asyncio.sleep(1)
@@ -269,7 +271,7 @@ class Years:
     async def _settle(self) -> None:
         await self.site.back_up()
         known = {name for branch in self.branches for name in branch.files}
-        self.branch.files |= {it.name for it in self.site.location.glob("*.db")} - known
+        self.branch.files |= {path.name for path in self.site.location.glob("*.db")} - known
 
     async def _disaster(self) -> None:
         await self._settle()
@@ -313,11 +315,11 @@ class Years:
         self._check_periods()
 
     def _check_space(self) -> None:
-        existing = {it.name for it in self.site.location.glob("*.db")}
+        existing = {path.name for path in self.site.location.glob("*.db")}
         halvings = max(len(content) for _, content in self.branch.states).bit_length()
         if len(self.branch.files & existing) > 2 * RECENT + DAILY + WEEKLY + halvings:
             self._fail("there are more full backups than the manual allows for")
-        if {f"{it.name}.db" for it in self.site.location.glob("changes/*")} - existing:
+        if {f"{path.name}.db" for path in self.site.location.glob("changes/*")} - existing:
             self._fail("changes have outlived their full backup")
 
     def _check_periods(self) -> None:
@@ -325,16 +327,24 @@ class Years:
         if status.status:
             self._fail(f"status fails: {status.err}")
         for file, lines in _BRANCH.findall(status.err):
-            branch = next(it for it in self.branches if file in it.files)
+            branch = next(owner for owner in self.branches if file in owner.files)
             for first, last, *flags in _PERIOD.findall(lines):
                 period = range(
                     int(parse_moment(first, self.site.now)),
                     int(parse_moment(last, self.site.now)) + 1,
                 )
-                changes = [int(since) + it for since, _ in branch.states for it in (-1, 0)]
-                seconds = {period[0], period[-1], *(it for it in changes if it in period)}
-                seconds = {it for it in seconds if not any(it in span for span in self._repeated)}
-                offers += [(branch, it, [*filter(None, flags)]) for it in sorted(seconds)]
+                changes = [int(since) + offset for since, _ in branch.states for offset in (-1, 0)]
+                seconds = {
+                    period[0],
+                    period[-1],
+                    *(moment for moment in changes if moment in period),
+                }
+                seconds = {
+                    moment
+                    for moment in seconds
+                    if not any(moment in span for span in self._repeated)
+                }
+                offers += [(branch, moment, [*filter(None, flags)]) for moment in sorted(seconds)]
         writes = [since for since, _ in self.branch.states[1:]]
         if "restorable" not in status.err and writes and writes[-1] > writes[0] + 5:
             self._fail(f"status offers no period: {status.err}")

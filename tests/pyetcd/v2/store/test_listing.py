@@ -68,7 +68,7 @@ def test_listings_show_their_moment_while_the_store_changes(seed, monkeypatch):
             texts.append(next(pieces, b""))
             if not texts[-1]:
                 assert b"".join(texts) == expected
-                running = [it for it in running if it[0] is not pieces]
+                running = [other for other in running if other[0] is not pieces]
     for pieces, texts, expected in running:
         assert b"".join([*texts, *pieces]) == expected
     assert store._tree._loans == 0

@@ -252,5 +252,7 @@ def test_snapshot_notifies_streams_like_the_changes_themselves(seed):
     behind.install(ahead)
     for late, live in streams:
         # Some changes are reported twice, and late ones also for nodes that did not exist.
-        assert [it for it in late.seen if it in live.seen] == list(dict.fromkeys(live.seen))
+        assert [event for event in late.seen if event in live.seen] == list(
+            dict.fromkeys(live.seen)
+        )
         assert {action for action, _ in set(late.seen) - set(live.seen)} <= {"delete"}

@@ -131,8 +131,10 @@ def test_any_bytes_are_read_or_refused(start: bytes, rest: bytes) -> None:
 
 def plain(node: Node) -> object:
     if isinstance(node.content, dict):
-        return {name: plain(it) for name, it in node.content.items()}
-    return [plain(it) for it in node.content] if isinstance(node.content, list) else node.content
+        return {name: plain(child) for name, child in node.content.items()}
+    return (
+        [plain(child) for child in node.content] if isinstance(node.content, list) else node.content
+    )
 
 
 @pytest.mark.slow
@@ -170,11 +172,11 @@ def test_comment_that_looks_like_a_value_is_reported(monkeypatch, loader, conten
     monkeypatch.setattr(documents, "_LOADER", loader)
     reader = KeyFileReader(content.encode())
     reader.read()
-    assert [warning in it for it in reader.warnings] == [True] * bool(warning)
+    assert [warning in text for text in reader.warnings] == [True] * bool(warning)
 
 
 def test_warnings_are_limited() -> None:
-    reader = KeyFileReader("".join(f"k{it}: #fff\n" for it in range(50)).encode())
+    reader = KeyFileReader("".join(f"k{number}: #fff\n" for number in range(50)).encode())
     reader.read()
     assert reader.warnings[20:] == ["further warnings are not shown"]
 

@@ -43,7 +43,7 @@ class History:
 
 
 def content_of(store: Store) -> dict[bytes, tuple[bytes, int]]:
-    return {it.key: (it.value, it.lease) for it in store.keys.select(*ALL)}
+    return {version.key: (version.value, version.lease) for version in store.keys.select(*ALL)}
 
 
 def store_of(*writes: tuple[bytes, bytes, int]) -> Store:
@@ -84,11 +84,12 @@ def test_changes_are_those_between_the_revisions(history: History) -> None:
         found = changes(history.store, *key_range, min_revision=first, max_revision=last)
         assert found.more is False
         assert [
-            (it.kv.mod_revision, it.kv.key, None if it.type else it.kv.value) for it in found.found
+            (event.kv.mod_revision, event.kv.key, None if event.type else event.kv.value)
+            for event in found.found
         ] == [
-            it
-            for it in reversed(history.changes)
-            if it[1] in RANGES[key_range] and first <= it[0] <= (last or 99)
+            change
+            for change in reversed(history.changes)
+            if change[1] in RANGES[key_range] and first <= change[0] <= (last or 99)
         ]
 
 
@@ -96,26 +97,37 @@ def test_changes_end_at_the_compacted_revision_before_it_is_freed(history: Histo
     """A single key also has the version that was current at that revision."""
     for oldest in range(2, 13):
         history.store.compact(oldest)
-        kept = [it for it in history.changes if it[0] > oldest or (it[0] == oldest and it[2])]
+        kept = [
+            change
+            for change in history.changes
+            if change[0] > oldest or (change[0] == oldest and change[2])
+        ]
         expected = [revision for revision, _, _ in reversed(kept)]
-        assert [it.kv.mod_revision for it in changes(history.store, *ALL).found] == expected
-        own = [it for it in reversed(history.changes) if it[1] == b"b"]
-        current = [it for it in own if it[0] <= oldest][:1]
-        expected = [it[0] for it in own if it[0] > oldest or (it in current and it[2])]
-        assert [it.kv.mod_revision for it in changes(history.store, b"b").found] == expected
+        assert [event.kv.mod_revision for event in changes(history.store, *ALL).found] == expected
+        own = [change for change in reversed(history.changes) if change[1] == b"b"]
+        current = [change for change in own if change[0] <= oldest][:1]
+        expected = [
+            change[0] for change in own if change[0] > oldest or (change in current and change[2])
+        ]
+        assert [event.kv.mod_revision for event in changes(history.store, b"b").found] == expected
 
 
 def test_comparison_has_each_key_whose_value_or_lease_differs(history: History) -> None:
     for key_range, one, other in product(RANGES, history.contents, (1, 5, 11, 12)):
         before, after = history.contents[one], history.contents[other]
         found = compare(history.store, *key_range, from_revision=one, to_revision=other)
-        keys = [it for it in RANGES[key_range] if before.get(it) != after.get(it)]
+        keys = [key for key in RANGES[key_range] if before.get(key) != after.get(key)]
         last = {
             key: revision for revision, key, _ in history.changes if revision <= max(one, other)
         }
         assert found.count == len(keys)
         assert [
-            (it.change.kv.key, it.change.kv.mod_revision, it.change.kv.value) for it in found.found
+            (
+                difference.change.kv.key,
+                difference.change.kv.mod_revision,
+                difference.change.kv.value,
+            )
+            for difference in found.found
         ] == [(key, last[key], b"") for key in keys]
 
 
@@ -128,14 +140,18 @@ def test_comparison_notices_a_change_of_the_lease_alone() -> None:
 @pytest.mark.parametrize("revision", [1, 4, 8])
 def test_revert_restores_all_keys_that_are_not_in_use(history: History, revision: int) -> None:
     store, old, now = history.store, history.contents[revision], history.contents[12]
-    in_use = {key: it for key, it in now.items() if it[1] and old.get(key, (0, 0))[1] != it[1]}
-    size = sum(it.size for it in store.keys.select(*ALL))
+    in_use = {
+        key: content
+        for key, content in now.items()
+        if content[1] and old.get(key, (0, 0))[1] != content[1]
+    }
+    size = sum(version.size for version in store.keys.select(*ALL))
     reversion = complete(Reversion(store, Revert(*ALL, revision, False), ALL_KEYS))
     reversion.apply()
     assert content_of(store) == old | in_use
-    assert size + reversion.growth == sum(it.size for it in store.keys.select(*ALL))
+    assert size + reversion.growth == sum(version.size for version in store.keys.select(*ALL))
     changed = [key for key in sorted({*old, *now} - {*in_use}) if old.get(key) != now.get(key)]
-    assert [it.key for it in reversion.response().keys] == [*sorted(in_use), *changed]
+    assert [reverted.key for reverted in reversion.response().keys] == [*sorted(in_use), *changed]
     assert reversion.size == len(changed)
 
 

@@ -117,8 +117,8 @@ def test_overlapping_readers_do_not_prevent_freeing() -> None:
         frozen, older = store.freeze(), frozen
         state.discard()
         expected = [b"%d" % (round - 1)] if round else []
-        assert [it.value for page in older.at(older.revision) for it in page] == expected
-        assert [it.value for it in older.history()] == expected
+        assert [version.value for page in older.at(older.revision) for version in page] == expected
+        assert [version.value for version in older.history()] == expected
         older.pin.release()
     assert store.history.count_since(1) <= 51
     store.check()

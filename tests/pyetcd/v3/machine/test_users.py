@@ -135,16 +135,21 @@ def test_permission_for_same_range_is_replaced() -> None:
         (b"b", b"", Type.READWRITE),
     )
     run(auth, RevokePermission("r", b"b", b""))
-    assert [it.range_end for it in auth.roles["r"]] == [b"\0", b"c"]
+    assert [permission.range_end for permission in auth.roles["r"]] == [b"\0", b"c"]
 
 
 def test_permission_that_etcd_has_granted_twice_is_revoked_as_a_whole() -> None:
     once, twice = [b"a", b"c", Type.READ], [b"a", b"b", Type.READ]
     auth = V3Auth.decode([1, False, [], [["r", [once, twice, twice, [b"b", b"", Type.READ]]]], []])
     run(auth, GrantPermission("r", b"a", b"b", Type.WRITE))
-    assert [it.kind for it in auth.roles["r"]] == [Type.READ, Type.WRITE, Type.READ, Type.READ]
+    assert [permission.kind for permission in auth.roles["r"]] == [
+        Type.READ,
+        Type.WRITE,
+        Type.READ,
+        Type.READ,
+    ]
     run(auth, RevokePermission("r", b"a", b"b"))
-    assert [it[:2] for it in auth.roles["r"]] == [(b"a", b"c"), (b"b", b"")]
+    assert [permission[:2] for permission in auth.roles["r"]] == [(b"a", b"c"), (b"b", b"")]
 
 
 class CountedKey(bytes):

@@ -56,8 +56,8 @@ def ask(client: Client, name: str, request: Message, token: str = "") -> Any:
     if name == "Outline":
         return response.starts
     if name == "Usage":
-        return [it.key for it in response.largest]
-    return [it.key for it in (response.children if name == "Children" else response.kvs)]
+        return [child.key for child in response.largest]
+    return [item.key for item in (response.children if name == "Children" else response.kvs)]
 
 
 def test_search_finds_keys_that_were_just_deleted_together() -> None:
@@ -101,7 +101,7 @@ def test_user_finds_only_readable_keys() -> None:
         ("Search", SearchRequest(deleted=True)),
         ("History", RangeRequest(b"/a/1")),
     ]
-    assert [ask(client, *it, root) for it in everything] == [
+    assert [ask(client, *browse_request, root) for browse_request in everything] == [
         [b"/a/", b"/b/"],
         [b"/a/"],
         [b"/a/", b"/b/"],
@@ -109,7 +109,7 @@ def test_user_finds_only_readable_keys() -> None:
         [b"/b/2", b"/a/2"],
         [b"/a/1"],
     ]
-    assert [ask(client, *it, alice) for it in everything] == [
+    assert [ask(client, *browse_request, alice) for browse_request in everything] == [
         [b"/a/"],
         [b"/a/"],
         [b"/a/"],
@@ -118,8 +118,8 @@ def test_user_finds_only_readable_keys() -> None:
         [b"/a/1"],
     ]
     assert ask(client, "History", RangeRequest(b"/b/1"), alice) == PERMISSION_REFUSED
-    for it in everything:
-        assert ask(client, *it, "wrong") == INVALID_TOKEN
+    for query in everything:
+        assert ask(client, *query, "wrong") == INVALID_TOKEN
 
 
 def test_search_ends_when_its_client_leaves() -> None:

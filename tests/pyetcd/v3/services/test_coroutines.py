@@ -100,7 +100,9 @@ def test_long_work_stops_and_releases_the_history_when_its_client_leaves(monkeyp
     monkeypatch.setattr(history.Changes, "steps", lambda _: taken)
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
-    monkeypatch.setattr(client.member.server.scheduler, "call_later", lambda _, it: due.append(it))
+    monkeypatch.setattr(
+        client.member.server.scheduler, "call_later", lambda _, callback: due.append(callback)
+    )
     due: list[Any] = []
     call = client.begin("History.Changes", ChangesRequest(b"a", serializable=True))
     due.pop()()

@@ -20,8 +20,8 @@ def test_renewals_of_one_turn_are_one_log_entry():
     assert first.ended is None
     cluster.run(0.1)
     assert client.member.server.raft_index == index + 1
-    assert [(it.ID, it.TTL) for it in first.take()] == [(1, 60), (2, 60), (3, 0)]
-    assert [(it.ID, it.TTL) for it in second.take()] == [(2, 60)]
+    assert [(response.ID, response.TTL) for response in first.take()] == [(1, 60), (2, 60), (3, 0)]
+    assert [(response.ID, response.TTL) for response in second.take()] == [(2, 60)]
     assert first.ended == "OK"
     assert second.ended is None
 

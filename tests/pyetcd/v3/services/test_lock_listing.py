@@ -15,7 +15,9 @@ from tests.pyetcd.v3.services.test_browse import JsonCall
 def test_candidates_are_listed_in_their_order_with_their_hosts():
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.leader)
-    other = Client(cluster, next(it for it in cluster.running() if it is not cluster.leader))
+    other = Client(
+        cluster, next(member for member in cluster.running() if member is not cluster.leader)
+    )
     for lease in (0xB, 0xA, 0xC):
         # Through another member, except for the first one
         grant = client if lease == 0xB else other
@@ -30,7 +32,7 @@ def test_candidates_are_listed_in_their_order_with_their_hosts():
     client.methods["Candidates.List"](CandidatesRequest(), call)
     cluster.run(0.5)
     found = call.messages[0].candidates
-    assert [(it.name, it.value, it.client) for it in found] == [
+    assert [(candidate.name, candidate.value, candidate.client) for candidate in found] == [
         (b"job", b"webb", renewals.remote_address),
         (b"job", b"weba", ""),
         (b"job", b"webc", ""),
@@ -61,7 +63,10 @@ def test_older_keys_that_block_a_lock_are_listed_with_its_candidates():
     call = JsonCall(CandidatesRequest, {})
     client.methods["Candidates.List"](CandidatesRequest(), call)
     cluster.run(0.5)
-    found = [(it.name, it.key, it.lease) for it in call.messages[0].candidates]
+    found = [
+        (candidate.name, candidate.key, candidate.lease)
+        for candidate in call.messages[0].candidates
+    ]
     assert found == [
         (b"job", b"job/restored", 0),
         (b"job", b"job/a", 0xA),
@@ -120,7 +125,9 @@ def test_keys_below_nested_locks_do_not_pile_up(monkeypatch):
     monkeypatch.setattr(lock_listing, "MAX_CANDIDATES", 20)
     sizes, oldest_first = [], lock_listing._oldest_first
     monkeypatch.setattr(
-        lock_listing, "_oldest_first", lambda it: sizes.append(len(it)) or oldest_first(it)
+        lock_listing,
+        "_oldest_first",
+        lambda candidates: sizes.append(len(candidates)) or oldest_first(candidates),
     )
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
@@ -133,7 +140,7 @@ def test_keys_below_nested_locks_do_not_pile_up(monkeypatch):
     call = JsonCall(CandidatesRequest, {})
     client.methods["Candidates.List"](CandidatesRequest(), call)
     cluster.run(1)
-    assert [it.key for it in call.messages[0].candidates] == [blockers[0]] * 20
+    assert [candidate.key for candidate in call.messages[0].candidates] == [blockers[0]] * 20
     assert max(sizes) <= 30
 
 

@@ -15,8 +15,8 @@ def test_new_watch_suspends_progress_until_it_has_caught_up():
     for _ in range(2):
         create(requests, start_revision=2)
         requests.on_message(PROGRESS)
-        assert [it.created for it in call.take()] == [True]
+        assert [response.created for response in call.take()] == [True]
         cluster.run(0.1)
         assert revisions(call) == [2, 3]
         requests.on_message(PROGRESS)
-        assert [it.header.revision for it in call.take()] == [3]
+        assert [response.header.revision for response in call.take()] == [3]

@@ -20,8 +20,8 @@ def test_reader_keeps_its_place_while_earlier_changes_are_removed():
         history.take_before(revision, limit=3000)
         read += islice(changes, 250)
     later = history.between(2990, 3000)
-    assert [it.mod_revision for it in (*read, *changes)] == [*range(2001, 2951)]
-    assert [it.mod_revision for it in later] == [*range(2990, 3001)]
+    assert [version.mod_revision for version in (*read, *changes)] == [*range(2001, 2951)]
+    assert [version.mod_revision for version in later] == [*range(2990, 3001)]
 
 
 @pytest.mark.parametrize("discarded", [10, 2000], ids=["replaced", "removed"])
@@ -36,4 +36,4 @@ def test_reader_never_skips_changes_that_were_discarded_too_early(discarded):
 def test_discarding_does_not_copy_the_rest_of_the_history():
     versions = [Version(b"a", 1, revision, revision) for revision in range(1, 101)]
     History(versions).take_before(61, limit=100)
-    assert [it.mod_revision for it in versions] == [*range(61, 101)]
+    assert [version.mod_revision for version in versions] == [*range(61, 101)]

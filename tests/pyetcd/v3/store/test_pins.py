@@ -96,15 +96,15 @@ def test_ranges_are_right_amid_writes_and_compactions(seed, monkeypatch):
     for _ in range(500):
         write = random_write(random)
         compacts, limit = random.random() < 0.2, random.randrange(12)
-        for it in (store, without_readers):
-            it.txn(write)
-            if compacts and it.revision > it.compact_revision:
-                it.compact(it.revision)
-            it.discard(limit)
+        for target in (store, without_readers):
+            target.txn(write)
+            if compacts and target.revision > target.compact_revision:
+                target.compact(target.revision)
+            target.discard(limit)
         request = random_range(random, store)
         if len(readers) < 8 and (steps := store.range_in_steps(request)):
             readers.append(read_twice(steps, store.range(request)))
-        readers = [it for it in readers if random.random() < 0.7 or next(it, False)]
+        readers = [reader for reader in readers if random.random() < 0.7 or next(reader, False)]
         most_pinned = max(most_pinned, store.pinned_size)
         if random.random() < 0.05:
             store.check()
@@ -234,10 +234,10 @@ def test_download_is_charged_for_exactly_the_versions_that_only_it_keeps(seed, m
             store.discard(random.randrange(4))
 
     def versions(frozen) -> dict[int, int]:
-        found = [*(it for page in frozen.contents() for it in page), *frozen.history()]
+        found = [*(version for page in frozen.contents() for version in page), *frozen.history()]
         held.extend(found)
         frozen.pin.release()
-        return {id(it): it.size for it in found}
+        return {id(version): version.size for version in found}
 
     held = []
     for _ in range(2):
@@ -255,7 +255,9 @@ def test_download_is_charged_for_exactly_the_versions_that_only_it_keeps(seed, m
         readable = versions(store.freeze())
         for pin, needed in (first_pin, first | second), (second_pin, second):
             assert (
-                store.pinned_size == sum(needed[it] for it in needed.keys() - readable.keys()) > 0
+                store.pinned_size
+                == sum(needed[version_id] for version_id in needed.keys() - readable.keys())
+                > 0
             )
             pin.release()
             free(store)

@@ -21,9 +21,17 @@ def test_finds_what_a_search_of_all_prefixes_finds() -> None:
             prefixes.add(prefix)
         prefixes.check()
         keys = sorted(word() for _ in range(rng.randrange(1, 9)))
-        found = {(it, key) for it, start, end in prefixes.find_all(keys) for key in keys[start:end]}
-        assert found == {(it, key) for it in expected for key in keys if key.startswith(it)}
-        assert prefixes.find(keys[0]) == sorted(it for it in expected if keys[0].startswith(it))
+        found = {
+            (matched, key)
+            for matched, start, end in prefixes.find_all(keys)
+            for key in keys[start:end]
+        }
+        assert found == {
+            (matched, key) for matched in expected for key in keys if key.startswith(matched)
+        }
+        assert prefixes.find(keys[0]) == sorted(
+            matched for matched in expected if keys[0].startswith(matched)
+        )
 
 
 def test_long_prefixes_need_no_copies() -> None:

@@ -108,7 +108,9 @@ def test_watcher_receives_past_changes_below_the_limit_of_clients() -> None:
 def test_watcher_receives_large_revision_whole_and_alone() -> None:
     store = Store()
     put(store, b"a")
-    puts = [RequestOp(request_put=PutRequest(b"b%d" % it, bytes(900_000))) for it in range(7)]
+    puts = [
+        RequestOp(request_put=PutRequest(b"b%d" % number, bytes(900_000))) for number in range(7)
+    ]
     store.txn(TxnRequest(success=puts))
     put(store, b"a")
     assert [len(changes) for changes in past_changes(store)] == [1, 7, 1]
@@ -179,8 +181,8 @@ def test_watchers_receive_their_part_of_a_large_deletion(many: int) -> None:
 
         def receive(revision: int, changes: list[KeyChange], key: bytes = key) -> None:
             assert revision == store.revision
-            assert all(it.is_deletion and it.prev_kv is not None for it in changes)
-            received[key] = [it.kv.key for it in changes]
+            assert all(change.is_deletion and change.prev_kv is not None for change in changes)
+            received[key] = [change.kv.key for change in changes]
 
         assert store.watch(RangeWatcher(key, end, 3, receive, lambda: None), 1)
     deleted = store.delete_range(DeleteRangeRequest(b"k", b"l", prev_kv=True))
@@ -223,7 +225,7 @@ def test_thousands_of_changes_reach_thousands_of_watchers_in_few_steps() -> None
     put(store, *keys)
     assert [change.kv.key for change in lists[0]] == keys
     assert len(lists) + len(late) == len(ends) - 1
-    assert sum(map(len, {id(it): it for it in lists}.values())) < 100_000
+    assert sum(map(len, {id(changes): changes for changes in lists}.values())) < 100_000
     assert store.watcher_count == len(ends) - len(late)
 
 
@@ -237,7 +239,7 @@ def test_watchers_of_a_very_large_revision_catch_up() -> None:
     for name, end in (("all", b"l"), ("one", b"")):
 
         def receive(_: int, changes: list[KeyChange], name: str = name) -> None:
-            received[name] += [it.kv.key for it in changes]
+            received[name] += [change.kv.key for change in changes]
 
         watcher = RangeWatcher(keys[0], end, store.revision + 1, receive, lambda: None)
         watcher.on_outdated = partial(outdated.append, watcher)

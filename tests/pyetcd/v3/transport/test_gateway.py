@@ -437,7 +437,7 @@ def test_large_message_does_not_overtake_those_that_wait(wire, service, timers):
         service.call.send(WatchResponse(watch_id=number))
     service.call.send_large(WatchResponse(watch_id=500), service.call.end)
     timers.run()
-    ids = [int(json.loads(it)["result"]["watch_id"]) for it in wire.response().chunks]
+    ids = [int(json.loads(chunk)["result"]["watch_id"]) for chunk in wire.response().chunks]
     assert ids == list(range(1, 501))
 
 
@@ -449,7 +449,9 @@ def test_nothing_follows_the_error_of_a_stream(wire, service, timers):
     service.call.send(WatchResponse())
     service.call.end()
     timers.run()
-    assert [[*json.loads(it)] for it in wire.response().chunks] == [["result"]] * 3 + [["error"]]
+    assert [[*json.loads(chunk)] for chunk in wire.response().chunks] == [["result"]] * 3 + [
+        ["error"]
+    ]
 
 
 def test_large_response_is_encoded_as_fast_as_its_client_reads(wire, service, timers):

@@ -235,7 +235,7 @@ def curl_lines(error: str) -> list[str]:
         "--no-sync --timeout 500ms --total-timeout 1h",
     ],
 )
-def test_command_ends_after_its_timeout(limits: str, words: str) -> None:
+def test_command_exits_after_its_timeout(limits: str, words: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:
         at = f"--endpoints http://127.0.0.1:{silent.getsockname()[1]}"
         # Raises TimeoutExpired if a program ignores its timeout.

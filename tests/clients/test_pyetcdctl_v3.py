@@ -216,7 +216,7 @@ def test_pyetcdctl_prints_the_same_as_etcdctl(
             assert ours == (*theirs[:2], theirs[2].partition("\n")[0]), line
 
 
-def test_status_of_snapshot_has_the_hash_of_etcdutl(
+def test_snapshot_status_hash_matches_etcdutl(
     etcd: Server, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     path = str(tmp_path / "snapshot")
@@ -244,7 +244,7 @@ def test_member_remove_by_name_prints_the_id(
     assert capfd.readouterr().err.endswith("expecting ID in Hex\n")
 
 
-def test_elect_ends_its_lease_after_ctrl_c(etcd: Server) -> None:
+def test_elect_revokes_its_lease_after_ctrl_c(etcd: Server) -> None:
     command = [sys.executable, "-m", "pyetcd.ctl", "--endpoints", etcd.url, "elect", "job", "me"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as leading:
         assert leading.stdout is not None

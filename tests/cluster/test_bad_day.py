@@ -46,7 +46,7 @@ def history(ctl: Ctl, member: Member) -> list[tuple[str, str, str]]:
     return [(match[2], match[3], match[4]) for match in lines if match is not None]
 
 
-def test_spoilt_folder_is_found_and_taken_back(tmp_path: Path, ctl: Ctl) -> None:
+def test_damaged_folder_can_be_found_and_reverted(tmp_path: Path, ctl: Ctl) -> None:
     cluster = Cluster(tmp_path, flags=["-snapshot-count", "20"])
     with cluster:
         first, second, third = cluster.members

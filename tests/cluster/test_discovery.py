@@ -127,7 +127,7 @@ def gets(member: Member, key: str) -> str | None:
         return None
 
 
-def test_discovery_url_with_password_and_proxy_works(make: Make, store: Member) -> None:
+def test_discovery_works_with_a_password_in_the_url_and_a_proxy(make: Make, store: Member) -> None:
     token(store, 2)
     user = {"user": "root", "password": "pass:word"}
     assert store.request("PUT", "/v2/auth/users/root", body=user).status == 201
@@ -194,7 +194,7 @@ def test_token_of_the_discovery_service_survives_its_restart(make: Make, tmp_pat
 
 
 @pytest.mark.skipif(REAL_ETCD is None, reason="no etcd is installed")
-def test_members_of_etcd_use_the_discovery_service(make: Make, tmp_path: Path) -> None:
+def test_etcd_members_can_use_the_discovery_service(make: Make, tmp_path: Path) -> None:
     assert REAL_ETCD is not None
     _, url = start_service(make, "--data-dir", str(tmp_path / "tokens"))
     new = request(f"{url}/new?size=2").body.decode()

@@ -82,7 +82,7 @@ def test_counter_keeps_its_sum_when_each_server_is_killed(tmp_path: Path) -> Non
 
 
 @pytest.mark.slow
-def test_program_changes_while_its_servers_run(tmp_path: Path) -> None:
+def test_program_can_be_upgraded_while_its_servers_run(tmp_path: Path) -> None:
     ports: list[int | str] = [free_port() for _ in range(3)]
 
     def start(version: str, server_id: int) -> _Server:
@@ -144,7 +144,7 @@ def test_embedded_cluster_keeps_its_keys(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_first_programs_count_together_with_and_without_asyncio(tmp_path: Path) -> None:
+def test_async_and_threaded_example_programs_share_a_counter(tmp_path: Path) -> None:
     ports = dict(zip(("7001", "7002", "7003"), three_free_ports(), strict=True))
     running: dict[int, subprocess.Popen[str]] = {}
 

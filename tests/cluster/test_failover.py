@@ -28,7 +28,7 @@ def test_killed_leader_is_replaced_before_an_election_timeout() -> None:
 
 
 @pytest.mark.skipif(not HAS_STRACE, reason="needs strace")
-def test_delayed_flushes_delay_writes_only_during_the_block(tmp_path: Path) -> None:
+def test_delayed_flushes_delay_writes_only_inside_the_context(tmp_path: Path) -> None:
     with Cluster(tmp_path, size=1) as cluster:
         (member,) = cluster.members
         with delayed_flushes(member.process.pid, 0.3):

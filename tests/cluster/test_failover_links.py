@@ -21,7 +21,7 @@ REASON = why_not()
 @pytest.mark.skipif(OTHER_SERVER, reason="etcd strands the clients of the follower")
 @pytest.mark.skipif(not shutil.which("go"), reason="needs Go")
 @pytest.mark.skipif(bool(REASON), reason=REASON or "unused")
-def test_cut_link_costs_no_lease_and_strands_no_client() -> None:
+def test_cut_link_loses_no_lease_and_strands_no_client() -> None:
     command = [sys.executable, "-m", "scripts.failover", "--only", "working disks"]
     output = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout
     row = re.search(r"pyetcd +\S+ s +(\d+) of (\d+) +0 of 9 +(\S+) s", output)

@@ -276,7 +276,7 @@ def test_bystanders_do_not_pay_for_clients_that_stop_reading(tmp_path, monkeypat
         assert peak_memory(member) < LIMIT_BYTES
 
 
-def test_large_write_that_waits_does_not_hold_up_keep_alives_on_its_connection(tmp_path):
+def test_queued_large_write_does_not_block_keep_alives_on_its_connection(tmp_path):
     flags = [f"--quota-connection-bytes={24 << 20}"]
     with Cluster(tmp_path, size=1, flags=flags) as cluster, ExitStack() as closing:
         (member,) = cluster.members

@@ -146,7 +146,7 @@ def test_member_of_release_1_2_does_not_hide_a_hung_disk(tmp_path, health):
         plan_of(new).unlink()
 
 
-def test_members_of_release_1_1_are_up_and_lead_to_a_member_with_a_verdict(tmp_path, health):
+def test_release_1_1_members_count_as_up_and_refer_to_a_member_with_a_verdict(tmp_path, health):
     sources = extract(RELEASES["1.1.0"], tmp_path)
     if sources is None:
         pytest.skip("needs the history of git")
@@ -165,7 +165,7 @@ def test_members_of_release_1_1_are_up_and_lead_to_a_member_with_a_verdict(tmp_p
         health(new.client_url, "2 of 3 members are up; one more failure")
 
 
-def test_reports_travel_over_tls_and_have_certificates_and_backups(tmp_path, health):
+def test_reports_use_tls_and_include_certificates_and_backups(tmp_path, health):
     with InProcessCluster(3, f"--backup-dir={tmp_path}", tls=True) as cluster:
         member = cluster.members[0]
         _, printed = health(member.url, " s ago", f"--cacert={member.ca_file}")
@@ -192,7 +192,7 @@ def test_verdict_warns_before_the_quota_and_follows_its_alarm(tmp_path, health):
 
 
 @pytest.mark.skipif(not LIBFAKETIME, reason="needs libfaketime")
-def test_every_member_blames_the_one_with_the_wrong_clock(tmp_path, health):
+def test_all_members_agree_on_whose_clock_is_wrong(tmp_path, health):
     cluster = Cluster(tmp_path)
     wrong = cluster.members[1]
     Clocks(cluster, tmp_path).set(wrong, "-9000")

@@ -77,7 +77,7 @@ def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
         cluster.press_ctrl_c()
 
 
-def test_started_member_answers_with_what_it_missed(cluster: LocalCluster) -> None:
+def test_restarted_member_serves_the_writes_that_it_missed(cluster: LocalCluster) -> None:
     assert f"infra0  http://127.0.0.1:{cluster.ports[0]}\n" in cluster.summary()
     assert cluster.command("kill", "infra0") == "infra0 killed\n"
     assert cluster.command("kill", "infra0") == "error: infra0 is not running\n"
@@ -100,7 +100,9 @@ def test_summary_shows_commands_that_write_and_read_a_key(cluster: LocalCluster)
     assert printed == ["OK\n", "message\nhello\n"]
 
 
-def test_isolated_and_paused_members_miss_writes_until_they_start(cluster: LocalCluster) -> None:
+def test_isolated_and_paused_members_miss_writes_until_they_are_started(
+    cluster: LocalCluster,
+) -> None:
     """A cluster of three can miss one member."""
     for number, command in ((1, "isolate"), (2, "pause")):
         name = f"infra{number}"
@@ -113,13 +115,13 @@ def test_isolated_and_paused_members_miss_writes_until_they_start(cluster: Local
         assert request(f"{cluster.key(number)}?quorum=true").json()["node"]["value"] == name
 
 
-def test_member_without_majority_starts(cluster: LocalCluster) -> None:
+def test_member_starts_without_quorum(cluster: LocalCluster) -> None:
     for name in ("infra0", "infra1", "infra2"):
         cluster.command("kill", name)
     assert cluster.command("start", "infra0") == "infra0 started\n"
 
 
-def test_two_starts_at_once_start_one_process(cluster: LocalCluster) -> None:
+def test_two_concurrent_starts_launch_one_process(cluster: LocalCluster) -> None:
     """The script would forget the other process, which would outlive it."""
     cluster.command("kill", "infra0")
     page_address = ("127.0.0.1", cluster.ports[0] - 1)

@@ -91,7 +91,7 @@ def keys(member: Member) -> set[str]:
     return {child["key"] for child in node["nodes"]}
 
 
-def test_disks_vanish_one_after_the_other(tmp_path: Path) -> None:
+def test_cluster_survives_losing_its_disks_one_at_a_time(tmp_path: Path) -> None:
     with AutoCluster(tmp_path) as cluster:
         cluster.start()
         with Writer(cluster) as writer:
@@ -217,7 +217,7 @@ def test_one_member_continues_alone_after_a_replacement(tmp_path: Path) -> None:
         assert writer.acknowledged <= keys(survivor)
 
 
-def test_empty_members_wait_for_a_decision_and_then_all_get_the_newest_backup(
+def test_empty_members_wait_for_a_decision_and_then_all_restore_the_newest_backup(
     tmp_path: Path,
 ) -> None:
     cluster = AutoCluster(tmp_path)

@@ -72,7 +72,7 @@ def test_removed_member_exits(tmp_path: Path, role: str):
         assert other.put("after", "2").status == 200
 
 
-def test_removed_member_returns_as_a_new_member(tmp_path: Path):
+def test_removed_member_rejoins_as_a_new_member(tmp_path: Path):
     with Cluster(tmp_path, flags=FLAGS) as cluster:
         removed, other = cluster.followers()
         cluster.wait_connected()
@@ -102,7 +102,7 @@ def test_changes_through_a_follower_are_not_lost(tmp_path: Path):
         assert len(follower.request("GET", "/v2/members").json()["members"]) == 3
 
 
-def test_member_answers_a_change_of_its_own_peer_url(tmp_path: Path):
+def test_member_responds_to_a_change_of_its_own_peer_url(tmp_path: Path):
     with Cluster(tmp_path, flags=FLAGS) as cluster:
         for turn in range(10):
             follower = cluster.followers()[turn % 2]

@@ -121,7 +121,7 @@ def restore_by_etcd(etcd: Etcd, path: Path, cluster: Cluster) -> None:
 
 
 @each_version
-def test_snapshot_of_pyetcd_is_served_by_etcd(tmp_path: Path, etcd: Etcd) -> None:
+def test_etcd_serves_a_pyetcd_snapshot(tmp_path: Path, etcd: Etcd) -> None:
     path = tmp_path / "file"
     (tmp_path / "old").mkdir()
     with Cluster(tmp_path / "old", size=1) as old:
@@ -153,7 +153,7 @@ def restore(source: Path, cluster: Cluster) -> None:
 
 
 @each_version
-def test_snapshot_of_etcd_is_served_by_pyetcd(tmp_path: Path, etcd: Etcd) -> None:
+def test_pyetcd_serves_an_etcd_snapshot(tmp_path: Path, etcd: Etcd) -> None:
     path = tmp_path / "file"
     with etcd_cluster(tmp_path / "old", etcd) as old:
         (member,) = old.members
@@ -172,7 +172,7 @@ def test_snapshot_of_etcd_is_served_by_pyetcd(tmp_path: Path, etcd: Etcd) -> Non
 
 
 @each_version
-def test_killed_member_of_etcd_is_replaced_by_pyetcd(tmp_path: Path, etcd: Etcd) -> None:
+def test_killed_etcd_member_is_replaced_by_pyetcd(tmp_path: Path, etcd: Etcd) -> None:
     """etcd writes its database every 100 ms, so the last writes are only in the log."""
     with etcd_cluster(tmp_path / "old", etcd) as old:
         (member,) = old.members
@@ -228,7 +228,7 @@ def check_users(control: Control) -> None:
 
 
 @each_version
-def test_users_move_in_both_directions(tmp_path: Path, etcd: Etcd) -> None:
+def test_users_migrate_in_both_directions(tmp_path: Path, etcd: Etcd) -> None:
     path = tmp_path / "file"
     (tmp_path / "pyetcd").mkdir()
     with Cluster(tmp_path / "pyetcd", size=1) as first:
@@ -259,7 +259,9 @@ def v2_keys(node: dict[str, Any]) -> dict[str, tuple[object, ...]]:
 
 @each_version
 @pytest.mark.parametrize("writes", [5, 40], ids=["log", "snapshot-and-log"])
-def test_v2_keys_and_users_of_etcd_move_to_pyetcd(tmp_path: Path, etcd: Etcd, writes: int) -> None:
+def test_v2_keys_and_users_migrate_from_etcd_to_pyetcd(
+    tmp_path: Path, etcd: Etcd, writes: int
+) -> None:
     with etcd_cluster(tmp_path / "old", etcd) as old:
         (member,) = old.members
         user = {"user": "root", "password": "secret"}

@@ -53,7 +53,7 @@ def check(cluster: Cluster, *expected: str) -> None:
     )
 
 
-def test_lines_about_lost_members_are_on_the_page(tmp_path: Path) -> None:
+def test_log_lines_about_lost_members_are_documented(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         alone, hanging, dead = cluster.members
         hanging.stop()
@@ -80,7 +80,7 @@ def test_lines_about_lost_members_are_on_the_page(tmp_path: Path) -> None:
         check(cluster, "connection refused", "timed out")
 
 
-def test_lines_about_certificates_and_clocks_are_on_the_page(tmp_path: Path) -> None:
+def test_log_lines_about_certificates_and_clocks_are_documented(tmp_path: Path) -> None:
     files = Files(tmp_path)
     cluster = secured(tmp_path, files)
     clocks = Clocks(cluster, tmp_path) if LIBFAKETIME else None
@@ -109,7 +109,7 @@ def test_lines_about_certificates_and_clocks_are_on_the_page(tmp_path: Path) -> 
         check(cluster, "refuses the certificate of this member", "this member refuses the client")
 
 
-def test_lines_about_full_disk_are_on_the_page(tmp_path: Path) -> None:
+def test_log_lines_about_a_full_disk_are_documented(tmp_path: Path) -> None:
     with (
         small_disk(tmp_path / "infra0.etcd", megabytes=MEGABYTES) as disk,
         Cluster(tmp_path, size=1, flags=["-snapshot-count", "50"]) as cluster,

@@ -67,7 +67,7 @@ def watchers(cluster: Cluster) -> int:
     )
 
 
-def test_proxy_returns_the_answers_of_the_members(cluster: Cluster, proxy: Member) -> None:
+def test_proxy_returns_the_members_responses(cluster: Cluster, proxy: Member) -> None:
     member = cluster.leader()
     assert endpoints(proxy) == sorted(member.client_url for member in cluster.members)
     assert re.search(r'proxy: endpoints found \["http://[^"]+" "http', proxy.log)
@@ -100,7 +100,7 @@ def test_killed_member_behind_a_proxy_causes_no_errors(cluster: Cluster, proxy: 
     assert proxy.value("key", quorum="true") == "19"
 
 
-def test_stream_through_a_proxy_ends_with_the_client(cluster: Cluster, proxy: Member) -> None:
+def test_proxied_stream_closes_when_the_client_disconnects(cluster: Cluster, proxy: Member) -> None:
     connection = http.client.HTTPConnection(urlsplit(proxy.client_url).netloc, timeout=10)
     connection.request("GET", "/v2/keys/watched?wait=true&stream=true&recursive=true")
     answer = connection.getresponse()
@@ -115,7 +115,7 @@ def test_stream_through_a_proxy_ends_with_the_client(cluster: Cluster, proxy: Me
     wait_for(lambda: watchers(cluster) == 0, 10, "the watch to end")
 
 
-def test_proxy_without_members_answers_503_and_recovers(cluster: Cluster, proxy: Member) -> None:
+def test_proxy_without_members_returns_503_and_recovers(cluster: Cluster, proxy: Member) -> None:
     proxy.put("key", "kept")
     for member in cluster.members:
         member.kill()
@@ -189,7 +189,7 @@ def test_proxy_becomes_a_member(cluster: Cluster, proxy: Member) -> None:
     cluster.wait_agreed()
 
 
-def test_terminated_proxy_ends_its_streams(cluster: Cluster, proxy: Member) -> None:
+def test_terminated_proxy_closes_its_streams(cluster: Cluster, proxy: Member) -> None:
     connection = http.client.HTTPConnection(urlsplit(proxy.client_url).netloc, timeout=10)
     connection.request("GET", "/v2/keys/watched?wait=true&stream=true")
     answer = connection.getresponse()

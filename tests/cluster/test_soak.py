@@ -55,7 +55,7 @@ def test_short_soak_loses_nothing() -> None:
     assert figure(ended.stdout, "polled events checked") > 500
 
 
-def test_soak_notices_stale_reads_lost_writes_and_false_holders() -> None:
+def test_soak_detects_stale_reads_lost_writes_and_false_lock_holders() -> None:
     flags = ("--seed", "1", "--fault", "isolate one")
     ended = soak(*flags, module="tests.cluster.broken_soak")
     assert ended.returncode == 1, ended.stdout + ended.stderr

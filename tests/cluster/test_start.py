@@ -54,7 +54,7 @@ def test_start_without_flags_has_etcds_defaults(member: Member):
     assert (member.directory / "default.etcd").is_dir()
 
 
-def test_member_ids_equal_those_of_etcd(tmp_path: Path):
+def test_member_ids_match_etcd(tmp_path: Path):
     need_ports(*GUIDE_IDS)
     cluster = Cluster(tmp_path, token="etcd-cluster-1")
     for member, port in zip(cluster.members, GUIDE_IDS, strict=True):
@@ -93,7 +93,7 @@ def test_second_start_with_the_same_data_dir_is_refused(member: Member):
         second.close()
 
 
-def test_restart_ignores_flags_of_the_first_start(member: Member):
+def test_restart_ignores_bootstrap_flags(member: Member):
     member.start()
     member.wait_serving()
     member.put("k", "v")
@@ -105,7 +105,7 @@ def test_restart_ignores_flags_of_the_first_start(member: Member):
     assert member.value("k") == "v"
 
 
-def test_member_with_data_of_another_cluster_stays_apart(tmp_path: Path):
+def test_member_with_data_of_another_cluster_stays_separate(tmp_path: Path):
     (tmp_path / "a").mkdir()
     (tmp_path / "b").mkdir()
     with Cluster(tmp_path / "a") as cluster, Cluster(tmp_path / "b", size=1, token="b") as other:

@@ -34,7 +34,7 @@ def catches(member: Member, signum: int) -> bool:
     return bool(mask & (1 << (signum - 1)))
 
 
-def test_terminated_member_without_quorum_answers_its_requests(tmp_path: Path) -> None:
+def test_terminated_member_without_quorum_responds_to_pending_requests(tmp_path: Path) -> None:
     with Cluster(tmp_path) as cluster:
         leader = cluster.leader()
         for member in cluster.followers():
@@ -51,7 +51,7 @@ def test_terminated_member_without_quorum_answers_its_requests(tmp_path: Path) -
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
-def test_second_signal_ends_a_member_that_waits(tmp_path: Path) -> None:
+def test_second_signal_forces_a_waiting_member_to_exit(tmp_path: Path) -> None:
     """After the first signal, the member waits for a request that needs a quorum."""
     with Cluster(tmp_path) as cluster:
         member, *others = cluster.members
@@ -87,7 +87,7 @@ def test_second_signal_ends_a_member_that_waits(tmp_path: Path) -> None:
         assert member.value("kept", quorum="true") == "1"
 
 
-def test_passwords_are_in_no_log_response_or_command_line(tmp_path: Path) -> None:
+def test_passwords_never_appear_in_logs_responses_or_command_lines(tmp_path: Path) -> None:
     member = Member("secret", tmp_path)
     closed = f"127.0.0.1:{free_port()}"
     member.environment["ETCD_DISCOVERY"] = f"http://user:{PASSWORD}@{closed}/v2/keys/d/token"

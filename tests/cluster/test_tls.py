@@ -71,7 +71,7 @@ def secure(member: Member, files: Files) -> None:
     member.tls = files.context(files.client)
 
 
-def test_cluster_with_tls_survives_its_leader(cluster: Cluster, files: Files) -> None:
+def test_tls_cluster_survives_the_loss_of_its_leader(cluster: Cluster, files: Files) -> None:
     leader = cluster.leader()
     for member in cluster.members:
         assert member.put(f"on-{member.name}", "1" * 100_000).status == 201

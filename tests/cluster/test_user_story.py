@@ -97,7 +97,7 @@ def test_paused_follower_blocks_no_writes_and_catches_up(cluster):
     assert paused.value("delay") == "19"
 
 
-def test_writes_go_on_during_a_large_request(tmp_path):
+def test_writes_continue_during_a_large_request(tmp_path):
     with Cluster(tmp_path, size=1) as alone, ThreadPoolExecutor() as threads:
         (member,) = alone.members
         lease = member.request("POST", "/v3/lease/grant", body={"TTL": 600}).json()["ID"]

@@ -70,7 +70,7 @@ async def watch_and_leave(member: Member, count: int) -> None:
     await asyncio.gather(*(one(number) for number in range(count)))
 
 
-def test_ended_watches_use_no_memory_or_descriptors(member: Member) -> None:
+def test_closed_watches_leak_no_memory_or_descriptors(member: Member) -> None:
     def settled() -> bool:
         return watchers(member) == 0 and len(member.descriptors()) <= descriptors
 
@@ -85,7 +85,7 @@ def test_ended_watches_use_no_memory_or_descriptors(member: Member) -> None:
     assert member.put("dir/0", "x").status == 201
 
 
-def test_stream_that_is_not_read_is_closed(member: Member) -> None:
+def test_stalled_stream_is_closed(member: Member) -> None:
     with closing(socket.socket()) as client:
         # A small buffer, so that the kernel keeps few unread bytes.
         client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)

@@ -149,7 +149,7 @@ def test_nothing_is_generated_if_secrets_come_from_elsewhere(setting: str, secre
     assert [volume["secret"]["secretName"] for volume in volumes] == [secret, "login"]
 
 
-def test_cert_manager_is_asked_for_the_names_of_the_members() -> None:
+def test_cert_manager_certificate_lists_the_member_names() -> None:
     objects = render("--set=tls.issuerRef.name=ca,rootPasswordSecret=login")
     request = objects["Certificate/etcd-tls"]["spec"]
     assert request["secretName"] == "etcd-tls"
@@ -167,7 +167,7 @@ def test_prometheus_gets_the_alerts_and_a_job_name_that_they_match() -> None:
     assert {"port": 2381} in objects["NetworkPolicy/other"]["spec"]["ingress"][-1]["ports"]
 
 
-def test_values_stay_text() -> None:
+def test_values_with_special_characters_are_passed_verbatim() -> None:
     text = "a'b\"c $(POD) $$ `id` \\ {{ . }} <no value>: #\n---\né"
     values = {"env": {"NOTE": text, "NO": "010"}, "backup": {"url": "s3://bucket/$(POD) #"}}
     objects = render(*(f"--set-json={key}={json.dumps(value)}" for key, value in values.items()))
@@ -203,7 +203,7 @@ def test_names_that_look_like_other_types_stay_strings() -> None:
         ("prometheus.enabled=true,prometheus.alerts=alerts.yaml", "--set-file"),
     ],
 )
-def test_wrong_value_is_rejected(setting: str, message: str) -> None:
+def test_invalid_value_is_rejected(setting: str, message: str) -> None:
     done = template(f"--set={setting}")
     assert done.returncode != 0
     assert message in done.stderr

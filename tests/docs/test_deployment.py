@@ -85,7 +85,7 @@ class Administrator:
 
 @pytest.mark.slow
 @pytest.mark.timeout(400)
-def test_page_leads_to_a_secure_cluster_that_can_grow_and_renew(
+def test_documented_steps_create_a_secure_cluster_that_can_grow_and_renew(
     reader: Reader,  # noqa: F811
     machines: Machines,
     tmp_path: Path,

@@ -45,7 +45,7 @@ START = "".join(shell(f"# terminal infra{n}\nenv $(cat infra{n}.env) pyetcd") fo
 
 @pytest.mark.slow
 @pytest.mark.timeout(240)
-def test_cluster_returns_from_a_directory_by_the_manual(reader: Reader) -> None:  # noqa: F811
+def test_manual_restores_a_cluster_from_a_directory(reader: Reader) -> None:  # noqa: F811
     backups, restore = sections("backups.md"), sections("restore.md")
     settings, start = CLUSTER.split("\nStart each member")
     reader.read(settings + backups["Back up to a directory"] + start, alone=True)
@@ -75,7 +75,7 @@ def test_cluster_returns_from_a_directory_by_the_manual(reader: Reader) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(240)
 @needs_s3
-def test_cluster_returns_from_s3_by_the_manual(reader: Reader, tmp_path: Path) -> None:  # noqa: F811
+def test_manual_restores_a_cluster_from_s3(reader: Reader, tmp_path: Path) -> None:  # noqa: F811
     """The members have TLS and users, and are killed under load."""
     tls, page, restore = sections("tls.md"), sections("backups.md"), sections("restore.md")
     settings, client = blocks(tls["Start a new cluster with mutual TLS"])

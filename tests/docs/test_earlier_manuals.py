@@ -65,7 +65,7 @@ EARLIER = find_pages()
 
 
 @pytest.mark.parametrize("place", EARLIER)
-def test_examples_of_an_earlier_manual(place: str, reader: Reader, tmp_path: Path) -> None:  # noqa: F811
+def test_earlier_manual_examples_work(place: str, reader: Reader, tmp_path: Path) -> None:  # noqa: F811
     commit, name = place.split(":")
     page = re.sub(r"^(pip install|pytest) .*$", "true", EARLIER[place], flags=re.MULTILINE)
     for old, new in DOCUMENTED.items():

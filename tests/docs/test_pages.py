@@ -68,7 +68,7 @@ def reader(tmp_path: Path):
 
 
 @pytest.mark.slow
-def test_commands_of_readme_print_what_it_shows(reader: Reader) -> None:
+def test_readme_commands_print_the_documented_output(reader: Reader) -> None:
     # Without make, because it could install into the checkout's environment.
     script = f"{sys.executable} {ROOT / 'scripts' / 'local_cluster.py'}"
     page, members = README.partition("## Quick start")[2].split("## Start three members")
@@ -79,7 +79,7 @@ def test_commands_of_readme_print_what_it_shows(reader: Reader) -> None:
     reader.read("```sh\nkill $(jobs -p); wait\n```\n")
 
 
-def test_example_test_of_readme_passes(etcd: Server) -> None:
+def test_readme_example_test_passes(etcd: Server) -> None:
     names: dict[str, Callable[[Server], None]] = {}
     exec(next(block.text for block in blocks(README) if block.language == "python"), names)
     names["test_session_expires"](etcd)
@@ -96,11 +96,11 @@ def test_example_test_of_readme_passes(etcd: Server) -> None:
         "pyetcdctl.md",
     ],
 )
-def test_each_block_of_page_prints_what_it_shows(reader: Reader, page: str) -> None:
+def test_each_code_block_prints_the_documented_output(reader: Reader, page: str) -> None:
     reader.read((ROOT / "docs" / page).read_text(), alone=True)
 
 
-def test_some_test_runs_the_commands_of_each_page() -> None:
+def test_commands_of_every_page_are_covered_by_a_test() -> None:
     tests = "\n".join(path.read_text() for path in (ROOT / "tests").rglob("*.py"))
     for path in (ROOT / "docs").glob("*.md"):
         if any(block.language in ("sh", "python") for block in blocks(path.read_text())):
@@ -156,7 +156,7 @@ def test_examples_of_testing_page_pass(reader: Reader, tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_code_of_raft_library_page_prints_what_it_shows(reader: Reader, tmp_path: Path) -> None:
+def test_raft_library_examples_print_the_documented_output(reader: Reader, tmp_path: Path) -> None:
     issue(trustme.CA(), tmp_path)
     page = (ROOT / "docs" / "raft-library.md").read_text()
     # tests/scripts/test_setup.py installs `raft`.
@@ -175,7 +175,7 @@ def test_code_of_raft_library_page_prints_what_it_shows(reader: Reader, tmp_path
 
 
 @raft.testing.virtual_time
-async def test_each_line_of_the_table_for_users_of_pysyncobj_runs() -> None:
+async def test_each_row_of_the_pysyncobj_migration_table_runs() -> None:
     page = (ROOT / "docs" / "raft-library.md").read_text()
     table = page.partition("## Migrate from PySyncObj")[2].partition("\n## ")[0]
     lines = re.findall(r"^\| `.*` \| `(.*?)`(?:, see .*)? \|$", table, re.MULTILINE)
@@ -193,7 +193,7 @@ async def test_each_line_of_the_table_for_users_of_pysyncobj_runs() -> None:
         assert cluster.applications[5].state["counter"] == {"total": 5}
 
 
-def test_each_call_for_users_of_other_clients_runs(
+def test_each_call_in_the_client_migration_tables_runs(
     etcd: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -241,14 +241,14 @@ def unnoticed(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("page", ["upgrades.md", "members.md"])
-def test_programs_do_not_notice_changes_by_the_page(reader: Reader, page: str) -> None:
+def test_documented_cluster_changes_are_transparent_to_clients(reader: Reader, page: str) -> None:
     reader.read(CLUSTER, alone=True)
     with unnoticed(reader):
         reader.read((ROOT / "docs" / page).read_text(), alone=True)
 
 
 @pytest.mark.slow
-def test_programs_with_users_do_not_notice_authentication(reader: Reader) -> None:
+def test_enabling_authentication_is_transparent_to_clients_with_credentials(reader: Reader) -> None:
     start, users = (ROOT / "docs" / "users.md").read_text().split("\n## Create users", 1)
     reader.read(f"{start}\n```sh\npyetcdctl cluster-health --wait\n```\n")
     with unnoticed(reader, members=1):
@@ -256,7 +256,7 @@ def test_programs_with_users_do_not_notice_authentication(reader: Reader) -> Non
 
 
 @pytest.mark.slow
-def test_lost_root_password_is_reset_by_the_page(reader: Reader) -> None:
+def test_documented_procedure_resets_a_lost_root_password(reader: Reader) -> None:
     page = (ROOT / "docs" / "users.md").read_text().partition("### Reset a lost root password")[2]
     commands = re.findall(r"^    (.*)$", page.partition("\n## ")[0], re.MULTILINE)
     tls = (ROOT / "docs" / "tls.md").read_text()
@@ -281,13 +281,13 @@ pyetcdctl --endpoints=127.0.0.2:2379 --user root:new put k v
 
 
 @pytest.mark.slow
-def test_commands_of_recovery_page_bring_the_data_back(reader: Reader) -> None:
+def test_recovery_page_commands_restore_the_data(reader: Reader) -> None:
     reader.read(CLUSTER, alone=True)
     reader.read((ROOT / "docs" / "recovery.md").read_text(), alone=True)
 
 
 @pytest.mark.slow
-def test_recovery_procedures_for_systemd_bring_the_data_back(reader: Reader) -> None:
+def test_systemd_recovery_procedures_restore_the_data(reader: Reader) -> None:
     """The members' terminals stand in for systemd, and the reader's directory for its paths."""
     restore, force = (
         block.text for block in blocks(RESTORE + RECOVERY) if "/etc/pyetcd.env" in block.text
@@ -317,7 +317,7 @@ def test_recovery_procedures_for_systemd_bring_the_data_back(reader: Reader) -> 
 
 
 @pytest.mark.slow
-def test_programs_do_not_notice_new_certificates_by_the_page(
+def test_documented_certificate_rotation_is_transparent_to_clients(
     reader: Reader, tmp_path: Path
 ) -> None:
     reader.read(CLUSTER, alone=True)
@@ -394,7 +394,7 @@ def test_only_the_revoked_client_is_refused(reader: Reader, tmp_path: Path) -> N
 
 
 @pytest.mark.slow
-def test_proxy_and_members_have_the_metrics_of_the_page(reader: Reader, tmp_path: Path) -> None:
+def test_proxy_and_members_expose_the_documented_metrics(reader: Reader, tmp_path: Path) -> None:
     reader.read(CLUSTER, alone=True)
     reader.read(PROXIES, alone=True)
     urls = "http://127.0.0.1:2379/metrics http://127.0.0.6:2379/metrics"
@@ -412,7 +412,7 @@ def test_proxy_and_members_have_the_metrics_of_the_page(reader: Reader, tmp_path
 
 @pytest.mark.slow
 @pytest.mark.parametrize("etcd", [shutil.which("etcd") or "", str(ETCD)], ids=["3.4", "3.5"])
-def test_steps_of_migration_page_move_the_keys(reader: Reader, etcd: str) -> None:
+def test_documented_migration_steps_move_the_keys(reader: Reader, etcd: str) -> None:
     if not Path(etcd).is_file():
         pytest.skip("this version of etcd is not installed")
     url = "http://127.0.0.1:2379"
@@ -450,7 +450,7 @@ def test_systemd_restarts_the_member_until_its_address_exists() -> None:
     assert settings["StartLimitIntervalSec"] == ["0"]
 
 
-def test_member_of_the_unit_starts_without_warnings(tmp_path: Path) -> None:
+def test_systemd_unit_starts_the_member_without_warnings(tmp_path: Path) -> None:
     script = next(block.text for block in blocks(CLUSTER) if block.language == "sh")
     subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True)
     lines = (tmp_path / "infra0.env").read_text().splitlines() + unit()["Environment"]
@@ -460,7 +460,7 @@ def test_member_of_the_unit_starts_without_warnings(tmp_path: Path) -> None:
     assert config.log_outputs == (JOURNAL,)
 
 
-def test_examples_for_containers_open_no_port_to_other_machines() -> None:
+def test_container_examples_open_no_port_to_other_machines() -> None:
     page = (ROOT / "docs" / "containers.md").read_text() + (ROOT / "Containerfile").read_text()
     ports = re.findall(r"-p (\S+?:\d+) ", page)
     assert ports
@@ -468,7 +468,7 @@ def test_examples_for_containers_open_no_port_to_other_machines() -> None:
     assert "--restart always" in page
 
 
-def test_user_of_the_image_is_a_number() -> None:
+def test_image_user_is_numeric() -> None:
     """Kubernetes refuses a name with `runAsNonRoot`."""
     text = (ROOT / "Containerfile").read_text()
     user, group = re.findall(r"^USER (\d+):(\d+)$", text, re.MULTILINE)[0]
@@ -488,7 +488,7 @@ def test_only_upgrade_instructions_mention_earlier_releases() -> None:
                 assert not release.search(section), path.name
 
 
-def test_index_leads_to_every_page() -> None:
+def test_index_links_to_every_page() -> None:
     index = (ROOT / "docs" / "index.md").read_text()
     pages = {path.name for path in (ROOT / "docs").glob("*.md")}
     assert {page for page in pages if f"({page})" not in index} == {"index.md"}
@@ -529,7 +529,7 @@ def test_limits_page_has_a_remedy_for_each_cause_of_a_refusal() -> None:
     assert set(re.findall(r"^\| `[^|]+` \| `(\w+)` \|", LIMITS, re.MULTILINE)) == causes
 
 
-def test_page_of_errors_lists_all_refusals_of_the_v3_api() -> None:
+def test_errors_page_lists_all_v3_api_errors() -> None:
     texts = [value[1] for value in vars(errors).values() if isinstance(value, tuple)]
     texts += [text for _, text in _REFUSALS.values()]
     assert len(texts) > 50

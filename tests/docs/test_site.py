@@ -72,7 +72,7 @@ def search(page: "Page", query: str) -> None:  # noqa: F811
     assert "No matching" not in status.inner_text(), query
 
 
-def test_search_leads_to_the_right_section_and_prefers_pages_for_users(
+def test_search_finds_the_right_section_and_prefers_user_pages(
     site: str,
     page: "Page",  # noqa: F811
 ) -> None:

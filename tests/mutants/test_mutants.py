@@ -7,13 +7,13 @@ from tests.mutants.simulations import PYETCD, SIMULATIONS
 
 
 @pytest.mark.parametrize("name", MUTANTS)
-def test_mutant_fits_the_product(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_mutant_applies_to_the_current_code(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     MUTANTS[name].inject(monkeypatch)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in MUTANTS if MUTANTS[name].simulation == PYETCD])
-def test_mutant_of_a_member_has_no_errors_of_its_own(
+def test_member_mutant_raises_no_unrelated_errors(
     name: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     MUTANTS[name].inject(monkeypatch)
@@ -22,7 +22,7 @@ def test_mutant_of_a_member_has_no_errors_of_its_own(
 
 
 @pytest.mark.parametrize("name", ["vote_twice_in_a_term", "ignore_the_leader_as_candidate"])
-def test_simulation_notices_bug_within_a_second(name: str) -> None:
+def test_simulation_detects_bug_within_a_second(name: str) -> None:
     _, problem, _ = notice(name)
     assert problem
 

@@ -87,7 +87,7 @@ def test_signal_stops_the_service_and_exits_with_status_0(
     assert signal.getsignal(signal.SIGINT) is signal.SIG_DFL
 
 
-def test_service_that_ends_itself_is_stopped():
+def test_service_that_exits_on_its_own_is_stopped():
     service = Service()
     service.then = lambda: service.on_end()
     assert asyncio.run(run(service.start)) == 0
@@ -159,7 +159,7 @@ def cannot_listen(text: str, code: int) -> ListenError:
         ),
     ],
 )
-def test_error_of_a_start_is_one_line_with_advice(
+def test_startup_error_is_one_line_with_advice(
     error: Exception, line: str, caplog: pytest.LogCaptureFixture
 ):
 
@@ -175,7 +175,7 @@ def test_error_of_a_start_is_one_line_with_advice(
     )
 
 
-def test_bug_during_a_start_has_a_traceback():
+def test_bug_during_startup_has_a_traceback():
 
     async def start(on_end: Callable[[], None]) -> Service:
         raise KeyError("a bug")
@@ -184,7 +184,7 @@ def test_bug_during_a_start_has_a_traceback():
         asyncio.run(run(start))
 
 
-def test_garbage_collector_skips_what_the_start_has_loaded():
+def test_garbage_collector_skips_objects_loaded_at_startup():
     frozen: list[int] = []
 
     async def start(on_end: Callable[[], None]) -> Service:
@@ -215,7 +215,7 @@ def test_running_member_collects_garbage_as_its_log_grows(monkeypatch):
     assert sources == [member.applied_index]
 
 
-def test_broken_connection_in_a_callback_is_a_warning(caplog: pytest.LogCaptureFixture):
+def test_broken_connection_in_a_callback_causes_a_warning(caplog: pytest.LogCaptureFixture):
     loop = asyncio.new_event_loop()
     _on_loop_exception(loop, {"message": "Fatal error", "exception": ConnectionResetError("gone")})
     _on_loop_exception(loop, {"message": "Task was destroyed"})
@@ -273,7 +273,7 @@ def test_version_and_help_are_printed_without_side_effects(tmp_path: Path, flag:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_help_piped_to_a_reader_that_stops_is_no_error() -> None:
+def test_help_ignores_a_broken_pipe() -> None:
     command = '"$0" -m pyetcd -help | head -n 1'
     done = subprocess.run(
         ["sh", "-c", command, sys.executable], capture_output=True, text=True, check=True
@@ -290,7 +290,7 @@ def test_help_piped_to_a_reader_that_stops_is_no_error() -> None:
         ([*ANY_PORTS, "-initial-cluster", "other=http://127.0.0.1:1"], "-initial-cluster"),
     ],
 )
-def test_mistake_in_a_flag_is_named_and_writes_no_files(
+def test_invalid_flag_is_reported_and_writes_no_files(
     tmp_path: Path, arguments: list[str], culprit: str
 ):
     done = execute("-m", "pyetcd", *arguments, cwd=tmp_path)
@@ -312,7 +312,7 @@ def test_mistake_in_a_flag_is_named_and_writes_no_files(
         (AssertionError("broken"), "broken"),
     ],
 )
-def test_last_log_line_of_a_member_that_ends_is_the_reason(
+def test_last_log_line_of_an_exiting_member_is_the_reason(
     error: Exception,
     last_line: str,
     caplog: pytest.LogCaptureFixture,
@@ -347,7 +347,7 @@ def member(tmp_path: Path) -> Iterator[Member]:
 @pytest.mark.slow
 @pytest.mark.skipif(OTHER_SERVER, reason="only one in the place of etcd is meant")
 @pytest.mark.parametrize("signum", [signal.SIGTERM, signal.SIGINT])
-def test_signal_stops_a_real_member_and_its_data_stay(member: Member, signum: signal.Signals):
+def test_signal_stops_a_real_member_and_keeps_its_data(member: Member, signum: signal.Signals):
     member.start()
     member.wait_serving()
     member.put("k", "v")

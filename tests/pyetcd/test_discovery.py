@@ -204,7 +204,7 @@ TOKEN = "0" * 32
     ],
 )
 @pytest.mark.asyncio
-async def test_other_requests_than_registrations_are_refused(
+async def test_requests_other_than_registrations_are_rejected(
     method: str, target: str, value: str, status: int
 ) -> None:
     store = FakeStore()
@@ -277,7 +277,7 @@ def test_rate_limit_recovers_with_time_and_drops_old_clients() -> None:
 
 
 @pytest.mark.asyncio
-async def test_number_of_watches_is_limited_until_they_end() -> None:
+async def test_number_of_concurrent_watches_is_limited() -> None:
     store = FakeStore()
     async with Upstream(store.act) as upstream, service_on(f"{upstream.url}/base") as port:
         writers = []
@@ -344,7 +344,7 @@ def test_options_have_defaults() -> None:
     assert config.data_dir == Path("discovery.etcd")
 
 
-def test_each_option_reaches_its_field() -> None:
+def test_each_option_sets_its_field() -> None:
     line = (
         "--listen https://127.0.0.1:1 --etcd http://u:p@e:1 --data-dir x --url https://d --ttl 61"
         " --max-size 5 --rate 6 --cert-file c --key-file k"

@@ -66,7 +66,7 @@ async def test_member_keeps_its_directory_after_chdir(
         assert (await client.get("/k")).node.value == "v"
 
 
-async def test_flags_without_a_meaning_for_programs_are_named(
+async def test_flags_without_effect_when_embedded_are_reported(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     Server("-data-dir=memory:", "-log-level=warn", "-max-request-bytes=0", "-metrics=extensive")
@@ -77,7 +77,7 @@ async def test_flags_without_a_meaning_for_programs_are_named(
         Server("-proxy=on")
 
 
-async def test_program_waits_until_a_majority_runs(tmp_path: Path) -> None:
+async def test_program_waits_for_a_quorum(tmp_path: Path) -> None:
     ports = {name: free_port() for name in "abc"}
     url, first = flags(tmp_path, ports, "a")
     _, second = flags(tmp_path, ports, "b")
@@ -125,7 +125,7 @@ async def test_program_and_its_clients_receive_the_error_of_a_member(tmp_path: P
 
 @pytest.mark.sources_only("methods are replaced")
 @pytest.mark.parametrize("owner", [Applier, DiskStorage])
-async def test_failed_start_raises_its_reason_and_leaves_nothing(
+async def test_failed_start_raises_its_reason_and_leaves_nothing_behind(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, owner: type
 ) -> None:
     """The log cannot be applied, or the disk fails."""
@@ -146,7 +146,7 @@ async def test_failed_start_raises_its_reason_and_leaves_nothing(
         assert (await client.get("/k")).node.value == "v"
 
 
-async def test_start_with_missing_key_for_tokens_leaves_nothing(tmp_path: Path) -> None:
+async def test_start_with_missing_token_key_leaves_nothing_behind(tmp_path: Path) -> None:
     _, own = flags(tmp_path, {"a": free_port()}, "a")
     threads = set(threading.enumerate())
     with pytest.raises(FileNotFoundError):
@@ -188,6 +188,6 @@ async def test_stopped_member_is_freed(tmp_path: Path) -> None:
             gc.collect()
 
 
-async def test_wrong_flag_of_an_embedded_member_is_refused() -> None:
+async def test_invalid_flag_of_an_embedded_member_is_rejected() -> None:
     with pytest.raises(ConfigError, match="max-txn-ops"):
         Server("--max-txn-ops=many")

@@ -5,7 +5,7 @@ import pytest
 from pyetcd.errors import BY_CODE, CompareFailed, InvalidField, KeyNotFound
 
 
-def test_status_of_each_error_is_etcds() -> None:
+def test_status_of_each_error_matches_etcd() -> None:
     """Each status except 400, which the others have."""
     statuses = {code: kind.status for code, kind in BY_CODE.items() if kind.status != 400}
     assert statuses == {
@@ -30,7 +30,9 @@ def test_status_of_each_error_is_etcds() -> None:
         (InvalidField(), '{"errorCode":209,"message":"Invalid field","index":0}\n'),
     ],
 )
-def test_body_of_an_error_has_etcds_bytes(error: KeyNotFound | InvalidField, body: str) -> None:
+def test_error_body_matches_etcd_byte_for_byte(
+    error: KeyNotFound | InvalidField, body: str
+) -> None:
     assert error.body() == body.encode()
 
 
@@ -42,5 +44,5 @@ def test_body_of_an_error_has_etcds_bytes(error: KeyNotFound | InvalidField, bod
         ("\b\f\\b\t", r"\u0008\u000c\\b\t"),
     ],
 )
-def test_cause_is_escaped_as_by_gos_encoder(cause: str, text: str) -> None:
+def test_cause_is_escaped_as_in_go(cause: str, text: str) -> None:
     assert f'"cause":"{text}"'.encode() in CompareFailed(cause, 1).body()

@@ -44,7 +44,7 @@ OTHERS = {
 
 
 @pytest.mark.slow
-def test_member_imports_nothing_of_other_programs(tmp_path: Path) -> None:
+def test_member_imports_no_modules_of_other_commands(tmp_path: Path) -> None:
     url, peer_url = (f"http://127.0.0.1:{free_port()}" for _ in range(2))
     flags = [
         f"-data-dir={tmp_path / 'a'}",
@@ -60,7 +60,7 @@ def test_member_imports_nothing_of_other_programs(tmp_path: Path) -> None:
     assert loaded & OTHERS == set()
 
 
-def test_product_uses_no_http_client_of_the_standard_library() -> None:
+def test_product_uses_no_standard_library_http_client() -> None:
     """It has `pyetcd.client.http`. import-linter rejects the clients of other libraries."""
     imports = re.compile(
         r"^ *(import|from) (urllib(\.| import .*)request|http(\.| import .*)client)\b", re.MULTILINE

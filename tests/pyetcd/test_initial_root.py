@@ -131,7 +131,7 @@ async def test_member_with_another_password_warns(
 
 
 @virtual_time
-async def test_space_around_the_password_is_reported(
+async def test_whitespace_around_the_password_is_reported(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with Site(tmp_path, 1) as site:
@@ -249,7 +249,7 @@ async def test_initial_root_alone_does_not_count_as_client_data(tmp_path: Path) 
         assert not has_only_initial_root(V2Auth(), V3State().auth)
 
 
-def test_locking_commands_allow_a_rollback_and_never_change() -> None:
+def test_locking_commands_are_stable_and_allow_a_rollback() -> None:
     assert {version_of(command) for command in locking_commands()} == {1}
     locked = "$2a$10$initial.root.password................................"
     assert locked == LOCKED

@@ -153,7 +153,7 @@ async def test_restarted_member_has_all_acknowledged_writes(tmp_path: Path):
 
 
 @in_loop
-async def test_member_in_memory_writes_no_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+async def test_in_memory_member_writes_no_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.chdir(tmp_path)
     world = World(tmp_path)
     member = await world.start(0, "-data-dir", "memory:")
@@ -183,7 +183,7 @@ async def test_member_serves_v3_and_optionally_v2(tmp_path: Path):
 
 @pytest.mark.slow
 @in_loop
-async def test_users_of_v3_api_survive_restart_and_protect_members(tmp_path: Path):
+async def test_v3_users_survive_restart_and_protect_membership(tmp_path: Path):
     world = World(tmp_path)
     member = await world.start()
     for path, body in (
@@ -245,7 +245,7 @@ async def test_members_on_one_machine_can_connect_through_unix_sockets(
 
 
 @in_loop
-async def test_missing_key_for_tokens_is_named(tmp_path: Path):
+async def test_missing_token_key_is_reported(tmp_path: Path):
     world = World(tmp_path)
     with pytest.raises(FileNotFoundError) as error:
         await world.start(0, f"-auth-token=jwt,sign-method=HS256,priv-key={tmp_path}/key")
@@ -290,7 +290,7 @@ async def test_member_starts_with_an_invalid_peer_url_in_its_log(tmp_path: Path)
 
 @pytest.mark.slow
 @in_loop
-async def test_invalid_proposals_of_strangers_do_not_reach_the_log(
+async def test_invalid_proposals_from_non_members_do_not_reach_the_log(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ):
     """Without TLS anyone can propose. An invalid entry would stop the member at every start."""
@@ -339,7 +339,7 @@ async def test_bug_in_the_store_is_reported_to_the_embedding_program(tmp_path: P
 
 @pytest.mark.slow
 @in_loop
-async def test_only_member_commits_its_log_before_it_serves_clients(
+async def test_sole_member_commits_its_log_before_it_serves_clients(
     tmp_path: Path,
 ):
     """After a crash, the disk may have the last entries without knowing that they are committed."""
@@ -399,7 +399,7 @@ async def test_restarted_member_logs_how_much_it_has_to_apply(
 
 
 @in_loop
-async def test_write_refused_without_majority_is_certainly_not_applied(
+async def test_write_rejected_without_quorum_is_known_not_to_be_applied(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr("pyetcd.server.readiness.PATIENCE_SECONDS", 0.01)
@@ -415,7 +415,7 @@ async def test_write_refused_without_majority_is_certainly_not_applied(
 
 
 @in_loop
-async def test_flag_limits_the_log_entries_behind_a_snapshot(tmp_path: Path):
+async def test_flag_limits_the_log_entries_kept_after_a_snapshot(tmp_path: Path):
     world = World(tmp_path, 1, "-snapshot-count", "10", "-snapshot-catchup-entries", "3")
     member = await world.start()
     for number in range(12):

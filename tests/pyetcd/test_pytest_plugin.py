@@ -112,7 +112,7 @@ def change(request):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("server", SERVERS)
-def test_new_test_has_a_new_server_whatever_the_last_one_did(
+def test_each_test_gets_a_clean_server_whatever_the_last_one_did(
     pytester: pytest.Pytester, server: str
 ) -> None:
     tests = """
@@ -126,7 +126,7 @@ def test_server(etcd, change):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("server", SERVERS)
-def test_reset_cluster_is_new_whatever_the_last_test_did(
+def test_reset_cluster_is_clean_whatever_the_last_test_did(
     pytester: pytest.Pytester, server: str
 ) -> None:
     tests = """
@@ -150,7 +150,7 @@ def test_cluster(cluster, change):
 
 
 @pytest.mark.slow
-def test_sleep_with_a_real_server_is_announced_at_once(pytester: pytest.Pytester) -> None:
+def test_sleeping_with_a_real_server_is_announced_immediately(pytester: pytest.Pytester) -> None:
     with Server() as etcd:
         result = run(pytester, "def test(etcd): etcd.advance(0.5)", "--etcd-url", etcd.url)
         result.assert_outcomes(passed=1)
@@ -233,12 +233,14 @@ def test_reload(program, etcd, port):
 
 
 @pytest.mark.slow
-def test_program_that_outlives_the_tests_is_no_leak(pytester: pytest.Pytester) -> None:
+def test_program_that_outlives_the_tests_is_not_a_leak(pytester: pytest.Pytester) -> None:
     run(pytester, PROGRAM).assert_outcomes(passed=2, warnings=0)
 
 
 @pytest.mark.slow
-def test_leaks_beside_such_a_program_are_reported_after_it(pytester: pytest.Pytester) -> None:
+def test_leaks_alongside_a_long_lived_program_are_reported_after_it_stops(
+    pytester: pytest.Pytester,
+) -> None:
     tests = """
 @pytest.fixture(scope="session", autouse=True)
 def clean_up_after_the_server():
@@ -277,7 +279,7 @@ def test_innocent(etcd):
     result.stdout.fnmatch_lines("*::test_leaks did not end a watch of 'k';*")
 
 
-def test_watch_that_was_closed_behind_a_cut_link_is_no_leak(pytester: pytest.Pytester) -> None:
+def test_watch_that_was_closed_behind_a_cut_link_is_not_a_leak(pytester: pytest.Pytester) -> None:
     tests = """
 def test_cut(etcd):
     from pyetcd.client import Client
@@ -289,7 +291,7 @@ def test_cut(etcd):
     run(pytester, tests).assert_outcomes(passed=1, warnings=0)
 
 
-def test_links_are_closed_with_their_test_or_else_healed(pytester: pytest.Pytester) -> None:
+def test_links_are_closed_or_healed_after_their_test(pytester: pytest.Pytester) -> None:
     tests = """
 @pytest.fixture(scope="session")
 def lasting(etcd_server):
@@ -364,7 +366,7 @@ def test_cluster(etcd_cluster):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("server", SERVERS)
-def test_running_server_has_no_users_and_keys_of_earlier_tests(
+def test_external_server_has_no_users_or_keys_from_earlier_tests(
     pytester: pytest.Pytester, server: str
 ) -> None:
     tests = """

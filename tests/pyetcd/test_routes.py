@@ -58,7 +58,7 @@ def server(ports) -> Iterator[Server]:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: page.path)
-def test_page_is_served_on_its_ports_only_and_has_no_secrets(
+def test_web_ui_is_served_only_on_its_ports_and_has_no_secrets(
     server, ports, page: Page, monkeypatch
 ):
     monkeypatch.setattr(sys, "argv", ["pyetcd", "--discovery-password", "secret-password"])
@@ -70,7 +70,7 @@ def test_page_is_served_on_its_ports_only_and_has_no_secrets(
 
 
 @pytest.mark.parametrize("path", [*METHOD_PATHS, *(page.path for page in PAGES)])
-def test_foreign_web_page_cannot_write_or_read_secrets(server, path: str):
+def test_cross_origin_page_cannot_write_or_read_secrets(server, path: str):
     foreign = f"foreign.example:{server.port}"
     for verb in ("POST", "PUT"):
         assert send(server.port, verb, path, {}, Origin=f"http://{foreign}")[0] == 403

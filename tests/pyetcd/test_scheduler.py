@@ -86,7 +86,7 @@ clients = st.sampled_from(["a:1", "b:1", "c:1"])
 @pytest.mark.slow
 @pytest.mark.every_build
 @given(st.lists(st.tuples(clients, durations), max_size=8), st.lists(st.tuples(clients, durations)))
-def test_all_work_is_done_in_short_turns(works, calls) -> None:
+def test_all_work_is_done_in_short_time_slices(works, calls) -> None:
     loop = Loop()
     for name, (address, seconds) in enumerate(works):
         loop.scheduler.add(loop.steps(str(name), seconds), Client(address))
@@ -106,7 +106,7 @@ def test_all_work_is_done_in_short_turns(works, calls) -> None:
         assert sum(costs) <= SLICE_SECONDS + max(costs, default=0)
 
 
-def test_clients_take_turns() -> None:
+def test_clients_are_scheduled_round_robin() -> None:
     loop = Loop()
     for name in ("first", "second"):
         loop.scheduler.add(loop.steps(name, [0.002] * 3), Client("busy:1"))
@@ -116,7 +116,7 @@ def test_clients_take_turns() -> None:
     assert names[:6] == ["first", "other", "second", "other", "first", "other"]
 
 
-def test_short_work_is_done_at_once_while_there_is_time() -> None:
+def test_short_work_runs_immediately_while_the_time_slice_lasts() -> None:
     loop = Loop()
     for number in range(50):
         loop.scheduler.call(loop.do, (number, 0.00002), None)
@@ -161,7 +161,7 @@ def test_long_work_continues_while_there_is_always_short_work() -> None:
 
 
 @pytest.mark.parametrize("seconds", [0.009, 0.1])
-def test_long_step_is_followed_by_turns_for_others(seconds: float) -> None:
+def test_long_step_is_followed_by_time_slices_for_others(seconds: float) -> None:
     loop = Loop()
     for number in range(2):
         loop.scheduler.call(loop.do, (number, seconds), None)
@@ -169,7 +169,7 @@ def test_long_step_is_followed_by_turns_for_others(seconds: float) -> None:
     assert loop.turns.index([1]) >= seconds / SLICE_SECONDS - 1
 
 
-def test_work_goes_on_soon_after_a_pause_of_the_process() -> None:
+def test_work_resumes_soon_after_the_process_is_paused() -> None:
     loop = Loop()
     for number, seconds in enumerate((60, 0)):
         loop.scheduler.call(loop.do, (number, seconds), None)
@@ -177,7 +177,7 @@ def test_work_goes_on_soon_after_a_pause_of_the_process() -> None:
     assert loop.turns.index([1]) <= 51  # the turns of a tenth of a second
 
 
-def test_work_that_fails_keeps_no_other_from_continuing() -> None:
+def test_failing_work_does_not_block_other_work() -> None:
     loop = Loop()
 
     def fail() -> Work:
@@ -204,7 +204,7 @@ def test_client_learns_of_a_bug_in_its_work() -> None:
     assert client.crashes == [bug, bug]
 
 
-def test_reader_with_a_bug_keeps_no_other_from_continuing() -> None:
+def test_reader_with_a_bug_does_not_block_other_readers() -> None:
     loop, broken, slow = Loop(), Client("broken:1"), Client("slow:1")
     for client in (broken, slow):
         client.has_room = False
@@ -236,7 +236,7 @@ def test_work_waits_until_its_client_has_read() -> None:
     assert not loop.later
 
 
-def test_scheduler_looks_at_a_thousand_slow_clients_at_once() -> None:
+def test_scheduler_polls_a_thousand_slow_clients_at_a_time() -> None:
     loop, client = Loop(), Client("slow:1")
     client.has_room = False
     for _ in range(1500):
@@ -263,7 +263,7 @@ def test_timer_waits_for_the_last_fraction_of_a_second() -> None:
     assert (sum(timers.run()), fired) == (30.5, [True])
 
 
-def test_finish_takes_all_steps_and_returns_the_result() -> None:
+def test_finish_runs_all_steps_and_returns_the_result() -> None:
     def steps() -> Steps[str]:
         yield from (None, None)
         return "result"
@@ -282,7 +282,7 @@ def pieces_of(versions: Versions) -> Iterator[Versions]:
 
 @pytest.mark.usefixtures("collector_off")
 @pytest.mark.parametrize("has_room", [True, False])
-def test_answer_keeps_nothing_after_its_client(has_room: bool) -> None:
+def test_response_frees_its_data_when_the_client_disconnects(has_room: bool) -> None:
     loop, client, versions, sent = Loop(), Client(), Versions(), []
     alive = weakref.ref(versions)
     work = in_pieces(pieces_of(versions), client, sent.append, partial(sent.append, "done"))
@@ -325,7 +325,7 @@ def test_fast_reader_is_polled_sooner_than_a_stalled_one() -> None:
     assert pauses == [*[0.001] * 8, *[0.01] * 100, *[0.2] * 3, 0.001]
 
 
-def test_call_does_not_overtake_waiting_calls_while_there_is_time() -> None:
+def test_call_does_not_overtake_queued_calls_while_the_time_slice_lasts() -> None:
     """A call that fails leaves part of the slice unused, with calls still waiting."""
     loop = Loop()
 

@@ -13,7 +13,7 @@ SCRIPT = Path(__file__).with_name("on_windows.py")
 
 
 @pytest.mark.slow
-def test_client_and_servers_in_memory_work_without_posix(tmp_path: Path) -> None:
+def test_client_and_in_memory_servers_work_without_posix(tmp_path: Path) -> None:
     command = [sys.executable, SCRIPT]
     result = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=50)
     assert result.returncode == 0, result.stderr
@@ -31,7 +31,7 @@ def test_client_and_servers_in_memory_work_without_posix(tmp_path: Path) -> None
         (["gateway", "start"], "ready to proxy client requests"),
     ],
 )
-def test_server_of_windows_runs_until_ctrl_c(arguments: list[str], line: str) -> None:
+def test_server_on_windows_runs_until_ctrl_c(arguments: list[str], line: str) -> None:
     address = f"127.0.0.1:{free_port()}"
     if arguments[0] == "gateway":
         arguments = [*arguments, f"--listen-addr={address}"]
@@ -55,7 +55,7 @@ def test_server_of_windows_runs_until_ctrl_c(arguments: list[str], line: str) ->
 
 
 @pytest.mark.slow
-def test_data_on_a_disk_of_windows_is_refused(tmp_path: Path) -> None:
+def test_on_disk_data_is_rejected_on_windows(tmp_path: Path) -> None:
     command = [
         sys.executable,
         SCRIPT,

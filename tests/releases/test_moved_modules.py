@@ -63,7 +63,7 @@ CONTENTS = {
 
 
 @pytest.mark.parametrize("name", MOVED)
-def test_moved_module_has_its_contents(name: str) -> None:
+def test_moved_module_still_exposes_its_contents(name: str) -> None:
     module = import_module(f"pyetcd.{name}")
     assert [
         attribute for attribute in CONTENTS[name].split() if not hasattr(module, attribute)

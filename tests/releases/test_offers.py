@@ -92,7 +92,7 @@ def test_upgrade_page_names_each_change(offered: set[str]) -> None:
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.stem)
-def test_functions_of_a_release_need_no_new_arguments(release: Path, offered: set[str]) -> None:
+def test_released_functions_require_no_new_arguments(release: Path, offered: set[str]) -> None:
     recorded = set(release.read_text().splitlines())
     added = {line for line in offered - recorded if NEEDS in line}
     assert sorted(line for line in added if line.partition(NEEDS)[0] in recorded) == []

@@ -36,11 +36,11 @@ def test_hash_matches_its_password_only():
     assert ROUNDS == 10
 
 
-def test_hash_made_by_etcd_is_valid():
+def test_hash_from_etcd_is_valid():
     assert is_right(b"secret", OF_ETCD)
 
 
-def test_password_counts_up_to_72_bytes():
+def test_only_the_first_72_bytes_of_a_password_count():
     stored = hashed(b"x" * 72 + b"y")
     assert is_right(b"x" * 72 + b"z", stored)
     assert not is_right(b"x" * 71, stored)
@@ -75,7 +75,7 @@ async def order_of(asked: list[tuple[str, str, str]], cancelled: int = -1) -> li
     return ended
 
 
-def test_addresses_and_users_take_turns():
+def test_checks_are_scheduled_fairly_by_address_and_user():
     asked = [(f"root{n}", "1.1.1.1", "root") for n in range(4)]
     asked += [("ann", "1.1.1.1", "ann"), ("bob", "2.2.2.2", "root"), ("eve", "2.2.2.2", "root")]
     order = asyncio.run(order_of(asked))

@@ -86,7 +86,7 @@ def test_keys_larger_than_a_page_are_read_in_order() -> None:
     assert read(write({b"a": long_keys})) == sorted(long_keys.items())
 
 
-def test_file_that_is_cut_short_is_refused() -> None:
+def test_truncated_file_is_rejected() -> None:
     data = write({b"a": {b"k": b"v"}})
     for size in (0, 20, PAGE_BYTES, len(data) - 1):
         with pytest.raises(CorruptDatabase):
@@ -94,7 +94,7 @@ def test_file_that_is_cut_short_is_refused() -> None:
     assert not is_database(b"etcd")
 
 
-def test_damaged_meta_is_replaced_by_the_other_one() -> None:
+def test_damaged_meta_page_falls_back_to_the_other_one() -> None:
     damaged = bytearray(write({b"a": {b"k": b"v"}}))
     damaged[30] ^= 1
     assert read(bytes(damaged)) == [(b"k", b"v")]
@@ -122,7 +122,7 @@ def branch(page: int, *children: int) -> bytes:
     return PAGE.pack(page, BRANCH, len(children), 0) + items
 
 
-def test_small_bucket_can_be_in_its_row() -> None:
+def test_inline_bucket_is_read() -> None:
     """etcd writes small buckets like this."""
     leaf = PAGE.pack(0, LEAF, 1, 0) + LEAF_ITEM.pack(0, LEAF_ITEM.size, 1, 1) + b"kv"
     bucket = BUCKET.pack(0, 0) + leaf
@@ -132,7 +132,7 @@ def test_small_bucket_can_be_in_its_row() -> None:
             read(assemble(root(bucket[:size])))
 
 
-def test_pages_that_contain_each_other_are_refused() -> None:
+def test_page_cycle_is_rejected() -> None:
     bucket = root(BUCKET.pack(3, 0))
     # The last one would have a billion leaves.
     for pages in (

@@ -108,7 +108,7 @@ async def reason(world: World, directory: Path, extra: str = "") -> str:
 
 
 @virtual_time
-async def test_lost_member_replaces_its_old_self(tmp_path: Path) -> None:
+async def test_lost_member_replaces_its_previous_member_id(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, B, C)
     world.replies = {B: ["later: 3 leads"], C: ["later: busy", "accepted", "accepted"]}
@@ -137,7 +137,7 @@ async def test_timeout_grows_until_slow_members_respond(tmp_path: Path) -> None:
 
 
 @virtual_time
-async def test_all_members_without_data_create_one_cluster(tmp_path: Path) -> None:
+async def test_empty_members_bootstrap_one_cluster(tmp_path: Path) -> None:
     """One decides, and the others take the list of members from it."""
     order = Membership.initial(parse_urls_map(PEERS), "etcd-cluster").in_order()
     founder, second, third = (member.peer_urls[0] for member in order)
@@ -158,7 +158,7 @@ async def test_all_members_without_data_create_one_cluster(tmp_path: Path) -> No
 
 
 @virtual_time
-async def test_no_cluster_is_created_while_a_member_is_away(tmp_path: Path) -> None:
+async def test_no_cluster_is_created_while_a_member_is_unreachable(tmp_path: Path) -> None:
     """It may have the data."""
     world = World()
     world.add_empty(B, 2)
@@ -177,7 +177,7 @@ async def test_no_cluster_is_created_while_an_unknown_member_dials(tmp_path: Pat
 
 
 @virtual_time
-async def test_other_flags_of_a_member_without_data_are_named(tmp_path: Path) -> None:
+async def test_mismatched_flags_of_an_empty_member_are_reported(tmp_path: Path) -> None:
     world = World()
     world.add_empty(B, 2, flags=77)
     world.add_empty(C, 3)
@@ -226,7 +226,7 @@ async def test_leader_gets_time_to_notice_that_the_old_member_is_gone(tmp_path: 
 
 
 @virtual_time
-async def test_earlier_release_is_named_with_the_commands(tmp_path: Path) -> None:
+async def test_earlier_release_is_reported_with_the_commands_to_run(tmp_path: Path) -> None:
     world = World()
     world.serve(RUNNING, B, C)
     world.replies = {B: ["later: 3 leads"], C: ["3"]}
@@ -246,7 +246,7 @@ async def test_removed_member_waits_until_it_is_added(tmp_path: Path) -> None:
 
 
 @virtual_time
-async def test_second_voter_joins_with_the_id_of_member_add(tmp_path: Path) -> None:
+async def test_second_voter_joins_with_the_id_from_member_add(tmp_path: Path) -> None:
     """The first one can commit nothing without it, and so cannot replace it."""
     world = World()
     world.serve(Membership(0xFEED, {1: Member(1, "", (A,)), 2: RUNNING.members[2]}), B)
@@ -254,7 +254,7 @@ async def test_second_voter_joins_with_the_id_of_member_add(tmp_path: Path) -> N
 
 
 @virtual_time
-async def test_id_stays_until_the_log_exists(tmp_path: Path) -> None:
+async def test_id_is_kept_until_the_log_exists(tmp_path: Path) -> None:
     """So the cluster still finds a founder whose process has crashed."""
     config = parse(["-data-dir", str(tmp_path / "a")], {})
     drawn = draw_id(config, Random(1))
@@ -265,7 +265,7 @@ async def test_id_stays_until_the_log_exists(tmp_path: Path) -> None:
 
 
 @virtual_time
-async def test_unreachable_cluster_is_no_reason_to_create_another(tmp_path: Path) -> None:
+async def test_unreachable_cluster_does_not_cause_a_new_one_to_be_created(tmp_path: Path) -> None:
     world = World()
     with pytest.raises(Unreachable):
         await world.network().get(f"{B}/members")
@@ -316,7 +316,9 @@ async def test_no_other_member_takes_a_listed_id(tmp_path: Path, members: tuple[
 
 
 @virtual_time
-async def test_earlier_release_lets_a_member_join_with_the_id_of_member_add(tmp_path: Path) -> None:
+async def test_earlier_release_lets_a_member_join_with_the_id_from_member_add(
+    tmp_path: Path,
+) -> None:
     world = World()
     world.serve(Membership(RUNNING.id, {**RUNNING.members, 1: UNNAMED}), B, C)
     world.replies = {B: ["3"], C: ["3"]}
@@ -326,7 +328,7 @@ async def test_earlier_release_lets_a_member_join_with_the_id_of_member_add(tmp_
 
 
 @virtual_time
-async def test_silence_is_not_taken_for_an_earlier_release(tmp_path: Path) -> None:
+async def test_silence_is_not_mistaken_for_an_earlier_release(tmp_path: Path) -> None:
     world = World()
     world.serve(Membership(RUNNING.id, {**RUNNING.members, 1: UNNAMED}), B, C)
     assert await reason(world, tmp_path) == "no member of cluster feed is responding"
@@ -399,7 +401,9 @@ async def test_stale_member_neither_blocks_nor_misdirects_a_replacement(
 
 @pytest.mark.parametrize("first", [B, C])
 @virtual_time
-async def test_advice_follows_the_list_that_most_members_have(tmp_path: Path, first: str) -> None:
+async def test_advice_follows_the_member_list_that_most_members_report(
+    tmp_path: Path, first: str
+) -> None:
     world = StaleWorld([OLD._replace(name="x"), CUT_OFF, LEADER], [CUT_OFF, LEADER, FOURTH], first)
     world.serve(world.current, *FOURTH.peer_urls)
     world.dialers = {Dialer(RUNNING.id, 1, FOURTH.peer_urls)}
@@ -423,7 +427,7 @@ async def test_stale_member_does_not_block_a_member_that_was_added_again(
 
 @pytest.mark.parametrize("used_id", [1, 7])
 @virtual_time
-async def test_stale_member_does_not_hide_that_a_joining_member_has_run(
+async def test_member_that_has_run_before_is_detected_despite_a_stale_member_list(
     tmp_path: Path, used_id: int
 ) -> None:
     current = [OLD._replace(id=used_id), CUT_OFF, LEADER]
@@ -434,7 +438,7 @@ async def test_stale_member_does_not_hide_that_a_joining_member_has_run(
 
 @pytest.mark.parametrize(("expected_id", "is_reached"), [(1, True), (5, False)])
 @virtual_time
-async def test_member_counts_as_reached_only_if_its_old_id_was_dialed(
+async def test_member_counts_as_reached_only_if_its_previous_id_was_dialed(
     tmp_path: Path, expected_id: int, is_reached: bool
 ) -> None:
     world = World()
@@ -458,7 +462,9 @@ async def test_member_that_cannot_reach_the_leader_names_its_url(tmp_path: Path)
 
 
 @virtual_time
-async def test_member_finds_its_cluster_through_a_dialer_outside_its_flags(tmp_path: Path) -> None:
+async def test_member_discovers_its_cluster_from_a_dialer_not_listed_in_its_flags(
+    tmp_path: Path,
+) -> None:
     world, moved = World(), "http://1.0.0.4:1"
     world.dialers = {Dialer(RUNNING.id, 1, (moved,))}
     world.serve(Membership(RUNNING.id, {1: UNNAMED, 4: Member(4, "d", (moved,))}), moved)
@@ -475,7 +481,7 @@ async def test_member_joins_neither_of_two_clusters(tmp_path: Path) -> None:
 
 
 @virtual_time
-async def test_member_does_not_take_the_place_of_one_with_another_name(tmp_path: Path) -> None:
+async def test_member_does_not_replace_one_with_a_different_name(tmp_path: Path) -> None:
     world = World()
     world.serve(Membership(RUNNING.id, {**RUNNING.members, 1: OLD._replace(name="x")}), B, C)
     with pytest.raises(BootstrapError, match="belongs to x in cluster feed"):
@@ -508,7 +514,7 @@ def save_id(directory: Path, member_id: int) -> None:
 
 
 @virtual_time
-async def test_saved_id_is_given_up_once_the_cluster_has_worked(tmp_path: Path) -> None:
+async def test_saved_id_is_discarded_once_the_cluster_has_been_running(tmp_path: Path) -> None:
     """The file can come from an old copy of the directory, and the ID has voted since."""
     save_id(tmp_path, 1)
     world = World()
@@ -589,7 +595,7 @@ async def test_single_member_with_unusable_data_exits_after_waiting_for_dialers(
 
 
 @virtual_time
-async def test_unusable_data_prevents_a_new_cluster_and_is_logged_at_intervals(
+async def test_unusable_data_prevents_a_new_cluster_and_is_logged_periodically(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     caplog.set_level("INFO")

@@ -59,7 +59,7 @@ OLD = copy("old", 1, 100, 200)
         pytest.param(copy("new", 2, 150, 310, is_empty=True), ["old", "new"], id="empty stranger"),
     ],
 )
-def test_choice_between_locations_that_never_saw_each_other(other: Copy, expected: object) -> None:
+def test_current_branch_is_chosen_among_unrelated_locations(other: Copy, expected: object) -> None:
     assert current(OLD, other) == expected
 
 
@@ -68,7 +68,7 @@ def test_member_with_a_wrong_clock_holds_a_copy_of_the_same_branch() -> None:
     assert current(OLD._replace(offsets=(7,)), ahead) == ["old"]
 
 
-def test_forced_branch_is_no_copy_of_the_longer_log_that_it_replaced() -> None:
+def test_forced_branch_is_not_a_copy_of_the_longer_log_that_it_replaced() -> None:
     lost = copy("lost", 1, 100, 200, offsets=(7,))
     assert current(lost, restored("forced", 1, 300, offsets=(7,), newest=Mark(9, 9, 305))) == [
         "forced"
@@ -98,7 +98,7 @@ def test_ancestor_never_replaces_a_branch_of_release_1_3_whose_clock_was_behind(
     assert current(parent, restored("b", 3, 100, parent=2, first_revision=0)) == ["b", "a"]
 
 
-def test_recorded_order_outweighs_a_wrong_clock_unless_the_old_cluster_ran_on() -> None:
+def test_recorded_order_overrides_a_wrong_clock_unless_the_old_cluster_kept_running() -> None:
     seen, new = OLD._replace(location="new"), restored("new", 2, 50, replaces=(OLD.file,))
     assert current(OLD, seen, new) == ["new"]
     assert current(copy("old", 1, 100, 250), seen, new) == ["new", "old"]
@@ -116,7 +116,7 @@ def test_branch_begins_with_its_earliest_copy() -> None:
     assert [locations.current(moment)[0][0].cluster_id for moment in (299, 300)] == [1, 2]
 
 
-def test_description_survives_json_and_rejects_anything_else() -> None:
+def test_description_survives_a_json_round_trip_and_rejects_other_input() -> None:
     original = restored("new", 2, 300, replaces=("a.db",), offsets=(1,))
     encoded = json.loads(json.dumps(original))
     assert Copy.decode([*encoded, "a later field"]) == original

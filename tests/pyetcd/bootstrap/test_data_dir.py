@@ -27,7 +27,7 @@ def test_data_dir_with_two_roles_is_refused(tmp_path: Path) -> None:
         used_as(tmp_path)
 
 
-def test_log_in_the_data_dir_refuses_another_wal_dir(tmp_path: Path) -> None:
+def test_log_in_the_data_dir_conflicts_with_a_separate_wal_dir(tmp_path: Path) -> None:
     """The member would start without its data."""
     DiskStorage.create(StorageConfig(tmp_path), b"").close()
     config = parse(["-data-dir", str(tmp_path), "-wal-dir", str(tmp_path / "wal")], {})
@@ -35,7 +35,7 @@ def test_log_in_the_data_dir_refuses_another_wal_dir(tmp_path: Path) -> None:
         find_other_log(config)
 
 
-def test_data_dir_without_its_log_is_a_warning(tmp_path: Path) -> None:
+def test_data_dir_without_its_log_causes_a_warning(tmp_path: Path) -> None:
     """Also after a crash during the first start, so this cannot be an error."""
     config = parse(["-data-dir", str(tmp_path)], {})
     assert find_other_log(config) == ""
@@ -43,7 +43,7 @@ def test_data_dir_without_its_log_is_a_warning(tmp_path: Path) -> None:
     assert "start it with its old --wal-dir" in find_other_log(config)
 
 
-def test_member_in_a_subdirectory_is_named(tmp_path: Path) -> None:
+def test_member_in_a_subdirectory_is_reported(tmp_path: Path) -> None:
     """Release 1.0.0 has restored `--data-dir DIR` into DIR/default.etcd."""
     DiskStorage.create(StorageConfig(tmp_path / "default.etcd"), b"").close()
     config = parse(["-data-dir", str(tmp_path)], {})
@@ -58,7 +58,7 @@ def test_interrupted_automatic_restore_starts_over(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_interrupted_restore_is_no_empty_member(tmp_path: Path) -> None:
+def test_interrupted_restore_is_not_treated_as_an_empty_member(tmp_path: Path) -> None:
     wal = tmp_path / "wal"
     config = parse(["-data-dir", str(tmp_path / "data"), "-wal-dir", str(wal)], {})
     for directory in (wal, tmp_path / "data"):

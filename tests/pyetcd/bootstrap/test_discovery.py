@@ -158,7 +158,7 @@ async def test_member_watches_the_token_until_all_have_registered(
     ]
 
 
-async def test_first_registrations_by_creation_are_the_members() -> None:
+async def test_earliest_registrations_become_the_members() -> None:
     store = FakeStore(
         "2", {"z": (9, "z=http://z:1"), OWN: (7, "a=http://a:1"), "y": (8, "y=http://y:1")}
     )
@@ -172,7 +172,7 @@ async def test_late_member_is_refused_and_does_not_register() -> None:
     assert OWN not in store.keys
 
 
-async def test_member_that_registers_one_too_late_is_refused() -> None:
+async def test_member_that_loses_the_race_for_the_last_slot_is_rejected() -> None:
     store = FakeStore("1")
     ask = store.ask
 
@@ -185,7 +185,7 @@ async def test_member_that_registers_one_too_late_is_refused() -> None:
         await Discovery(URL, race, store.sleep).join("a", A, TOKEN)
 
 
-async def test_member_that_crashed_uses_its_registration() -> None:
+async def test_crashed_member_reuses_its_registration() -> None:
     store = FakeStore("2", {OWN: (5, "a=http://a:1")}, events=[("b", "b=http://b:1")])
     assert set(await store.discovery().join("a", A, TOKEN)) == {"a", "b"}
     assert store.keys[OWN] == (5, "a=http://a:1")
@@ -234,7 +234,7 @@ async def test_unusable_token_is_refused_in_one_line(store: FakeStore, line: str
     assert "\n" not in text
 
 
-async def test_outage_is_retried_with_growing_pauses(caplog: pytest.LogCaptureFixture) -> None:
+async def test_outage_is_retried_with_backoff(caplog: pytest.LogCaptureFixture) -> None:
     store = FakeStore()
     store.troubles = [Unreachable("refused"), TimeoutError(), *[Reply(503, 0, b"")] * 4]
     store.troubles += [Reply(429, 0, b"")]
@@ -261,7 +261,7 @@ async def test_outage_during_a_watch_is_retried() -> None:
     assert store.slept == [1, 1, 0.5, 0.5]
 
 
-async def test_old_event_causes_a_pause_before_the_next_read() -> None:
+async def test_stale_event_delays_the_next_read() -> None:
     """A follower of the store may be behind the watch."""
     store = FakeStore("2")
     store.watch_troubles = [Reply(200, 99, b'{"node":{"modifiedIndex":12}}')] * 30
@@ -303,7 +303,7 @@ async def test_proxy_finds_peer_urls_through_a_token_or_a_flag() -> None:
     assert await find_peer_urls(config, network) == ("http://b:1", "http://c:1")
 
 
-async def test_http_ask_sends_form_and_credentials() -> None:
+async def test_http_request_sends_form_and_credentials() -> None:
     seen: list[tuple[str, str | None, str]] = []
 
     async def handle(request: web.Request) -> web.Response:
@@ -319,7 +319,7 @@ async def test_http_ask_sends_form_and_credentials() -> None:
     assert seen == [("/a%20b/t?x=1", "Basic dXNlcjpwYUBzcw==", "value=n%3Du")]
 
 
-async def test_http_ask_uses_the_proxy() -> None:
+async def test_http_request_uses_the_proxy() -> None:
     seen: list[str] = []
 
     async def handle(request: web.BaseRequest) -> web.Response:
@@ -340,7 +340,7 @@ async def test_http_ask_uses_the_proxy() -> None:
     assert seen == ["http://d.test/t"]
 
 
-async def test_http_ask_that_fails_hides_the_password() -> None:
+async def test_failed_http_request_hides_the_password() -> None:
 
     async def flood(_: web.Request) -> web.Response:
         return web.Response(body=bytes(MAX_BODY_BYTES + 1))

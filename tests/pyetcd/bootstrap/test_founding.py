@@ -123,7 +123,7 @@ async def test_unreadable_backups_prevent_an_empty_cluster() -> None:
 
 
 @virtual_time
-async def test_location_whose_changes_reach_furthest_is_restored() -> None:
+async def test_location_with_the_most_recent_changes_is_restored() -> None:
     backups = FakeBackups("/b/2021.db")
     pair = Pair(backups, "restore")
     pair.other.backup, pair.other.restores = NewestBackup("/a/2020.db", "history", 11), True
@@ -198,7 +198,7 @@ async def test_other_new_members_start_at_once(
 
 
 @virtual_time
-async def test_backups_of_its_running_cluster_do_not_hold_back_a_late_initial_member(
+async def test_backups_of_a_running_cluster_do_not_block_a_late_initial_member(
     tmp_path: Path,
 ) -> None:
     world, backups = World(), FakeBackups("b/1.db")

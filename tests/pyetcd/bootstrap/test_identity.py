@@ -31,7 +31,7 @@ def warnings_of(line: str, stored: Identity | None = None) -> list[str]:
     return ignored_flags(stored or identity(), parse(line.split(), {}))
 
 
-def test_identity_is_the_same_after_encoding_and_decoding() -> None:
+def test_identity_survives_a_round_trip() -> None:
     """Tokens can have invalid Unicode from a terminal."""
     for token in (TOKEN, "", "\udcff", "\n"):
         stored = identity()._replace(token=token)
@@ -71,7 +71,7 @@ def test_invalid_identity_is_refused(data: bytes, problem: str) -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=64))
-def test_random_bytes_are_no_identity(data: bytes) -> None:
+def test_random_bytes_are_not_an_identity(data: bytes) -> None:
     with pytest.raises(BadIdentity):
         Identity.decode(data)
 
@@ -86,11 +86,11 @@ def test_random_bytes_are_no_identity(data: bytes) -> None:
         "-initial-cluster-state existing",
     ],
 )
-def test_unchanged_or_missing_flags_have_no_warning(line: str) -> None:
+def test_unchanged_or_missing_flags_cause_no_warning(line: str) -> None:
     assert warnings_of(line) == []
 
 
-def test_token_of_a_joined_member_has_no_warning() -> None:
+def test_token_of_a_joined_member_causes_no_warning() -> None:
     """Its IDs do not depend on a token."""
     stored = identity()._replace(token="", joined=True)
     assert warnings_of("-initial-cluster-token other", stored) == []
@@ -111,6 +111,6 @@ def test_token_of_a_joined_member_has_no_warning() -> None:
         ),
     ],
 )
-def test_changed_flags_have_a_warning(line: str, warning: str) -> None:
+def test_changed_flags_cause_a_warning(line: str, warning: str) -> None:
     owner = "d belongs to member df13fa9bb8a2ccdb of cluster 8a0d90c0afa94997"
     assert warnings_of(f"-data-dir d {line}") == [warning.format(owner)]

@@ -50,7 +50,7 @@ async def test_new_member_takes_its_identity_from_the_flags() -> None:
     )
 
 
-async def test_single_new_member_has_etcds_ids_and_asks_nobody() -> None:
+async def test_single_new_member_has_etcds_ids_and_contacts_no_peer() -> None:
     fake = FakeNetwork()
     got = await plan_of("", fake)
     assert f"{got.identity.member_id:x}" == "ce2a822cea30bfca"
@@ -58,7 +58,7 @@ async def test_single_new_member_has_etcds_ids_and_asks_nobody() -> None:
     assert fake.asked == []
 
 
-async def test_new_member_asks_the_others_whether_it_has_run() -> None:
+async def test_new_member_asks_its_peers_whether_it_has_run_before() -> None:
     fake = FakeNetwork()
     fake.serve(Membership.initial(parse_urls_map(PEERS), "etcd-cluster"), B)
     got = await plan_of(FLAGS, fake)
@@ -81,7 +81,7 @@ async def test_new_member_that_has_run_before_is_refused() -> None:
     assert fake.cancelled == [f"{B}/members"]
 
 
-async def test_founder_that_finds_another_cluster_is_refused() -> None:
+async def test_initial_member_that_finds_another_cluster_is_rejected() -> None:
     """Otherwise it would wait for ever, and later ignore the corrected flags."""
     fake = FakeNetwork()
     fake.serve(RUNNING, C)
@@ -90,7 +90,7 @@ async def test_founder_that_finds_another_cluster_is_refused() -> None:
     assert line.endswith(f"to join them, set {JOINING}")
 
 
-async def test_rest_of_a_lost_cluster_does_not_prevent_a_new_one() -> None:
+async def test_remnant_of_a_lost_cluster_does_not_prevent_a_new_one() -> None:
     """Its members then see a cluster ID mismatch, and their start scripts let them join again."""
     started = Member(1, "a", (A,), ("http://1.0.0.1:2",))
     fake = FakeNetwork()
@@ -101,7 +101,7 @@ async def test_rest_of_a_lost_cluster_does_not_prevent_a_new_one() -> None:
     assert "cluster ID mismatch" in await error_of(FLAGS, fake)
 
 
-async def test_removed_founder_does_not_take_its_old_id_again() -> None:
+async def test_removed_initial_member_does_not_reuse_its_previous_id() -> None:
     known = Membership.initial(parse_urls_map(PEERS), "etcd-cluster")
     mine = known.by_name("a")
     assert mine is not None
@@ -134,7 +134,7 @@ async def test_joining_member_with_the_name_of_a_running_one_is_refused() -> Non
     assert line.startswith(f"b is the name of a member that runs at {B}; choose a different --name")
 
 
-async def test_joining_member_with_another_url_than_added_gets_both_corrections() -> None:
+async def test_joining_member_with_a_mismatched_url_gets_both_corrections() -> None:
     fake = FakeNetwork()
     fake.serve(RUNNING, C)
     other = "http://1.0.0.7:1"
@@ -214,7 +214,7 @@ async def test_joining_member_takes_its_identity_from_the_cluster() -> None:
     )
 
 
-async def test_joining_member_uses_the_first_answer() -> None:
+async def test_joining_member_uses_the_first_response() -> None:
     fake = FakeNetwork(silent={f"{B}/members"})
     fake.serve(RUNNING, C)
     await plan_of(f"{FLAGS} -initial-cluster-state existing", fake)
@@ -242,7 +242,7 @@ async def test_joining_member_that_has_run_before_is_refused() -> None:
     ("members", "reason"),
     [(PEERS, f"no response from {B},{C}"), (f"a={A}", "it names no other member")],
 )
-async def test_joining_member_without_an_answer_is_refused(members: str, reason: str) -> None:
+async def test_joining_member_fails_if_no_peer_responds(members: str, reason: str) -> None:
     line = await error_of(f"-name a -initial-cluster {members} -initial-cluster-state existing")
     assert line == (
         "cannot fetch cluster info from peer urls: could not retrieve cluster information from the"
@@ -303,7 +303,7 @@ async def test_joining_member_with_a_wrong_url_gets_the_right_flag() -> None:
     )
 
 
-async def test_restart_uses_the_stored_identity_and_asks_nobody() -> None:
+async def test_restart_uses_the_stored_identity_and_contacts_no_peer() -> None:
     first = await plan_of(FLAGS)
     stored = first.identity.encode()
     fake = FakeNetwork()
@@ -313,7 +313,7 @@ async def test_restart_uses_the_stored_identity_and_asks_nobody() -> None:
     assert fake.asked == []
 
 
-async def test_restart_with_other_flags_has_warnings() -> None:
+async def test_restart_with_changed_flags_warns() -> None:
     first = await plan_of(FLAGS)
     stored = first.identity.encode()
     got = await plan_of(f"-name a -initial-cluster a={A}", stored=stored)

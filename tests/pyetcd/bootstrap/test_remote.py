@@ -46,7 +46,7 @@ RUNNING = Membership(
         (Answer(200, "1", b"[]"), "the response does not describe a cluster"),
     ],
 )
-async def test_answer_without_a_member_list_is_ignored(
+async def test_response_without_a_member_list_is_ignored(
     caplog: pytest.LogCaptureFixture, answer: Answer, reason: str
 ) -> None:
     """Another program may use the port."""
@@ -59,7 +59,7 @@ async def test_answer_without_a_member_list_is_ignored(
     assert found.cluster_id == 0xFEED
 
 
-async def test_member_without_an_answer_counts_as_unreachable(
+async def test_unresponsive_member_counts_as_unreachable(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     fake = FakeNetwork(silent={f"{A}/members"})
@@ -70,7 +70,7 @@ async def test_member_without_an_answer_counts_as_unreachable(
     ]
 
 
-async def test_invalid_url_of_another_member_equals_no_other() -> None:
+async def test_invalid_peer_url_matches_no_other_url() -> None:
     """Otherwise no member could join until somebody removes that one."""
     network = FakeNetwork(hosts={"h": "1.0.0.1"}).network()
     assert not await same_urls(("http://a..b:1",), ("http://h:1",), network)
@@ -93,7 +93,7 @@ async def test_resolve_host_works_without_a_dns_server() -> None:
     assert await resolve_host("a" * 300) is None
 
 
-async def test_host_is_the_same_with_a_dot_at_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_trailing_dot_does_not_change_the_host(monkeypatch: pytest.MonkeyPatch) -> None:
     """/etc/hosts has names without that dot."""
     network = FakeNetwork().network()
     assert await same_urls(("http://h.example.:1",), ("http://h.example:1",), network)
@@ -183,6 +183,6 @@ async def told(said: bytes) -> Answer:
 
 
 @pytest.mark.parametrize("said", [b"", b"HTTP/1.1 200 OK\r\nContent-Le", b"+PONG\r\n"])
-async def test_http_get_of_an_invalid_answer_fails(said: bytes) -> None:
+async def test_http_get_of_an_invalid_response_fails(said: bytes) -> None:
     with pytest.raises(Unreachable):
         await told(said)

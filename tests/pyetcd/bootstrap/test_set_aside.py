@@ -94,7 +94,7 @@ async def test_member_without_space_keeps_its_files_and_is_not_replaced(tmp_path
     assert list_copies(storage) == []
 
 
-def test_restore_accepts_what_a_waiting_member_leaves_on_a_mount_point(tmp_path: Path) -> None:
+def test_restore_accepts_the_leftovers_of_a_waiting_member_on_a_mount_point(tmp_path: Path) -> None:
     for name in ("new-member-id", "set-aside/1/old.wal", "lost+found/#12"):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).touch()

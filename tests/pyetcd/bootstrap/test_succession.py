@@ -30,7 +30,7 @@ def cluster_on(cluster_id: int, hosts: str) -> Membership:
     [("abcd", "cd", False), ("acd", "cd", True), ("abcdef", "def", True), ("abcdxf", "dxf", False)],
 )
 @virtual_time
-async def test_rival_needs_a_quorum_or_as_many_machines_of_its_own(
+async def test_member_yields_only_to_a_rival_cluster_with_a_quorum_or_as_many_machines(
     hosts: str, running: str, yields: bool
 ) -> None:
     ours, rival = cluster_on(100, "axy"), cluster_on(200, hosts)
@@ -42,7 +42,7 @@ async def test_rival_needs_a_quorum_or_as_many_machines_of_its_own(
 
 
 @virtual_time
-async def test_rival_that_was_too_weak_is_examined_again() -> None:
+async def test_rival_that_was_too_small_is_checked_again() -> None:
     ours, rival = cluster_on(100, "axy"), cluster_on(200, "acd")
     config = parse(["--name=a", "--data-dir=memory:"], {})
     failures: list[BaseException] = []

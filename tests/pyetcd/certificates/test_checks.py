@@ -15,7 +15,7 @@ CERTIFICATE = {
 }
 
 
-def test_last_common_name_counts() -> None:
+def test_last_common_name_is_used() -> None:
     """Otherwise, all users of a directory would be the user `Users`."""
     fields = [("domainComponent", "com"), ("commonName", "Users"), ("commonName", "alice")]
     subject = tuple((pair,) for pair in fields)

@@ -25,9 +25,7 @@ from pyetcd.testing.certificates import Authority
         lambda pem: pem.replace(b"\n", b"\\n"),
     ],
 )
-def test_file_that_people_have_changed_is_read(
-    tmp_path: Path, change: Callable[[bytes], bytes]
-) -> None:
+def test_hand_edited_file_is_parsed(tmp_path: Path, change: Callable[[bytes], bytes]) -> None:
     one, other = Authority(tmp_path, "one"), Authority(tmp_path, "other")
     cert, key = one.issue("a")
     joined = tmp_path / "joined.pem"

@@ -63,7 +63,7 @@ def server_of(certificates: Certificates) -> ssl.SSLContext:
     return certificates.server
 
 
-def test_members_with_certificates_of_one_authority_connect(ca: Authority) -> None:
+def test_members_with_certificates_from_one_ca_connect(ca: Authority) -> None:
     cert, key = ca.issue("member")
     files = TlsFiles(cert, key, trusted_ca_file=ca.path, client_cert_auth=True)
     certificates = Certificates(files)
@@ -71,14 +71,14 @@ def test_members_with_certificates_of_one_authority_connect(ca: Authority) -> No
     assert ("IP Address", "127.0.0.1") in found["subjectAltName"]
 
 
-def test_client_without_files_trusts_the_system() -> None:
+def test_client_without_files_uses_the_system_trust_store() -> None:
     certificates = Certificates(TlsFiles())
     assert certificates.server is None
     assert certificates.client().verify_mode is ssl.CERT_REQUIRED
     assert certificates.client().check_hostname
 
 
-def test_system_authorities_are_loaded_at_the_first_https_connection(
+def test_system_cas_are_loaded_on_the_first_https_connection(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Loading them would take a third of a member's start."""
@@ -225,7 +225,7 @@ def test_server_certificate_needs_an_alternative_name(
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_created_certificates_encrypt_until_they_end(tmp_path: Path) -> None:
+def test_self_signed_certificates_are_reused_until_they_expire(tmp_path: Path) -> None:
     files = TlsFiles(
         *(str(tmp_path / "fixtures" / name) for name in ("cert.pem", "key.pem")),
         prefix="peer-",
@@ -245,7 +245,7 @@ def test_created_certificates_encrypt_until_they_end(tmp_path: Path) -> None:
     assert (tmp_path / "cert").read_bytes() != ended
 
 
-def test_authority_without_key_usage_is_accepted(tmp_path: Path) -> None:
+def test_ca_without_key_usage_is_accepted(tmp_path: Path) -> None:
     """`openssl req -x509` makes such ones, and Python 3.13 refuses them by default."""
     pair = openssl_pair(tmp_path, "-subj /CN=a -addext subjectAltName=IP:127.0.0.1")
     server = server_of(Certificates(TlsFiles(*pair)))
@@ -255,9 +255,7 @@ def test_authority_without_key_usage_is_accepted(tmp_path: Path) -> None:
     assert handshake(server, tls_context(ca_file=pair[0]))
 
 
-def test_client_with_certificate_of_another_authority_is_refused(
-    ca: Authority, tmp_path: Path
-) -> None:
+def test_client_with_certificate_from_another_ca_is_rejected(ca: Authority, tmp_path: Path) -> None:
     cert, key = ca.issue("member")
     files = TlsFiles(cert, key, trusted_ca_file=ca.path, client_cert_auth=True)
     stranger = Authority(tmp_path, "other").issue("stranger")
@@ -303,7 +301,7 @@ def test_replaced_certificate_is_used_for_the_next_connection(ca: Authority) -> 
     assert serial(server, certificates.client()) != before
 
 
-def test_client_of_a_replaced_authority_is_refused(ca: Authority, tmp_path: Path) -> None:
+def test_client_of_a_rotated_ca_is_rejected(ca: Authority, tmp_path: Path) -> None:
     cert, key = ca.issue("member")
     files = TlsFiles(cert, key, trusted_ca_file=ca.path, client_cert_auth=True)
     certificates = Certificates(files)
@@ -319,7 +317,7 @@ def test_client_of_a_replaced_authority_is_refused(ca: Authority, tmp_path: Path
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
-def test_session_of_a_replaced_authority_cannot_be_resumed(
+def test_session_from_a_rotated_ca_cannot_be_resumed(
     ca: Authority, tmp_path: Path, version: ssl.TLSVersion
 ) -> None:
     """OpenSSL resumes sessions without verifying the client's certificate again."""
@@ -388,7 +386,7 @@ def test_certificate_without_its_new_key_is_not_used(
 @pytest.mark.slow
 @pytest.mark.every_build
 @virtual
-async def test_timer_loads_changed_files(ca: Authority) -> None:
+async def test_timer_reloads_changed_files(ca: Authority) -> None:
     certificates = Certificates(TlsFiles(*ca.issue("member")))
     certificates.start()
     for _ in range(2):
@@ -417,7 +415,7 @@ def test_weak_certificate_is_accepted_with_a_warning(
     ]
 
 
-def test_weak_certificate_of_a_public_authority_is_refused() -> None:
+def test_weak_certificate_from_a_public_ca_is_rejected() -> None:
     strict = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).security_level
     assert Certificates(TlsFiles()).client().security_level == strict > 0
     assert tls_context().security_level == strict
@@ -527,7 +525,7 @@ def expiring(tmp_path: Path) -> Callable[[datetime.timedelta], tuple[str, str]]:
         (datetime.timedelta(days=31), None),
     ],
 )
-def test_certificate_that_expires_soon_is_in_the_log_at_start_and_reload(
+def test_expiring_certificate_is_logged_at_start_and_reload(
     expiring, caplog: pytest.LogCaptureFixture, remaining: datetime.timedelta, text: str | None
 ) -> None:
     pair = expiring(remaining)
@@ -551,7 +549,7 @@ def test_certificate_that_expires_soon_is_in_the_log_at_start_and_reload(
     assert caplog.records == []
 
 
-def test_authority_that_expires_first_is_named(
+def test_ca_that_expires_first_is_reported(
     expiring, ca: Authority, caplog: pytest.LogCaptureFixture
 ) -> None:
     bundle = Path(ca.path)
@@ -562,7 +560,7 @@ def test_authority_that_expires_first_is_named(
     assert "certificate 2 of 2 has expired" in caplog.text
 
 
-def test_expired_certificate_in_one_file_with_its_key_is_named_once(
+def test_expired_certificate_bundled_with_its_key_is_reported_once(
     expiring, caplog: pytest.LogCaptureFixture
 ) -> None:
     cert, key = map(Path, expiring(datetime.timedelta(days=-1)))
@@ -583,7 +581,7 @@ async def test_warning_of_an_expired_certificate_is_repeated_daily(
     assert caplog.text.count("has expired") == 3
 
 
-def test_end_of_each_file_is_a_metric_even_if_ports_share_it(expiring, ca: Authority) -> None:
+def test_each_file_has_one_expiry_metric_even_if_ports_share_it(expiring, ca: Authority) -> None:
     cert, key = expiring(datetime.timedelta(days=50))
     clients = Certificates(TlsFiles(cert, key, trusted_ca_file=ca.path))
     (metric,) = certificate_metrics(clients, Certificates(TlsFiles(cert, key, prefix="peer-")))

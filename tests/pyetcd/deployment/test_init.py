@@ -121,7 +121,7 @@ def test_member_accepts_its_settings_without_warnings(name: str) -> None:
     assert [note.text for note in config.notes if note.level >= logging.WARNING] == []
 
 
-def test_unit_in_deploy_is_the_packaged_one() -> None:
+def test_unit_in_deploy_matches_the_packaged_one() -> None:
     unit = Path(__file__).parents[3] / "deploy" / "pyetcd.service"
     assert unit.is_symlink()
     assert unit.read_text() == Path(pyetcd.deployment.__path__[0], unit.name).read_text()
@@ -330,7 +330,7 @@ def test_renewal_extends_an_expiring_ca_without_breaking_trust(
         handshake(CLUSTER / "node1/server", "10.0.0.1", old / "client", ca_file)
 
 
-def test_unwritable_home_leads_to_advice(
+def test_unwritable_home_directory_fails_with_advice(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     (tmp_path / "config").touch()

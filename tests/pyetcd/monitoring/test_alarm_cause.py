@@ -15,7 +15,7 @@ from pyetcd.monitoring.verdict import judge
         ("CORRUPT", 128 << 20, "It was raised for m2."),
     ],
 )
-def test_limits_of_the_member_are_named(alarm: str, memory_limit: int, ending: str) -> None:
+def test_alarm_cause_names_the_members_limits(alarm: str, memory_limit: int, ending: str) -> None:
     leader = Report(id=1, leader=1, responsive=[1, 2], alarms=[alarm], alarm_owners=[f"{alarm} 2"])
     small = Report(
         id=2, leader=1, responsive=[1, 2], quota_bytes=40 << 20, memory_limit=memory_limit

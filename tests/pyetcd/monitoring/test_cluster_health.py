@@ -60,6 +60,6 @@ async def test_relay_shares_one_direct_request_and_recovers_from_a_failed_one() 
 
 
 @pytest.mark.parametrize("query", ["member=d", "member=a", "member=", "member=http://elsewhere"])
-def test_relay_only_asks_its_peers(query: str) -> None:
+def test_relay_queries_only_its_peers(query: str) -> None:
     health = ClusterHealth(server_with_relay(), Mock(), Mock())
     assert Wire(health.report).send(request("GET", f"/report?{query}")).response().status == 400

@@ -27,7 +27,7 @@ def test_checks_that_depend_on_disks_probe_all_of_them(path: str, probes: list[b
 
 
 @virtual
-async def test_scrapes_probe_the_own_disk_at_most_every_ten_seconds() -> None:
+async def test_scrapes_probe_the_local_disk_at_most_every_ten_seconds() -> None:
     server = Mock(call_later=asyncio.get_running_loop().call_later)
     page = MetricsPage(lambda _, answer: answer(), on_scrape=ScrapeProbes(server).on_scrape)
     page._answer = page._waiting.clear
@@ -77,7 +77,7 @@ async def observe(get: AsyncMock) -> Report | None:
 
 
 @virtual
-async def test_verdict_asks_again_only_while_a_write_is_undecided() -> None:
+async def test_verdict_polls_again_only_while_a_disk_write_is_pending() -> None:
     fine, stalled = Report(SECOND.id), Report(SECOND.id, stalled=[SECOND.id])
     busy = Report(SECOND.id, awaits_disk=True)
     for reports in [fine], [busy, busy, stalled, stalled], [stalled, fine]:

@@ -35,7 +35,7 @@ def test_starting_member_is_live_and_says_what_it_waits_for():
     assert b"[-]linearizable_read failed: etcdserver: it cannot reach b\n" in ready.body
 
 
-def test_member_is_ready_when_a_quorum_answers():
+def test_member_is_ready_when_a_quorum_responds():
     server = FakeServer()
     ready, failed = (begin(server, "/readyz/linearizable_read?verbose") for _ in range(2))
     server.readers[0](None)
@@ -89,7 +89,7 @@ def test_bad_disks_never_fail_a_liveness_probe(fault, failing):
     assert [path for path, wire in wires.items() if wire.response().status != 200] == failing
 
 
-def test_results_of_checks_are_metrics():
+def test_check_results_are_exported_as_metrics():
     server = FakeServer(is_learner=True)
     health = HealthChecks(server, list)
     ask(health, "/health?serializable=true")

@@ -76,7 +76,7 @@ def scrape(server: MeasuredServer, requests: KeyRequests) -> dict[str, float]:
     }
 
 
-def test_metrics_are_computed_once_for_all_requests_of_a_turn():
+def test_metrics_are_computed_once_per_iteration():
     """Otherwise, some connections with many requests would keep a member busy."""
     timers, calls = Timers(), []
     page = MetricsPage(timers.call_later, lambda: iter(calls.append(1) or ()))
@@ -86,7 +86,7 @@ def test_metrics_are_computed_once_for_all_requests_of_a_turn():
     assert len(calls) == 1
 
 
-def test_request_for_metrics_ends_if_one_of_them_fails():
+def test_metrics_request_terminates_if_a_metric_fails():
     timers = Timers()
     wire = Wire(MetricsPage(timers.call_later, lambda: 1 / 0).get).send(request("GET", "/metrics"))
     timers.run()
@@ -94,7 +94,7 @@ def test_request_for_metrics_ends_if_one_of_them_fails():
     assert wire.lost
 
 
-def test_metrics_have_no_open_files_without_proc(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_metrics_omit_open_files_without_proc(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "os_fd_used" in scrape(MeasuredServer(), KeyRequests())
     monkeypatch.setattr(metrics, "_OPEN_FILES", "/missing")
     figures = scrape(MeasuredServer(), KeyRequests())

@@ -57,14 +57,14 @@ def test_members_are_a_list_with_numeric_ids():
     assert list(json.loads(response.body)[0]) == ["id", "peerURLs", "name", "clientURLs"]
 
 
-def test_probing_answers_with_the_time():
+def test_probing_endpoint_returns_the_time():
     response = ask_peer_port("/raft/probing", "POST")
     assert (response.status, response.header("Content-Type")) == (200, TEXT)
     assert response.body == b'{"OK":true,"Now":"2016-01-25T19:01:12.500000Z"}\n'
 
 
 @pytest.mark.parametrize("path", ["/health", "/v2/keys/", "/metrics"])
-def test_peer_port_has_no_pages_for_clients(path):
+def test_peer_port_serves_no_client_pages(path):
     assert ask_peer_port(path).status == 404
 
 

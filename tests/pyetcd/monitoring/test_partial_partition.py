@@ -16,7 +16,9 @@ from pyetcd.monitoring.verdict import judge
         ([1, 2], "m3 is down or unreachable."),
     ],
 )
-def test_cause_is_named(reached_by_follower: list[int], text: str) -> None:
+def test_verdict_names_the_cause_of_a_partial_partition(
+    reached_by_follower: list[int], text: str
+) -> None:
     leader = Report(id=1, term=2, leader=1, responsive=[1, 2])
     follower = Report(id=2, term=2, leader=1, responsive=reached_by_follower)
     members = [
@@ -64,12 +66,12 @@ def test_relay_with_a_hung_disk_keeps_writes_working():
     assert (verdict.writable, verdict.failure_tolerance) == (True, 0)
 
 
-def test_one_relayed_link_costs_five_members_no_tolerance():
+def test_one_relayed_link_does_not_lower_the_tolerance_of_five_members():
     members = cluster(5, m1={"responsive": [1, 2, 4, 5], "relayed": [[3, 2]]})
     assert judge(members[0].report, members).failure_tolerance == 2
 
 
-def test_one_way_link_without_a_relay_is_named_in_its_direction():
+def test_one_way_link_without_a_relay_is_reported_with_its_direction():
     members = cluster(m2={"responsive": [1, 2]}, m3={"responsive": [1, 3], "one_way": [2]})
     verdict = judge(members[0].report, members)
     assert [issue.text for issue in verdict.issues] == ["m3 cannot reach m2."]

@@ -204,7 +204,7 @@ def prometheus(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Prometheus]
 
 @pytest.mark.slow
 @needs_prometheus
-def test_every_panel_of_the_dashboard_has_values(prometheus: Prometheus) -> None:
+def test_every_dashboard_panel_has_data(prometheus: Prometheus) -> None:
     panels = create_dashboard()["panels"]
     assert len(panels) == len(PANELS)
     for panel in panels:

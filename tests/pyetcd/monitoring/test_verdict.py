@@ -55,7 +55,9 @@ def checks(observed):
         (members(1, alarms=["NOSPACE"]), "critical", 0, "The only member is up, but the alarm"),
     ],
 )
-def test_summary_and_tolerance(observed, status, tolerance, summary):
+def test_verdict_has_the_expected_summary_and_failure_tolerance(
+    observed, status, tolerance, summary
+):
     found = verdict(observed)
     assert (found.status, found.failure_tolerance) == (status, tolerance)
     assert found.summary.startswith(summary)
@@ -118,7 +120,7 @@ def test_quota_warning_names_every_member_that_is_nearly_full():
     assert issue.remedy == "Delete keys, or raise --quota-backend-bytes on m1, m3."
 
 
-def test_slow_disk_lowers_the_tolerance_only_beside_an_earlier_release():
+def test_slow_disk_lowers_the_tolerance_only_alongside_an_earlier_release():
     observed = members(disk_seconds=2.2, election_seconds=1.0)
     for member in reversed(observed):
         assert verdict(observed).failure_tolerance == 0
@@ -133,7 +135,7 @@ def test_expired_certificate_is_critical():
     assert found.issues[0].text == "The certificate ca.pem of m3 expired 3 days ago."
 
 
-def test_learner_that_is_down_needs_attention_but_costs_no_tolerance():
+def test_down_learner_needs_attention_but_does_not_lower_the_tolerance():
     observed = [*members(), Observed(4, "", is_learner=True)]
     assert checks(observed) == ["member_down"]
     assert verdict(observed).failure_tolerance == 1
@@ -148,7 +150,7 @@ def test_leader_decides_who_is_up_and_who_is_behind():
     assert checks([*others, leader]) == ["member_behind", "member_down"]
 
 
-def test_leader_that_only_a_learner_remembers_is_gone():
+def test_leader_that_only_a_learner_remembers_counts_as_gone():
     *voters, learner = members(4, down=[1, 2], leader=0)
     learner.report.leader = 1
     assert not verdict([*voters, learner._replace(is_learner=True)]).writable
@@ -164,7 +166,7 @@ def test_writable_agrees_with_the_probes_of_the_evaluating_member(leader_writes)
 
 
 @pytest.mark.parametrize("own_writes", ["", WORKING])
-def test_stopped_writes_of_a_member_with_an_old_leader_do_not_count(own_writes):
+def test_stopped_writes_reported_by_a_member_with_a_stale_leader_are_ignored(own_writes):
     own, other, stale = members(writes=STOPPED, term=1)
     own.report.writes, stale.report.leader = own_writes, 2
     assert verdict([own, other, stale]).writable
@@ -183,7 +185,7 @@ def test_stalled_half_of_the_voters_explains_why_writes_have_stopped():
     assert "no_progress" not in checks(observed)
 
 
-def test_verdict_tells_a_paused_member_from_a_partitioned_and_a_dead_one():
+def test_verdict_distinguishes_paused_partitioned_and_dead_members():
     *others, last = members(down=[3])
     assert verdict([*others, last]).issues[0].text == "m3 is down or unreachable."
     assert "paused" in verdict([*others, last._replace(is_frozen=True)]).issues[0].remedy
@@ -199,13 +201,13 @@ def test_alarm_names_its_member():
     )
 
 
-def test_member_that_the_leader_hears_is_up_without_a_report():
+def test_member_that_responds_to_the_leader_is_up_even_without_a_report():
     *others, last = members()
     observed = [*others, last._replace(report=None)]
     assert (verdict(observed).failure_tolerance, checks(observed)) == (1, ["no_report"])
 
 
-def test_skew_is_blamed_on_the_odd_clock_even_if_that_one_judges():
+def test_skew_is_blamed_on_the_outlier_clock_even_if_that_member_evaluates():
     own, *others = members()
     (issue,) = verdict([own, *(other._replace(clock_ahead=(30, 30.1)) for other in others)]).issues
     assert issue.text.startswith("The clock of m1 is 30 s behind")

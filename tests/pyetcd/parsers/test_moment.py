@@ -42,7 +42,7 @@ def _in_berlin(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
         ("@1766560620", "2025-12-24 08:17:00"),
     ],
 )
-def test_moment_is_read_in_the_zone_of_this_machine(text: str, shown: str) -> None:
+def test_time_is_parsed_in_the_local_zone(text: str, shown: str) -> None:
     moment = parse_moment(text, NOW)
     assert show_moment(moment) == shown
     assert parse_moment(shown, NOW) == moment
@@ -67,12 +67,12 @@ def test_moment_is_read_in_the_zone_of_this_machine(text: str, shown: str) -> No
         "ago",
     ],
 )
-def test_text_without_a_time_is_refused_with_examples(text: str) -> None:
+def test_invalid_time_is_rejected_with_examples(text: str) -> None:
     with pytest.raises(ValueError, match=r"invalid time .*07:17"):
         parse_moment(text, NOW)
 
 
-def test_moment_in_the_future_is_refused() -> None:
+def test_future_time_is_rejected() -> None:
     with pytest.raises(ValueError, match="in the future"):
         parse_moment("2026-01-01", NOW)
 
@@ -98,7 +98,7 @@ def test_duration_has_fractions_and_several_units(text: str, seconds: float) -> 
 
 
 @given(st.text("0123456789.,:-+@T dhmswago", max_size=24))
-def test_any_text_is_in_the_past_or_refused(text: str) -> None:
+def test_any_input_parses_to_a_past_time_or_is_rejected(text: str) -> None:
     try:
         moment = parse_moment(text, NOW)
     except ValueError:
@@ -123,7 +123,7 @@ def test_time_in_the_skipped_hour_is_refused() -> None:
         parse_moment("2025-03-30 02:30", NOW)
 
 
-def test_printed_times_are_read_back_around_the_repeated_hour() -> None:
+def test_printed_times_round_trip_around_the_repeated_hour() -> None:
     for moment in range(REPEATED - 3 * 3600, REPEATED + 3 * 3600, 300):
         assert parse_moment(show_moment(moment), NOW) == moment
     assert show_with_offset(NOW) == "2025-12-24 08:18:40+01:00"

@@ -25,7 +25,7 @@ seeded = settings(derandomize=True, deadline=None, max_examples=100, database=No
         (".1B", 1),
     ],
 )
-def test_size_is_read(text: str, size: int) -> None:
+def test_size_is_parsed(text: str, size: int) -> None:
     assert parse_size(text) == size
 
 
@@ -51,7 +51,7 @@ def test_invalid_size_shows_examples(text: str) -> None:
         ("8760h", YEAR, 1),
     ],
 )
-def test_duration_is_read(text: str, unit: int, count: int) -> None:
+def test_duration_is_parsed(text: str, unit: int, count: int) -> None:
     assert parse_time(text, unit) == count
 
 
@@ -70,7 +70,7 @@ def test_fractions_are_exact(number: int) -> None:
 
 @seeded
 @given(st.lists(st.sampled_from([*"019.,- _\nmMsbBiKGµ²٣\N{KELVIN SIGN}", "9" * 30])).map("".join))
-def test_any_text_is_a_number_or_a_value_error(text: str) -> None:
+def test_any_input_parses_or_raises_value_error(text: str) -> None:
     assert (nanoseconds(text) or 0) >= 0
     with suppress(ValueError):
         assert parse_size(text) >= 0

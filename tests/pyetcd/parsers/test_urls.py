@@ -92,7 +92,7 @@ def test_urls_are_trimmed_and_sorted() -> None:
         ("http://[fe80::1%eth0]:1", "http://[fe80::1%25eth0]:1"),
     ],
 )
-def test_spellings_of_one_address_become_the_same_url(text: str, canonical: str) -> None:
+def test_equivalent_spellings_normalize_to_the_same_url(text: str, canonical: str) -> None:
     """Members compute their IDs from these texts."""
     assert parse_urls([text]) == parse_urls([canonical]) == (canonical,)
 
@@ -131,12 +131,12 @@ def test_address_of_a_url_is_its_host_and_port(url: str, expected: tuple[str, in
     assert address(parse_urls([url])[0]) == expected
 
 
-def test_plain_zone_changes_only_the_host() -> None:
+def test_unescaping_the_zone_changes_only_the_host() -> None:
     assert with_plain_zone("http://[fe80::1%25eth0]:1/a%25b") == "http://[fe80::1%eth0]:1/a%25b"
     assert with_plain_zone("http://[::1]:1/a%25b") == "http://[::1]:1/a%25b"
 
 
-def test_loopback_urls_are_those_that_only_one_machine_reaches() -> None:
+def test_loopback_urls_are_recognized() -> None:
     inside = ["http://127.0.0.1:1", "http://127.1.2.3:1", "http://[::1]:1", "http://localhost:1"]
     outside = ["http://:1", "http://0.0.0.0:1", "http://10.0.0.1:1", "http://127.example.com:1"]
     assert [url for url in parse_urls([*inside, *outside]) if is_loopback(url)] == sorted(inside)
@@ -145,7 +145,7 @@ def test_loopback_urls_are_those_that_only_one_machine_reaches() -> None:
 @pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(st.text(st.sampled_from("htps:/[]@?#%., a1\u00e9\n"), max_size=24))
-def test_any_text_is_a_url_with_an_address_or_refused(text: str) -> None:
+def test_any_input_parses_to_a_url_with_an_address_or_is_rejected(text: str) -> None:
     for candidate in (text, f"http://{text}"):
         try:
             urls = parse_urls([candidate])

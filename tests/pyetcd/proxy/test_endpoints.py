@@ -62,7 +62,7 @@ async def test_endpoints_come_from_any_member_and_are_stored(
     )
 
 
-async def test_endpoints_stay_if_no_member_answers(
+async def test_endpoints_are_kept_if_no_member_responds(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """Members may serve clients although their peer ports are unreachable."""
@@ -120,7 +120,7 @@ async def test_invalid_urls_of_members_are_ignored(
     assert stage.urls() == [A]
 
 
-async def test_unwritable_cluster_file_is_only_a_warning(
+async def test_unwritable_cluster_file_only_causes_a_warning(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / "proxy").write_text("in the way")

@@ -26,7 +26,7 @@ async def figures(port: int) -> dict[str, float]:
     }
 
 
-async def test_answered_requests_are_counted_by_method(tmp_path: Path) -> None:
+async def test_completed_requests_are_counted_by_method(tmp_path: Path) -> None:
     async with Upstream(answering(OK)) as member, proxy_of([member.url], tmp_path) as port:
         for method in ("GET", "PUT", "PUT", "PROPFIND"):
             await exchange(port, request(method, "/v2/keys/a", headers=CLOSE))
@@ -62,7 +62,7 @@ async def test_dropped_requests_are_counted_by_reason(tmp_path: Path) -> None:
     assert found["etcd_proxy_dropped_total PUT failed_sending_request"] == 1
 
 
-async def test_requests_in_a_loop_are_counted(tmp_path: Path) -> None:
+async def test_looping_requests_are_counted(tmp_path: Path) -> None:
     async with Upstream(answering(LOOPED)) as member, proxy_of([member.url], tmp_path) as port:
         await exchange(port, request("PUT", headers=[*CLOSE, "X-Etcd-Proxy: 1d"]))
         await exchange(port, request("PUT", headers=CLOSE))

@@ -120,7 +120,7 @@ async def test_request_is_forwarded_with_its_headers(tmp_path: Path) -> None:
     ]
 
 
-async def test_answer_is_forwarded_with_its_headers(tmp_path: Path) -> None:
+async def test_response_is_forwarded_with_its_headers(tmp_path: Path) -> None:
     answer = (
         b"HTTP/1.1 412 Precondition Failed\r\nContent-Length: 2\r\nConnection: X-Hop\r\n"
         b"X-Hop: 1\r\nDate: then\r\nX-Etcd-Index: 7\r\nX-Two: a\r\nX-Two: b\r\n"
@@ -144,9 +144,7 @@ async def test_answer_is_forwarded_with_its_headers(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("method", ["GET", "PUT", "POST", "DELETE"])
-async def test_request_for_an_unreachable_member_goes_to_the_next(
-    tmp_path: Path, method: str
-) -> None:
+async def test_request_fails_over_from_an_unreachable_member(tmp_path: Path, method: str) -> None:
     """No server has received the request, so this also applies to writes."""
     async with (
         Upstream(answering(OK)) as member,
@@ -218,21 +216,21 @@ async def test_request_without_an_available_endpoint_is_503(tmp_path: Path) -> N
             assert (status, json.loads(body)) == (503, {"message": text})
 
 
-async def test_read_without_an_answer_is_502(tmp_path: Path) -> None:
+async def test_read_without_a_response_is_502(tmp_path: Path) -> None:
     async with Upstream(breaking_off) as member, proxy_of([member.url], tmp_path) as port:
         ((status, body),) = await exchange(port, request("GET", headers=CLOSE))
     assert status == 502
     assert json.loads(body) == {"message": "proxy: unable to get response from 1 endpoint(s)"}
 
 
-async def test_answer_with_an_invalid_status_is_502(tmp_path: Path) -> None:
+async def test_response_with_an_invalid_status_is_502(tmp_path: Path) -> None:
     strange = b"HTTP/1.1 999 Strange\r\nContent-Length: 0\r\n\r\n"
     async with Upstream(answering(strange)) as member, proxy_of([member.url], tmp_path) as port:
         ((status, _),) = await exchange(port, request("GET", headers=CLOSE))
     assert status == 502
 
 
-async def test_read_timeout_is_followed_by_the_next_member(
+async def test_read_timeout_fails_over_to_the_next_member(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     loop = asyncio.get_running_loop()
@@ -281,7 +279,7 @@ async def test_large_body_is_forwarded_with_its_length(tmp_path: Path) -> None:
     assert b"transfer-encoding" not in head.lower()
 
 
-async def test_answer_to_head_keeps_its_length(tmp_path: Path) -> None:
+async def test_head_response_keeps_its_content_length(tmp_path: Path) -> None:
     head = b"HTTP/1.1 200 OK\r\nContent-Length: 321\r\n\r\n"
     async with Upstream(answering(head)) as member, proxy_of([member.url], tmp_path) as port:
         reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -304,7 +302,7 @@ async def _open(port: int, sent: bytes) -> tuple[asyncio.StreamReader, asyncio.S
     return reader, writer
 
 
-async def test_stream_is_forwarded_in_pieces_and_ends_with_the_client(tmp_path: Path) -> None:
+async def test_stream_is_forwarded_in_chunks_until_the_client_disconnects(tmp_path: Path) -> None:
     events: asyncio.Queue[bytes] = asyncio.Queue()
 
     async def stream(_: bytes, writer: asyncio.StreamWriter) -> None:
@@ -331,7 +329,9 @@ async def test_stream_is_forwarded_in_pieces_and_ends_with_the_client(tmp_path: 
         request("GET", "/ui/live"),
     ],
 )
-async def test_wait_for_an_event_ends_with_the_client(tmp_path: Path, sent: bytes) -> None:
+async def test_long_poll_is_cancelled_when_the_client_disconnects(
+    tmp_path: Path, sent: bytes
+) -> None:
     async with Upstream(silent) as member, proxy_of([member.url], tmp_path) as port:
         _, writer = await _open(port, sent)
         await asyncio.wait_for(member.arrived.acquire(), 5)
@@ -345,7 +345,7 @@ async def test_wait_for_an_event_ends_with_the_client(tmp_path: Path, sent: byte
     [request("GET", "/a?wait=false"), request("GET", "/ui/"), request("PUT", "/a", b"x")],
 )
 @pytest.mark.parametrize("is_stream", [True, False])
-async def test_client_that_has_closed_its_side_receives_the_answer(
+async def test_half_closed_client_receives_the_response(
     tmp_path: Path, sent: bytes, is_stream: bool
 ) -> None:
     has_closed = asyncio.Event()
@@ -390,7 +390,7 @@ async def test_incomplete_stream_closes_the_clients_connection(tmp_path: Path) -
         writer.close()
 
 
-async def test_slow_client_gets_a_large_answer_completely(tmp_path: Path) -> None:
+async def test_slow_client_gets_a_large_response_completely(tmp_path: Path) -> None:
     total = 12 << 20
     piece = bytes(1 << 16)
 
@@ -414,7 +414,7 @@ async def test_slow_client_gets_a_large_answer_completely(tmp_path: Path) -> Non
     assert len(got.body) == total
 
 
-async def test_request_that_returns_to_the_proxy_is_508(tmp_path: Path) -> None:
+async def test_request_that_loops_back_to_the_proxy_is_508(tmp_path: Path) -> None:
     async with Upstream(answering(OK)) as member, proxy_of([member.url], tmp_path) as port:
         headers = [*CLOSE, "X-Etcd-Proxy: aa, 1d, bb"]
         ((status, body),) = await exchange(port, request("PUT", headers=headers))
@@ -423,7 +423,7 @@ async def test_request_that_returns_to_the_proxy_is_508(tmp_path: Path) -> None:
     assert member.requests == []
 
 
-async def test_member_url_that_leads_back_is_skipped(tmp_path: Path) -> None:
+async def test_member_url_that_points_to_the_proxy_is_skipped(tmp_path: Path) -> None:
     """Only proxies have received the request, so this also applies to writes."""
     looped = b"HTTP/1.1 508 Loop Detected\r\nx-etcd-proxy: 1d\r\nContent-Length: 0\r\n\r\n"
     async with (

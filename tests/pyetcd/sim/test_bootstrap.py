@@ -54,7 +54,7 @@ def test_random_faults_lose_nothing_and_end_with_all_members(tmp_path: Path, see
 
 
 @virtual_time
-async def test_empty_member_does_not_vote_in_the_name_of_its_predecessor(tmp_path: Path) -> None:
+async def test_empty_member_does_not_vote_as_its_predecessor(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         await site.settle()
         leader, lost, behind = roles(site)
@@ -100,7 +100,9 @@ async def test_successor_that_loses_its_disk_too_is_replaced_again(tmp_path: Pat
 
 @pytest.mark.parametrize("is_removed", [False, True])
 @virtual_time
-async def test_copy_with_only_a_saved_id_draws_another(tmp_path: Path, is_removed: bool) -> None:
+async def test_directory_copy_with_only_a_saved_id_gets_a_new_id(
+    tmp_path: Path, is_removed: bool
+) -> None:
     async with Site(tmp_path, 3) as site:
         await site.settle()
         leader, lost, behind = roles(site)
@@ -121,7 +123,9 @@ async def test_copy_with_only_a_saved_id_draws_another(tmp_path: Path, is_remove
 
 
 @virtual_time
-async def test_two_lost_disks_are_replaced_in_five_members_but_not_in_three(tmp_path: Path) -> None:
+async def test_two_lost_disks_are_replaced_with_five_members_but_not_with_three(
+    tmp_path: Path,
+) -> None:
     async with Site(tmp_path / "five", 5) as site:
         await site.settle()
         for machine in site.machines[:2]:
@@ -184,7 +188,9 @@ async def test_member_that_was_dialed_creates_no_cluster(tmp_path: Path) -> None
 
 
 @virtual_time
-async def test_other_token_neither_replaces_a_member_nor_creates_a_cluster(tmp_path: Path) -> None:
+async def test_different_token_neither_replaces_a_member_nor_creates_a_cluster(
+    tmp_path: Path,
+) -> None:
     async with Site(tmp_path, 3) as site:
         for machine in site.machines:
             machine.flags = ["--initial-cluster-token=ours"]
@@ -202,7 +208,7 @@ async def test_other_token_neither_replaces_a_member_nor_creates_a_cluster(tmp_p
 
 
 @virtual_time
-async def test_only_the_second_voter_takes_the_id_of_member_add(tmp_path: Path) -> None:
+async def test_only_the_second_voter_takes_the_id_from_member_add(tmp_path: Path) -> None:
     """With more voters, an ID that has never published its name may still have voted."""
     async with Site(tmp_path, 3) as site:
         first, second, third = site.machines
@@ -228,7 +234,7 @@ async def split_off(site: Site) -> Machine:
 
 
 @virtual_time
-async def test_second_cluster_without_data_gives_way(tmp_path: Path) -> None:
+async def test_second_cluster_without_data_yields_to_the_first(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         first = await split_off(site)
         site.is_writing = False
@@ -327,7 +333,7 @@ async def test_damaged_data_stays_in_place_and_prevents_an_empty_cluster(tmp_pat
 
 
 @virtual_time
-async def test_only_member_exits_with_its_damage(tmp_path: Path) -> None:
+async def test_sole_member_exits_if_its_data_is_damaged(tmp_path: Path) -> None:
     async with Site(tmp_path, 1) as site:
         await site.settle()
         (machine,) = site.machines
@@ -409,7 +415,7 @@ async def test_first_start_does_not_block_but_a_restart_waits_for_quorum(
 
 
 @virtual_time
-async def test_replacement_is_in_service_only_with_its_vote(tmp_path: Path) -> None:
+async def test_replacement_is_in_service_only_once_it_is_a_voter(tmp_path: Path) -> None:
     async with Site(tmp_path, 3) as site:
         await site.settle()
         lost = roles(site)[1]

@@ -60,7 +60,7 @@ def test_history_has_every_version_of_a_key() -> None:
     assert history.version("/b", 5) == Version("4", 5, 5, at(NOW + 1))
 
 
-def test_event_after_a_different_past_is_unsafe() -> None:
+def test_event_from_a_diverged_history_is_unsafe() -> None:
     history = learned(filled())
     lagging = Store()
     for key in ("/a", "/x", "/y", "/z", "/b"):
@@ -128,7 +128,7 @@ def test_wrong_error_is_unsafe(
         request_.check_error(answer(404, index, document), learned(filled()))
 
 
-def test_right_error_is_accepted() -> None:
+def test_correct_error_is_accepted() -> None:
     history = learned(filled())
     missing = {"errorCode": 100, "cause": "/b", "index": 3}
     assert KeyRequest("GET", "/b").check_error(answer(404, 3, missing), history) == 100

@@ -30,7 +30,7 @@ def shortened(seed: int) -> Scenario:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [5, 6, 8, 9], ids=["locks", "services", "leases", "watches"])
-def test_short_run_keeps_the_promises(seed: int) -> None:
+def test_short_run_violates_no_guarantee(seed: int) -> None:
     passed(shortened(seed))
 
 

@@ -38,7 +38,7 @@ CHAIN = both_ways(*(pair for pair in combinations(range(5), 2) if pair[1] - pair
     ],
     ids=str,
 )
-def test_clients_are_served_or_told_that_there_is_no_leader(case: Case) -> None:
+def test_clients_are_served_or_get_a_no_leader_error(case: Case) -> None:
     assert 0 < check(case) <= 16
 
 

@@ -34,7 +34,7 @@ def passed(world: World) -> Outcome:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("world", listed_worlds())
-def test_world_that_found_a_bug_passes(world: str) -> None:
+def test_regression_worlds_pass(world: str) -> None:
     """`seeds.txt` says what each one found."""
     if world.startswith("coordination "):
         outcome = coordination.simulate_scenario(
@@ -46,7 +46,7 @@ def test_world_that_found_a_bug_passes(world: str) -> None:
 
 
 @pytest.mark.slow
-def test_world_without_failures_answers_every_request() -> None:
+def test_world_without_failures_responds_to_every_request() -> None:
     counts = passed(World(QUIET, BUSY)).counts
     assert counts["requests done"] > 100
     assert counts["requests refused"] > 10
@@ -81,7 +81,7 @@ def test_world_with_all_kinds_of_failures_passes() -> None:
 
 
 @pytest.mark.slow
-def test_quiet_world_answers_v3_clients() -> None:
+def test_quiet_world_serves_v3_clients() -> None:
     load = Load(snapshot_count=20, watchers=0, v3_clients=4, auth_seconds=0.5)
     counts = passed(World(replace(QUIET, clients=0, fault_seconds=20), load)).counts
     assert counts["v3 requests answered"] > 500
@@ -112,7 +112,7 @@ def test_quiet_world_answers_v3_clients() -> None:
     ],
     ids=["short faults", "long stalls", "outages"],
 )
-def test_bad_clients_meet_their_faults(faults: dict[str, Any], events: list[str]) -> None:
+def test_bad_clients_trigger_their_faults(faults: dict[str, Any], events: list[str]) -> None:
     options = replace(QUIET, seed=3, clients=0, fault_seconds=15, heal_seconds=90, think_us=200_000)
     load = Load(watchers=0, v3_clients=4, bad_clients=True, **faults)
     counts = passed(World(options, load)).counts
@@ -121,7 +121,7 @@ def test_bad_clients_meet_their_faults(faults: dict[str, Any], events: list[str]
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1, 3], ids=["default budget", "small budget", "slow uploads"])
-def test_bystanders_make_progress_beside_a_greedy_client(seed: int) -> None:
+def test_bystanders_make_progress_despite_a_greedy_client(seed: int) -> None:
     counts = passed(draw_bystanders(seed)).counts
     assert counts["cycles of pressure"] >= 3
     assert counts["bystanders' events"] > 50
@@ -133,7 +133,7 @@ def test_bystanders_make_progress_beside_a_greedy_client(seed: int) -> None:
 
 
 @pytest.mark.slow
-def test_trace_is_equal_in_another_process() -> None:
+def test_trace_is_identical_in_another_process() -> None:
     shown = set()
     for hash_seed in ("1", "2"):
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
@@ -145,7 +145,7 @@ def test_trace_is_equal_in_another_process() -> None:
 
 
 @pytest.mark.slow
-def test_trace_is_equal_if_it_is_printed() -> None:
+def test_printing_does_not_change_the_trace() -> None:
     world = World(replace(QUIET, kill_seconds=1.0), BUSY)
     lines: list[str] = []
     assert simulate_world(world, lines.append).trace_hash == simulate_world(world).trace_hash
@@ -153,7 +153,7 @@ def test_trace_is_equal_if_it_is_printed() -> None:
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_printed_world_is_parsed_again(seed: int) -> None:
+def test_printed_world_can_be_parsed(seed: int) -> None:
     assert parse(str(draw_world(seed))) == draw_world(seed)
 
 

@@ -47,7 +47,7 @@ def last_part(*kvs: KeyValue, count: int = 3) -> RangeResponse:
     return RangeResponse(ResponseHeader(revision=5), list(kvs), more=True, count=count)
 
 
-def test_right_lists_are_accepted() -> None:
+def test_correct_lists_are_accepted() -> None:
     check_list(RangeResponse(kvs=[A]), last_part(B))
     check_list(RangeResponse(kvs=[A]), is_complete=False)
 
@@ -62,7 +62,9 @@ def test_right_lists_are_accepted() -> None:
         ([last_part(A, B, count=2)], True, "has count 2"),
     ],
 )
-def test_wrong_list_is_noticed(parts: list[RangeResponse], is_complete: bool, problem: str) -> None:
+def test_wrong_list_is_detected(
+    parts: list[RangeResponse], is_complete: bool, problem: str
+) -> None:
     with pytest.raises(Unsafe, match=problem):
         check_list(*parts, is_complete=is_complete)
 
@@ -102,7 +104,7 @@ def test_key_that_is_written_once_must_have_version_1() -> None:
         (errors.COMPACTED, False, False),
     ],
 )
-def test_retries_are_those_of_go(
+def test_retries_match_the_go_client(
     error: tuple[int, str], retries_write: bool, retries_read: bool
 ) -> None:
     assert is_retried("KV.Txn", V3Error(*error)) == retries_write

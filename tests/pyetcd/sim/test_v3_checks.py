@@ -116,7 +116,7 @@ def test_correct_responses_are_accepted(world: World) -> None:
     assert world.counts["v3 leases ended"] > 10
 
 
-def test_ignored_comparison_is_noticed(world: World) -> None:
+def test_ignored_comparison_is_detected(world: World) -> None:
     with pytest.raises(Unsafe, match="compared"):
         run_clients(CarelessChannel(world))
 
@@ -171,7 +171,7 @@ def compacted(response: Any) -> Any:
         (compacted, "is refused: .*compacted"),
     ],
 )
-def test_wrong_response_is_noticed(world: World, tamper: Tamper, problem: str) -> None:
+def test_wrong_response_is_detected(world: World, tamper: Tamper, problem: str) -> None:
     with pytest.raises(Unsafe, match=problem):
         run_clients(FakeChannel(world, tamper))
 
@@ -205,7 +205,7 @@ def history(world: World) -> V3History:
         ([put(2, value=b"refused")], "refused and applied"),
     ],
 )
-def test_impossible_change_is_noticed(
+def test_impossible_change_is_detected(
     history: V3History, events: list[Event], problem: str
 ) -> None:
     history.refuse(b"a", b"refused")
@@ -215,7 +215,7 @@ def test_impossible_change_is_noticed(
         history.take([last])
 
 
-def test_lease_ends_on_time_with_all_its_keys(world: World, history: V3History) -> None:
+def test_lease_expires_on_time_with_all_its_keys(world: World, history: V3History) -> None:
     lease = history.leases[7] = V3Lease(2, 0)
     lease.acknowledge(0, 2)
     history.take([put(2, b"a", lease=7), put(2, b"b", lease=7)])
@@ -255,7 +255,7 @@ def change_rights(rights: V3Rights, *kinds: Type, revisions: int = 10) -> None:
         rights.learn(raft_index, revisions * raft_index, auth)
 
 
-def test_write_without_permission_is_noticed(history: V3History) -> None:
+def test_write_without_permission_is_detected(history: V3History) -> None:
     history.take([put(2, b"private/1")])
     change_rights(history.rights, Type.READ, revisions=1)
     with pytest.raises(Unsafe, match="a write was permitted"):
@@ -341,6 +341,8 @@ def test_complete_watch_is_accepted(world: World) -> None:
         "refused",
     ],
 )
-def test_wrong_watch_is_noticed(world: World, responses: list[WatchResponse], problem: str) -> None:
+def test_wrong_watch_is_detected(
+    world: World, responses: list[WatchResponse], problem: str
+) -> None:
     with pytest.raises(Unsafe, match=problem):
         watch(world, responses)

@@ -33,7 +33,7 @@ def check(*faults: str, loses: int = 0, slow_us: int = 220_000, **options: bool)
 
 @pytest.mark.slow
 @pytest.mark.parametrize("fault", FAULTS)
-def test_verdict_is_true(fault: str) -> None:
+def test_verdict_is_accurate_under_each_fault(fault: str) -> None:
     check(fault, "", "", loses=1)
     check("", "", fault)
     check("", fault, fault)
@@ -51,7 +51,7 @@ def test_verdict_is_true(fault: str) -> None:
         ("hung disk", "", "", "", "cut from one"),
     ],
 )
-def test_verdict_is_true_if_some_members_cannot_reach_the_leader(faults) -> None:
+def test_verdict_is_accurate_if_some_members_cannot_reach_the_leader(faults) -> None:
     check(*faults, loses=2)
 
 

@@ -16,7 +16,7 @@ F_FULLFSYNC = 51
 ROOT = Path(__file__).parents[3]
 
 
-def test_private_file_never_reaches_a_file_of_others(tmp_path: Path) -> None:
+def test_private_file_is_never_written_through_a_symlink(tmp_path: Path) -> None:
     path, other = tmp_path / "backup", tmp_path / "other"
     other.touch()
     path.symlink_to(other)
@@ -48,7 +48,7 @@ def pretend_macos(monkeypatch: pytest.MonkeyPatch, error: int = 0) -> list[str]:
 @pytest.mark.parametrize(
     ("error", "kind"), [(0, "full"), (errno.ENOTSUP, "plain"), (errno.ENOTTY, "plain")]
 )
-def test_macos_flushes_the_cache_of_the_drive_where_it_can(
+def test_macos_flushes_the_drive_cache_where_possible(
     error: int, kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     flushes = pretend_macos(monkeypatch, error)
@@ -60,7 +60,9 @@ def test_macos_flushes_the_cache_of_the_drive_where_it_can(
     assert flushes == [kind, kind]
 
 
-def test_no_second_flush_hides_a_failure(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_failed_flush_is_not_masked_by_a_second_flush(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     flushes = pretend_macos(monkeypatch, errno.EIO)
     with pytest.raises(OSError, match="Input/output error"):
         flush_directory(tmp_path)

@@ -8,7 +8,7 @@ import pytest
 from pyetcd.system import garbage
 
 
-def test_collections_follow_the_entries_and_never_visit_old_objects(monkeypatch):
+def test_collections_are_paced_by_log_entries_and_skip_old_objects(monkeypatch):
     step = garbage.ENTRIES_PER_COLLECTION
     index = 7
     indexes = iter([7, 6 + step, 7 + step, 7 + step, 7 + 2 * step, 7 + 9 * step])

@@ -45,7 +45,7 @@ def install(site: Path) -> Path:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("library", ["pyetcd", "raft"])
-def test_library_of_pypi_in_the_same_place_is_named(tmp_path: Path, library: str) -> None:
+def test_conflicting_pypi_package_is_reported(tmp_path: Path, library: str) -> None:
     package = install(tmp_path)
     if library == "pyetcd":
         (package / "__init__.py").unlink()
@@ -69,7 +69,9 @@ def test_library_of_pypi_in_the_same_place_is_named(tmp_path: Path, library: str
         ("raft", "found_cluster", "raft.bootstrap; see docs/raft-library.md"),
     ],
 )
-def test_name_of_an_old_release_has_a_new_place(package: str, name: str, hint: str) -> None:
+def test_moved_name_raises_an_import_error_with_its_new_location(
+    package: str, name: str, hint: str
+) -> None:
     module = import_module(package)
     with pytest.raises(ImportError, match=hint):
         getattr(module, name)
@@ -77,7 +79,7 @@ def test_name_of_an_old_release_has_a_new_place(package: str, name: str, hint: s
         module.Missing  # noqa: B018
 
 
-def test_new_places_of_old_names_exist() -> None:
+def test_new_locations_of_moved_names_exist() -> None:
     client, v2 = import_module("pyetcd.client"), import_module("pyetcd.client.v2")
     assert all(hasattr(v2, name) for name in client._MOVED)
     for places in raft._MOVED.values():
@@ -86,7 +88,7 @@ def test_new_places_of_old_names_exist() -> None:
             assert hasattr(import_module(module), name), place
 
 
-def test_methods_of_an_old_client_have_a_new_place() -> None:
+def test_removed_client_methods_point_to_their_replacement() -> None:
     with Client() as client:
         for name in blocking._V2_NAMES:
             with pytest.raises(AttributeError, match=r"pyetcd\.client\.v2\.Client, .* has it"):
@@ -98,7 +100,7 @@ def test_methods_of_an_old_client_have_a_new_place() -> None:
     assert all(hasattr(v2.Client(), name) for name in blocking._V2_NAMES)
 
 
-def test_missing_module_of_python_is_named(tmp_path: Path) -> None:
+def test_missing_standard_library_module_is_reported(tmp_path: Path) -> None:
     """Python is built without some modules if their libraries are not installed."""
     (tmp_path / "_ssl.py").write_text(
         "raise ModuleNotFoundError(\"No module named '_ssl'\", name='_ssl')"
@@ -112,7 +114,7 @@ def test_missing_module_of_python_is_named(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("packed", [True, False], ids=["zipapp", "only bytecode"])
-def test_packed_program_has_all_its_parts(tmp_path: Path, packed: bool) -> None:
+def test_frozen_program_includes_all_its_parts(tmp_path: Path, packed: bool) -> None:
     site = tmp_path / "site"
     for package in (pyetcd, raft):
         source = Path(package.__file__).parent
@@ -137,7 +139,9 @@ def test_packed_program_has_all_its_parts(tmp_path: Path, packed: bool) -> None:
     assert "import" in page.stdout, page.stderr
 
 
-def test_hook_gives_pyinstaller_the_page_and_the_commands(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_pyinstaller_hook_includes_the_web_ui_and_the_commands(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     def name(package: str, subdir: str = "") -> list[Path]:
         return [Path(str(files(package) / subdir))]
 

@@ -33,7 +33,7 @@ def test_each_output_gets_all_lines(tmp_path: Path, capsys: pytest.CaptureFixtur
     assert path.read_text() == f"old\n{line}"
 
 
-def test_json_has_the_names_of_etcd(tmp_path: Path) -> None:
+def test_json_field_names_match_etcd(tmp_path: Path) -> None:
     (handler,) = open_outputs((str(tmp_path / "log"),), as_json=True)
     handler.emit(record('a "b"\n', error="E"))
     try:
@@ -55,7 +55,7 @@ def test_json_has_the_names_of_etcd(tmp_path: Path) -> None:
     assert second["stacktrace"].endswith("ValueError: bad")
 
 
-def test_moved_file_is_created_again(tmp_path: Path) -> None:
+def test_moved_file_is_recreated(tmp_path: Path) -> None:
     """As `logrotate` does it."""
     path = tmp_path / "log"
     file = LogFile(path)
@@ -79,7 +79,7 @@ def test_lines_are_kept_while_no_file_can_be_created(tmp_path: Path) -> None:
         assert (directory / "log").read_text() == "c"
 
 
-def test_full_file_goes_on_while_it_cannot_be_renamed(
+def test_logging_continues_while_a_full_file_cannot_be_rotated(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(*_: object) -> None:
@@ -93,7 +93,7 @@ def test_full_file_goes_on_while_it_cannot_be_renamed(
 
 
 @pytest.mark.parametrize("compress", [False, True])
-def test_full_file_is_replaced_and_the_oldest_is_deleted(
+def test_full_file_is_rotated_and_the_oldest_is_deleted(
     tmp_path: Path, compress: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     oldest, other = tmp_path / "etcd-2001-01-01T00-00-00.000.log", tmp_path / "etcd-other.log"
@@ -131,7 +131,7 @@ def test_journal_gets_priority_and_text(tmp_path: Path) -> None:
     assert fields.endswith(b"MESSAGE\n" + len(text).to_bytes(8, "little") + text + b"\n")
 
 
-def test_long_line_reaches_the_journal_in_part(tmp_path: Path) -> None:
+def test_long_line_is_truncated_for_the_journal(tmp_path: Path) -> None:
     path = str(tmp_path / "socket")
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as journal:
         journal.bind(path)
@@ -140,7 +140,7 @@ def test_long_line_reaches_the_journal_in_part(tmp_path: Path) -> None:
         assert journal.recv(1 << 20).endswith(b"xxx... (300012 bytes)\n")
 
 
-def test_missing_journal_is_named(tmp_path: Path) -> None:
+def test_missing_journal_is_reported(tmp_path: Path) -> None:
     with pytest.raises(FileNotFoundError) as error:
         JournalHandler(str(tmp_path / "none"))
     assert error.value.filename == str(tmp_path / "none")

@@ -91,7 +91,7 @@ def test_setup_without_debug_hides_debug_lines(stream: io.StringIO) -> None:
     assert logging.getLogger("raft.consensus.core").isEnabledFor(logging.DEBUG)
 
 
-def test_level_of_a_package_does_not_change_the_ones_below_it(stream: io.StringIO) -> None:
+def test_package_level_does_not_affect_subpackages(stream: io.StringIO) -> None:
     logs.setup(package_levels={"raft": logging.DEBUG, "etcdserver": logging.ERROR}, stream=stream)
     logging.getLogger("raft.consensus.core").debug("one")
     logging.getLogger("raft.transport.peer").debug("two")
@@ -110,7 +110,7 @@ def test_setup_twice_writes_each_line_once(stream: io.StringIO) -> None:
     assert stream.getvalue().count("once") == 1
 
 
-def test_text_with_line_ends_cannot_forge_a_log_line(stream: io.StringIO) -> None:
+def test_text_with_newlines_cannot_forge_a_log_line(stream: io.StringIO) -> None:
     """The log contains texts from the network, such as answers of other servers."""
     forged = "x\n2026-12-17 17:00:00.000000 C | etcdserver: remove the data-dir\x1b[31m\u2028"
     logs.setup(stream=stream)
@@ -130,7 +130,7 @@ def test_text_with_line_ends_cannot_forge_a_log_line(stream: io.StringIO) -> Non
     assert "    ValueError: x" in lines
 
 
-def test_log_to_a_closed_stream_is_no_error(stream: io.StringIO) -> None:
+def test_logging_to_a_closed_stream_does_not_raise(stream: io.StringIO) -> None:
     logs.setup(stream=stream)
     stream.close()
     logging.getLogger("raft").info("lost")
@@ -146,7 +146,7 @@ def test_mistake_in_a_log_call_does_not_fail_its_caller(
     assert "Message: '%d entries'" in capsys.readouterr().err
 
 
-def test_package_levels_accept_all_spellings_of_etcd() -> None:
+def test_package_levels_accept_all_etcd_spellings() -> None:
     assert logs.parse_package_levels("a=DEBUG,b=D,c=4,*=NOTICE") == {
         "a": logging.DEBUG,
         "b": logging.DEBUG,
@@ -164,7 +164,7 @@ def test_package_levels_accept_all_spellings_of_etcd() -> None:
         ("raft=loud", "couldn't parse log level loud"),
     ],
 )
-def test_invalid_package_levels_are_named_as_in_etcd(text: str, message: str) -> None:
+def test_invalid_package_levels_are_reported_as_in_etcd(text: str, message: str) -> None:
     with pytest.raises(logs.LevelsError) as caught:
         logs.parse_package_levels(text)
     assert str(caught.value) == message

@@ -44,7 +44,7 @@ def test_closed_standard_streams_become_dev_null(tmp_path: Path, closed: str) ->
     subprocess.run([*AS_PID_1, "true"], capture_output=True, check=False).returncode != 0,
     reason="namespaces are not permitted here",
 )
-def test_sigterm_ends_a_starting_process_with_pid_1() -> None:
+def test_sigterm_stops_a_starting_process_with_pid_1() -> None:
     """Otherwise `docker stop` would wait ten seconds."""
     script = (
         "from pyetcd.system.process import end_on_signals; end_on_signals();"
@@ -62,7 +62,7 @@ def test_sigterm_ends_a_starting_process_with_pid_1() -> None:
 
 
 @pytest.mark.parametrize("before", ["", "signal.signal(signal.SIGINT, signal.SIG_IGN);"])
-def test_block_interrupted_by_sigterm_cleans_up(before: str) -> None:
+def test_context_interrupted_by_sigterm_cleans_up(before: str) -> None:
     """`timeout` sends its signal twice, and shells let background processes ignore SIGINT."""
     script = f"""if True:
         import os, signal, time
@@ -106,7 +106,7 @@ def test_systemd_is_notified_of_start_and_stop(
     assert told == ["READY=1", "STOPPING=1"]
 
 
-def test_missing_service_manager_is_a_warning(
+def test_missing_service_manager_causes_a_warning(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A process can inherit the variable of a unit that has ended."""
@@ -132,7 +132,7 @@ def test_process_has_the_name_of_its_command(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("kept", [256, 20_000])
-def test_open_files_are_raised_where_the_maximum_is_no_valid_limit(
+def test_descriptor_limit_is_raised_even_if_the_hard_limit_is_infinite(
     kept: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """macOS says that there is no maximum, and refuses to set no limit."""
@@ -150,7 +150,7 @@ def test_open_files_are_raised_where_the_maximum_is_no_valid_limit(
     assert descriptor_limit() == max(kept, 10_240)
 
 
-def test_refused_question_for_limits_gives_the_usual_ones(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_denied_getrlimit_falls_back_to_the_default_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(_: int) -> NoReturn:
         raise PermissionError(1, "Operation not permitted")
 

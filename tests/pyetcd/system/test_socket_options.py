@@ -11,7 +11,7 @@ from pyetcd.system.socket_options import detect_lost_peer, try_options
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="the number is that of Linux")
-def test_option_works_in_python_for_an_old_c_library() -> None:
+def test_option_works_even_if_the_socket_module_lacks_its_constant() -> None:
     script = """if True:
         import socket
         vars(socket).pop("TCP_NOTSENT_LOWAT", None)

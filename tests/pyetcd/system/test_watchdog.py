@@ -32,7 +32,7 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket]
         yield listening
 
 
-def test_only_the_process_that_systemd_watches_sends_signs_of_life() -> None:
+def test_only_the_process_that_systemd_watches_sends_watchdog_pings() -> None:
     assert watchdog_seconds(LIMIT) == 0.2
     assert watchdog_seconds({**LIMIT, "WATCHDOG_PID": str(os.getpid())}) == 0.2
     assert watchdog_seconds({**LIMIT, "WATCHDOG_PID": "1"}) == 0
@@ -41,7 +41,7 @@ def test_only_the_process_that_systemd_watches_sends_signs_of_life() -> None:
 
 @pytest.mark.slow
 @in_loop
-async def test_member_with_hanging_disk_sends_no_sign_of_life(
+async def test_member_with_hung_disk_sends_no_watchdog_ping(
     tmp_path: Path, manager: socket
 ) -> None:
     member = await World(tmp_path).start()
@@ -67,7 +67,7 @@ async def test_member_with_hanging_disk_sends_no_sign_of_life(
 
 
 @pytest.mark.slow
-def test_member_that_hangs_shows_its_threads_at_its_end(tmp_path: Path, manager: socket) -> None:
+def test_hung_member_dumps_its_threads_when_it_is_killed(tmp_path: Path, manager: socket) -> None:
     flags = ["-data-dir", str(tmp_path / "data")]
     for kind in ("listen-client", "advertise-client", "listen-peer"):
         flags += [f"-{kind}-urls", f"unix://{tmp_path}/{kind.removeprefix('advertise-')[-6:]}"]

@@ -19,7 +19,7 @@ def cluster() -> Iterator[Cluster]:
         yield cluster
 
 
-def test_cluster_goes_on_without_its_leader(cluster: Cluster) -> None:
+def test_cluster_keeps_working_without_its_leader(cluster: Cluster) -> None:
     old = cluster.leader
     old.client.put("k", "1")
     old.kill()
@@ -32,7 +32,7 @@ def test_cluster_goes_on_without_its_leader(cluster: Cluster) -> None:
     assert old.client.get("k").value == b"2"
 
 
-def test_cluster_goes_on_while_its_leader_is_paused(cluster: Cluster) -> None:
+def test_cluster_keeps_working_while_its_leader_is_paused(cluster: Cluster) -> None:
     old = cluster.leader
     old.pause()
     cluster.leader.client.put("k", "v")
@@ -65,7 +65,7 @@ def test_failed_member_does_not_keep_the_others_running() -> None:
     assert not any(member.is_running for member in cluster.members)
 
 
-def test_cluster_is_reset_and_its_time_passes(cluster: Cluster) -> None:
+def test_cluster_can_be_reset_and_its_time_advanced(cluster: Cluster) -> None:
     follower = cluster.followers[0]
     put_for(follower, "k", ttl=30)
     cluster.advance(30)
@@ -75,7 +75,7 @@ def test_cluster_is_reset_and_its_time_passes(cluster: Cluster) -> None:
     assert follower.client.get("k") is None
 
 
-def test_injected_faults_lose_answers_and_change_the_leader(cluster: Cluster) -> None:
+def test_injected_faults_drop_responses_and_change_the_leader(cluster: Cluster) -> None:
     first = cluster.leader
     cluster.inject_faults(seed=1)
     lost = 0

@@ -57,7 +57,7 @@ def test_command_receives_signals(signum: signal.Signals) -> None:
 
 
 @pytest.mark.slow
-def test_status_tells_which_signal_ended_the_command() -> None:
+def test_status_tells_which_signal_killed_the_command() -> None:
     with pyetcd_run("--", "sh", "-c", "kill -KILL $$") as process:
         assert process.wait(timeout=30) == 128 + signal.SIGKILL
 
@@ -76,7 +76,7 @@ def test_status_tells_which_signal_ended_the_command() -> None:
         (["--", "/"], 126, "cannot run /: Permission denied"),
     ],
 )
-def test_impossible_command_is_explained(
+def test_command_that_cannot_run_is_explained(
     arguments: list[str], status: int, line: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert command.main(arguments) == status

@@ -53,7 +53,7 @@ def writer(transport: str, server: Server) -> Iterator[Callable[[str, str], obje
         yield lambda key, value: call(PutRequest(key.encode(), value.encode()).encode(), timeout=10)
 
 
-def test_executable_starts_again_with_its_keys(server: Server) -> None:
+def test_executable_restarts_with_its_keys(server: Server) -> None:
     server.client.put("k", "v")
     server.kill()
     server.start()
@@ -78,7 +78,7 @@ def test_executable_waits_for_expiring_leases(server: Server) -> None:
     assert server.client.get("k") is None
 
 
-def test_executable_ends_leases_although_a_client_renews_them(server: Server) -> None:
+def test_executable_expires_leases_even_if_a_client_renews_them(server: Server) -> None:
     put_for(server, "long", ttl=100)
     server.enable_auth("secret")
     with ExitStack() as renewed:
@@ -91,7 +91,7 @@ def test_executable_ends_leases_although_a_client_renews_them(server: Server) ->
             renewed.close()
 
 
-def test_executable_without_users_again_lets_time_pass(server: Server) -> None:
+def test_executable_can_advance_time_after_auth_is_disabled(server: Server) -> None:
     server.enable_auth("secret")
     server.client.auth_disable()
     put_for(server, "k", ttl=2)
@@ -134,7 +134,7 @@ def test_executable_with_tls_skips_tests_that_disturb_writes(command: str) -> No
             server.disturb_next_write("lost")
 
 
-def test_executables_are_a_cluster(command: str) -> None:
+def test_executables_form_a_cluster(command: str) -> None:
     with Cluster(3, command=command) as cluster:
         old = cluster.leader
         old.client.put("k", "v")

@@ -164,7 +164,9 @@ BLOCKS = {
 
 @pytest.mark.parametrize("block", BLOCKS)
 @pytest.mark.parametrize("fixture", ["etcd", pytest.param("etcd_cluster", marks=pytest.mark.slow)])
-def test_cut_off_holder_learns_of_its_loss_from_advance(request, fixture: str, block: str) -> None:
+def test_partitioned_holder_learns_of_its_loss_from_advance(
+    request, fixture: str, block: str
+) -> None:
     etcd = request.getfixturevalue(fixture)
     link = etcd.link()
     with Client(link.endpoints) as client, ExitStack() as holding:
@@ -183,7 +185,9 @@ def test_cut_off_holder_learns_of_its_loss_from_advance(request, fixture: str, b
 
 @pytest.mark.asyncio
 @pytest.mark.parametrize("block", BLOCKS)
-async def test_advance_cancels_the_block_of_a_cut_off_holder(etcd: Server, block: str) -> None:
+async def test_advance_cancels_the_context_of_a_partitioned_holder(
+    etcd: Server, block: str
+) -> None:
     async def hold() -> None:
         async with AsyncClient(link.url) as client, BLOCKS[block](client):
             link.cut()
@@ -196,7 +200,7 @@ async def test_advance_cancels_the_block_of_a_cut_off_holder(etcd: Server, block
     assert time.monotonic() - began < AT_ONCE_SECONDS
 
 
-def test_crashed_holder_leaves_its_block_without_an_error(etcd: Server) -> None:
+def test_crashed_holder_exits_its_context_without_an_error(etcd: Server) -> None:
     link = etcd.link()
     with Client(link.url) as client, client.lock("l", ttl_seconds=60) as lock:
         link.crash()
@@ -227,7 +231,7 @@ def held_up_put(link: ClientLink) -> Iterator[socket.socket]:
         yield connection
 
 
-def test_cut_holds_up_requests_until_healed(etcd: Server) -> None:
+def test_cut_stalls_requests_until_healed(etcd: Server) -> None:
     link = etcd.link()
     with held_up_put(link) as connection:
         assert keys(etcd) == []
@@ -236,7 +240,7 @@ def test_cut_holds_up_requests_until_healed(etcd: Server) -> None:
         assert keys(etcd) == ["k"]
 
 
-def test_reset_heals_links_and_discards_what_they_held_up(etcd: Server) -> None:
+def test_reset_heals_links_and_discards_stalled_data(etcd: Server) -> None:
     link = etcd.link()
     with held_up_put(link) as connection:
         etcd.reset()

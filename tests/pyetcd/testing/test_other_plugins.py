@@ -40,7 +40,7 @@ def test_cluster(etcd_cluster):
     run(pytester, tests, "-p pytest_socket --disable-socket").assert_outcomes(passed=4)
 
 
-def test_time_that_is_frozen_before_the_first_server(pytester: pytest.Pytester) -> None:
+def test_fixtures_work_if_time_is_frozen_before_the_first_server(pytester: pytest.Pytester) -> None:
     tests = """
 import freezegun
 
@@ -57,7 +57,7 @@ def test_server(etcd):
     run(pytester, tests).assert_outcomes(passed=1)
 
 
-def test_anyio_with_asyncio_and_trio(pytester: pytest.Pytester) -> None:
+def test_fixtures_work_with_anyio_on_asyncio_and_trio(pytester: pytest.Pytester) -> None:
     tests = """
 import anyio
 from pyetcd.testing import Server
@@ -72,7 +72,7 @@ async def test_servers(etcd):
     run(pytester, tests, "-p anyio").assert_outcomes(passed=2)
 
 
-def test_xdist_in_random_order(pytester: pytest.Pytester) -> None:
+def test_fixtures_work_with_xdist_in_random_order(pytester: pytest.Pytester) -> None:
     tests = """
 @pytest.mark.parametrize("number", range(2))
 @pytest.mark.parametrize("end", ["kill", "stop", "pause", "reset", "link"])
@@ -108,14 +108,14 @@ def test_cluster(etcd_cluster):
 """
 
 
-def test_gevent_patches_in_conftest(pytester: pytest.Pytester) -> None:
+def test_fixtures_work_if_gevent_patches_in_conftest(pytester: pytest.Pytester) -> None:
     pytester.makeconftest("from gevent import monkey; monkey.patch_all()")
     result = run(pytester, GEVENT)
     result.assert_outcomes(passed=2)
     assert (result.ret, result.errlines) == (0, [])
 
 
-def test_gevent_patches_while_the_server_runs(pytester: pytest.Pytester) -> None:
+def test_fixtures_work_if_gevent_patches_while_the_server_runs(pytester: pytest.Pytester) -> None:
     first = """
 @pytest.mark.filterwarnings("ignore:Monkey-patching")
 def test_patch(etcd):

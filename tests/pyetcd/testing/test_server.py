@@ -56,7 +56,7 @@ def test_two_servers_have_different_keys() -> None:
         assert other.client.get("k") is None
 
 
-def test_ports_without_a_server_are_not_chosen_again(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_reserved_ports_are_not_chosen_again(monkeypatch: pytest.MonkeyPatch) -> None:
     with ExitStack() as closing:
         numbers = []
         for _ in range(2):
@@ -77,7 +77,7 @@ def test_server_uses_the_port_in_its_flags(separator: str) -> None:
         assert etcd.client.member_list()[0].client_urls == (url,)
 
 
-def test_wrong_flag_is_refused() -> None:
+def test_invalid_flag_is_rejected() -> None:
     with pytest.raises(ConfigError, match="max-txn-ops"), Server("--max-txn-ops=many"):
         pass
 
@@ -93,7 +93,7 @@ def test_restarted_server_has_its_keys_and_port(end: Callable[[Server], None]) -
         assert etcd.client.get("k").value == b"v"
 
 
-def test_paused_server_answers_after_it_continues() -> None:
+def test_paused_server_responds_after_it_resumes() -> None:
     with Server() as etcd:
         etcd.pause()
         answers: list[KeyValue | None] = []
@@ -164,7 +164,7 @@ def test_reset_server_equals_a_new_one(etcd: Server) -> None:
     assert etcd.client.get("k") is None
 
 
-def test_reset_ends_watches(etcd: Server) -> None:
+def test_reset_closes_watches(etcd: Server) -> None:
     watch = urllib.request.Request(f"{etcd.url}/v3/watch", b'{"create_request": {"key": "aw=="}}')
     with urllib.request.urlopen(watch) as events:
         assert b'"created":true' in events.readline()
@@ -208,7 +208,9 @@ def test_only_the_first_reset_after_a_crash_restarts_the_server() -> None:
         server.close()
 
 
-def test_time_passes_for_leases_and_ttls(etcd: Server, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_advancing_time_expires_leases_and_ttls(
+    etcd: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
     stop_clock(monkeypatch)
     put_for(etcd, "short", ttl=30)
     put_for(etcd, "long", ttl=3600)
@@ -224,7 +226,7 @@ def test_time_passes_for_leases_and_ttls(etcd: Server, monkeypatch: pytest.Monke
 
 
 @pytest.mark.slow
-def test_seed_decides_which_answers_are_lost(etcd: Server) -> None:
+def test_seed_decides_which_responses_are_lost(etcd: Server) -> None:
     def lost(seed: int) -> list[int]:
         """Return which of many requests got no answer. Each one has its own connection."""
         etcd.inject_faults(seed)
@@ -249,7 +251,7 @@ def test_seed_decides_which_answers_are_lost(etcd: Server) -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_server_with_tls_needs_its_authority() -> None:
+def test_tls_server_requires_trusting_its_ca() -> None:
     with Server(tls=True) as etcd:
         assert etcd.url.startswith("https://")
         etcd.client.put("k", "v")
@@ -260,7 +262,7 @@ def test_server_with_tls_needs_its_authority() -> None:
             urllib.request.urlopen(version)
 
 
-def test_server_asks_for_a_user_until_it_is_reset(etcd: Server) -> None:
+def test_server_requires_a_login_until_it_is_reset(etcd: Server) -> None:
     etcd.enable_auth("secret")
     etcd.client.put("k", "v")
     with pytest.raises(HTTPError, match="400") as raised:
@@ -271,14 +273,14 @@ def test_server_asks_for_a_user_until_it_is_reset(etcd: Server) -> None:
     assert etcd.client.get("k") is None
 
 
-def test_reset_ends_alarms(etcd: Server) -> None:
+def test_reset_clears_alarms(etcd: Server) -> None:
     call(etcd.url, "maintenance/alarm", action="ACTIVATE", memberID="1", alarm="NOSPACE")
     assert call(etcd.url, "maintenance/alarm", action="GET")["alarms"]
     etcd.reset()
     assert "alarms" not in call(etcd.url, "maintenance/alarm", action="GET")
 
 
-def test_missing_package_for_tls_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_tls_package_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "trustme", None)
     with pytest.raises(RuntimeError, match="pip install trustme"):
         Authority(tmp_path)

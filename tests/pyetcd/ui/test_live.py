@@ -65,7 +65,7 @@ def test_page_sees_no_election_from_before_it_was_opened():
     assert b'"steps":[]' in later.sent
 
 
-def test_bug_in_the_page_ends_no_member(etcd_cluster, monkeypatch):
+def test_bug_in_the_web_ui_stops_no_member(etcd_cluster, monkeypatch):
     monkeypatch.setattr(Live, "on_leadership", lambda *_: 1 / 0)
     winner = etcd_cluster.followers[0]
     with opened(winner) as events:
@@ -104,7 +104,7 @@ def test_page_sees_messages_and_writes(etcd_cluster):
 
 
 @pytest.mark.slow
-def test_too_many_pages_are_refused(etcd):
+def test_too_many_open_pages_are_rejected(etcd):
     with ExitStack() as pages:
         for _ in range(MAX_PAGES):
             next(pages.enter_context(opened(etcd)))

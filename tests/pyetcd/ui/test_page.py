@@ -33,14 +33,14 @@ class NoRedirect(urllib.request.HTTPRedirectHandler):
         return None
 
 
-def test_browsers_are_led_to_the_page(etcd):
+def test_browsers_are_redirected_to_the_web_ui(etcd):
     status, headers, _ = get(etcd.url, Accept="text/html,*/*;q=0.8")
     assert (status, headers["Location"]) == (302, "/ui/")
     assert get(f"{etcd.url}/ui")[1]["Location"] == "/ui/"
     assert get(etcd.url, Accept="*/*")[0] == 404
 
 
-def test_each_file_has_its_type_and_may_not_be_sniffed(etcd):
+def test_each_file_has_its_content_type_and_nosniff(etcd):
     types = {".js": "text/javascript", ".css": "text/css", ".html": "text/html"}
     for path in filter(Path.is_file, STATIC.rglob("*")):
         status, headers, body = get(f"{etcd.url}/ui/{path.relative_to(STATIC)}")
@@ -49,7 +49,7 @@ def test_each_file_has_its_type_and_may_not_be_sniffed(etcd):
         assert headers["X-Content-Type-Options"] == "nosniff"
 
 
-def test_policy_allows_only_scripts_of_the_page_and_data_of_members(etcd):
+def test_csp_allows_only_own_scripts_and_member_data(etcd):
     policy = dict(
         rule.strip().split(" ", 1)
         for rule in get(f"{etcd.url}/ui/")[1]["Content-Security-Policy"].split(";")
@@ -59,7 +59,7 @@ def test_policy_allows_only_scripts_of_the_page_and_data_of_members(etcd):
     assert policy["connect-src"] == f"'self' {etcd.url}"
 
 
-def test_policy_allows_members_with_ipv6_addresses():
+def test_csp_allows_members_with_ipv6_addresses():
     """Browsers ignore such addresses in a policy."""
     files = Files(lambda: ["http://infra0:2379", "https://[fd00::1]:2379"])
     response = (
@@ -77,25 +77,25 @@ def test_other_files_are_not_served(etcd, path):
 
 
 @pytest.mark.parametrize(("mode", "can_edit"), [("read", b"false"), ("edit", b"true")])
-def test_page_knows_whether_it_offers_changes(etcd_factory, mode, can_edit):
+def test_settings_tell_the_web_ui_whether_editing_is_allowed(etcd_factory, mode, can_edit):
     body = get(f"{etcd_factory(f'--ui={mode}').url}/ui/settings.js")[2]
     assert re.search(rb"canEdit = (\w+)", body)[1] == can_edit
 
 
-def test_switched_off_page_does_not_exist(etcd_factory):
+def test_disabled_web_ui_is_not_served(etcd_factory):
     url = etcd_factory("--ui=off").url
     assert [get(url + path, Accept="text/html")[0] for path in ("/", "/ui", "/ui/")] == [404] * 3
 
 
 @pytest.mark.parametrize(("mode", "statuses"), [("edit", [200]), ("off", [])])
-def test_log_names_the_address_of_the_page(etcd_factory, caplog, mode, statuses):
+def test_log_shows_the_web_ui_address(etcd_factory, caplog, mode, statuses):
     with caplog.at_level(logging.INFO, "pyetcd"):
         etcd_factory(f"--ui={mode}")
     urls = re.findall(r"serving the web UI at (\S+)", caplog.text)
     assert [get(url)[0] for url in urls] == statuses
 
 
-def test_page_explains_errors_that_the_server_sends():
+def test_web_ui_explains_errors_that_the_server_sends():
     texts = re.findall(r'"((?:etcdserver|auth): .+?)"', (STATIC / "errors.js").read_text())
     sources = "".join(path.read_text() for path in STATIC.parents[1].rglob("*.py"))
     assert texts

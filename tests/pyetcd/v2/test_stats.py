@@ -36,7 +36,7 @@ def test_follower_shows_its_leader():
     assert (document["state"], document["leaderInfo"]["leader"]) == ("StateFollower", "")
 
 
-def test_name_is_escaped_like_go_does():
+def test_name_is_escaped_as_in_go():
     assert rb'"name":"\u003cb\u003e"' in document_of(name="<b>")
 
 

@@ -67,7 +67,7 @@ def revoking(name: str, *roles: str) -> UpdateUser:
 # --------------------------------------------------------------------------------------- users
 
 
-def test_first_change_counts_four_more_keys():
+def test_first_change_advances_the_index_by_four_more_keys():
     """etcd first creates three directories and a key."""
     world = World(user("a"))
     assert world.taken == 5
@@ -76,7 +76,7 @@ def test_first_change_counts_four_more_keys():
 
 
 @pytest.mark.parametrize("command", [DeleteUser("a"), DeleteRole("a")])
-def test_first_refused_deletion_counts_four_keys(command: Command):
+def test_first_rejected_deletion_advances_the_index_by_four_keys(command: Command):
     world = World()
     assert world.refusal(command)[0] == 404
     assert world.taken == 4
@@ -95,7 +95,7 @@ def test_first_refused_deletion_counts_four_keys(command: Command):
         DisableAuth(),
     ],
 )
-def test_other_refused_changes_count_no_keys(command: Command):
+def test_other_rejected_changes_do_not_advance_the_index(command: Command):
     world = World()
     world.refusal(command)
     assert world.taken == 0
@@ -168,7 +168,7 @@ def test_deleted_user_can_be_created_again():
     assert world.run(user("a")).created
 
 
-def test_user_root_always_has_the_role_root():
+def test_root_user_always_has_the_root_role():
     world = World(user("root", "x"))
     assert world.auth.user("root").roles == ("x", "root")
     assert world.run(revoking("root", "root")).subject.roles == ("x",)
@@ -274,20 +274,20 @@ def test_pattern_permits_one_key_or_a_prefix(pattern, key, one, all_below):
         assert access.allows(key.encode(), write=write, recursive=True) is all_below
 
 
-def test_permission_to_read_does_not_permit_writing():
+def test_read_permission_does_not_allow_writing():
     world = World(role("r", ("/*",)), user("a", "r"))
     access = world.auth.access_of("a")
     assert access.allows(b"/a", write=False, recursive=False)
     assert not access.allows(b"/a", write=True, recursive=False)
 
 
-def test_role_root_permits_everything():
+def test_root_role_permits_everything():
     world = World(user("a", "root"))
     access = world.auth.access_of("a")
     assert access.allows(b"", write=True, recursive=True)
 
 
-def test_guests_have_the_role_guest():
+def test_guests_have_the_guest_role():
     world = World(role("guest", ("/a",)))
     assert world.auth.guest_access().allows(b"/a", write=False, recursive=False)
     world.run(DeleteRole("guest"))
@@ -297,7 +297,7 @@ def test_guests_have_the_role_guest():
 # ---------------------------------------------------------------------------------- the switch
 
 
-def test_enabled_auth_permits_guests_everything_at_first():
+def test_guests_may_do_everything_when_auth_is_first_enabled():
     world = World(user("root"), EnableAuth())
     assert world.taken == 2
     assert world.auth.role("guest").permissions == (("/*",), ("/*",))

@@ -68,7 +68,7 @@ def test_edit_shows_the_diff_and_writes_the_value(etcd: Server, edit: Edit) -> N
 
 
 @pytest.mark.parametrize(("code", "typed"), [("pass", ""), ("file.write_text('x')", "n\n")])
-def test_edit_without_a_change_or_consent_writes_nothing(
+def test_edit_writes_nothing_without_a_change_or_confirmation(
     etcd: Server, edit: Edit, tmp_path: Path, code: str, typed: str
 ) -> None:
     etcd.client.put("k", "v")
@@ -82,7 +82,7 @@ def test_edit_creates_a_missing_key(etcd: Server, edit: Edit) -> None:
     assert (code, value(etcd), "k is a new key" in out) == (0, b"new", True)
 
 
-def test_edit_keeps_the_lease_and_the_line_of_json(etcd: Server, edit: Edit) -> None:
+def test_edit_preserves_the_lease_and_single_line_json(etcd: Server, edit: Edit) -> None:
     with etcd.client.lease(60) as lease:
         etcd.client.put("k", '{"a": 1.50, "b": [1, 2]}', lease=lease)
         assert edit("file.write_text(text.replace('    2', '    3'))")[0] == 0
@@ -93,9 +93,7 @@ def test_edit_keeps_the_lease_and_the_line_of_json(etcd: Server, edit: Edit) -> 
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_edit_names_the_mistake_in_json_and_opens_the_editor_again(
-    etcd: Server, edit: Edit
-) -> None:
+def test_edit_reports_invalid_json_and_reopens_the_editor(etcd: Server, edit: Edit) -> None:
     etcd.client.put("k", '{\n"a": 1\n}')
     code, out = edit("file.write_text('{1}' if 'a' in text else '{}')", "y\ny\n")
     assert (code, value(etcd)) == (0, b"{}")
@@ -109,7 +107,7 @@ def other(value: str) -> str:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_edit_keeps_changes_of_somebody_else(etcd: Server, edit: Edit) -> None:
+def test_edit_preserves_concurrent_changes(etcd: Server, edit: Edit) -> None:
     etcd.client.put("k", '{"port":1,"debug":false}')
     code = other('{"port":2,"debug":false}') + "file.write_text(text.replace('false', 'true'))"
     assert edit(code, "y\ny\n")[0] == 0
@@ -118,7 +116,7 @@ def test_edit_keeps_changes_of_somebody_else(etcd: Server, edit: Edit) -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_edit_shows_both_versions_of_the_same_line(etcd: Server, edit: Edit) -> None:
+def test_edit_shows_both_versions_of_a_conflicting_line(etcd: Server, edit: Edit) -> None:
     etcd.client.put("k", "port=1")
     code = (
         "if '<<<' in text: assert 'port=2' in text and 'port=3' in text; file.write_text('port=4')"
@@ -128,9 +126,7 @@ def test_edit_shows_both_versions_of_the_same_line(etcd: Server, edit: Edit) -> 
     assert value(etcd) == b"port=4"
 
 
-def test_edit_leaves_the_text_in_its_file_after_an_error(
-    etcd: Server, edit: Edit, tmp_path: Path
-) -> None:
+def test_edit_keeps_the_draft_file_after_an_error(etcd: Server, edit: Edit, tmp_path: Path) -> None:
     etcd.client.put("k", "v")
     # No answer to the question: the input has ended.
     code, out = edit("file.write_text('mine')", "")
@@ -175,7 +171,7 @@ def test_merge_keeps_both_changes(mine: str, theirs: str, merged: str) -> None:
     "text",
     ['{"a":1}', '{"a": [1, {}, []], "b": "x: {,"}', '[{"a":1.0e5},"\\""]\n', '{"a":{"b":null}}'],
 )
-def test_json_on_one_line_gets_line_breaks_and_loses_them_again(text: str) -> None:
+def test_single_line_json_is_expanded_for_editing_and_compacted_again(text: str) -> None:
     shown = with_line_breaks(text)
     assert shown.count("\n") > 1
     assert json.loads(shown) == json.loads(text)
@@ -196,10 +192,10 @@ def test_json_on_one_line_gets_line_breaks_and_loses_them_again(text: str) -> No
         ("a", "{{ template }}", ""),
     ],
 )
-def test_format_follows_from_name_and_value(name: str, text: str, form: str) -> None:
+def test_format_is_inferred_from_key_and_value(name: str, text: str, form: str) -> None:
     assert format_of(name, text) == form
 
 
-def test_mistake_in_yaml_has_a_line() -> None:
+def test_yaml_error_includes_the_line_number() -> None:
     assert problem("a: 1\nb: [1", "yaml").startswith("line 2: ")
     assert problem("a: !Ref b\n", "yaml") == ""

@@ -20,7 +20,7 @@ def ctl(server: FakeMember, capsys: pytest.CaptureFixture[str]) -> Ctl:
     return Ctl(capsys, server.url)
 
 
-async def test_refused_change_of_members_was_certainly_not_applied(
+async def test_rejected_membership_change_is_known_not_to_be_applied(
     server: FakeMember, ctl: Ctl
 ) -> None:
     reason = "etcdserver: re-configuration failed due to not enough started members"
@@ -40,7 +40,7 @@ async def test_refused_change_of_members_was_certainly_not_applied(
         ("downgrade validate 3.5", "", False),
     ],
 )
-async def test_request_without_an_answer_in_time_names_the_health_check(
+async def test_request_timeout_suggests_the_health_check(
     server: FakeMember,
     ctl: Ctl,
     monkeypatch: pytest.MonkeyPatch,
@@ -67,7 +67,7 @@ async def test_request_without_an_answer_in_time_names_the_health_check(
         ("etcdserver: no space left on the disk of m1", False),
     ],
 )
-async def test_lost_quorum_names_the_health_check(
+async def test_lost_quorum_suggests_the_health_check(
     server: FakeMember, ctl: Ctl, command: str, message: str, has_hint: bool
 ) -> None:
     server.tell({"code": 14, "message": message}, status=503)
@@ -76,13 +76,13 @@ async def test_lost_quorum_names_the_health_check(
     assert ("lost quorum" in errors and "pyetcdctl health" in errors) == has_hint
 
 
-async def test_unknown_command_names_similar_ones_of_the_v3_api(ctl: Ctl) -> None:
+async def test_unknown_command_suggests_similar_v3_commands(ctl: Ctl) -> None:
     """`set` is as similar to `pet`, but writes a key that `get` does not find."""
     outcome = await ctl("pet", "a", "1")
     assert "Did you mean this?\n\tput\n\tget\n\n" in outcome.err
 
 
-async def test_own_commands_leave_the_abbreviations_of_etcdctl_alone(ctl: Ctl) -> None:
+async def test_extra_commands_do_not_break_etcdctl_abbreviations(ctl: Ctl) -> None:
     names = [
         "alarm",
         "auth",
@@ -115,14 +115,14 @@ async def test_own_commands_leave_the_abbreviations_of_etcdctl_alone(ctl: Ctl) -
         assert (await ctl(shortest, "--help")).out == (await ctl(name, "--help")).out, shortest
 
 
-async def test_request_without_a_user_names_the_flag(server: FakeMember, ctl: Ctl) -> None:
+async def test_unauthenticated_request_suggests_the_user_flag(server: FakeMember, ctl: Ctl) -> None:
     server.tell({"code": 3, "message": "etcdserver: user name is empty"}, status=400)
     outcome = await ctl("get", "a")
     assert outcome.err == "Error: etcdserver: user name is empty\nlog in: pyetcdctl --user=NAME\n"
 
 
 @pytest.mark.parametrize(("voters", "is_blocked"), [(2, True), (3, False), (4, False)])
-async def test_added_member_that_blocks_writes_is_noted(
+async def test_added_member_that_blocks_writes_is_reported(
     server: FakeMember, ctl: Ctl, voters: int, is_blocked: bool
 ) -> None:
     members = [{"ID": str(number), "name": f"m{number}"} for number in range(1, voters)]
@@ -139,7 +139,7 @@ async def test_peer_port_as_endpoint_is_explained(server: FakeMember, ctl: Ctl) 
     assert outcome.err.endswith("\nclients use port 2379; port 2380 is for members\n")
 
 
-async def test_empty_list_of_endpoints_does_not_mean_this_machine(
+async def test_empty_endpoint_list_does_not_default_to_localhost(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     for flag in ("--endpoints=", "--endpoints=,"):
@@ -148,7 +148,7 @@ async def test_empty_list_of_endpoints_does_not_mean_this_machine(
         assert outcome.err.startswith("Error: etcdclient: no available endpoints\n")
 
 
-async def test_flag_that_no_command_has_is_refused(ctl: Ctl) -> None:
+async def test_unknown_flag_is_rejected(ctl: Ctl) -> None:
     outcome = await ctl("--bogus", "get", "a")
     assert outcome.err.startswith("Error: unknown flag: --bogus\n")
 
@@ -182,7 +182,7 @@ async def test_flag_of_another_command_is_explained_for_the_same_api(
         ("role grant-permission r rw /foo", "expected read, write or readwrite"),
     ],
 )
-async def test_words_of_other_tools_are_answered_with_the_command_that_exists(
+async def test_commands_of_other_tools_suggest_the_equivalent_command(
     ctl: Ctl, typed: str, known: str
 ) -> None:
     assert known in (await ctl(*typed.split())).err
@@ -228,7 +228,7 @@ async def test_wildcard_is_explained_on_a_terminal(
     assert (await ctl("get", "app/*")).err == (note if is_terminal else "")
 
 
-async def test_key_that_was_typed_without_quotes_is_explained(server: FakeMember, ctl: Ctl) -> None:
+async def test_unquoted_key_is_explained(server: FakeMember, ctl: Ctl) -> None:
     server.tell({})
     server.tell({}, status=404)
     outcome = await ctl("get", "my", "key")

@@ -20,7 +20,7 @@ SECTIONS = (Path(__file__).with_name("etcdctl-3.6.txt")).read_text().split("\n##
 
 @pytest.mark.slow
 @pytest.mark.parametrize("section", SECTIONS, ids=lambda text: text.partition("\n")[0])
-def test_output_is_that_of_etcdctl(
+def test_output_matches_etcdctl(
     etcd: Server,
     section: str,
     capfd: pytest.CaptureFixture[str],
@@ -54,7 +54,7 @@ def test_endpoints_may_end_with_a_comma_and_be_repeated(etcd: Server, flags: str
     assert run([*flags.format(etcd.url).split(), "get", "key"]) == 0
 
 
-def test_password_for_a_user_without_one_is_a_wrong_login(
+def test_password_for_a_passwordless_user_fails_authentication(
     etcd: Server, capfd: pytest.CaptureFixture[str]
 ) -> None:
     for line in (

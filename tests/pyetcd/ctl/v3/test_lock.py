@@ -137,7 +137,7 @@ def test_kill_on_loss_needs_a_program_that_exists(etcd: Server, capsys):
     assert etcd.client.leader("job") is None
 
 
-def test_watch_leaves_a_hung_member(etcd: Server):
+def test_watch_fails_over_from_a_hung_member(etcd: Server):
     link = etcd.link()
     with ctl(f"{link.url},{etcd.url}", "watch", "k", f"--rev={etcd.client.put('k', '1')}") as watch:
         assert [next_line(watch) for _ in range(3)] == ["PUT", "k", "1"]
@@ -166,7 +166,7 @@ def test_keep_alive_resumes_a_lease_that_has_outlived_its_pause(etcd: Server):
         assert [next_line(keeping) for _ in range(3)] == [first] * 3
 
 
-def test_keep_alive_leaves_a_hung_member_and_reports_how_the_lease_ended(etcd: Server):
+def test_keep_alive_fails_over_from_a_hung_member_and_reports_the_loss_of_the_lease(etcd: Server):
     link = etcd.link()
     with etcd.client.lease(4) as kept:
         words = "lease", "keep-alive", f"{kept.id:x}"

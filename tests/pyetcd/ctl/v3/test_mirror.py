@@ -73,7 +73,7 @@ def test_mirror_copies_all_keys_and_deletes_others(source, destination, mirror) 
     assert contents(destination) == contents(source)
 
 
-def test_mirror_replaces_other_keys_only_if_told_so(source, destination, mirror) -> None:
+def test_mirror_replaces_existing_keys_only_on_request(source, destination, mirror) -> None:
     fill(source, "a")
     fill(destination, "b")
     code, out = mirror()
@@ -172,7 +172,7 @@ def test_deletion_of_many_keys_keeps_the_others(source, destination) -> None:
         assert contents(destination) == {"m": b"m", "end": b"end"}
 
 
-def test_mirror_ends_if_a_revision_has_too_many_changes(source, destination) -> None:
+def test_mirror_exits_if_a_revision_has_too_many_changes(source, destination) -> None:
     with following(source, destination) as process:
         with source.client.lease() as lease:
             for number in range(13):
@@ -182,7 +182,7 @@ def test_mirror_ends_if_a_revision_has_too_many_changes(source, destination) -> 
     assert len(contents(destination)) == 26
 
 
-def test_killed_copy_continues_at_its_revision(source, destination) -> None:
+def test_killed_copy_resumes_at_its_revision(source, destination) -> None:
     names = [f"k{number:04}" for number in range(3000)]
     for at in range(0, len(names), 100):
         source.client.txn([], [Put(name, name) for name in names[at : at + 100]])
@@ -200,7 +200,7 @@ def test_killed_copy_continues_at_its_revision(source, destination) -> None:
     assert contents(destination) == contents(source)
 
 
-def test_mirror_continues_where_it_was_killed(source, destination) -> None:
+def test_mirror_resumes_where_it_was_killed(source, destination) -> None:
     fill(source, "a", "b")
     with following(source, destination):
         fill(source, "c")
@@ -249,7 +249,7 @@ def test_mirror_logs_in_to_both_clusters(source, destination) -> None:
 
 
 @pytest.mark.parametrize("login", ["", "--dest-user=root:1", "--dest-auth-jwt-token={}"])
-def test_token_stays_with_the_source(source, destination, login) -> None:
+def test_token_is_sent_only_to_the_source(source, destination, login) -> None:
     source.enable_auth("2")
     destination.enable_auth("1")
     token = call(source.url, "auth/authenticate", name="root", password="2")["token"]
@@ -321,7 +321,7 @@ def test_mirror_compares_all_keys_of_a_source_that_lost_revisions(
         assert contents(destination) == {"d": b"d"}
 
 
-def test_mirror_ends_when_its_progress_is_deleted(source, destination) -> None:
+def test_mirror_exits_when_its_progress_key_is_deleted(source, destination) -> None:
     with following(source, destination) as process:
         fill(source, "a")
         wait_for_key(destination, "a")
@@ -333,7 +333,7 @@ def test_mirror_ends_when_its_progress_is_deleted(source, destination) -> None:
     assert contents(destination) == {"a": b"a"}
 
 
-def test_two_mirrors_in_a_circle_are_refused(source, destination, mirror, capfd) -> None:
+def test_mirror_cycle_is_rejected(source, destination, mirror, capfd) -> None:
     assert mirror()[0] == 0
     back = ["--endpoints", destination.url, "mirror", "--once"]
     assert run([*back, "--overwrite", source.url]) == 1
@@ -363,7 +363,7 @@ def test_mirror_refuses_its_own_source_without_a_write(source, capfd, keys, flag
     assert capfd.readouterr().out == "found 0 leases\n"
 
 
-def test_progress_with_a_wrong_value_is_reported(source, destination, mirror) -> None:
+def test_invalid_progress_value_is_reported(source, destination, mirror) -> None:
     destination.client.put(KEY, "x")
     assert mirror() == (1, f"Error: {KEY} is not a valid progress record; delete this key\n")
 
@@ -386,7 +386,7 @@ def test_refused_change_is_reported_with_its_revision(source, capfd) -> None:
         (["--max-txn-ops=1", "x"], "--max-txn-ops must be at least 2"),
     ],
 )
-def test_wrong_arguments_are_explained(args, message, capfd) -> None:
+def test_invalid_arguments_are_explained(args, message, capfd) -> None:
     for name in ("mirror", "make-mirror"):
         assert run([name, *args]) == 128
         assert message in capfd.readouterr().err

@@ -16,14 +16,14 @@ def joined_revisions(*steps: Step) -> list[int]:
     return [each.progress.revision for each in joined(steps, max_operations=4)]
 
 
-def test_steps_are_joined_up_to_the_limit_of_a_transaction() -> None:
+def test_steps_are_merged_up_to_the_transaction_limit() -> None:
     assert [*joined([], 4)] == []
     one, two = step(1, {b"a": b"1"}), step(2, {b"b": None, b"c": b""})
     assert [*joined([one, two], 4)] == [step(2, {b"a": b"1", b"b": None, b"c": b""})]
     assert joined_revisions(one, two, step(3, {}), step(4, {b"d": b""})) == [3, 4]
 
 
-def test_steps_with_the_same_key_or_large_values_stay_apart() -> None:
+def test_steps_with_the_same_key_or_large_values_are_not_merged() -> None:
     assert joined_revisions(step(1, {b"a": b"1"}), step(2, {b"a": None}), step(3, {})) == [1, 3]
     large = bytes(600_000)
     assert joined_revisions(step(1, {b"a": large}), step(2, {b"b": large})) == [1, 2]

@@ -9,7 +9,7 @@ from pyetcd.ctl.v3.undo import lacks_undo
 
 
 @pytest.mark.parametrize(("status", "is_missing"), [(404, True), (403, False), (413, False)])
-def test_error_page_of_a_proxy_means_a_missing_method_only_with_404(status, is_missing):
+def test_proxy_error_page_means_a_missing_method_only_if_it_is_404(status, is_missing):
     with pytest.raises(NotEtcd) as raised:
         reason_in(Answer(status, b"<html>error</html>"))
     assert lacks_undo(raised.value) == is_missing

@@ -47,13 +47,15 @@ def type_on_terminal(monkeypatch: pytest.MonkeyPatch, typed: str) -> None:
 @pytest.mark.parametrize(
     ("prefix", "is_named"), [("/app", True), ("/app/", False), ("/apple", False)]
 )
-def test_neighbors_are_named(etcd: Server, ctl, line: str, prefix: str, is_named: bool) -> None:
+def test_prefix_that_also_matches_neighbors_causes_a_warning(
+    etcd: Server, ctl, line: str, prefix: str, is_named: bool
+) -> None:
     etcd.client.role_add("r")
     code, _, errors = ctl(f"{line} --prefix {prefix}")
     assert (code, NAMED in errors, "Warning" in errors) == (0, is_named, is_named)
 
 
-def test_mirror_names_the_neighbors_that_it_replaces(ctl) -> None:
+def test_mirror_reports_the_neighbors_that_it_replaces(ctl) -> None:
     assert NAMED in ctl("mirror URL --once --prefix other --dest-prefix /app --overwrite")[2]
 
 
@@ -63,26 +65,30 @@ def test_keys_that_sort_next_to_the_folder_are_neighbors(etcd: Server, ctl) -> N
     assert ': "/app-v2/a", "/app.", "/app0", "/apple/a"' in ctl("del --prefix /app")[2]
 
 
-def test_deleting_by_the_start_of_a_name_is_silent(ctl) -> None:
+def test_deleting_by_a_partial_name_gives_no_warning(ctl) -> None:
     assert ctl("del --prefix /ap") == (0, "4\n", "")
 
 
 @pytest.mark.parametrize(("typed", "left"), [("y\n", 0), ("\n", 4), ("no\n", 4), ("", 4)])
-def test_revert_asks_on_a_terminal(etcd: Server, ctl, monkeypatch, typed: str, left: int) -> None:
+def test_revert_prompts_on_a_terminal(
+    etcd: Server, ctl, monkeypatch, typed: str, left: int
+) -> None:
     type_on_terminal(monkeypatch, typed)
     code, _, errors = ctl("revert --prefix /app --to START")
     assert (code, etcd.client.count_prefix("/app")) == (1 if left else 0, left)
     assert f"{NAMED}\nRevert these too?" in errors
 
 
-def test_revert_does_not_ask_if_the_prefix_is_not_a_folder(etcd: Server, ctl, monkeypatch) -> None:
+def test_revert_does_not_prompt_if_the_prefix_is_not_a_folder(
+    etcd: Server, ctl, monkeypatch
+) -> None:
     type_on_terminal(monkeypatch, "")
     code, _, errors = ctl("revert --prefix /ap --to START")
     assert (code, errors, etcd.client.count_prefix("/ap")) == (0, "", 0)
 
 
 @pytest.mark.parametrize("is_deleted", [False, True], ids=["unchanged folder", "deleted folder"])
-def test_revert_asks_if_the_folder_has_or_had_keys(
+def test_revert_prompts_if_the_folder_has_or_had_keys(
     etcd: Server, ctl, monkeypatch, is_deleted: bool
 ) -> None:
     revision = etcd.client.put("/apple/a", "new")
@@ -94,7 +100,7 @@ def test_revert_asks_if_the_folder_has_or_had_keys(
     assert "Revert these too?" in errors
 
 
-def test_literal_revert_and_its_undo_do_not_ask(etcd: Server, ctl, monkeypatch) -> None:
+def test_literal_revert_and_its_undo_do_not_prompt(etcd: Server, ctl, monkeypatch) -> None:
     type_on_terminal(monkeypatch, "")
     _, output, errors = ctl("revert --prefix /app --to START --literal")
     assert (errors, etcd.client.count_prefix("/app")) == ("", 0)

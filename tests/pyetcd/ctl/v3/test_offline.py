@@ -14,7 +14,7 @@ from pyetcd.ctl.v3.txn import comparison
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])
-def test_completion_prints_the_code_of_a_shell(
+def test_completion_prints_a_script_for_the_shell(
     shell: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(["completion", shell]) == 0
@@ -27,7 +27,7 @@ def test_completion_lists_the_shells(args: list[str], capsys: pytest.CaptureFixt
     assert capsys.readouterr().err == "Error: name one shell: bash, zsh, fish, powershell\n"
 
 
-def test_txn_without_input_says_what_to_write(
+def test_txn_without_input_explains_the_expected_format(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.StringIO())
@@ -46,14 +46,14 @@ def test_unknown_output_format_is_refused_before_the_request(
     )
 
 
-def test_txn_reads_the_escapes_of_go() -> None:
+def test_txn_parses_go_escape_sequences() -> None:
     compare = comparison(r'value("\\x00\x00\"é") = "\xff\377\u00e9"')
     assert (compare.key, compare.value) == (b'\\x00\0"\xc3\xa9', b"\xff\xff\xc3\xa9")
     with pytest.raises(Failed, match="invalid txn compare request"):
         comparison(r'value("\x1") = "1"')
 
 
-def test_condition_without_quotes_says_what_to_write() -> None:
+def test_unquoted_condition_error_shows_the_correct_form() -> None:
     with pytest.raises(Failed) as caught:
         comparison("value(a) = 1")
     error, hint = caught.value.text.splitlines()
@@ -120,7 +120,7 @@ def test_mirror_that_runs_once_reports_an_unreachable_cluster(
 
 
 @pytest.mark.slow
-def test_name_instead_of_an_id_is_refused_although_no_member_answers(
+def test_name_instead_of_an_id_is_rejected_even_if_no_member_responds(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     with socket.create_server(("127.0.0.1", 0)) as silent:

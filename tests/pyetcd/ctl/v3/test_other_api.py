@@ -32,7 +32,7 @@ def ctl(etcd: Server, capsys: pytest.CaptureFixture[str]) -> Ctl:
     return Ctl(etcd, capsys)
 
 
-def test_key_of_the_v2_api_is_named_when_the_v3_api_lacks_it(ctl: Ctl) -> None:
+def test_missing_v3_key_points_to_a_matching_v2_key(ctl: Ctl) -> None:
     assert ctl("set app/color blue") == (0, "blue\n", "")
     path = "/app/color"
     get, rm = (f"ETCDCTL_API=2 pyetcdctl {command} {path}" for command in ("get", "rm"))
@@ -44,7 +44,7 @@ def test_key_of_the_v2_api_is_named_when_the_v3_api_lacks_it(ctl: Ctl) -> None:
     assert ctl("get shape") == (0, "", "")
 
 
-def test_key_of_the_v3_api_is_named_when_the_v2_api_lacks_it(
+def test_missing_v2_key_points_to_a_matching_v3_key(
     ctl: Ctl, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert ctl("ls") == (0, "", "")
@@ -69,7 +69,7 @@ def test_key_of_the_v3_api_is_named_when_the_v2_api_lacks_it(
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_auth_enable_names_the_keys_that_stay_open(
+def test_auth_enable_warns_that_v2_keys_stay_unprotected(
     ctl: Ctl, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert ctl("user add root:pw")[0] == 0
@@ -85,7 +85,7 @@ def test_auth_enable_names_the_keys_that_stay_open(
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_auth_enable_of_the_v2_api_names_the_open_v3_api(
+def test_v2_auth_enable_warns_that_the_v3_api_stays_unprotected(
     ctl: Ctl, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("ETCDCTL_API", "2")
@@ -101,7 +101,7 @@ def test_auth_enable_of_the_v2_api_names_the_open_v3_api(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("text", [V2_IS_OPEN, V3_IS_OPEN, GUESTS_ARE_ADMITTED])
-def test_commands_of_the_warnings_are_valid_shell(text: str) -> None:
+def test_commands_in_warnings_are_valid_shell(text: str) -> None:
     commands = text.partition("run: ")[2]
     assert commands
     subprocess.run(["bash", "-n", "-c", commands], check=True)

@@ -32,12 +32,12 @@ NOW = 1_766_560_720
         ("2025-12-23T12:00Z", Moment(time=1_766_491_200)),
     ],
 )
-def test_moment_is_a_revision_a_time_or_a_duration(typed: str, expected: Moment) -> None:
+def test_point_in_time_is_a_revision_a_time_or_a_duration(typed: str, expected: Moment) -> None:
     assert parse(typed, NOW) == expected
 
 
 @pytest.mark.parametrize("typed", ["2027-01-01", "last week", "0x", ""])
-def test_other_moments_are_refused_with_an_example(typed: str) -> None:
+def test_invalid_point_in_time_is_rejected_with_an_example(typed: str) -> None:
     with pytest.raises(Failed) as raised:
         parse(typed, NOW)
     assert 'ago", or a revision' in raised.value.args[1]
@@ -54,7 +54,7 @@ def ctl(etcd: Server, capfd: pytest.CaptureFixture[str]) -> Ctl:
     return command
 
 
-def test_folder_is_compared_and_goes_back(etcd: Server, ctl: Ctl) -> None:
+def test_folder_can_be_diffed_and_reverted(etcd: Server, ctl: Ctl) -> None:
     for key, value in (("f/a", "1\n2\n3"), ("f/gone", "x"), ("g", "other")):
         last = etcd.client.put(key, value)
     etcd.client.put("f/a", "1\n2\n4")
@@ -142,7 +142,7 @@ def test_undo_of_a_move_keeps_a_value_that_it_cannot_move_back(etcd: Server, ctl
     assert etcd.client.get_value("database/url") == etcd.client.get_value("db/user") == b"prod"
 
 
-def test_revert_to_a_time_succeeds_although_it_leaves_out_leased_keys(etcd, ctl: Ctl) -> None:
+def test_revert_to_a_time_succeeds_although_it_skips_leased_keys(etcd, ctl: Ctl) -> None:
     before = etcd.client.put("f/a", "")
     etcd.client.put("f/worker", "", ttl_seconds=60)
     code, lines = ctl("revert", "--prefix", "f/", "--to", str(before))
@@ -160,7 +160,7 @@ def test_revert_previews_the_values_that_it_restores(etcd: Server, ctl: Ctl) -> 
     assert etcd.client.get_value("a") == b"3"
 
 
-def test_history_shows_the_changed_field_of_json(etcd: Server, ctl: Ctl) -> None:
+def test_history_shows_the_changed_json_field(etcd: Server, ctl: Ctl) -> None:
     etcd.client.put("a", '{"x":1,"y":2}')
     last = etcd.client.put("a", '{"x":1,"y":3}')
     assert ctl("history", "a", "--limit", "1", "--diff")[1] == [
@@ -228,7 +228,7 @@ def test_time_warns_if_the_clocks_of_cluster_and_client_differ(ctl: Ctl, monkeyp
     assert re.match(r"Warning: the cluster's clock is (359|360)\d seconds behind", lines[0])
 
 
-def test_line_that_undoes_a_revert_works_for_a_key_with_a_dash(etcd: Server, ctl: Ctl) -> None:
+def test_undo_command_works_for_a_key_that_starts_with_a_dash(etcd: Server, ctl: Ctl) -> None:
     first = etcd.client.put("-a b", "old")
     etcd.client.put("-a b", "new")
     _, lines = ctl("revert", "--to", str(first), "--", "-a b")
@@ -241,7 +241,7 @@ def test_line_that_undoes_a_revert_works_for_a_key_with_a_dash(etcd: Server, ctl
     "line",
     ["get a --at", "history a --from", "history a --to", "diff a --from 1 --to", "revert a --to"],
 )
-def test_empty_variable_does_not_mean_now(ctl: Ctl, line: str) -> None:
+def test_empty_time_argument_does_not_mean_now(ctl: Ctl, line: str) -> None:
     code, lines = ctl(*line.split(), "")
     assert code == 1
     assert lines == [
@@ -265,7 +265,9 @@ def test_revert_to_zero_explains_that_it_is_not_the_first_revision(ctl: Ctl) -> 
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])
-def test_moment_before_the_history_says_since_when_it_is_known(etcd, ctl, is_compacted) -> None:
+def test_time_before_the_retained_history_reports_the_earliest_known_time(
+    etcd, ctl, is_compacted
+) -> None:
     revision = etcd.client.put("a", "")
     if is_compacted:
         ctl("compaction", str(revision))
@@ -278,5 +280,5 @@ def test_moment_before_the_history_says_since_when_it_is_known(etcd, ctl, is_com
 @pytest.mark.parametrize(
     "line", ["diff a", "revert a", "get a --at x", "get a --at 3 --rev 3", "diff a --from x"]
 )
-def test_missing_or_unknown_moment_is_refused(ctl: Ctl, line: str) -> None:
+def test_missing_or_unknown_point_in_time_is_rejected(ctl: Ctl, line: str) -> None:
     assert ctl(*line.split())[0] == 128

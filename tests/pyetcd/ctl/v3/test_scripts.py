@@ -33,7 +33,7 @@ def script(etcd: Server, text: str, typed: str = "") -> str:
     return ended.stdout
 
 
-def test_alarm_disarm_ends_all_alarms(etcd: Server, capsys: pytest.CaptureFixture[str]) -> None:
+def test_alarm_disarm_clears_all_alarms(etcd: Server, capsys: pytest.CaptureFixture[str]) -> None:
     alarms = [(etcd.member_id, "NOSPACE"), (7, "CORRUPT")]
     for member_id, alarm in alarms:
         fields = {"action": "ACTIVATE", "memberID": member_id, "alarm": alarm}
@@ -56,13 +56,13 @@ def test_alarm_disarm_ends_all_alarms(etcd: Server, capsys: pytest.CaptureFixtur
     ["lock l -- cat", "watch k --rev=1 -- sh -c 'cat; kill $PPID'"],
     ids=["lock", "watch"],
 )
-def test_program_of_a_command_leaves_the_input_of_the_script(etcd: Server, command: str) -> None:
+def test_child_program_does_not_consume_the_scripts_stdin(etcd: Server, command: str) -> None:
     etcd.client.put("k", "v")
     loop = f"while read host; do ctl {command} >/dev/null; echo $host; done"
     assert script(etcd, loop, "a\nb\nc\n") == "a\nb\nc\n"
 
 
-def test_program_that_cannot_start_ends_a_watch(
+def test_watch_exits_if_its_program_cannot_start(
     etcd: Server, tmp_path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     etcd.client.put("k", "v")
@@ -75,7 +75,7 @@ def test_program_that_cannot_start_ends_a_watch(
 
 
 @pytest.mark.slow
-def test_lines_of_an_interactive_watch_use_the_key_of_the_environment(etcd: Server) -> None:
+def test_interactive_watch_uses_the_key_from_the_environment(etcd: Server) -> None:
     etcd.client.put("k", "v")
     line = "watch --rev 1 -- sh -c 'kill $PPID'"
     text = f"export ETCDCTL_WATCH_KEY=k; ctl watch --interactive <<< {shlex.quote(line)}; true"
@@ -84,7 +84,7 @@ def test_lines_of_an_interactive_watch_use_the_key_of_the_environment(etcd: Serv
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_interactive_watch_tells_its_progress_after_all_events(etcd: Server) -> None:
+def test_interactive_watch_reports_progress_after_all_events(etcd: Server) -> None:
     ctl = [sys.executable, "-m", "pyetcd.ctl", "--endpoints", etcd.url]
     pipe = subprocess.PIPE
     with subprocess.Popen([*ctl, "watch", "-i"], stdin=pipe, stdout=pipe, stderr=pipe) as watch:
@@ -103,7 +103,7 @@ def test_interactive_watch_tells_its_progress_after_all_events(etcd: Server) -> 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["TERM", "HUP"])
-def test_lock_stays_until_its_program_has_ended(etcd: Server, tmp_path: Path, name: str) -> None:
+def test_lock_is_held_until_its_program_exits(etcd: Server, tmp_path: Path, name: str) -> None:
     program = f"kill -{name} $PPID; sleep 0.5; touch {tmp_path}/end"
     ctl = [sys.executable, "-m", "pyetcd.ctl", "--endpoints", etcd.url]
     subprocess.run([*ctl, "lock", "l", "--", "sh", "-c", program], check=True)
@@ -141,7 +141,7 @@ def test_lock_that_was_deleted_while_its_program_ran_is_reported(
         assert "job was lost" in capsys.readouterr().err
 
 
-def test_lock_reports_the_signal_that_has_ended_its_program(
+def test_lock_reports_the_signal_that_killed_its_program(
     etcd: Server, capsys: pytest.CaptureFixture[str]
 ) -> None:
     command = ["lock", "--ttl=0", "job", "--", "sh", "-c", "kill -KILL $$"]
@@ -177,7 +177,7 @@ def test_lock_that_is_not_released_is_reported(
     assert "job was not released; it expires within 60 s" in capsys.readouterr().err
 
 
-def test_undelete_restores_the_key_of_an_ended_lease_only_when_asked(
+def test_undelete_restores_the_key_of_an_expired_lease_only_on_request(
     etcd: Server, capsys: pytest.CaptureFixture[str]
 ) -> None:
     ctl = ["--endpoints", etcd.url, "undelete"]
@@ -220,7 +220,7 @@ def test_input_is_stored_as_typed_in_every_locale(etcd: Server) -> None:
 
 
 @pytest.mark.slow
-def test_passwords_of_several_commands_are_lines_of_one_input(etcd: Server) -> None:
+def test_several_commands_read_their_passwords_from_successive_input_lines(etcd: Server) -> None:
     text = "ctl user add a --interactive=false; ctl user add b --interactive=false; cat"
     assert script(etcd, text, "one\ntwo\nrest\n") == "User a created\nUser b created\nrest\n"
 

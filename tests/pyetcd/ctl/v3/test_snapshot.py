@@ -151,7 +151,7 @@ def test_printed_commands_start_members_that_clients_reach(
     assert shlex.split(capsys.readouterr().out)[-1] == f"http://{clients[1]}"
 
 
-def test_client_port_without_tls_is_not_advised_for_members_with_tls(
+def test_plaintext_client_port_is_not_suggested_for_tls_members(
     saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     url = "https://10.0.0.1:2380"
@@ -162,7 +162,7 @@ def test_client_port_without_tls_is_not_advised_for_members_with_tls(
     )
 
 
-def test_several_members_are_created_beside_each_other(saved: Path, tmp_path: Path) -> None:
+def test_several_members_can_be_restored_side_by_side(saved: Path, tmp_path: Path) -> None:
     assert restore(saved, "--data-dir", tmp_path, "--initial-cluster", CLUSTER) == 0
     assert sorted(path.name for path in tmp_path.iterdir()) == ["a.etcd", "b.etcd"]
 
@@ -183,7 +183,7 @@ def test_several_members_are_created_beside_each_other(saved: Path, tmp_path: Pa
         ),
     ],
 )
-def test_wrong_flags_of_restore_are_explained(
+def test_invalid_restore_flags_are_explained(
     flags: list[str],
     code: int,
     problem: str,
@@ -196,7 +196,7 @@ def test_wrong_flags_of_restore_are_explained(
     assert not (tmp_path / "new").exists()
 
 
-def test_sources_without_all_data_are_refused(
+def test_incomplete_sources_are_rejected(
     saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     data = saved.read_bytes()
@@ -214,7 +214,7 @@ def test_sources_without_all_data_are_refused(
     assert restore(tmp_path / "copied", "--data-dir", tmp_path / "new", "--skip-hash-check") == 0
 
 
-def test_packed_backup_is_restored_after_the_commands_of_the_errors(
+def test_compressed_backup_is_restored_by_following_the_error_messages(
     saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     archive = tmp_path / "archive"
@@ -229,7 +229,7 @@ def test_packed_backup_is_restored_after_the_commands_of_the_errors(
     assert restore(tmp_path / "kept.snapshot", "--data-dir", tmp_path / "new") == 0
 
 
-def test_exit_codes_are_those_of_etcdctl(
+def test_exit_codes_match_etcdctl(
     saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     missing = str(tmp_path / "missing")
@@ -243,7 +243,7 @@ def test_exit_codes_are_those_of_etcdctl(
 
 
 @needs_etcd
-def test_status_is_that_of_etcdutl(saved: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_status_matches_etcdutl(saved: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["-w", "json", "snapshot", "status", str(saved)]) == 0
     found = json.loads(capsys.readouterr().out)
     theirs = subprocess.check_output([ETCDUTL, "-w", "json", "snapshot", "status", saved])
@@ -251,7 +251,7 @@ def test_status_is_that_of_etcdutl(saved: Path, capsys: pytest.CaptureFixture[st
     assert found == json.loads(theirs) | {"totalKey": 2, "version": "3.6.0"}
 
 
-def test_empty_source_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_empty_source_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     with Server() as server:
         file = str(tmp_path / "file")
         assert run(["--endpoints", server.url, "snapshot", "save", file]) == 0
@@ -259,7 +259,7 @@ def test_empty_source_is_named(tmp_path: Path, capsys: pytest.CaptureFixture[str
     assert f"there are no keys in {file}: restored 0 keys" in capsys.readouterr().out
 
 
-def test_backup_of_a_damaged_directory_has_all_before_the_damage(
+def test_backup_of_a_damaged_directory_keeps_everything_before_the_damage(
     saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     old, copy = tmp_path / "old", tmp_path / "copy"
@@ -277,7 +277,7 @@ def test_backup_of_a_damaged_directory_has_all_before_the_damage(
     assert summarize(v2, v3).keys == 2
 
 
-def test_directory_without_a_log_has_all_of_its_snapshot(
+def test_directory_without_a_log_yields_its_whole_snapshot(
     saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     old, new = tmp_path / "old", tmp_path / "new"
@@ -290,7 +290,7 @@ def test_directory_without_a_log_has_all_of_its_snapshot(
 
 
 @pytest.mark.slow
-def test_last_member_of_a_lost_majority_sends_a_snapshot(
+def test_last_surviving_member_sends_a_snapshot_without_quorum(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     with Cluster(3) as cluster:
@@ -311,7 +311,7 @@ def directory(saved: Path, tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_restore_chooses_the_last_backup_before_a_moment(
+def test_restore_chooses_the_last_backup_before_the_given_time(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     new = directory / "new"
@@ -338,7 +338,7 @@ def test_restore_of_a_directory_chooses_the_newest_backup(
         ("monday", '--at: invalid time "monday"'),
     ],
 )
-def test_restore_without_backup_for_the_moment_fails(
+def test_restore_fails_if_no_backup_precedes_the_given_time(
     directory: Path, capsys: pytest.CaptureFixture[str], moment: str, reason: str
 ) -> None:
     assert restore(directory, "--data-dir", directory / "new", "--at", moment) != 0
@@ -346,7 +346,7 @@ def test_restore_without_backup_for_the_moment_fails(
     assert not (directory / "new").exists()
 
 
-def test_restore_names_the_backup_before_a_damaged_one(
+def test_restore_suggests_the_backup_before_a_damaged_one(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     first, second = sorted(directory.iterdir())
@@ -359,7 +359,7 @@ def test_restore_names_the_backup_before_a_damaged_one(
     assert restore(directory, "--data-dir", directory / "chosen", "--from", first) == 0
 
 
-def test_restore_of_a_file_needs_no_moment(
+def test_restoring_a_file_needs_no_time(
     saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert restore(saved, "--data-dir", tmp_path / "new", "--at", "10m") != 0

@@ -45,13 +45,13 @@ def test_endpoint_without_a_socket_is_explained(
     assert reason in capsys.readouterr().err
 
 
-def test_client_in_python_watches_through_a_socket(server: Server) -> None:
+def test_python_client_watches_through_a_socket(server: Server) -> None:
     with server.client.watch("a") as watch:
         server.client.put("a", "1")
         assert next(watch).kv.value == b"1"
 
 
-def test_flags_for_tls_and_a_user_are_no_problem_on_a_socket() -> None:
+def test_tls_and_user_flags_are_accepted_on_a_socket() -> None:
     settings = Settings(insecure_transport=False)
     assert settings.find_tls(["unix:etcd.sock"], "root") is None
     assert settings.find_tls(["unix:etcd.sock", "https://h:1"], "") is not None

@@ -28,7 +28,7 @@ def test_flags_select_the_scheme_of_endpoints_without_one(server: Server, tmp_pa
     assert run([*save, "--cacert", server.ca_file]) == 0
 
 
-def test_missing_client_certificate_is_named(
+def test_missing_client_certificate_is_reported(
     tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     trusted = f"--trusted-ca-file={certificates().ca_file}"

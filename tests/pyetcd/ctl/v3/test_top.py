@@ -56,7 +56,7 @@ def test_load_is_attributed_to_users_and_prefixes_and_only_root_sees_it(top, cap
         assert "permission denied" in capsys.readouterr().err
 
 
-def test_members_are_added_up_and_a_lease_counts_once(top, capsys):
+def test_members_are_aggregated_and_each_lease_counts_once(top, capsys):
     grpc = pytest.importorskip("grpc")
     with Cluster(3) as cluster:
         first, second, _ = cluster.members

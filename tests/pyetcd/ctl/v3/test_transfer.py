@@ -99,7 +99,9 @@ def delete_after_read(monkeypatch: pytest.MonkeyPatch, client: Client, key: str)
 @pytest.mark.parametrize(
     ("count", "line"), [(1, "a/0 b"), (3, "--prefix a/ b/"), (126, "--prefix a/ b/")]
 )
-def test_move_does_not_revive_a_deleted_key(etcd, ctl, monkeypatch, count: int, line: str) -> None:
+def test_move_does_not_resurrect_a_deleted_key(
+    etcd, ctl, monkeypatch, count: int, line: str
+) -> None:
     etcd.client.txn([], [Put(f"a/{number}", "") for number in range(count)])
     delete_after_read(monkeypatch, etcd.client, f"a/{count // 2}")
     code, output = ctl("mv", *line.split())
@@ -107,7 +109,7 @@ def test_move_does_not_revive_a_deleted_key(etcd, ctl, monkeypatch, count: int, 
     assert (etcd.client.count_prefix("a/"), etcd.client.count_prefix("b")) == (count - 1, 0)
 
 
-def test_large_move_reports_a_revived_key_and_can_be_undone(etcd, capfd, monkeypatch) -> None:
+def test_large_move_reports_a_resurrected_key_and_can_be_undone(etcd, capfd, monkeypatch) -> None:
     etcd.client.txn([], [Put(f"a/{number}", "") for number in range(127)])
     delete_after_read(monkeypatch, etcd.client, "a/7")
     assert run(["--endpoints", etcd.url, "mv", "--prefix", "a/", "b/"]) == 1
@@ -128,7 +130,7 @@ def test_large_move_reports_a_revived_key_and_can_be_undone(etcd, capfd, monkeyp
         (("import",), "needs one file"),
     ],
 )
-def test_wrong_names_are_explained(
+def test_invalid_names_are_explained(
     etcd: Server, ctl: Ctl, args: tuple[str, ...], reason: str
 ) -> None:
     etcd.client.put("/app/color", "red")
@@ -138,9 +140,7 @@ def test_wrong_names_are_explained(
 
 
 @pytest.mark.parametrize("name", ["app.json", "app.yaml"])
-def test_exported_folder_is_imported_again(
-    etcd: Server, ctl: Ctl, tmp_path: Path, name: str
-) -> None:
+def test_exported_folder_can_be_imported(etcd: Server, ctl: Ctl, tmp_path: Path, name: str) -> None:
     file = str(tmp_path / name)
     for key, value in VALUES.items():
         etcd.client.put(key, value)
@@ -171,7 +171,7 @@ def test_exported_folder_is_imported_again(
         ),
     ],
 )
-def test_wrong_file_changes_nothing(
+def test_invalid_file_changes_nothing(
     etcd: Server, ctl: Ctl, tmp_path: Path, content: str, reason: str
 ) -> None:
     (tmp_path / "file").write_text(content)
@@ -181,7 +181,7 @@ def test_wrong_file_changes_nothing(
     assert not values(etcd.client)
 
 
-def test_import_warns_about_a_field_that_becomes_no_key(etcd, ctl, tmp_path: Path) -> None:
+def test_import_warns_about_a_field_that_maps_to_no_key(etcd, ctl, tmp_path: Path) -> None:
     (tmp_path / "file").write_text("logo: {base64: aGk=}\nbanner:\n  text: Sale\n")
     code, output = ctl("import", str(tmp_path / "file"), "--prefix", "app/")
     assert (code, output.count("Warning")) == (0, 1)
@@ -262,7 +262,7 @@ def test_export_that_cannot_be_flushed_keeps_the_earlier_file(etcd, ctl, tmp_pat
     assert (code != 0, "Input/output error" in output, path.read_text()) == (True, True, "earlier")
 
 
-def test_snapshot_is_flushed_before_it_gets_its_name(etcd, ctl, tmp_path, monkeypatch):
+def test_snapshot_is_flushed_before_it_is_renamed(etcd, ctl, tmp_path, monkeypatch):
     def record(descriptor: int) -> None:
         flushes.append((os.fstat(descriptor).st_ino, path.exists()))
 
@@ -297,7 +297,9 @@ def test_new_export_is_private_and_has_the_requested_format(etcd, ctl, tmp_path:
         ("a/1 a/3 b/2", "mv --prefix a/ b/", "b/1 b/2 b/3"),
     ],
 )
-def test_folder_stays_a_folder(etcd, ctl, keys: str, line: str, expected: str | None) -> None:
+def test_moved_or_copied_folder_stays_a_folder(
+    etcd, ctl, keys: str, line: str, expected: str | None
+) -> None:
     for key in keys.split():
         etcd.client.put(key, "")
     code, output = ctl(*line.split())
@@ -444,7 +446,7 @@ def test_signal_stops_a_move_where_it_can_be_undone(
     assert values(etcd.client) == before
 
 
-def test_one_level_is_listed(etcd: Server, ctl: Ctl, monkeypatch) -> None:
+def test_list_shows_only_one_level(etcd: Server, ctl: Ctl, monkeypatch) -> None:
     monkeypatch.setattr("pyetcd.ctl.v3.listing._PAGE_KEYS", 2)
     for key in ("/a/1", "/a/b", "/a/b/1", "/a/b/2", "/a/b/3", "/a/b0", "/a/c/d/1", "/ab", "top"):
         etcd.client.put(key, "")

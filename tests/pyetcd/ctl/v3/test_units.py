@@ -17,6 +17,8 @@ from pyetcd.testing import Server
         ("put a b --max-recv-bytes 2M", 1, "use 2MiB"),
     ],
 )
-def test_unit_is_read_or_explained(etcd: Server, capfd, line: str, code: int, output: str) -> None:
+def test_unit_is_parsed_or_explained(
+    etcd: Server, capfd, line: str, code: int, output: str
+) -> None:
     assert run(["--endpoints", etcd.url, *line.split()]) == code
     assert output in "".join(capfd.readouterr())

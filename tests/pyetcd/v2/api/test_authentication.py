@@ -45,7 +45,7 @@ def status(world: AuthWorld, who: str | None, method: str = "GET", path: str = "
         (b"dTpw", None),
     ],
 )
-def test_credential_is_read_as_in_go(header, credential):
+def test_credential_is_parsed_as_in_go(header, credential):
     assert read_credential(header) == credential
 
 
@@ -94,7 +94,7 @@ def test_unknown_user_costs_a_password_check(caplog):
         ("", ""),
     ],
 )
-def test_password_checks_take_turns_by_address_and_user(address, origin):
+def test_password_checks_are_scheduled_fairly_by_address_and_user(address, origin):
     world = world_with_joe()
     for who in ("joe:wrong", "nobody:x", "somebody:x"):
         world.begin("GET", "/v2/keys/a", who=who, peer=address)
@@ -158,7 +158,7 @@ def test_session_has_current_permissions():
     assert world.passwords.checked == [b"pw-joe"]
 
 
-def test_permission_for_directory_shows_its_values():
+def test_directory_permission_reveals_values_in_its_listing():
     """etcd shows them, too, although the keys themselves cannot be read."""
     world = AuthWorld().with_role("lister", ("/d",), ()).with_user("joe", "lister")
     world.with_role("all", *EVERYTHING).with_user("ann", "all").enabled()
@@ -217,7 +217,7 @@ def test_check_is_cancelled_when_all_clients_disconnect():
     assert not world.guard.sessions._checks
 
 
-def test_check_that_ends_after_disconnect_has_no_effect():
+def test_check_that_completes_after_disconnect_has_no_effect():
     world = world_with_joe()
     world.begin("GET", "/v2/keys/a", who="joe").disconnect()
     world.settle()
@@ -273,7 +273,7 @@ def test_root_only_handler_admits_all_without_auth():
 
 
 @pytest.mark.parametrize("has_v2_users", [False, True])
-def test_root_of_v3_api_decides_about_members_and_users(has_v2_users):
+def test_v3_root_controls_members_and_users(has_v2_users):
     world = world_with_joe() if has_v2_users else AuthWorld()
     for command in (
         v3.AddUser("root", hash_of(b"v3")),

@@ -126,7 +126,7 @@ def test_backup_for_slow_client_pauses(world: World) -> None:
     assert wire.responses("GET")[0].status == 200
 
 
-def test_backup_after_disconnect_makes_room_for_another(world: World) -> None:
+def test_disconnect_frees_the_backup_slot(world: World) -> None:
     for turns in (0, 3):
         for _ in range(MAX_BACKUPS + 1):
             wire = world.begin()

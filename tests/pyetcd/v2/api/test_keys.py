@@ -70,7 +70,7 @@ OTHER_FORM = FORM + "; charset=utf-8"
     ],
 )
 @pytest.mark.parametrize("place", ["body", "query"])
-def test_put_makes_command_from_form_or_query(form: str, command: Command, place: str):
+def test_put_builds_command_from_form_or_query(form: str, command: Command, place: str):
     client = Client()
     if place == "body":
         assert client.command("PUT", "/k", form.encode()) == command
@@ -86,7 +86,7 @@ def test_put_makes_command_from_form_or_query(form: str, command: Command, place
         ("dir=true&ttl=5", CreateInOrder("/k", "", True, Ttl(5, NOW))),
     ],
 )
-def test_post_makes_command_to_create_in_order(form: str, command: Command):
+def test_post_builds_an_in_order_create_command(form: str, command: Command):
     assert Client().command("POST", "/k", form.encode()) == command
 
 
@@ -103,12 +103,12 @@ def test_post_makes_command_to_create_in_order(form: str, command: Command):
         ("?prevExist=true", Delete("/k", False, False)),
     ],
 )
-def test_delete_makes_command_from_query(query: str, command: Command):
+def test_delete_builds_command_from_query(query: str, command: Command):
     assert Client().command("DELETE", f"/k{query}", b"recursive=true") == command
 
 
 @pytest.mark.parametrize("ttl", [0, 1, 10**10, 2**64 - 1])
-def test_ttl_has_wall_clock_of_member(ttl: int):
+def test_ttl_carries_the_members_wall_clock(ttl: int):
     command = Client().command("PUT", "/k", b"ttl=%d" % ttl)
     assert command == Set("/k", "", False, Ttl(ttl, NOW), False)
 
@@ -123,7 +123,7 @@ def test_ttl_has_wall_clock_of_member(ttl: int):
     st.booleans(),
 )
 @settings(max_examples=200, deadline=None)
-def test_plain_value_is_read_as_by_the_form_parser(value: bytes, is_quoted: bool):
+def test_plain_value_fast_path_matches_the_form_parser(value: bytes, is_quoted: bool):
     """Another content type disables the fast path."""
     body = b"value=" + (quote_from_bytes(value).encode() if is_quoted else value)
     outcomes = []
@@ -142,7 +142,7 @@ def test_body_of_other_type_is_ignored(header: str):
     assert Client().command("PUT", "/k", b"value=x", header) == Set("/k", "", False, None, False)
 
 
-def test_too_large_form_is_refused():
+def test_oversized_form_is_rejected():
     body = b"value=" + b"x" * (FORM_BYTES - 6)
     assert len(Client().command("PUT", "/k", body).value) == FORM_BYTES - 6
     client = Client()
@@ -189,14 +189,14 @@ def test_malformed_request_proposes_nothing(method: str):
     ],
 )
 @pytest.mark.parametrize("method", ["PUT", "POST", "DELETE"])
-def test_key_is_the_decoded_path_without_last_slash(method: str, target: str, path: str):
+def test_key_is_the_decoded_path_without_trailing_slash(method: str, target: str, path: str):
     assert Client().command(method, target).path == path
 
 
 # -------------------------------------------------------------------------------------- answers
 
 
-def test_answer_has_headers_of_etcd():
+def test_response_has_etcd_headers():
     client = Client()
     wire = client.begin("PUT", "/k", b"value=v")
     head, _, body = wire.sent.partition(b"\r\n\r\n")
@@ -215,7 +215,7 @@ def test_answer_has_headers_of_etcd():
     )
 
 
-def test_refusal_has_no_headers_of_raft():
+def test_error_response_has_no_raft_headers():
     client = Client()
     client.put("/k")
     answer = client.ask("GET", "/none")
@@ -241,7 +241,7 @@ def test_status_is_201_for_new_keys():
     assert client.ask("DELETE", "/k").status == 200
 
 
-def test_answer_with_no_value_on_success_has_action_only():
+def test_no_value_on_success_returns_only_the_action():
     client = Client()
     answer = client.ask("PUT", "/k", b"value=x&noValueOnSuccess=true")
     assert (answer.status, answer.body) == (201, b'{"action":"set"}\n')
@@ -253,7 +253,7 @@ def test_answer_with_no_value_on_success_has_action_only():
     assert b'"value":"x"' in client.ask("DELETE", "/k?noValueOnSuccess=true").body
 
 
-def test_write_is_answered_after_its_application():
+def test_write_responds_after_it_is_applied():
     client = Client()
     client.server.holds = True
     wire = client.begin("PUT", "/k", b"value=v")
@@ -315,7 +315,7 @@ def test_write_without_event_fails():
 # ---------------------------------------------------------------------------------------- reads
 
 
-def test_get_is_answered_from_local_store():
+def test_get_is_served_from_local_store():
     client = Client()
     client.ask("PUT", "/k", b"value=v&ttl=10")
     client.server.time += 4 * SECOND
@@ -420,7 +420,7 @@ def test_requests_are_counted_by_method_and_error_status():
     )
 
 
-def test_large_values_take_turns():
+def test_large_values_are_proposed_one_per_time_slice():
     client = Client()
     client.server.scheduler.clock = count(step=SLICE_SECONDS).__next__
     wires = [client.begin("PUT", f"/{it}", b"value=" + b"v" * 100_000) for it in range(9)]

@@ -25,7 +25,7 @@ def client_with_many_keys() -> Client:
     return client
 
 
-def test_large_listing_is_sent_in_several_turns():
+def test_large_listing_is_sent_over_several_iterations():
     client = client_with_many_keys()
     wire = client.begin("GET", "/d")
     turns = 0
@@ -43,7 +43,7 @@ def test_large_listing_is_sent_in_several_turns():
 @pytest.mark.slow
 @pytest.mark.every_build
 @pytest.mark.parametrize("path", ["/d", "/large"])
-def test_large_answers_take_turns(path: str):
+def test_large_responses_are_interleaved(path: str):
     client = client_with_many_keys()
     client.store.set("/large", "x" * 100_000, NOW)
     wires = [client.begin("GET", path) for _ in range(20)]
@@ -73,7 +73,7 @@ def test_large_listing_for_slow_client_pauses():
     assert len(json.loads(wire.response().body)["node"]["nodes"]) == NODES
 
 
-def test_large_listing_ends_after_disconnect():
+def test_large_listing_stops_after_disconnect():
     client = client_with_many_keys()
     wire = client.begin("GET", "/d")
     client.run_timers()

@@ -125,7 +125,7 @@ def test_post_that_times_out_is_500(error, caplog):
     assert str(error) in caplog.text
 
 
-def test_post_refused_at_once_is_answered():
+def test_immediately_rejected_post_gets_a_response():
     client = Client()
     error = NotEnoughStartedMembers(0xC)
     client.server.add_member = lambda _, done, _client: done(error)
@@ -209,7 +209,7 @@ def test_post_with_malformed_body_is_400(body, text):
         b' {"peerURLs":["http://a:1"],"name":"x"} \r\n',
     ],
 )
-def test_post_reads_names_of_fields_as_in_go(body):
+def test_post_matches_field_names_as_in_go(body):
     client = Client().begin("POST", "/v2/members", body)
     assert client.server.changes == [("add", THIRD.id, ("http://a:1",))]
 
@@ -291,7 +291,7 @@ def test_put_updates_peer_urls():
         (TIMEOUT, (500, "Internal Server Error")),
     ],
 )
-def test_refused_put_has_status_of_its_reason(error, answer):
+def test_rejected_put_maps_its_reason_to_a_status(error, answer):
     assert message(Client().begin("PUT", "/v2/members/a", URLS).answer(error)) == answer
 
 

@@ -62,7 +62,7 @@ def refused(query: str, body: bytes = b"", method: str = "PUT") -> tuple[int, st
 
 
 @pytest.mark.parametrize("position", range(len(FAULTS)))
-def test_first_error_in_order_of_etcd_is_reported(position: int):
+def test_first_error_is_reported_in_the_same_order_as_etcd(position: int):
     faults = FAULTS[position:]
     query = "&".join(text for text, _, _ in reversed(faults))
     assert refused(query) == faults[0][1:]
@@ -74,7 +74,7 @@ def test_each_error_is_reported_from_query_and_body(fault: str, code: int, cause
 
 
 @pytest.mark.parametrize("method", ["PUT", "POST", "DELETE", "HEAD"])
-def test_wait_is_refused_for_other_methods_than_get(method: str):
+def test_wait_is_rejected_for_methods_other_than_get(method: str):
     expected = (209, '"wait" can only be used with GET requests')
     assert refused("prevValue=&wait=true", method=method) == expected
     assert not understood("wait=false", method=method).wait
@@ -102,7 +102,7 @@ def test_unknown_parameters_are_ignored():
     assert understood("foo=bar") == Parameters()
 
 
-def test_every_parameter_is_read():
+def test_every_parameter_is_parsed():
     query = (
         "value=v&prevValue=p&prevIndex=3&prevExist=false&ttl=7&waitIndex=9&recursive=1&sorted=1"
         "&wait=1&dir=1&quorum=1&stream=1&refresh=0&noValueOnSuccess=1"
@@ -132,7 +132,7 @@ def test_every_parameter_is_read():
         *((text, False) for text in ("0", "f", "F", "false", "False", "FALSE")),
     ],
 )
-def test_boolean_accepts_values_of_go(text: str, value: bool):
+def test_boolean_accepts_go_values(text: str, value: bool):
     assert understood(f"dir={text}").directory is value
     assert understood(f"prevExist={text}").prev_exist is value
 
@@ -153,7 +153,7 @@ def test_boolean_refuses_other_values(text: str):
         (str(2**64 - 1), 2**64 - 1),
     ],
 )
-def test_number_is_decimal_without_sign(text: str, number: int):
+def test_number_is_an_unsigned_decimal(text: str, number: int):
     assert understood(f"prevIndex={text}").prev_index == number
     assert understood(f"waitIndex={text}").wait_index == number
     assert understood(f"ttl={text}").ttl_seconds == number
@@ -173,7 +173,7 @@ def test_empty_ttl_is_none_but_empty_index_is_refused():
     assert refused("prevIndex=")[0] == refused("waitIndex=")[0] == 203
 
 
-def test_body_has_priority_over_query():
+def test_body_takes_precedence_over_query():
     found = understood("value=query&ttl=5&ttl=6", b"value=body&value=second")
     assert (found.value, found.ttl_seconds) == ("body", 5)
     assert refused("prevValue=query", b"prevValue=&prevValue=x")[0] == 201

@@ -60,7 +60,7 @@ def ask(method: str, path: str) -> Response | None:
         ("GET", "/v2/keys/../members", 301),
     ],
 )
-def test_route_leads_to_its_handler(method, path, status):
+def test_route_dispatches_to_its_handler(method, path, status):
     response = ask(method, path)
     assert response.status == status
     assert response.body != b"404 page not found\n"
@@ -70,7 +70,7 @@ def test_route_leads_to_its_handler(method, path, status):
     ("method", "path"),
     [("GET", "/health"), ("PUT", "/v2/keys/a"), ("POST", "/v2/keys/a"), ("DELETE", "/v2/keys/a")],
 )
-def test_route_that_needs_the_cluster_is_answered_later(method, path):
+def test_route_that_needs_the_cluster_responds_asynchronously(method, path):
     assert ask(method, path) is None
 
 
@@ -85,7 +85,7 @@ def test_route_that_needs_the_cluster_is_answered_later(method, path):
         ("GET", "/config/local/log", "PUT"),
     ],
 )
-def test_other_method_is_refused_with_the_allowed_ones(method, path, allow):
+def test_unsupported_method_is_rejected_with_the_allowed_ones(method, path, allow):
     response = ask(method, path)
     assert (response.status, response.header("Allow")) == (405, allow)
 

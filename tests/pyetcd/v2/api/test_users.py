@@ -58,7 +58,7 @@ def test_new_member_has_builtin_roles_only(path, document):
         ("HEAD", ROLES + "/a", "GET,PUT,DELETE"),
     ],
 )
-def test_other_method_is_refused_before_authentication(method, path, allow):
+def test_unsupported_method_is_rejected_before_authentication(method, path, allow):
     for world in (AuthWorld(), AuthWorld().enabled()):
         response = world.ask(method, path)
         assert response.status == 405
@@ -162,7 +162,7 @@ def test_users_are_shown_with_permissions_of_their_roles():
     assert shown(world.ask("GET", USERS + "/a")) == (404, message)
 
 
-def test_many_users_and_roles_are_sent_in_pieces():
+def test_long_user_and_role_lists_are_sent_in_chunks():
     """Other clients would wait for hundreds of thousands of permissions."""
     world = AuthWorld().with_role("r", tuple(map(str, range(1000))), ())
     for number in range(100):
@@ -176,7 +176,7 @@ def test_many_users_and_roles_are_sent_in_pieces():
         assert len(names) == count
 
 
-def test_deleted_user_is_answered_without_body():
+def test_user_deletion_returns_no_body():
     world = AuthWorld().with_user("a")
     response = world.ask("DELETE", USERS + "/a")
     assert (response.status, response.body) == (200, b"")
@@ -242,7 +242,7 @@ def test_put_role_with_another_name_is_refused():
     assert shown(response) == (400, message)
 
 
-def test_deleted_role_is_answered_without_body():
+def test_role_deletion_returns_no_body():
     world = AuthWorld().with_role("r", (), ())
     response = world.ask("DELETE", ROLES + "/r")
     assert (response.status, response.body) == (200, b"")
@@ -309,7 +309,7 @@ def test_revocation_during_password_hashing_is_noticed():
     assert "b" not in world.auth.users
 
 
-def test_change_of_users_after_another_is_proposed_again():
+def test_user_change_is_proposed_again_after_a_concurrent_change():
     world = AuthWorld().with_user("a").enabled()
     wire = world.begin("DELETE", USERS + "/a", who="root")
     world.passwords.run()
@@ -319,7 +319,7 @@ def test_change_of_users_after_another_is_proposed_again():
     assert "a" not in world.auth.users
 
 
-def test_changes_at_once_need_few_entries():
+def test_concurrent_changes_need_few_log_entries():
     world = AuthWorld().enabled()
     wires = [
         world.begin("PUT", f"/v2/auth/roles/r{number}", {"role": f"r{number}"}, who="root")
@@ -330,7 +330,7 @@ def test_changes_at_once_need_few_entries():
     assert len(world.world.entries) < 50
 
 
-def test_log_has_no_passwords_and_hashes(caplog):
+def test_log_has_no_passwords_or_hashes(caplog):
     caplog.set_level(logging.DEBUG)
     world = AuthWorld()
     world.ask("PUT", USERS + "/root", {"user": "root", "password": "s3cret"})
@@ -409,7 +409,7 @@ def test_permission_depends_on_slash_method_and_recursion(method, path, status):
     assert world.enabled().ask(method, "/v2/keys" + path, body, "joe").status == status
 
 
-def test_guest_needs_no_star_for_recursive_requests():
+def test_guest_needs_no_wildcard_for_recursive_requests():
     """etcd has the same rule."""
     world = AuthWorld().with_role("guest", ("/r",), ("/r",)).with_user("root")
     world.other(EnableAuth())

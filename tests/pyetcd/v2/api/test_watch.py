@@ -40,7 +40,7 @@ def is_ended(wire: Wire) -> bool:
 
 
 @pytest.mark.parametrize("stream", ["false", "true"])
-def test_poll_sends_head_soon(stream: str):
+def test_long_poll_sends_its_headers_promptly(stream: str):
     """Go's clients have a timeout for it."""
     client = Client()
     client.put("/k")
@@ -59,7 +59,7 @@ def test_poll_sends_head_soon(stream: str):
     assert response.chunks == []
 
 
-def test_poll_is_answered_by_next_event():
+def test_long_poll_returns_the_next_event():
     client = Client()
     client.put("/k", "old")
     wire = client.begin("GET", "/k?wait=true")
@@ -75,7 +75,7 @@ def test_poll_is_answered_by_next_event():
     assert len(wire.transport.writes) == 2
 
 
-def test_early_event_is_sent_together_with_head():
+def test_early_event_is_sent_together_with_the_headers():
     client = Client()
     client.put("/k", "old")
     wire = client.begin("GET", "/k?wait=true")
@@ -90,7 +90,7 @@ def test_early_event_is_sent_together_with_head():
     assert len(wire.transport.writes) == 1
 
 
-def test_head_of_later_poll_waits_as_long():
+def test_later_long_poll_delays_its_headers_equally_long():
     client = Client()
     first = client.begin("GET", "/k?wait=true")
     client.run_timers()
@@ -164,7 +164,7 @@ def lose_events(client: Client) -> None:
     ids=["event", "left", "shut", "lost"],
 )
 @pytest.mark.usefixtures("collector_off")
-def test_ended_watch_leaves_no_reference_cycle(
+def test_closed_watch_leaves_no_reference_cycle(
     end: Callable[[Client, Wire], None], query: str, turns: int
 ):
     client = Client()
@@ -180,7 +180,7 @@ def test_ended_watch_leaves_no_reference_cycle(
     assert not [thing for thing in gc.get_objects() if isinstance(thing, PathWatcher)]
 
 
-def test_watch_from_past_index_is_answered_from_history():
+def test_watch_from_past_index_is_served_from_history():
     client = Client()
     for _ in range(3):
         client.put("/k")
@@ -231,7 +231,7 @@ def test_watch_from_index_before_history_is_refused():
 
 @pytest.mark.parametrize("turns", [0, 2])
 @pytest.mark.parametrize("stream", ["false", "true"])
-def test_watch_that_lost_events_ends_without_event(stream: str, turns: int):
+def test_watch_that_lost_events_closes_without_an_event(stream: str, turns: int):
     client = Client()
     wire = client.begin("GET", f"/k?wait=true&stream={stream}")
     for _ in range(turns):
@@ -251,7 +251,7 @@ def test_watchers_share_the_chunk_of_an_event():
     assert frames[0] is frames[1] is frames[2]
 
 
-def test_streams_are_written_to_in_several_turns():
+def test_stream_writes_are_spread_over_several_iterations():
     client = Client()
     client.server.scheduler.clock = count(step=SLICE_SECONDS).__next__
     wires = [client.begin("GET", "/?wait=true&stream=true&recursive=true") for _ in range(200)]
@@ -275,7 +275,7 @@ def test_streams_of_different_keys_get_their_own_events():
     assert seen(wires["/b"]) == [("set", "/b", 2), ("set", "/b", 4)]
 
 
-def test_number_of_streams_in_a_turn_is_limited():
+def test_number_of_streams_per_iteration_is_limited():
     client = Client()
     client.server.scheduler.clock = count(step=SLICE_SECONDS).__next__
     wires = [client.begin("GET", "/k?wait=true&stream=true") for _ in range(300)]
@@ -285,7 +285,7 @@ def test_number_of_streams_in_a_turn_is_limited():
 
 
 @pytest.mark.parametrize("stream", ["false", "true"])
-def test_fewer_watches_in_a_turn_receive_a_larger_event(stream: str):
+def test_larger_event_reaches_fewer_watches_per_iteration(stream: str):
     client = Client()
     client.server.scheduler.clock = count(step=SLICE_SECONDS).__next__
     wires = [client.begin("GET", f"/k?wait=true&stream={stream}") for _ in range(60)]
@@ -299,7 +299,7 @@ def test_fewer_watches_in_a_turn_receive_a_larger_event(stream: str):
     assert max(counts) <= 11
 
 
-def test_stream_with_much_data_is_written_to_at_once():
+def test_stream_with_a_large_backlog_is_written_immediately():
     client = Client()
     wire = client.begin("GET", "/k?wait=true&stream=true")
     # Each event has the previous value, too.
@@ -325,7 +325,7 @@ def test_disconnected_stream_is_not_written_to():
     assert client.store.watcher_count == 1
 
 
-def test_stream_ended_by_server_gets_waiting_events():
+def test_stream_closed_by_server_gets_pending_events():
     client = Client()
     wire = client.begin("GET", "/k?wait=true&stream=true")
     client.put("/k")
@@ -362,7 +362,7 @@ def test_pipelined_watch_begins_after_earlier_requests():
     assert json.loads(watch.body)["node"]["modifiedIndex"] == 2
 
 
-def test_watch_in_http10_ends_with_connection():
+def test_http10_watch_is_terminated_by_closing_the_connection():
     client = Client()
     wire = client.begin("GET", "/k?wait=true", version="1.0")
     client.put("/k")
@@ -398,7 +398,7 @@ def test_refresh_is_not_sent_to_watch():
 @pytest.mark.every_build
 @pytest.mark.parametrize("version", ["1.1", "1.0"])
 @pytest.mark.parametrize("has_head", [True, False])
-def test_long_event_is_sent_in_pieces_to_polls(has_head: bool, version: str):
+def test_long_event_is_sent_in_chunks_to_long_polls(has_head: bool, version: str):
     client = Client()
     polls = [client.begin("GET", "/k?wait=true", version=version) for _ in range(2)]
     if has_head:
@@ -421,7 +421,7 @@ def read_events(wire: Wire) -> list[tuple[str, int]]:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_long_event_is_sent_in_pieces_to_streams():
+def test_long_event_is_sent_in_chunks_to_streams():
     client = Client()
     streams = [client.begin("GET", "/?wait=true&recursive=true&stream=true") for _ in range(2)]
     client.put("/a")
@@ -444,7 +444,7 @@ def test_long_event_is_sent_in_pieces_to_streams():
     assert read_events(streams[0])[-1] == ("/e", 1)
 
 
-def test_stream_whose_server_stops_gets_the_long_event():
+def test_stream_gets_a_long_event_despite_server_shutdown():
     client = Client()
     wire = client.begin("GET", "/?wait=true&recursive=true&stream=true")
     client.begin("PUT", "/a", b"value=" + b"<" * 1_000_000)
@@ -456,7 +456,7 @@ def test_stream_whose_server_stops_gets_the_long_event():
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_stream_that_does_not_read_a_long_event_is_dropped():
+def test_stream_that_stalls_on_a_long_event_is_dropped():
     client = Client()
     wire = client.begin("GET", "/?wait=true&recursive=true&stream=true")
     wire.transport.blocked = True
@@ -470,7 +470,7 @@ def test_stream_that_does_not_read_a_long_event_is_dropped():
     assert client.store.watcher_count == 0
 
 
-def test_stream_that_does_not_read_keeps_few_long_events():
+def test_stalled_stream_buffers_few_long_events():
     client = Client()
     wire = client.begin("GET", "/?wait=true&recursive=true&stream=true")
     wire.transport.blocked = True
@@ -504,7 +504,7 @@ def test_events_that_wait_for_a_stalled_stream_count_towards_its_budget():
 
 @pytest.mark.sources_only("replaces a method")
 @pytest.mark.parametrize("options", ["", "&stream=true"])
-def test_bug_in_sending_an_event_ends_only_that_watch(options: str, monkeypatch):
+def test_bug_in_sending_an_event_closes_only_that_watch(options: str, monkeypatch):
     client = Client()
     broken, other = (client.begin("GET", f"/{key}?wait=true{options}") for key in "ab")
     send_all(client)
@@ -519,7 +519,7 @@ def test_bug_in_sending_an_event_ends_only_that_watch(options: str, monkeypatch)
     assert read_events(other) == [("/b", 1)]
 
 
-def test_poll_whose_server_stops_gets_the_event():
+def test_long_poll_gets_its_event_despite_server_shutdown():
     client = Client()
     with_head = client.begin("GET", "/k?wait=true")
     send_all(client)

@@ -25,7 +25,7 @@ def past(store: Store, path: str, since: int, *, recursive: bool = False) -> int
     return None if event is None else event.etcd_index
 
 
-def test_history_returns_the_first_match_from_an_index_on():
+def test_history_returns_the_first_match_at_or_after_an_index():
     store = filled(3)
     store.set("/y", "", NOW)
     assert [past(store, "/x", since) for since in (1, 2, 3, 4)] == [1, 2, 3, None]

@@ -31,7 +31,7 @@ def test_text_without_special_characters_is_not_copied():
         assert escape(text) != text
 
 
-def test_special_characters_are_escaped_like_in_go():
+def test_special_characters_are_escaped_as_in_go():
     assert quote('a"b\\c\nd') == r'"a\"b\\c\nd"'
     assert quote("<a&b>") == r'"\u003ca\u0026b\u003e"'
     assert quote("x\u2028y\u2029") == r'"x\u2028y\u2029"'
@@ -74,7 +74,7 @@ def test_ttl_is_rounded_up():
 
 
 @pytest.mark.parametrize("sign", ["<", '"', "\n", "é", "\udcff", "v"])
-def test_long_answers_are_rendered_in_pieces_with_the_same_text(sign):
+def test_long_responses_render_the_same_text_in_chunks(sign):
     store = Store()
     long = sign * (SMALL_CHARACTERS + 1)
     events = [

@@ -20,7 +20,7 @@ def keys(listing) -> list[str]:
     return [node["key"] for node in json.loads(listing.body())["node"].get("nodes", [])]
 
 
-def test_listing_rendered_later_shows_the_moment_of_the_get():
+def test_lazily_rendered_listing_shows_the_state_at_the_time_of_the_get():
     store = Store()
     for name in "abc":
         store.set(f"/d/{name}", name * PIECE_BYTES, NOW)
@@ -33,7 +33,7 @@ def test_listing_rendered_later_shows_the_moment_of_the_get():
     assert [node["value"][0] for node in document["node"]["nodes"]] == ["a", "b", "c"]
 
 
-def test_listing_is_rendered_in_pieces():
+def test_listing_is_rendered_in_chunks():
     store = Store()
     for number in range(1000):
         store.set(f"/d/{number:03d}", "x" * 1000, NOW)
@@ -44,7 +44,7 @@ def test_listing_is_rendered_in_pieces():
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_listings_show_their_moment_while_the_store_changes(seed, monkeypatch):
+def test_listings_stay_consistent_while_the_store_changes(seed, monkeypatch):
     monkeypatch.setattr(listing_module, "PIECE_BYTES", 100)
     random = Random(seed)
     store = Store()
@@ -75,7 +75,7 @@ def test_listings_show_their_moment_while_the_store_changes(seed, monkeypatch):
     store.check()
 
 
-def test_listing_of_large_directory_sorts_with_pauses():
+def test_sorting_a_large_directory_yields_periodically():
     store = Store()
     names = [f"/d/{number * 7919 % 8999:04d}" for number in range(8999)]
     for name in names:
@@ -86,7 +86,7 @@ def test_listing_of_large_directory_sorts_with_pauses():
     assert keys(listing) == sorted(names)
 
 
-def test_listing_sorted_compares_bytes():
+def test_sorted_listing_compares_bytes():
     store = Store()
     names = [raw.decode("utf-8", "surrogateescape") for raw in (b"/\xff", "/é".encode(), b"/z")]
     names.append("/\U0001f600")
@@ -95,7 +95,7 @@ def test_listing_sorted_compares_bytes():
     assert keys(store.get("/", NOW, sort=True)) == ["/z", "/é", "/\U0001f600", "/\ufffd"]
 
 
-def test_listing_unsorted_is_in_order_of_creation():
+def test_unsorted_listing_is_in_creation_order():
     store = Store()
     for name in "cab":
         store.set(f"/{name}", "", NOW)

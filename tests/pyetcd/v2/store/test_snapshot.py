@@ -91,7 +91,7 @@ def test_large_store_is_encoded_in_small_chunks():
     assert Store.restore(chunks).get("/", NOW).body().count(b'"key"') == 3000
 
 
-def test_chunks_may_be_cut_anywhere():
+def test_chunks_may_be_split_anywhere():
     store = filled()
     data = encoded(store)
     restored = Store.restore(data[at : at + 7] for at in range(0, len(data), 7))

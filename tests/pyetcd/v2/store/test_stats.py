@@ -84,7 +84,7 @@ def test_stats_count_each_result_like_etcd(do, expected):
     assert counted(do) == expected
 
 
-def test_snapshot_has_the_counters_of_writes_only():
+def test_snapshot_contains_only_write_counters():
     store = Store()
     store.set("/k", "", NOW)
     store.get("/k", NOW)

@@ -50,7 +50,7 @@ def test_find_returns_existing_nodes_only():
     tree.check()
 
 
-def test_nodes_are_in_an_order_that_members_agree_on():
+def test_node_order_is_the_same_on_all_members():
     """Directories by their first child, children by creation."""
     tree = Tree()
     for path in ("/b", "/a", "/c"):
@@ -87,7 +87,7 @@ def test_removing_many_directories_is_faster_than_creating_them():
     assert_below(1, ratio)
 
 
-def test_many_files_are_removed_without_a_look_at_each():
+def test_removing_many_files_does_not_visit_each_one():
 
     def ratio() -> float:
         tree = Tree()
@@ -115,7 +115,7 @@ def test_many_files_are_removed_without_a_look_at_each():
 
 
 @pytest.mark.parametrize("count", [3, 900, 2500])
-def test_freeing_removed_nodes_leaves_loans_intact(count):
+def test_freeing_removed_nodes_leaves_lent_directories_intact(count):
     tree = Tree()
     for directory in ("/d/a", "/d/b"):
         tree.make_directories(directory, 1)

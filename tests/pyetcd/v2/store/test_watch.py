@@ -137,7 +137,7 @@ def test_expired_key_notifies_watchers():
     assert [listener.seen for listener in listeners] == [[("expire", 2)]] * 2
 
 
-def test_hidden_keys_do_not_notify_watchers_above():
+def test_hidden_keys_do_not_notify_ancestor_watchers():
     store = Store()
     root = Listener(store, "/", recursive=True, stream=True)
     directory = Listener(store, "/d", recursive=True, stream=True)
@@ -209,7 +209,7 @@ def test_snapshot_notifies_watchers_of_missed_events():
     assert stream.seen[2:] == [("set", 7)]
 
 
-def test_snapshot_ends_watches_if_history_is_too_short():
+def test_snapshot_closes_watches_if_history_is_too_short():
     behind, ahead = Store(), Store()
     listener = Listener(behind, "/k", stream=True)
     silent = behind.watch("/k", print)

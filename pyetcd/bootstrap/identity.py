@@ -84,7 +84,7 @@ class Identity(NamedTuple):
             value = msgpack.unpackb(data, unicode_errors="surrogatepass")
         # msgpack's exceptions have no common base class.
         except (ValueError, msgpack.UnpackException) as error:
-            raise BadIdentity(f"not msgpack: {error}") from None
+            raise BadIdentity(f"invalid msgpack: {error}") from None
         match value:
             case [
                 int(version),
@@ -103,7 +103,7 @@ class Identity(NamedTuple):
                     raise BadIdentity(f"member {member:x} {name} is not among the members")
                 return Identity(member, cluster, name, token, joined, decoded)
             case _:
-                raise BadIdentity(f"not an identity of format {FORMAT}: {value!r:.100}")
+                raise BadIdentity(f"expected an identity in format {FORMAT}, not {value!r:.100}")
 
 
 def ignored_flags(identity: Identity, config: Config) -> list[str]:

@@ -116,7 +116,7 @@ def invalid(name: str) -> Http2Error:
 
 
 def _wrong_size(name: str) -> Http2Error:
-    return Http2Error(FRAME_SIZE_ERROR, f"{name} frame of a wrong size")
+    return Http2Error(FRAME_SIZE_ERROR, f"invalid {name} frame size")
 
 
 def without_padding(payload: bytes) -> bytes:

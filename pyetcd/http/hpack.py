@@ -299,7 +299,7 @@ class Decoder:
             return _STATIC_TABLE[index - 1]
         position: i64 = len(self._table) + _STATIC_COUNT - index
         if index == 0 or position < 0:
-            raise HeaderError(f"no field has the index {index}")
+            raise HeaderError(f"invalid header table index {index}")
         return self._table[position]
 
     def _add(self, field: _Entry) -> None:
@@ -309,7 +309,7 @@ class Decoder:
 
     def _resize(self, size: int) -> None:
         if size > TABLE_BYTES:
-            raise HeaderError(f"table size of {size} bytes")
+            raise HeaderError(f"table size {size} exceeds the limit of {TABLE_BYTES} bytes")
         self._limit = size
         self._shrink()
 

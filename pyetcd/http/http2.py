@@ -422,7 +422,7 @@ class Http2Connection:
                 break
             size = data[position] << 16 | data[position + 1] << 8 | data[position + 2]
             if size > MAX_PAYLOAD:
-                raise Http2Error(FRAME_SIZE_ERROR, f"frame of {size} bytes")
+                raise Http2Error(FRAME_SIZE_ERROR, f"frame of {size} bytes is too large")
             start = position + HEAD_BYTES
             if end - start < size:
                 break
@@ -483,7 +483,7 @@ class Http2Connection:
             payload = without_padding(payload)
         if flags & HAS_PRIORITY:
             if len(payload) < 5:
-                raise Http2Error(FRAME_SIZE_ERROR, "HEADERS without its priority")
+                raise Http2Error(FRAME_SIZE_ERROR, "HEADERS frame is too short for its priority")
             payload = payload[5:]
         if flags & END_HEADERS:
             self._on_block(stream_id, flags, payload)
@@ -530,10 +530,10 @@ class Http2Connection:
         streams, decoder = self._streams, self._streams.decoder
         if stream_id <= self._highest:
             if b":method" in headers:
-                raise Http2Error(PROTOCOL_ERROR, "a new request on an old stream")
+                raise Http2Error(PROTOCOL_ERROR, "stream ID is reused or out of order")
             return None  # trailers of a finished request
         if stream_id[3] & 1 == 0:
-            raise Http2Error(PROTOCOL_ERROR, "streams of clients have odd numbers")
+            raise Http2Error(PROTOCOL_ERROR, "client stream IDs must be odd")
         self._highest = stream_id
         if len(streams.open) >= MAX_STREAMS or self._is_draining:
             streams.send(frame(RST_STREAM, 0, stream_id, number(REFUSED_STREAM)))

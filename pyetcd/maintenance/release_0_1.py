@@ -176,7 +176,7 @@ def _convert_snapshot(
 ) -> tuple[raft.SnapshotMeta, Iterator[bytes]]:
     found, (cluster_id, version, members, removed), auth, *time = _unpack(next(chunks, b""))
     if found != _SNAPSHOT_FORMAT:
-        raise raft.CorruptRecord(f"snapshot {meta.id}", 0, f"the format is {found!r:.40}")
+        raise raft.CorruptRecord(f"snapshot {meta.id}", 0, f"unknown format {found!r:.40}")
     members = [_member(member) for member in members]
     version = STORAGE_VERSION if version else ""
     cluster = Membership.decode([cluster_id, version, 1, members, removed])

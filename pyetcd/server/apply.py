@@ -317,7 +317,7 @@ class Applier:
         result: Result = None
         try:
             if not isinstance(request.command, MemberChange):
-                raise BadCommand(f"not a change of the members: {request.command!r:.60}")
+                raise BadCommand(f"expected a membership change, not {request.command!r:.60}")
             _COMMANDS[type(request.command)].apply(self, request.command, self.time, "")
         except MembershipError as refusal:
             log.info("membership change in entry %d rejected: %s", entry.index, refusal)
@@ -360,14 +360,16 @@ class Applier:
             request = decode(data)
             command, user = request.command, request.user
             if isinstance(command, MemberChange):
-                raise BadCommand("a change of the members outside of a configuration change")
+                raise BadCommand("membership change outside of a Raft configuration change")
         else:
             change = decode_change(data)
             command = decode(change.context).command
             if not isinstance(command, MemberChange):
-                raise BadCommand("a change of raft's configuration without one of the members")
+                raise BadCommand("Raft configuration change without a membership change")
             if change.changes != config_change(0, command).changes:
-                raise BadCommand("raft's configuration and the members would differ")
+                raise BadCommand(
+                    "the Raft configuration change does not match the membership change"
+                )
         check_command(command)
         self.check_version(command, user)
 
@@ -497,7 +499,7 @@ class Applier:
                 if len(installs) == 1:
                     ancestry, iterator = take_ancestry(iterator)
             if next(iterator, None) is not None:
-                raise ValueError("something follows its end")
+                raise ValueError("unexpected data after the end of the snapshot")
         except ValueError as error:
             raise CorruptRecord(name, 0, str(error)) from error
         self.cluster, self.ancestry = cluster, ancestry
@@ -563,12 +565,12 @@ def decode_head(head: bytes, name: str) -> Membership:
         cluster.used_feature = feature
         return cluster
     except (ValueError, TypeError, msgpack.UnpackException) as error:
-        raise CorruptRecord(name, 0, f"no members in it ({error})") from error
+        raise CorruptRecord(name, 0, f"invalid membership record ({error})") from error
 
 
 def _check_member(command: Any) -> None:
     if command.member_id < 1 or not command.peer_urls:
-        raise BadCommand(f"member {command.member_id} at {command.peer_urls}")
+        raise BadCommand(f"invalid member ID {command.member_id} or peer URLs {command.peer_urls}")
 
 
 def _check_branch(command: Any) -> None:

@@ -38,5 +38,5 @@ def join(chunks: Iterable[bytes]) -> Iterator[bytes]:
         count = int(chunk[len(_MARKER) :])
         parts = list(islice(remaining, count))
         if len(parts) != count:
-            raise ValueError("a split chunk ends too early")
+            raise ValueError(f"truncated chunk: expected {count} parts, found {len(parts)}")
         yield b"".join(parts)

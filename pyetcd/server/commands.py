@@ -250,7 +250,7 @@ def decode(data: bytes) -> ProposedCommand:
         )
     decoder = _DECODERS.get(fields[0])
     if decoder is None:
-        raise BadCommand(f"not a command: there is no kind {fields[0]}")
+        raise BadCommand(f"invalid command: unknown kind {fields[0]}")
     types, create = decoder
     user = ""
     # The cheap `type` test comes first: followers decode every command, and most have no user.
@@ -259,11 +259,11 @@ def decode(data: bytes) -> ProposedCommand:
         fields = (*fields[:3], auth_revision, *fields[4:])
     # Fast path: most commands have only plain fields, which a single comparison can check.
     if tuple(map(type, fields)) != types and not _has_types(fields, types):
-        raise BadCommand(f"not a command: wrong fields for kind {fields[0]}: {fields[4:]!r:.60}")
+        raise BadCommand(f"invalid command: wrong fields for kind {fields[0]}: {fields[4:]!r:.60}")
     try:
         command = create(*fields[4:])
     except ValueError as error:
-        raise BadCommand(f"not a command: invalid data for kind {fields[0]}: {error}") from None
+        raise BadCommand(f"invalid command: malformed data for kind {fields[0]}: {error}") from None
     return ProposedCommand(fields[1], command, fields[3], user)
 
 
@@ -281,9 +281,9 @@ def _unpack(data: bytes) -> tuple[Any, ...]:
         # Decode arrays as tuples, because commands use tuples rather than lists.
         fields = msgpack.unpackb(data, use_list=False, unicode_errors="surrogateescape")
     except (ValueError, TypeError, RecursionError, msgpack.UnpackException) as error:
-        raise BadCommand(f"not a command: {data[:60]!r} ({error})") from None
+        raise BadCommand(f"invalid command: {data[:60]!r} ({error})") from None
     if type(fields) is not tuple or tuple(map(type, fields[:3])) != (int, int, int):
-        raise BadCommand(f"not a command: {fields!r:.60}")
+        raise BadCommand(f"invalid command: {fields!r:.60}")
     return fields
 
 

@@ -178,7 +178,7 @@ class Member(NamedTuple):
                     _checked_id(member), name, peers, clients, command_version, is_learner
                 )
             case _:
-                raise BadMembers(f"not a member: {value!r:.100}")
+                raise BadMembers(f"invalid member record: {value!r:.100}")
 
 
 @dataclass(slots=True)
@@ -380,7 +380,7 @@ class Membership:
                     raise BadMembers("two members have the same id")
                 return Membership(_checked_id(cluster), by_id, gone, version or None, commands)
             case _:
-                raise BadMembers(f"not a cluster: {value!r:.100}")
+                raise BadMembers(f"invalid cluster record: {value!r:.100}")
 
     def check(self) -> None:
         both = self.members.keys() & self.removed
@@ -440,13 +440,13 @@ def members_from_peer_json(body: bytes) -> list[Member]:
     try:
         parsed = json.loads(body)
     except (ValueError, RecursionError) as error:
-        raise BadMembers(f"not JSON: {error}") from None
+        raise BadMembers(f"invalid JSON: {error}") from None
     if not isinstance(parsed, list):
-        raise BadMembers(f"not a list of members: {parsed!r:.100}")
+        raise BadMembers(f"expected a list of members, not {parsed!r:.100}")
     members: list[Member] = []
     for item in parsed:
         if not isinstance(item, dict):
-            raise BadMembers(f"not a member: {item!r:.100}")
+            raise BadMembers(f"invalid member record: {item!r:.100}")
         # Missing and null fields count as empty, as in Go.
         name = item.get("name") or ""
         urls = [item.get(key) or [] for key in ("peerURLs", "clientURLs")]
@@ -458,14 +458,14 @@ def members_from_peer_json(body: bytes) -> list[Member]:
 def _strings(value: object) -> Urls:
     if isinstance(value, list) and all(isinstance(item, str) for item in value):
         return tuple(sorted(value))
-    raise BadMembers(f"not a list of URLs: {value!r:.100}")
+    raise BadMembers(f"expected a list of URLs, not {value!r:.100}")
 
 
 def _checked_id(value: object) -> int:
     # Exclude bool explicitly, because it is a subclass of int.
     if isinstance(value, int) and not isinstance(value, bool) and 0 < value <= MAX_ID:
         return value
-    raise BadMembers(f"not an id: {value!r:.100}")
+    raise BadMembers(f"invalid ID: {value!r:.100}")
 
 
 def _first_8_bytes(text: bytes) -> int:

@@ -111,7 +111,7 @@ class V2State:
             chunk = next(filter(None, chunks), b"")
             value = msgpack.unpackb(chunk, unicode_errors="surrogateescape")
         except (ValueError, TypeError, msgpack.UnpackException) as error:
-            raise BadAuth(f"no users: {error}") from error
+            raise BadAuth(f"invalid auth state: {error}") from error
         auth = V2Auth.decode(value)
         store = yield from Store.restore_in_steps(chunks)
 
@@ -183,7 +183,7 @@ def _auth(method: Callable[..., object]) -> Callable[[V2State, Any, int, str], o
 def _check_path(command: Any) -> None:
     path = command.path
     if path != "/" and (path[:1] != "/" or path[-1] == "/" or "//" in path):
-        raise BadCommand(f"{path!r:.60} is not the path of a key")
+        raise BadCommand(f"{path!r:.60} is not a valid key path")
 
 
 def _key_size(command: Any) -> int:

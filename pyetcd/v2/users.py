@@ -306,7 +306,7 @@ class V2Auth:
                 auth.size = auth._measure()
                 return auth
             case _:
-                raise BadAuth(f"not a state of auth: {type(value).__name__}")
+                raise BadAuth(f"invalid auth state of type {type(value).__name__}")
 
     def install(self, other: "V2Auth") -> None:
         """Replace the state in place, because the API holds references to this object."""
@@ -392,7 +392,7 @@ def _decode_user(value: object) -> User:
         case [str() as name, str() as password_hash, roles]:
             return User(name, password_hash, _decode_names(roles))
         case _:
-            raise BadAuth("not a user")  # Omit the value, which may contain a password hash.
+            raise BadAuth("invalid user")  # Omit the value, which may contain a password hash.
 
 
 def _decode_role(value: object) -> Role:
@@ -405,7 +405,7 @@ def _decode_role(value: object) -> Role:
                 None if revoke is None else _decode_permissions(revoke),
             )
         case _:
-            raise BadAuth(f"not a role: {value!r:.100}")
+            raise BadAuth(f"invalid role: {value!r:.100}")
 
 
 def _decode_permissions(value: object) -> Permissions:
@@ -413,7 +413,7 @@ def _decode_permissions(value: object) -> Permissions:
         case [read, write]:
             return _decode_names(read), _decode_names(write)
         case _:
-            raise BadAuth(f"not permissions: {value!r:.100}")
+            raise BadAuth(f"invalid permissions: {value!r:.100}")
 
 
 def _decode_names(value: object) -> Names:
@@ -421,4 +421,4 @@ def _decode_names(value: object) -> Names:
         return None
     if isinstance(value, list) and all(isinstance(name, str) for name in value):
         return tuple(value)
-    raise BadAuth(f"not a list of names: {value!r:.100}")
+    raise BadAuth(f"expected a list of names, not {value!r:.100}")

@@ -56,7 +56,8 @@ def backups_until(branches: Branches, history: History, moment: float, start: st
     is_one_of_several = len(histories) > 1 and (start or min(map(began_at, histories)) <= moment)
     owner = f" of cluster {history[0].name.cluster_id:x}" if is_one_of_several else ""
     raise BackupError(
-        f"the oldest backup{owner} in {branches.location} is from {oldest}, which is later"
+        f"the oldest backup{owner} in {branches.location} is from {oldest}, "
+        "after the requested time"
     )
 
 

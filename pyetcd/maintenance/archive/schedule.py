@@ -381,7 +381,7 @@ class ScheduledBackups:
             while await self._worker.run(lambda: list(islice(deletions, _DELETED_AT_ONCE))):
                 pass
         except OSError as error:
-            raise BackupError(f"cannot delete the old ones: {error.strerror}") from None
+            raise BackupError(f"cannot delete old backups: {error.strerror}") from None
 
     async def _in_steps(self, steps: Iterator[None]) -> None:
         """Run `steps` in the scheduler's time slices, and propagate any exception."""

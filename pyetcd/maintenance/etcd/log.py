@@ -49,7 +49,7 @@ def _find_files(directory: Path, index: int) -> list[Path]:
     """Return the log files, starting with the one that holds the entry after `index`."""
     files = sorted(path for path in directory.iterdir() if _NAME.fullmatch(path.name))
     if not files:
-        raise ValueError(f"{directory} has no log of etcd; for a directory of pyetcd, use `backup`")
+        raise ValueError(f"{directory} has no etcd log; for a pyetcd data directory, use `backup`")
     older = [path for path in files if int(path.name[17:33], 16) <= index + 1]
     return files[max(len(older) - 1, 0) :]
 

@@ -41,7 +41,7 @@ class V2Replay:
                     self._keys = _create_store(index, keys)
                     self._others = _create_store(index, {"Children": others})
                 case _:
-                    raise ValueError("a snapshot without the store of etcd 2")
+                    raise ValueError("the snapshot has no v2 store")
 
     def apply(self, request: V2Request, raft_index: int) -> None:
         """Apply a request. Requests that etcd rejected change nothing."""
@@ -153,7 +153,7 @@ def _node(path: str, fields: object) -> KeyNode:
                 path, value if children is None else None, created, modified, _expiration(expires)
             )
         case _:
-            raise ValueError(f"{path} does not have the fields of a key")
+            raise ValueError(f"{path} has missing or invalid fields")
 
 
 def _expiration(text: str) -> Expiration | None:

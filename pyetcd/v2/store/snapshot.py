@@ -104,14 +104,14 @@ class Restorer:
         except CorruptSnapshot:
             raise
         except (ValueError, msgpack.UnpackException) as error:
-            raise CorruptSnapshot(f"not msgpack: {error}") from error
+            raise CorruptSnapshot(f"invalid msgpack: {error}") from error
 
     def finish(self) -> None:
         """Validate the snapshot after its last chunk. Raises CorruptSnapshot."""
-        _require(self.is_complete, "it ends too early")
+        _require(self.is_complete, "the v2 store is truncated")
         events = self._events
         expected = min(self.index, CAPACITY)
-        _require(len(events) == expected, f"{len(events)} events, not {expected}")
+        _require(len(events) == expected, f"expected {expected} events, found {len(events)}")
         first_index = self.index - len(events) + 1
         for index, event in enumerate(events, start=first_index):
             if event is not None:
@@ -119,11 +119,14 @@ class Restorer:
         self.history = EventHistory.restore(first_index, events)
 
     def _take(self, record: object) -> None:
-        _require(not self.is_complete, "something follows its end")
+        _require(not self.is_complete, "unexpected data after the end of the v2 store")
         match record:
             case ("store", int(index), tuple(counters)) if self.index == -1:
-                _require(0 <= index <= _MAX_INDEX, f"index {index}")
-                _require(len(counters) == WRITE_COUNTERS, f"{len(counters)} counters")
+                _require(0 <= index <= _MAX_INDEX, f"index {index} is out of range")
+                _require(
+                    len(counters) == WRITE_COUNTERS,
+                    f"expected {WRITE_COUNTERS} counters, found {len(counters)}",
+                )
                 _require(set(map(type, counters)) == {int}, "a counter is not a number")
                 self.index = index
                 self.stats = StoreStats.from_writes(counters)
@@ -133,26 +136,26 @@ class Restorer:
                 self._events.extend(map(_event_of, records))
             case ("end", int(count)) if self.index != -1:
                 present = len(self.tree)
-                _require(present == count, f"{present} nodes, not {count}")
+                _require(present == count, f"expected {count} nodes, found {present}")
                 self.is_complete = True
             case _:
-                raise CorruptSnapshot("a record in the wrong place")
+                raise CorruptSnapshot("unexpected or malformed record")
 
     def _take_nodes(self, columns: list[Any]) -> None:
-        _require(all(isinstance(column, tuple) for column in columns), "not a column")
-        _require(len(set(map(len, columns))) == 1, "columns of different length")
+        _require(all(isinstance(column, tuple) for column in columns), "a column is not an array")
+        _require(len(set(map(len, columns))) == 1, "the columns differ in length")
         paths, values, created, deltas, expirations = columns
         _require(set(map(type, paths)) <= {str}, "a path is not a string")
         _require(set(map(type, values)) <= {str, type(None)}, "a value is not a string")
-        _require(set(map(type, created + deltas)) <= {int}, "not a number")
-        _require(min(created, default=1) >= 1, "a node without an index")
+        _require(set(map(type, created + deltas)) <= {int}, "an index is not an integer")
+        _require(min(created, default=1) >= 1, "a node's created index is below 1")
         _require(min(deltas, default=0) >= 0, "a node changed before it was created")
         # If a node was never modified, use the same int object for both indexes to save memory.
         modified = [
             index if delta == 0 else index + delta
             for index, delta in zip(created, deltas, strict=True)
         ]
-        _require(max(modified, default=0) <= self.index, "a node with a later index")
+        _require(max(modified, default=0) <= self.index, "a node's index exceeds the store's index")
         tree = self.tree
         directory: str | None = None
         siblings: dict[str, KeyNode] = {}
@@ -164,7 +167,7 @@ class Restorer:
                 siblings = self._siblings(path, cut)
                 directory = path[:cut]
             if path in siblings or cut == len(path) - 1:
-                raise CorruptSnapshot("a path that is repeated, or has no name")
+                raise CorruptSnapshot("a path is duplicated or ends with a slash")
             siblings[path] = node
             tree.add_size(directory or "/", node.size, node.overcounted_size)
             if node.expiration is not None:
@@ -174,7 +177,7 @@ class Restorer:
         """Return the dict that will hold `path`. `cut` is the position of the path's last slash."""
         parent = self.tree.find(path[:cut] or "/") if path.startswith("/") else None
         if parent is None or parent.value is not None:
-            raise CorruptSnapshot("a path without a directory")
+            raise CorruptSnapshot("a node has no parent directory")
         return self.tree.children.setdefault(parent.path, {})
 
 
@@ -218,20 +221,20 @@ def _event_of(record: object) -> Event | None:
         case None:
             return None
         case (str(action), bool(refresh), int(now), node_fields, prev_fields):
-            _require(action in WRITES, "an unknown action")
-            _require(_is_time(now), "a time out of range")
+            _require(action in WRITES, "an event has an unknown action")
+            _require(_is_time(now), "an event's time is out of range")
             node, prev_node = _node_of(node_fields), _node_of(prev_fields)
             present = node or prev_node
             if present is None or (node is None and action not in REMOVALS):
-                raise CorruptSnapshot("an event without a node")
+                raise CorruptSnapshot("an event has no node")
             if node is not None and prev_node is not None:
-                _require(prev_node.path == node.path, "an event of two keys")
+                _require(prev_node.path == node.path, "an event's nodes have different paths")
                 _require(
                     prev_node.value is not None or node.value is None, "a directory became a file"
                 )
             return Event(action, 0, present.path, node, prev_node, now, refresh)
         case _:
-            raise CorruptSnapshot("not an event")
+            raise CorruptSnapshot("malformed event")
 
 
 def _node_of(fields: object) -> KeyNode | None:
@@ -243,7 +246,7 @@ def _node_of(fields: object) -> KeyNode | None:
                 raise CorruptSnapshot("a value is not a string")
             return KeyNode(path, value, created, modified, _expiration_of(expiration))
         case _:
-            raise CorruptSnapshot("not a node")
+            raise CorruptSnapshot("malformed node")
 
 
 def _expiration_of(fields: object) -> Expiration | None:
@@ -251,10 +254,10 @@ def _expiration_of(fields: object) -> Expiration | None:
         case None:
             return None
         case (int(time), int(shown)):
-            _require(_is_time(time) and _is_time(shown), "an expiration out of range")
+            _require(_is_time(time) and _is_time(shown), "an expiration time is out of range")
             return Expiration(time, shown)
         case _:
-            raise CorruptSnapshot("not an expiration")
+            raise CorruptSnapshot("malformed expiration")
 
 
 def _is_time(time: int) -> bool:

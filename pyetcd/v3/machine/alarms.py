@@ -43,12 +43,12 @@ def decode_alarms(chunk: bytes) -> set[Alarm]:
     try:
         value = msgpack.unpackb(chunk)
     except (TypeError, msgpack.UnpackException) as error:
-        raise ValueError(f"not msgpack: {error}") from None
+        raise ValueError(f"invalid msgpack: {error}") from None
     match value:
         case ["alarms", [*records]]:
             return set(map(_decode_alarm, records))
         case _:
-            raise ValueError("there are no alarms in it")
+            raise ValueError("expected a list of alarms")
 
 
 def _decode_alarm(record: object) -> Alarm:
@@ -56,4 +56,4 @@ def _decode_alarm(record: object) -> Alarm:
         case [int(member_id), int(kind)]:
             return Alarm(member_id, AlarmType(kind))
         case _:
-            raise ValueError("not an alarm")
+            raise ValueError("malformed alarm")

@@ -387,7 +387,7 @@ def _check_number(number: int) -> int:
 def _read_version(kv: KeyValue, revision: int, leases: Container[int]) -> Version:
     created, modified = kv.create_revision, kv.mod_revision
     if modified != revision or not 0 < created <= modified or kv.version < 1:
-        raise BadDatabase(f"key {kv.key!r:.60} contradicts its revision {revision}")
+        raise BadDatabase(f"key {kv.key!r:.60} has inconsistent metadata at revision {revision}")
     # etcd lets a key refer to a lease that no longer exists. Treat such a key as having no lease.
     lease = kv.lease if kv.lease in leases else 0
     return Version(kv.key, created, modified, kv.version, kv.value, lease)

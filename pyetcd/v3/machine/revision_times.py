@@ -249,7 +249,7 @@ class RevisionTimes:
                 self._seconds.restore(record[1:])
             case ["writers", [*_], [*_]]:
                 if self._writers.restore(record[1:]) >= len(self._users):
-                    raise ValueError("the user of a revision is missing")
+                    raise ValueError("a revision refers to an unknown user")
             case _:
                 return False
         return True
@@ -267,4 +267,4 @@ def _decode_clock(value: object) -> Clock:
         case [int(revision), int(offset), int(earliest)]:
             return Clock(revision, offset, earliest)
         case _:
-            raise ValueError("not a clock")
+            raise ValueError("malformed clock record")

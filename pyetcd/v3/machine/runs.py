@@ -101,7 +101,7 @@ class Runs:
         steps, differences = page
         try:
             if len(steps) != len(differences) or min(steps, default=1) < 1:
-                raise ValueError("the revisions of some times are not in order")
+                raise ValueError("invalid revision metadata: incomplete or out of order")
             revision = self._first + self._revisions[-1] if self._revisions else 0
             number = max(self.last, 0)
             revisions = accumulate(steps, initial=revision)
@@ -112,7 +112,7 @@ class Runs:
             self._revisions.extend([revision - self._first for revision, _ in runs])
             self._numbers.extend([number for _, number in runs])
         except (TypeError, OverflowError) as error:
-            raise ValueError(f"no times of revisions: {error}") from None
+            raise ValueError(f"invalid revision metadata: {error}") from None
         if not runs:
             return -1
         self.last = self._numbers[-1]

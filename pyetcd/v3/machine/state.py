@@ -179,7 +179,7 @@ class V3State:
             while times.take(value := _unpack(next(filter(None, chunks), b""))):
                 yield
         except (ValueError, TypeError, msgpack.UnpackException) as error:
-            raise BadAuth(f"no users: {error}") from error
+            raise BadAuth(f"invalid auth state or revision times: {error}") from error
         auth = V3Auth.decode(value)
         alarms = decode_alarms(next(chunks, b""))
         store = yield from Store.restore_in_steps(chunks)

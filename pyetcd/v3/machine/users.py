@@ -335,7 +335,7 @@ class V3Auth:
                 auth.size = auth._measure()
                 return auth
             case _:
-                raise BadAuth(f"not a state of auth: {type(value).__name__}")
+                raise BadAuth(f"invalid auth state of type {type(value).__name__}")
 
     def install(self, other: "V3Auth") -> None:
         """Replace the state in place, because the services hold references to this object."""
@@ -406,7 +406,7 @@ def _decode_user(value: object) -> tuple[str, User]:
         case [str() as name, None | str() as password_hash, [*roles]]:
             return name, User(password_hash, tuple(map(_text, roles)))
         case _:
-            raise BadAuth("not a user")  # Omit the value, which may contain a password hash.
+            raise BadAuth("invalid user")  # Omit the value, which may contain a password hash.
 
 
 def _decode_role(value: object) -> tuple[str, tuple[Permission, ...]]:
@@ -414,7 +414,7 @@ def _decode_role(value: object) -> tuple[str, tuple[Permission, ...]]:
         case [str() as name, [*permissions]]:
             return name, tuple(map(_decode_permission, permissions))
         case _:
-            raise BadAuth(f"not a role: {value!r:.100}")
+            raise BadAuth(f"invalid role: {value!r:.100}")
 
 
 def _decode_permission(value: object) -> Permission:
@@ -422,7 +422,7 @@ def _decode_permission(value: object) -> Permission:
         case [bytes() as key, bytes() as range_end, int() as kind]:
             return Permission(key, range_end, kind)
         case _:
-            raise BadAuth(f"not a permission: {value!r:.100}")
+            raise BadAuth(f"invalid permission: {value!r:.100}")
 
 
 def _decode_token(value: object) -> tuple[bytes, Token]:
@@ -430,10 +430,10 @@ def _decode_token(value: object) -> tuple[bytes, Token]:
         case [bytes() as digest, str() as user, int() as ttl, int() as expiration]:
             return digest, Token(user, ttl, expiration)
         case _:
-            raise BadAuth("not a token")
+            raise BadAuth("invalid token record")
 
 
 def _text(value: object) -> str:
     if not isinstance(value, str):
-        raise BadAuth(f"not a name: {value!r:.100}")
+        raise BadAuth(f"invalid name: {value!r:.100}")
     return value

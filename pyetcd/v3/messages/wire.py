@@ -114,7 +114,7 @@ def read_field(data: bytes, at: int) -> tuple[int, int, int]:
         if wire_type == _VARINT:
             return tag, number, at
     if not 0 <= number <= end - at:
-        raise DecodeError(f"a field of {number} bytes exceeds its message")
+        raise DecodeError(f"a field of {number} bytes extends beyond the end of its message")
     return tag, number, at + number
 
 

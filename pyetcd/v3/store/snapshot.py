@@ -94,7 +94,7 @@ class Decoder:
                 self.compact_revision = compact_revision
                 yield from self._take_leases(leases)
             case _:
-                raise CorruptSnapshot("it does not begin with a store")
+                raise CorruptSnapshot("the v3 store has no valid header")
         for chunk in chunks:
             match _unpack(chunk):
                 case ("keys", tuple(columns)) if not self.history:
@@ -114,21 +114,23 @@ class Decoder:
                             self.deleted_size += version.deleted_size
                 case ("end",):
                     last = self.history[-1].mod_revision if self.history else self.revision
-                    _require(last == self.revision, "the revision is wrong")
+                    _require(
+                        last == self.revision, "the history does not end at the store's revision"
+                    )
                     return
                 case _:
-                    raise CorruptSnapshot("a record in the wrong place")
+                    raise CorruptSnapshot("unexpected or malformed record")
             yield
-        raise CorruptSnapshot("it ends too early")
+        raise CorruptSnapshot("the v3 store is truncated")
 
     def _take_leases(self, records: Sequence[object]) -> Iterator[None]:
         for record in records:
             match record:
                 case (int(id), int(ttl), int(expiration)):
-                    _require(id not in self.leases, "a lease is repeated")
+                    _require(id not in self.leases, "duplicate lease ID")
                     self.leases[id] = Lease(id, ttl, expiration)
                 case _:
-                    raise CorruptSnapshot("not a lease")
+                    raise CorruptSnapshot("malformed lease")
             if len(self.leases) % _CHUNK_VERSIONS == 0:
                 yield
 
@@ -142,7 +144,7 @@ def _unpack(chunk: bytes) -> object:
     try:
         return msgpack.unpackb(chunk, use_list=False)
     except (ValueError, TypeError, msgpack.UnpackException) as error:
-        raise CorruptSnapshot(f"not msgpack: {error}") from error
+        raise CorruptSnapshot(f"invalid msgpack: {error}") from error
 
 
 def _columns(versions: list[Version]) -> tuple[list[Any], ...]:
@@ -157,9 +159,12 @@ def _columns(versions: list[Version]) -> tuple[list[Any], ...]:
 
 
 def _versions(columns: tuple[Any, ...]) -> Iterator[Version]:
-    _require(len(columns) == len(_COLUMN_TYPES), f"{len(columns)} columns")
-    _require(all(isinstance(column, tuple) for column in columns), "not a column")
-    _require(len(set(map(len, columns))) == 1, "columns of different length")
+    _require(
+        len(columns) == len(_COLUMN_TYPES),
+        f"expected {len(_COLUMN_TYPES)} columns, found {len(columns)}",
+    )
+    _require(all(isinstance(column, tuple) for column in columns), "a column is not an array")
+    _require(len(set(map(len, columns))) == 1, "the columns differ in length")
     for column, kind in zip(columns, _COLUMN_TYPES, strict=True):
         _require(set(map(type, column)) <= {kind}, f"a value is not of type {kind.__name__}")
     for key, created, modified, version, value, lease in zip(*columns, strict=True):

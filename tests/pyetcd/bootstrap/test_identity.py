@@ -53,12 +53,12 @@ def encoded(*, version: int = FORMAT, name: str = "a", peer_urls: tuple[str, ...
 @pytest.mark.parametrize(
     ("data", "problem"),
     [
-        (b"", "not msgpack"),
-        (b"\xc1", "not msgpack"),
-        (encoded()[:-1], "not msgpack"),
-        (encoded() + b"\x00", "not msgpack"),
-        (msgpack.packb({}), "not an identity"),
-        (encoded(version=FORMAT - 1), f"not an identity of format {FORMAT}"),
+        (b"", "invalid msgpack"),
+        (b"\xc1", "invalid msgpack"),
+        (encoded()[:-1], "invalid msgpack"),
+        (encoded() + b"\x00", "invalid msgpack"),
+        (msgpack.packb({}), "expected an identity"),
+        (encoded(version=FORMAT - 1), f"expected an identity in format {FORMAT}"),
         (encoded(name="b"), "member 1 b is not among the members"),
         (encoded(peer_urls=()), "member 1 has no peer URL"),
     ],

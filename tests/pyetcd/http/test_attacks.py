@@ -71,26 +71,26 @@ def settings(name: int, value: int) -> bytes:
 @pytest.mark.parametrize(
     ("data", "code", "text"),
     [
-        (b"\x00\x40\x01" + bytes(6), f.FRAME_SIZE_ERROR, "frame of 16385 bytes"),
-        (f.frame(f.PING, 0, f.CONNECTION, b"x"), f.FRAME_SIZE_ERROR, "PING frame of a wrong size"),
+        (b"\x00\x40\x01" + bytes(6), f.FRAME_SIZE_ERROR, "frame of 16385 bytes is too large"),
+        (f.frame(f.PING, 0, f.CONNECTION, b"x"), f.FRAME_SIZE_ERROR, "invalid PING frame size"),
         (
             f.frame(f.SETTINGS, f.ACK, f.CONNECTION, bytes(6)),
             f.FRAME_SIZE_ERROR,
-            "SETTINGS frame of a wrong size",
+            "invalid SETTINGS frame size",
         ),
         (
             f.frame(f.WINDOW_UPDATE, 0, f.CONNECTION, b"123"),
             f.FRAME_SIZE_ERROR,
-            "WINDOW_UPDATE frame of a wrong size",
+            "invalid WINDOW_UPDATE frame size",
         ),
         (
             f.frame(f.RST_STREAM, 0, ONE, b"123"),
             f.FRAME_SIZE_ERROR,
-            "RST_STREAM frame of a wrong size",
+            "invalid RST_STREAM frame size",
         ),
         (settings(f.ENABLE_PUSH, 2), f.PROTOCOL_ERROR, "invalid SETTINGS frame"),
         (settings(f.MAX_FRAME_SIZE, 1), f.PROTOCOL_ERROR, "invalid SETTINGS frame"),
-        (head(3) + head(1), f.PROTOCOL_ERROR, "a new request on an old stream"),
+        (head(3) + head(1), f.PROTOCOL_ERROR, "stream ID is reused or out of order"),
         (f.frame(f.PUSH_PROMISE, 0, ONE, b""), f.PROTOCOL_ERROR, "PUSH_PROMISE from a client"),
         (
             f.frame(f.SETTINGS, 0, f.CONNECTION, b"\0\x09\0\0\0\0" * 33),
@@ -118,7 +118,7 @@ def settings(name: int, value: int) -> bytes:
             "frame for a stream that is not open",
         ),
         (f.frame(f.DATA, f.PADDED, ONE, b"\x04abc"), f.PROTOCOL_ERROR, "invalid padding"),
-        (head(2), f.PROTOCOL_ERROR, "streams of clients have odd numbers"),
+        (head(2), f.PROTOCOL_ERROR, "client stream IDs must be odd"),
         (f.frame(f.HEADERS, 0, ONE, b"") + PING, f.PROTOCOL_ERROR, "incomplete header block"),
         (
             f.frame(f.CONTINUATION, f.END_HEADERS, ONE, b""),
@@ -135,9 +135,13 @@ def settings(name: int, value: int) -> bytes:
             f.ENHANCE_YOUR_CALM,
             "too many empty frames",
         ),
-        (head(1, b"\xbe"), f.COMPRESSION_ERROR, "no field has the index 62"),
-        (head(1, b"\x80"), f.COMPRESSION_ERROR, "no field has the index 0"),
-        (head(1, b"\x3f\xe2\x1f"), f.COMPRESSION_ERROR, "table size of 4097 bytes"),
+        (head(1, b"\xbe"), f.COMPRESSION_ERROR, "invalid header table index 62"),
+        (head(1, b"\x80"), f.COMPRESSION_ERROR, "invalid header table index 0"),
+        (
+            head(1, b"\x3f\xe2\x1f"),
+            f.COMPRESSION_ERROR,
+            "table size 4097 exceeds the limit of 4096 bytes",
+        ),
         (head(1, b"\x83\x20"), f.COMPRESSION_ERROR, "table size update after a field"),
         (head(1, b"\xff" * 6 + b"\x01"), f.COMPRESSION_ERROR, "integer too long"),
         (head(1, b"\x00\x05abc"), f.COMPRESSION_ERROR, "incomplete header block"),

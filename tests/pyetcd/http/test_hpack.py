@@ -109,7 +109,7 @@ def test_every_index_of_a_full_table_is_read_and_the_next_one_is_an_error() -> N
     decoder = Decoder()
     assert decoder.decode(b"\x40\x01a\x01b\xbe") == {b"a": b"b"}
     for block in (b"\x80", b"\xbf"):
-        with pytest.raises(HeaderError, match="no field has the index"):
+        with pytest.raises(HeaderError, match="invalid header table index"):
             decoder.decode(block)
 
 

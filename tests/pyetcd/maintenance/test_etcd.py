@@ -255,7 +255,7 @@ def test_incomplete_data_is_refused(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="has no directory"):
         read_data_dir(tmp_path)
     (tmp_path / "member" / "wal").mkdir(parents=True)
-    with pytest.raises(ValueError, match="no log of etcd"):
+    with pytest.raises(ValueError, match="no etcd log"):
         read_data_dir(tmp_path)
     write_log(tmp_path, entries(b"", first=2))
     with pytest.raises(ValueError, match="no entry 1"):
@@ -271,11 +271,11 @@ def test_incomplete_data_is_refused(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("roots", "problem"),
     [
-        ({"_0": node()}, "without the store"),
-        ({"_1": node(a=[])}, "not have the fields"),
+        ({"_0": node()}, "has no v2 store"),
+        ({"_1": node(a=[])}, "missing or invalid fields"),
         ({"_1": node(a=node("1", expires="2026-01-01"))}, "no time zone"),
         ({"_1": node(a=node("1", expires="soon"))}, "soon"),
-        ({"_1": node(a=node("1", 99))}, "later index"),
+        ({"_1": node(a=node("1", 99))}, "exceeds the store's index"),
         ({"_1": node(), "_2": node(users=node(root=node("[]")))}, "neither a user nor a role"),
         ({"_1": node(), "_2": node(users=node(root=node("{")))}, "Expecting"),
         ({"_1": node(), "_2": node(users=node(root=node("[" * 10**5)))}, "nested too deeply"),

@@ -158,7 +158,7 @@ def test_unknown_command_stops_the_member():
     """If a member skipped the entry, its state would differ from the others."""
     world = World()
     good = world.entry(NORMAL, encode(0, Delete("/a", False, False)))
-    with pytest.raises(BadCommand, match="cannot apply entry 3: not a command"):
+    with pytest.raises(BadCommand, match="cannot apply entry 3: invalid command"):
         world.applier.apply([good, world.entry(NORMAL, b"?")])
     with pytest.raises(BadCommand, match="in a normal entry"):
         world.applier.apply([world.entry(NORMAL, encode(0, RemoveMember(FIRST.id)))])
@@ -166,22 +166,26 @@ def test_unknown_command_stops_the_member():
     with pytest.raises(BadCommand, match=r"entry 5: a command of .* install the release"):
         world.applier.apply([world.entry(NORMAL, later)])
     change = ConfigChange((Change(ADD_VOTER, 9),), encode(0, SetVersion("2.3.0")))
-    with pytest.raises(BadCommand, match="not a change of the members"):
+    with pytest.raises(BadCommand, match="expected a membership change"):
         world.applier.apply_config(world.entry(CONFIG, encode_change(change)), change)
 
 
 @pytest.mark.parametrize(
     ("kind", "data", "problem"),
     [
-        (NORMAL, b"?", "not a command"),
-        (NORMAL, encode(1, RemoveMember(FIRST.id)), "outside of a configuration change"),
+        (NORMAL, b"?", "invalid command"),
+        (NORMAL, encode(1, RemoveMember(FIRST.id)), "outside of a Raft configuration change"),
         (CONFIG, b"?", "invalid configuration change"),
-        (CONFIG, encode_change(ConfigChange(())), "not a command"),
-        (CONFIG, encode_change(config_change(1, RemoveMember(5))._replace(changes=())), "differ"),
+        (CONFIG, encode_change(ConfigChange(())), "invalid command"),
+        (
+            CONFIG,
+            encode_change(config_change(1, RemoveMember(5))._replace(changes=())),
+            "does not match",
+        ),
         (
             CONFIG,
             encode_change(ConfigChange((Change(REMOVE, 1),), encode(1, Sync(1)))),
-            "without one of the members",
+            "without a membership change",
         ),
     ],
 )
@@ -327,18 +331,18 @@ HEAD, USERS, *KEYS = filled_world().applier.capture()
 @pytest.mark.parametrize(
     ("chunks", "complaint"),
     [
-        ([], "no members in it"),
-        ([b"\xc1"], "no members in it"),
-        ([msgpack.packb(3)], "no members in it"),
-        ([msgpack.packb([SNAPSHOT_FORMAT, [1, 2]])], "no members in it"),
+        ([], "invalid membership record"),
+        ([b"\xc1"], "invalid membership record"),
+        ([msgpack.packb(3)], "invalid membership record"),
+        ([msgpack.packb([SNAPSHOT_FORMAT, [1, 2]])], "invalid membership record"),
         ([msgpack.packb([FEATURE_FORMAT, [["4"], []]])], "invalid record of a used feature"),
-        ([HEAD], "no users"),
-        ([HEAD, b"\xc1"], "no users"),
-        ([HEAD, msgpack.packb([1])], "not a state of auth"),
-        ([HEAD, USERS], "it ends too early"),
-        ([HEAD, USERS, b"\xc1"], "not msgpack"),
-        ([HEAD, USERS, *KEYS[:-1]], "it ends too early"),
-        ([HEAD, USERS, *KEYS, b""], "something follows its end"),
+        ([HEAD], "invalid auth state"),
+        ([HEAD, b"\xc1"], "invalid auth state"),
+        ([HEAD, msgpack.packb([1])], "invalid auth state of type"),
+        ([HEAD, USERS], "store is truncated"),
+        ([HEAD, USERS, b"\xc1"], "invalid msgpack"),
+        ([HEAD, USERS, *KEYS[:-1]], "store is truncated"),
+        ([HEAD, USERS, *KEYS, b""], "unexpected data after the end"),
     ],
 )
 def test_damaged_snapshot_is_refused_and_changes_nothing(chunks: list[bytes], complaint: str):

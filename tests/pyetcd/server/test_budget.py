@@ -211,7 +211,7 @@ def test_chunks_above_the_limit_are_split_and_joined():
     assert max(map(len, parts)) <= 10
     assert (parts[0], parts[-1]) == (chunks[0], chunks[-1])
     assert list(join(parts)) == chunks
-    with pytest.raises(ValueError, match="ends too early"):
+    with pytest.raises(ValueError, match="truncated chunk"):
         list(join(parts[:5]))
 
 

@@ -199,9 +199,9 @@ def test_number_that_leaves_no_room_for_later_ones_is_refused() -> None:
     [
         (b"2", KeyValue(b"a", 2, 2, 1), "not a revision"),
         (b"\xff" * 17, KeyValue(b"a", 2, 2, 1), "too large"),
-        (revision(3), KeyValue(b"a", 2, 2, 1), "contradicts"),
-        (revision(2), KeyValue(b"a", 3, 2, 1), "contradicts"),
-        (revision(2), KeyValue(b"a", 2, 2, 0), "contradicts"),
+        (revision(3), KeyValue(b"a", 2, 2, 1), "inconsistent metadata"),
+        (revision(2), KeyValue(b"a", 3, 2, 1), "inconsistent metadata"),
+        (revision(2), KeyValue(b"a", 2, 2, 0), "inconsistent metadata"),
     ],
 )
 def test_row_that_etcd_cannot_have_written_is_refused(key: bytes, kv: KeyValue, problem) -> None:

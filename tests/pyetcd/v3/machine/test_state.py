@@ -82,7 +82,7 @@ def test_restored_state_has_keys_users_and_alarms() -> None:
 
 @pytest.mark.parametrize("chunks", [[], [b"\xc1"], [b"\xc0"]])
 def test_malformed_users_in_a_snapshot_are_refused(chunks: list[bytes]) -> None:
-    with pytest.raises(ValueError, match=r"no users|not a state"):
+    with pytest.raises(ValueError, match="invalid auth state"):
         finish(V3State().restore_in_steps(iter(chunks)))
 
 

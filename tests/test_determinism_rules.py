@@ -43,7 +43,7 @@ def test_ruff_rejects_global_randomness_and_the_date(folder: str):
     assert calls_that_ruff_bans(folder) == CALLS
 
 
-def test_services_may_use_them():
+def test_services_may_use_randomness_and_the_date():
     assert calls_that_ruff_bans("pyetcd/v3/services") == []
 
 

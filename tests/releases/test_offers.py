@@ -149,7 +149,9 @@ def refusal(module: str, name: str) -> str:
     return ""
 
 
-def test_names_of_the_first_release_exist_or_lead_to_new_ones(offered: set[str]) -> None:
+def test_names_from_the_first_release_exist_or_point_to_their_replacements(
+    offered: set[str],
+) -> None:
     recorded = FIRST.read_text().splitlines()
     for line in recorded:
         module, _, name = line.rpartition(".")
@@ -166,5 +168,5 @@ def test_names_of_the_first_release_exist_or_lead_to_new_ones(offered: set[str])
     assert sorted(missing) == []
 
 
-def test_simulation_keeps_the_name_of_its_cluster() -> None:
+def test_sim_cluster_remains_an_alias_of_simulated_cluster() -> None:
     assert raft.sim.Cluster is raft.sim.SimulatedCluster

@@ -89,7 +89,7 @@ def servers(tmp_path: Path) -> Iterator[list[Server]]:
 
 
 @pytest.mark.parametrize("release", MIXED)
-def test_states_stay_equal_while_servers_change_their_release(
+def test_states_stay_equal_while_servers_switch_releases(
     release: str, servers: list[Server], tmp_path: Path
 ) -> None:
     old = extract(RELEASES[release], tmp_path)
@@ -222,7 +222,7 @@ asyncio.run(main(*sys.argv[1:]))
     [("1.2.0", 1), ("1.2.0", 2), ("1.3.0", 2)],
     ids=["new server is wrong", "1.2 server is wrong", "1.3 server is wrong"],
 )
-def test_states_are_compared_beside_an_earlier_release(
+def test_states_are_compared_alongside_an_earlier_release(
     release: str, wrong: int, servers: list[Server], tmp_path: Path
 ) -> None:
     old = extract(RELEASES[release], tmp_path)

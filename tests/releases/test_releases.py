@@ -45,7 +45,7 @@ def start(directory: Path) -> Replica:
     return replica
 
 
-def test_log_and_snapshot_of_a_release_lead_to_the_same_state(release: Path) -> None:
+def test_log_and_snapshot_of_a_release_produce_the_same_state(release: Path) -> None:
     """Otherwise this version applies commands differently, or loses a part of the snapshot.
 
     The log also has the release's digests. If this version computed others, `start` would raise
@@ -57,7 +57,7 @@ def test_log_and_snapshot_of_a_release_lead_to_the_same_state(release: Path) -> 
 
 
 @pytest.mark.parametrize("part", ["log", "snapshot"])
-def test_keys_and_leases_of_a_release_end(release: Path, part: str) -> None:
+def test_keys_and_leases_from_an_earlier_release_expire(release: Path, part: str) -> None:
     replica = start(release / part)
     check_ends(replica.v2, replica.v3)
 
@@ -78,7 +78,7 @@ def test_commands_that_a_release_lacks_have_a_later_version(release: Path) -> No
     }
 
 
-def test_rollback_leads_to_the_last_recorded_release(tmp_path: Path) -> None:
+def test_rollback_target_is_the_last_recorded_release(tmp_path: Path) -> None:
     earlier = [version for version in RELEASES if major_minor(version) != major_minor(VERSION)]
     last = max(earlier, key=lambda version: [*map(int, version.split("."))])
     assert major_minor(last) == PREVIOUS_RELEASE

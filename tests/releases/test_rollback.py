@@ -141,7 +141,7 @@ def test_upgrade_and_rollback_under_load_lose_nothing(
         assert others == [events, events]
 
 
-def test_new_feature_rules_out_earlier_releases_and_loses_nothing(
+def test_new_feature_locks_out_earlier_releases_and_loses_nothing(
     tmp_path: Path, old_python: list[str], status: Status, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """The stand-in for the next release has a new command for deleting a v2 key."""

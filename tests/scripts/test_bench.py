@@ -56,7 +56,7 @@ def test_table_has_latencies_and_the_ratio_of_each_build():
 
 
 @pytest.mark.parametrize(("count", "expected"), [(0, ()), (1, (1, 1)), (200, (100, 198))])
-def test_percentiles_are_the_nearest_ranks(count, expected):
+def test_percentiles_use_the_nearest_rank_method(count, expected):
     assert percentiles(range(count, 0, -1)) == expected
 
 
@@ -67,7 +67,7 @@ def member():
 
 
 @pytest.mark.slow
-def test_requests_with_deadlines_are_answered(member):
+def test_requests_with_deadlines_get_responses(member):
     """More than one cycle of headers, because the next one begins with an empty table."""
     keys, values = some_keys(2 * http2.CYCLE), {}
     requests = islice(v3.writes(PutRequest, keys, values), len(keys))
@@ -77,7 +77,7 @@ def test_requests_with_deadlines_are_answered(member):
     assert len(values) == len(keys)
 
 
-def test_refused_request_ends_the_run(member):
+def test_rejected_request_aborts_the_run(member):
     missing = http2.Calls(
         address(member), http2.headers("/etcdserverpb.KV/Missing"), iter([b"\0" * 5])
     )
@@ -87,14 +87,14 @@ def test_refused_request_ends_the_run(member):
         run([http1.Requests(address(member), iter([v2.GET % b"missing"]))])
 
 
-def test_missing_write_is_noticed(member):
+def test_missing_write_is_detected(member):
     cluster = SimpleNamespace(members=[member])
     check(v3.API, cluster, {})
     with pytest.raises(Refused, match="infra0 has lost 1 acknowledged writes"):
         check(v3.API, cluster, {b"bench/000001": b"v"})
 
 
-def test_each_write_has_another_value(member):
+def test_each_write_has_a_distinct_value(member):
     """Otherwise, a member could have the value of an earlier write, and nobody would notice."""
     keys, values, earlier = some_keys(10), {}, {}
     write_once(v3.API, address(member), keys, earlier)

@@ -27,7 +27,7 @@ def imported(path):
             yield node.module.split(".")[0]
 
 
-def test_extra_bench_has_all_packages_of_the_scripts():
+def test_bench_extra_includes_every_package_that_the_scripts_import():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     listed = project["dependencies"] + project["optional-dependencies"]["bench"]
     installed = {re.match(r"[\w-]+", requirement)[0].lower() for requirement in listed}
@@ -56,7 +56,7 @@ def test_extra_bench_has_all_packages_of_the_scripts():
         ("", ["Put, 1 client", "PUT, 1 connection"]),
     ],
 )
-def test_capital_letters_select_only_rows_that_have_them(text, rows):
+def test_row_filter_with_capital_letters_is_case_sensitive(text, rows):
     every = ["Put, 1 client", "PUT, 1 connection"]
     assert [row for row in every if options.is_chosen(row, text)] == rows
 
@@ -69,7 +69,7 @@ def test_capital_letters_select_only_rows_that_have_them(text, rows):
         (fairness, "--only", "HashKV of 100,000 keys"),
     ],
 )
-def test_unknown_row_ends_with_a_list_of_all_rows(monkeypatch, script, option, row):
+def test_unknown_row_exits_with_a_list_of_all_rows(monkeypatch, script, option, row):
     monkeypatch.setattr(sys, "argv", ["benchmark", option, "no such"])
     with pytest.raises(SystemExit) as ended:
         script.main()
@@ -92,7 +92,7 @@ def test_relative_path_of_etcd_becomes_absolute(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("path", "reason"), [("no/etcd", "no/etcd is not a program"), ("true", "true is not etcd")]
 )
-def test_wrong_program_for_etcd_is_refused(monkeypatch, capsys, path, reason):
+def test_invalid_etcd_binary_is_rejected(monkeypatch, capsys, path, reason):
     monkeypatch.setattr(sys, "argv", ["benchmark", "--etcd", path])
     for script in (bench, failover, fairness):
         with pytest.raises(SystemExit):

@@ -43,7 +43,7 @@ def test_growth_is_reported(column, value_at):
         pytest.param(lambda minute: 200 - minute, id="decline"),
     ],
 )
-def test_level_series_passes(column, value_at):
+def test_flat_series_passes(column, value_at):
     assert still_growing(samples(column, value_at)) == []
 
 
@@ -65,7 +65,7 @@ def cache_of(events: list[Event]) -> Cache:
     return cache
 
 
-def test_cache_equals_a_list_at_any_revision():
+def test_cache_matches_a_list_response_at_any_revision():
     cache = cache_of(EVENTS)
     cache.verify(3, {Version.of(SECOND)}, acknowledged={Version.of(FIRST)})
     cache.verify(5, {Version.of(OTHER)}, acknowledged={Version.of(SECOND), Version(b"a", 5, None)})

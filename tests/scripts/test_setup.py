@@ -69,7 +69,7 @@ def test_wheel_contains_the_sources_and_our_own_names(tmp_path):
 
 
 @pytest.mark.slow
-def test_programs_also_get_the_names_of_etcd_if_asked_for(tmp_path):
+def test_etcd_command_aliases_are_installed_on_request(tmp_path):
     programs = build_wheel(tmp_path, PYETCD_AS_ETCD="1")
     assert programs["etcd"] == programs["pyetcd"]
     assert programs["etcdctl"] == programs["pyetcdctl"]
@@ -77,7 +77,7 @@ def test_programs_also_get_the_names_of_etcd_if_asked_for(tmp_path):
 
 
 @pytest.mark.slow
-def test_builds_of_commits_have_different_versions_until_the_release(tmp_path):
+def test_development_builds_have_distinct_versions(tmp_path):
     for name in ("setup.py", "pyproject.toml", "README.md", "pyetcd/version.py"):
         (tmp_path / name).parent.mkdir(exist_ok=True)
         shutil.copy(ROOT / name, tmp_path / name)
@@ -153,7 +153,7 @@ def run_program(python: Path, program: str, *arguments: str) -> str:
 
 @pytest.mark.slow
 @pytest.mark.timeout(240)
-def test_raft_alone_runs_in_a_new_environment_also_beside_pyetcd(tmp_path):
+def test_raft_package_runs_in_a_fresh_environment_with_or_without_pyetcd(tmp_path):
     python = new_environment(tmp_path / "environment", "msgpack", "mypy_extensions")
     # pip fails if another dependency is missing.
     pip("--python", python, "install", make_wheel(ROOT / "raft", tmp_path / "raft"))
@@ -168,7 +168,7 @@ def test_raft_alone_runs_in_a_new_environment_also_beside_pyetcd(tmp_path):
 
 
 @pytest.mark.slow
-def test_client_alone_runs_in_a_new_environment(tmp_path):
+def test_client_package_runs_in_a_fresh_environment(tmp_path):
     python = new_environment(tmp_path / "environment", "aiohappyeyeballs", "dnspython")
     pip("--python", python, "install", make_wheel(ROOT / "pyetcd" / "client", tmp_path / "client"))
     with Server() as etcd:

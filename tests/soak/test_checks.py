@@ -22,20 +22,20 @@ def test_correct_history_has_no_problems() -> None:
     assert checks.registers({"r": correct_history()}) == []
 
 
-def test_stale_read_is_noticed() -> None:
+def test_stale_read_is_detected() -> None:
     history = [*correct_history(), Operation(READ, 80, 90, found=1)]
     (problem,) = checks.registers({"fine": correct_history(), "stale": history})
     assert problem.startswith("stale:")
 
 
-def test_lost_write_is_noticed() -> None:
+def test_lost_write_is_detected() -> None:
     history = [*correct_history(), Operation(PUT, 80, 90, found=2, value=4)]
     assert checks.registers({"r": history}) == []
     history.append(Operation(READ, 100, 110, found=2))
     assert len(checks.registers({"r": history})) == 1
 
 
-def test_unanswered_write_is_applied_at_most_once() -> None:
+def test_write_without_response_is_applied_at_most_once() -> None:
     history = [*correct_history(), Operation(READ, 80, 90, found=3)]
     assert checks.registers({"r": history}) == []
     history.append(Operation(PUT, 100, 110, value=5))
@@ -43,7 +43,7 @@ def test_unanswered_write_is_applied_at_most_once() -> None:
     assert len(checks.registers({"r": history})) == 1
 
 
-def test_wrong_previous_value_is_noticed() -> None:
+def test_wrong_previous_value_is_detected() -> None:
     history = [*correct_history(), Operation(PUT, 80, 90, found=1, value=4)]
     assert len(checks.registers({"r": history})) == 1
 
@@ -69,13 +69,15 @@ def jobs() -> list[Job]:
         ([("/q/01", "a"), ("/q/05", "b")], "found at ['/q/05']"),
     ],
 )
-def test_queue_has_each_job_once_at_its_place(found: list[tuple[str, str]], problem: str) -> None:
+def test_queue_has_each_job_once_in_its_position(
+    found: list[tuple[str, str]], problem: str
+) -> None:
     problems = checks.queue(jobs(), found)
     assert problem in "\n".join(problems)
     assert bool(problems) == bool(problem)
 
 
-def test_wrong_order_of_jobs_is_noticed() -> None:
+def test_wrong_job_order_is_detected() -> None:
     swapped = [Job("a", 0, 10, "/q/02"), Job("b", 20, 30, "/q/01")]
     (problem,) = checks.queue(swapped, [("/q/01", "b"), ("/q/02", "a")])
     assert problem == "job b got /q/01 after /q/02 was given out"
@@ -83,14 +85,14 @@ def test_wrong_order_of_jobs_is_noticed() -> None:
     assert checks.queue(at_once, [("/q/01", "b"), ("/q/02", "a")]) == []
 
 
-def test_lock_with_two_holders_is_noticed() -> None:
+def test_lock_with_two_holders_is_detected() -> None:
     first = Hold("a", 10, 100)
     assert checks.locks([Hold("b", 110, 200), first]) == []
     assert checks.locks([Hold("b", 30, 20), first]) == []
     assert checks.locks([Hold("b", 30, 40), first]) == ["b got the lock that a held"]
 
 
-def test_key_that_expires_early_is_noticed() -> None:
+def test_key_that_expires_early_is_detected() -> None:
     lease = Lease("/k", 2 * SECOND_NS, refreshed=SECOND_NS)
     assert checks.leases([lease]) == []
     lease.gone = 3 * SECOND_NS
@@ -99,7 +101,7 @@ def test_key_that_expires_early_is_noticed() -> None:
     assert checks.leases([lease]) == ["/k expired 0.50 s early"]
 
 
-def test_unanswered_refresh_does_not_extend_a_ttl() -> None:
+def test_refresh_without_response_does_not_extend_a_ttl() -> None:
     """It may be applied after the next refresh."""
     lease = Lease("/k", 2 * SECOND_NS, refreshed=0)
     lease.answered(1 * SECOND_NS)
@@ -130,13 +132,11 @@ def test_correct_watch_has_no_problems() -> None:
     ],
     ids=["gap", "twice", "backwards", "other value", "from before"],
 )
-def test_wrong_events_of_a_watch_are_noticed(
-    events: list[tuple[int, str, str]], problem: str
-) -> None:
+def test_wrong_watch_events_are_detected(events: list[tuple[int, str, str]], problem: str) -> None:
     found = "\n".join(checks.watches([Segment(3, list(events))], WRITES))
     assert problem.replace("('/w/a', '2')", "/w/a=2") in found
 
 
-def test_contradicting_watches_are_noticed() -> None:
+def test_contradictory_watches_are_detected() -> None:
     segments = [Segment(9, [(10, "/w/x", "1")]), Segment(9, [(10, "/w/x", None)])]
     assert len(checks.watches(segments, {})) == 1

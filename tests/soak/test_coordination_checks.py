@@ -91,7 +91,7 @@ def test_view_that_stalls_while_a_member_serves_is_reported() -> None:
     assert problem.startswith("watch stalled for 30 s")
 
 
-def test_view_may_be_behind_for_a_failover_or_an_outage() -> None:
+def test_view_may_lag_during_a_failover_or_an_outage() -> None:
     assert checks.freshness([view_with_delay(19)], [writes(0, 40)]) == []
     assert checks.freshness([view_with_delay(30)], [writes(0, 12) + writes(16, 40)]) == []
 

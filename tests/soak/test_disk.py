@@ -34,7 +34,7 @@ def files(plan_path: Path) -> FaultyFiles:
 
 
 @pytest.mark.parametrize("kind", ["write", "flush"])
-def test_planned_error_comes_after_two_operations(
+def test_planned_error_occurs_after_two_operations(
     files: FaultyFiles, tmp_path: Path, plan_path: Path, kind: str
 ) -> None:
     descriptor = files.create(tmp_path / "file")

@@ -62,7 +62,7 @@ def test_click_kills_leader_and_shows_election(local_cluster, page):
     page.locator("article.follower").get_by_role("heading", name=killed).wait_for()
 
 
-def test_member_that_is_cut_off_does_not_hide_a_new_one(local_cluster, page, peer_url):
+def test_partitioned_member_does_not_hide_a_new_member(local_cluster, page, peer_url):
     page.goto(f"http://127.0.0.1:{local_cluster.ports[0] - 1}/")
     page.get_by_text("healthy").nth(2).wait_for()
     # Never infra0, to which the page sends its requests
@@ -78,7 +78,7 @@ def test_member_that_is_cut_off_does_not_hide_a_new_one(local_cluster, page, pee
     assert new.evaluate(stays)
 
 
-def test_picture_marks_the_links_that_are_down_or_relayed(etcd_cluster, page):
+def test_diagram_marks_the_links_that_are_down_or_relayed(etcd_cluster, page):
     first, second, third = (f"{member.member_id:x}" for member in etcd_cluster.members)
     links = [
         {"from": first, "to": second, "relay": third},
@@ -99,7 +99,7 @@ def test_picture_marks_the_links_that_are_down_or_relayed(etcd_cluster, page):
     page.locator(".links .down").wait_for(state="detached")
 
 
-def test_health_and_speed_fit_a_laptop_and_so_do_the_steps_of_an_election(etcd_cluster, page):
+def test_health_speed_and_election_steps_fit_a_laptop_screen(etcd_cluster, page):
     page.set_viewport_size({"width": 1366, "height": 720})
     page.goto(f"{etcd_cluster.leader.url}/ui/")
 
@@ -139,7 +139,7 @@ def test_page_survives_the_loss_of_its_member(etcd_cluster, page):
     page.get_by_text("found").wait_for()
 
 
-def test_write_that_a_cut_off_member_refuses_reaches_another_one(etcd_cluster, page):
+def test_write_rejected_by_a_partitioned_member_fails_over(etcd_cluster, page):
     cut_off, other, _ = etcd_cluster.members
     refusal = {"message": "etcdserver: member 1 has no connection to a majority"}
     page.route(f"{cut_off.url}/v3/**", lambda route: route.fulfill(status=503, json=refusal))
@@ -161,7 +161,7 @@ def test_votes_are_counted_after_late_events(etcd_cluster, page):
     page.get_by_text(re.compile("has 2 of 3 votes, so it leads")).wait_for()
 
 
-def test_page_explains_why_nothing_works_without_a_majority(etcd_cluster, page):
+def test_page_explains_why_nothing_works_without_quorum(etcd_cluster, page):
     # The leader would have the change in its log, so that it could still happen.
     last = next(other for other in etcd_cluster.members if other is not etcd_cluster.wait_leader())
     killed = [member for member in etcd_cluster.members if member is not last]
@@ -184,7 +184,7 @@ def test_page_explains_why_nothing_works_without_a_majority(etcd_cluster, page):
     page.get_by_text("Start the missing members").wait_for()
 
 
-def test_number_of_waiting_writes_is_inside_the_drawing(etcd_cluster, page):
+def test_pending_write_count_stays_inside_the_diagram(etcd_cluster, page):
     *killed, lowest = etcd_cluster.members
     page.goto(f"{lowest.url}/ui/")
     page.get_by_text("healthy").nth(2).wait_for()
@@ -214,7 +214,7 @@ def test_page_says_what_a_slow_request_waited_for(etcd_cluster, page):
     request.get_by_text("waited for").wait_for()
 
 
-def test_latest_leaders_come_from_the_member_that_has_seen_them_first(etcd_cluster, page):
+def test_leader_history_comes_from_the_member_that_saw_each_leader_first(etcd_cluster, page):
     restarted, other, _ = etcd_cluster.members
 
     def answer(url):

@@ -57,7 +57,7 @@ def test_key_is_found_changed_deleted_and_restored(etcd, page):
     assert get(etcd, "/app/config/color") == "red\r\ngreen"
 
 
-def test_user_chooses_between_two_changes_of_a_key(etcd, page):
+def test_user_resolves_a_conflict_between_two_changes_of_a_key(etcd, page):
     put(etcd, "color", "red")
     page.goto(f"{etcd.url}/ui/#/keys/color")
     for choice, theirs, expected in (
@@ -90,7 +90,7 @@ def edit(page, value) -> None:
     page.get_by_label("Value", exact=True).fill(value)
 
 
-def test_changes_of_two_people_are_both_saved(etcd, page):
+def test_concurrent_changes_by_two_users_are_both_saved(etcd, page):
     put(etcd, "shop", '{"port":80,"debug":false}')
     page.goto(f"{etcd.url}/ui/#/keys/shop")
     edit(page, '{\n  "port": 80,\n  "debug": true\n}')
@@ -100,7 +100,7 @@ def test_changes_of_two_people_are_both_saved(etcd, page):
     assert get(etcd, "shop") == '{"port":81,"debug":true}'
 
 
-def test_overlapping_change_keeps_the_other_changes_of_both(etcd, page):
+def test_conflicting_edit_keeps_the_other_changes_of_both_users(etcd, page):
     put(etcd, "list", "a\nb\nc")
     page.goto(f"{etcd.url}/ui/#/keys/list")
     edit(page, "a\nmine\nc")
@@ -125,7 +125,7 @@ def test_broken_json_is_saved_only_after_a_warning(etcd, page):
     assert get(etcd, "shop") == '{"port": }'
 
 
-def test_folder_shows_its_size_and_returns_after_its_deletion(etcd, page):
+def test_folder_shows_its_size_and_can_be_restored_after_deletion(etcd, page):
     put(etcd, "/app/large", "x" * 5000)
     put(etcd, "/app/list/1", "one")
     put(etcd, "/app/list/2", "two")
@@ -150,7 +150,7 @@ def test_folder_shows_its_size_and_returns_after_its_deletion(etcd, page):
     assert get(etcd, "/app/list/2") == "two"
 
 
-def test_restored_keys_have_their_leases_again(etcd, page):
+def test_restored_keys_regain_their_leases(etcd, page):
     leases = [call(etcd.url, "lease/grant", TTL=500)["ID"] for _ in range(2)]
     for number, lease in enumerate(leases):
         call(etcd.url, "kv/put", key=encode(f"/app/{number}"), value=encode("it"), lease=lease)
@@ -182,7 +182,7 @@ def test_restored_keys_have_their_leases_again(etcd, page):
     assert leases_of_keys() == [None, None]
 
 
-def test_v2_folder_returns_after_its_deletion(etcd, page):
+def test_deleted_v2_folder_can_be_restored(etcd, page):
     for name in ("app/a/1", "app/2"):
         urlopen(Request(f"{etcd.url}/v2/keys/{name}", b"value=it", method="PUT")).close()
     page.goto(f"{etcd.url}/ui/#/keys/?v2/app/")
@@ -195,7 +195,7 @@ def test_v2_folder_returns_after_its_deletion(etcd, page):
         assert json.load(answer)["node"]["value"] == "it"
 
 
-def test_keyboard_leads_from_the_search_to_a_key(etcd, page):
+def test_keyboard_navigates_from_the_search_to_a_key(etcd, page):
     put(etcd, "/a/color", "red")
     put(etcd, "/b/color", "blue")
     page.goto(f"{etcd.url}/ui/#/keys")
@@ -207,7 +207,7 @@ def test_keyboard_leads_from_the_search_to_a_key(etcd, page):
     page.get_by_text("blue").wait_for()
 
 
-def test_search_stays_after_back_and_reload(etcd, page):
+def test_search_survives_back_and_reload(etcd, page):
     for name in "ab":
         put(etcd, f"/{name}/what?", name)
     page.goto(f"{etcd.url}/ui/#/keys")
@@ -226,7 +226,7 @@ def test_search_stays_after_back_and_reload(etcd, page):
     page.get_by_text("No deleted key contains “what?”").wait_for()
 
 
-def test_search_finds_parts_and_values_and_links_lead_to_it(etcd, page):
+def test_search_matches_substrings_and_values_and_can_be_linked(etcd, page):
     put(etcd, "/shop/cart.json", "3")
     put(etcd, "/shop/prices", "cart of JSON")
     page.goto(f"{etcd.url}/ui/#/keys")
@@ -242,7 +242,7 @@ def test_search_finds_parts_and_values_and_links_lead_to_it(etcd, page):
     assert page.get_by_label("Also search values").is_checked()
 
 
-def test_newest_change_is_undone_where_it_is_shown(etcd, page):
+def test_newest_change_can_be_undone_in_place(etcd, page):
     for value in ("red", "blue"):
         put(etcd, "color", value)
     put(etcd, "size", "10")
@@ -320,7 +320,7 @@ def test_v2_key_keeps_its_ttl_when_it_is_changed(etcd, page):
     page.get_by_text("This key does not exist").wait_for()
 
 
-def test_pages_see_the_changes_of_each_other(etcd, context):
+def test_open_pages_see_each_others_changes(etcd, context):
     put(etcd, "/app/color", "red")
     pages = [context.new_page(), context.new_page()]
     for page in pages:
@@ -356,7 +356,7 @@ def test_folder_with_100000_keys_scrolls_to_any_of_them(etcd_factory, page):
     page.get_by_role("heading", name="/many/99999").wait_for()
 
 
-def test_text_from_data_is_never_markup(etcd, page):
+def test_stored_text_is_never_rendered_as_markup(etcd, page):
     markup = "<img src=x onerror=alert(1)></pre><script>alert(2)</script>"
     for key, value in (
         (markup, markup),
@@ -390,7 +390,7 @@ def test_value_that_an_edit_would_damage_can_only_be_deleted(etcd, page):
         delete_on(page)
 
 
-def test_user_sees_only_the_keys_of_his_role(etcd, page):
+def test_user_sees_only_the_keys_that_their_role_permits(etcd, page):
     put(etcd, "/app/color", "red")
     put(etcd, "/secret/color", "blue")
     for method, fields in (
@@ -475,7 +475,7 @@ def test_all_keys_can_be_imported_and_exported_from_the_first_view(etcd, page):
     assert "/a" in download.value.path().read_text()
 
 
-def test_watch_shows_the_changed_field_of_json(etcd, page):
+def test_watch_shows_the_changed_json_field(etcd, page):
     put(etcd, "k", json.dumps({"padding": "x" * 500, "port": 80}))
     page.goto(f"{etcd.url}/ui/#/watch")
     page.get_by_text("Waiting for changes").wait_for()

@@ -60,7 +60,7 @@ def test_view_shows_every_holder_of_a_semaphore(etcd, page):
     assert page.get_by_text("owner (limit 2)").count() == 2
 
 
-def test_key_of_an_ended_lock_returns_only_when_asked_and_is_shown_as_the_obstacle(etcd, page):
+def test_expired_lock_key_is_restored_only_on_request_and_shown_as_blocking(etcd, page):
     key = end_lock(etcd, "backup")
     page.goto(f"{etcd.url}/ui/#/keys")
     page.get_by_role("button", name="Deleted keys").click()
@@ -102,7 +102,7 @@ def test_age_of_a_lock_comes_from_a_member_that_knows_it(etcd_cluster, page):
     page.get_by_text("time unknown").wait_for()
 
 
-def test_user_without_rights_learns_that_locks_can_be_hidden(etcd, page):
+def test_unprivileged_user_is_told_that_locks_may_be_hidden(etcd, page):
     lease = call(etcd.url, "lease/grant", TTL=500)["ID"]
     call(etcd.url, "kv/put", key=encode(f"backup/{int(lease):x}"), lease=lease)
     call(etcd.url, "auth/user/add", name="alice", password="pw")

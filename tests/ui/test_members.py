@@ -36,7 +36,9 @@ def test_learner_is_added_with_advice_and_can_be_removed(etcd_factory, page, pee
     page.get_by_role("heading", name="new member", exact=True).wait_for(state="detached")
 
 
-def test_start_command_has_certificates_for_https_and_fits_a_phone(etcd_factory, page, peer_url):
+def test_start_command_has_certificates_for_https_and_fits_a_phone_screen(
+    etcd_factory, page, peer_url
+):
     url = etcd_factory().url
     call(url, "cluster/member/add", peerURLs=[peer_url.replace("http", "https")], isLearner=True)
     page.set_viewport_size({"width": 390, "height": 700})
@@ -51,7 +53,7 @@ def test_start_command_has_certificates_for_https_and_fits_a_phone(etcd_factory,
     assert all(after <= before + 1 for before, after in pairwise(levels))
 
 
-def test_load_of_all_members_is_added_up_and_can_be_sorted(page):
+def test_load_of_all_members_is_aggregated_and_sortable(page):
     with Cluster(3) as cluster:
         for member in cluster.members:
             member.client.put("/small/<b>/key", "")
@@ -77,7 +79,7 @@ def test_revoked_lease_disappears_with_its_keys(etcd, page):
     assert etcd.client.get("job") is None
 
 
-def test_alarm_is_shown_until_somebody_ends_it(etcd, page):
+def test_alarm_is_shown_until_it_is_disarmed(etcd, page):
     call(etcd.url, "maintenance/alarm", action="ACTIVATE", alarm="CORRUPT")
     page.goto(f"{etcd.url}/ui/")
     page.get_by_text("The data may be damaged").wait_for()
@@ -87,7 +89,7 @@ def test_alarm_is_shown_until_somebody_ends_it(etcd, page):
     assert "alarms" not in call(etcd.url, "maintenance/alarm")
 
 
-def test_member_without_an_answer_is_marked_and_nobody_removes_another_one(etcd_cluster, page):
+def test_unresponsive_member_is_marked_and_removing_another_needs_confirmation(etcd_cluster, page):
     *running, killed = etcd_cluster.members
     killed.kill()
     # An address of an earlier release

@@ -7,7 +7,7 @@ from tests.ui.test_users import stop_timers
 pytestmark = pytest.mark.slow
 
 
-def test_each_link_shows_a_view_that_fits_a_phone(etcd, page):
+def test_each_link_shows_a_view_that_fits_a_phone_screen(etcd, page):
     page.set_viewport_size({"width": 360, "height": 640})
     page.goto(etcd.url)
     links = page.get_by_role("navigation").get_by_role("link")
@@ -19,7 +19,7 @@ def test_each_link_shows_a_view_that_fits_a_phone(etcd, page):
         assert page.evaluate("document.documentElement.scrollWidth") == 360
 
 
-def test_keyboard_searches_edits_and_explains_itself(etcd, page):
+def test_keyboard_shortcuts_search_edit_and_show_help(etcd, page):
     etcd.client.put("/app/color", "red")
     page.goto(etcd.url)
     page.get_by_role("heading", name="Cluster").wait_for()
@@ -98,7 +98,7 @@ def test_search_is_cleared_while_the_view_is_loading(etcd, page):
     page.get_by_role("treeitem", name="color").wait_for()
 
 
-def test_view_that_is_left_while_loading_does_not_change_the_address(etcd, page):
+def test_leaving_a_view_while_it_loads_does_not_change_the_url(etcd, page):
     search_while_loading(etcd, page)
     page.get_by_role("option", name="color").click()
     page.get_by_role("navigation").get_by_role("link", name="Cluster").click()

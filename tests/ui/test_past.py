@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 TIME = re.compile(r"\d+ \w+, \d\d:\d\d:\d\d")
 
 
-def test_folder_goes_back_to_a_moment_and_forth(etcd, page):
+def test_folder_can_be_reverted_to_a_time_and_the_revert_undone(etcd, page):
     put(etcd, "/shop/price", "10")
     put(etcd, "/shop/old", "x")
     # Times have whole seconds.
@@ -52,7 +52,7 @@ def test_folder_goes_back_to_a_moment_and_forth(etcd, page):
     assert [get(etcd, f"/shop/{key}") for key in ("price", "old", "new")] == ["5", "x", None]
 
 
-def test_moment_before_the_history_is_explained(etcd, page):
+def test_time_before_the_retained_history_is_explained(etcd, page):
     put(etcd, "/shop/price", "10")
     page.goto(f"{etcd.url}/ui/#/keys//shop/")
     page.get_by_text("Revert to an earlier time").click()

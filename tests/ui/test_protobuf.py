@@ -45,7 +45,7 @@ META = (
 )
 
 
-def test_objects_of_kubernetes_have_the_names_of_their_fields(etcd, page):
+def test_kubernetes_objects_show_their_field_names(etcd, page):
     port = field(1, "http") + field(3, 80)
     container = field(1, "nginx") + field(2, "nginx:1.29") + field(3, "run") + field(6, port)
     limits = field(1, "memory") + field(2, field(1, "128Mi"))
@@ -93,7 +93,7 @@ def all_fields(page):
     return yaml.safe_load(page.locator("pre.value").inner_text())
 
 
-def test_unknown_fields_are_folded_and_then_follow_the_known_ones(etcd, page):
+def test_unknown_fields_are_collapsed_and_expand_after_the_known_ones(etcd, page):
     spec = field(1, field(1, "data")) + field(12, 0) + field(19, "default")
     text = shown(etcd, page, kubernetes("v1", "Pod", field(2, spec)))
     assert yaml.safe_load(text)["spec"] == {"volumes": "…", "schedulerName": "default"}
@@ -111,7 +111,7 @@ def test_string_that_is_also_a_valid_message_stays_a_string(etcd, page):
     assert yaml.safe_load(text)["spec"]["containers"][0]["env"][0]["value"] == value
 
 
-def test_settings_of_kubernetes_keep_their_lines(etcd, page):
+def test_kubernetes_settings_keep_their_line_breaks(etcd, page):
     data = field(1, "nginx.conf") + field(2, "server {\n  listen 80;\n}\n")
     settings = kubernetes("v1", "ConfigMap", field(1, META) + field(2, data))
     text = shown(etcd, page, settings)
@@ -121,7 +121,7 @@ def test_settings_of_kubernetes_keep_their_lines(etcd, page):
     assert all_fields(page)["field_2"] == {1: "it"}
 
 
-def test_other_protobuf_has_numbers_and_its_bytes(etcd, page):
+def test_unknown_protobuf_is_shown_with_field_numbers_and_raw_bytes(etcd, page):
     message = (
         field(1, "hello") + field(2, 2**64 - 1) + field(3, field(1, "x" * 10)) + field(3, b"\xff")
     )

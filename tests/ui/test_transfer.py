@@ -57,7 +57,7 @@ def choose(page, name, content: str) -> None:
 
 
 @pytest.mark.parametrize(("form", "parse"), [("JSON", json.loads), ("YAML", yaml.safe_load)])
-def test_exported_folder_is_imported_again_and_that_is_undone(etcd, page, form, parse):
+def test_exported_folder_can_be_imported_and_the_import_undone(etcd, page, form, parse):
     write(etcd, VALUES)
     page.goto(f"{etcd.url}/ui/#/keys//app/")
     exported = export(page, form)
@@ -96,7 +96,7 @@ def test_keys_with_a_lease_are_not_imported(etcd, page):
     assert read(etcd, b"/app/") == {b"/app/a": b"it"}
 
 
-def test_file_that_cannot_be_read_is_refused_with_its_reason(etcd, page):
+def test_unreadable_file_is_rejected_with_the_reason(etcd, page):
     page.goto(f"{etcd.url}/ui/#/keys/?all")
     for content, reason in (
         ("a: 1\n'a': 2", 'keys.yaml: line 2: "a" is in the file twice'),
@@ -108,7 +108,7 @@ def test_file_that_cannot_be_read_is_refused_with_its_reason(etcd, page):
     assert read(etcd, b"a") == {}
 
 
-def test_import_goes_into_the_open_folder_unless_the_user_says_otherwise(etcd, page):
+def test_import_goes_into_the_open_folder_by_default(etcd, page):
     write(etcd, {b"/qa/replicas": b"1", b"/prod/replicas": b"9"})
     page.goto(f"{etcd.url}/ui/#/keys//qa/")
     choose(page, "prod.yaml", "/prod/replicas: 2")
@@ -207,7 +207,7 @@ def test_any_two_revisions_are_compared(etcd, page):
     assert undo.count() == 0
 
 
-def test_large_value_returns_after_small_ones(etcd, page):
+def test_undo_restores_a_large_value_that_follows_small_ones(etcd, page):
     # Together, they exceed the limit for one request.
     values = {b"/app/%02d" % number: b"x" * 7000 for number in range(50)}
     values[b"/app/large"] = b"y" * 1_400_000
@@ -261,7 +261,7 @@ def test_import_whose_response_is_lost_is_not_reported_as_unwritten(etcd, page):
     assert "More may have been written, which Undo does not cover." in status
 
 
-def test_rename_that_is_repeated_at_another_member_can_be_undone(etcd, page):
+def test_rename_that_is_retried_on_another_member_can_be_undone(etcd, page):
     values = {b"/app/a": b"1", b"/app/b": b""}
     write(etcd, values)
     page.goto(f"{etcd.url}/ui/#/keys//app/")
@@ -282,7 +282,7 @@ def test_rename_that_is_repeated_at_another_member_can_be_undone(etcd, page):
 
 
 @pytest.mark.parametrize("value", [b"theirs", b"mine"])
-def test_import_leaves_out_a_key_that_was_written_after_the_preview(etcd, page, value):
+def test_import_skips_a_key_that_was_written_after_the_preview(etcd, page, value):
     page.goto(f"{etcd.url}/ui/#/keys/?all")
     choose(page, "app.json", json.dumps({"/app/a": "mine", "/app/b": "mine"}))
     button = page.get_by_role("button", name="Write 2 keys")
@@ -296,7 +296,7 @@ def test_import_leaves_out_a_key_that_was_written_after_the_preview(etcd, page, 
 
 
 @pytest.mark.parametrize("is_redo", [False, True])
-def test_rename_is_not_reversed_for_a_key_whose_other_name_is_taken(etcd, page, is_redo):
+def test_rename_is_not_undone_for_a_key_whose_old_name_is_taken(etcd, page, is_redo):
     write(etcd, {b"/app/a": b"1", b"/app/b": b"2"})
     page.goto(f"{etcd.url}/ui/#/keys//app/")
     page.get_by_role("button", name="Copy or rename").click()

@@ -71,13 +71,13 @@ def add_bob_after_login_has_expired(etcd, page):
     return dialog
 
 
-def test_expired_login_keeps_what_was_typed(etcd, page):
+def test_expired_login_preserves_the_typed_input(etcd, page):
     add_bob_after_login_has_expired(etcd, page)
     log_in(page, "root", "root")
     page.get_by_role("button", name="Edit bob").wait_for()
 
 
-def test_wrong_password_is_refused_until_the_right_one_follows(etcd, page):
+def test_login_succeeds_after_a_wrong_password(etcd, page):
     enable_auth(etcd.url, "root")
     page.goto(f"{etcd.url}/ui/#/users")
     dialog = page.get_by_role("dialog", name="Log in")
@@ -90,7 +90,7 @@ def test_wrong_password_is_refused_until_the_right_one_follows(etcd, page):
     assert "token" not in page.evaluate("JSON.stringify(sessionStorage)")
 
 
-def test_change_without_login_does_not_happen_later(etcd, page):
+def test_change_attempted_without_login_is_not_applied_later(etcd, page):
     dialog = add_bob_after_login_has_expired(etcd, page)
     page.get_by_role("dialog", name="Log in").press("Escape")
     dialog.get_by_text("Log in first").wait_for()
@@ -105,7 +105,7 @@ def test_change_without_login_does_not_happen_later(etcd, page):
     assert page.get_by_role("button", name="Edit bob").count() == 0
 
 
-def test_change_whose_answer_is_cut_off_can_be_repeated(etcd, page):
+def test_change_whose_response_is_truncated_can_be_retried(etcd, page):
     page.goto(f"{etcd.url}/ui/#/users")
     page.route("**/role/add", lambda route: route.fulfill(body='{"header":'), times=1)
     page.get_by_role("button", name="Add role").click()
@@ -120,7 +120,7 @@ def test_change_whose_answer_is_cut_off_can_be_repeated(etcd, page):
     dialog.wait_for(state="detached")
 
 
-def test_keys_that_a_user_may_only_read_offer_no_changes(etcd, page):
+def test_read_only_keys_offer_no_edit_actions(etcd, page):
     client = etcd.client
     for key in ("app/fixed", "app/own/1"):
         client.put(key, "v")
@@ -151,7 +151,7 @@ def test_keys_that_a_user_may_only_read_offer_no_changes(etcd, page):
     page.get_by_role("button", name="Edit").wait_for()
 
 
-def test_phone_shows_who_deleted_a_key(etcd, page):
+def test_phone_layout_shows_who_deleted_a_key(etcd, page):
     etcd.enable_auth("secret")
     etcd.client.put("config/shop/production/prices.json", "")
     etcd.client.delete("config/shop/production/prices.json")

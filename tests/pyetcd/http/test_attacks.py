@@ -192,7 +192,7 @@ def test_rapid_resets_start_a_limited_number_of_requests(
 
 
 @pytest.mark.parametrize("data", [PING, EMPTY_SETTINGS], ids=["PING", "SETTINGS"])
-def test_client_that_reads_no_answers_is_disconnected(data: bytes) -> None:
+def test_client_that_reads_no_responses_is_disconnected(data: bytes) -> None:
     with Server() as server, RawClient(server.port) as client:
         client.receive_until(f.SETTINGS)
         connection = server.connection()
@@ -202,7 +202,7 @@ def test_client_that_reads_no_answers_is_disconnected(data: bytes) -> None:
         server.wait_until(lambda: server.listener.connections == 0)
 
 
-def test_settings_for_many_streams_take_effect_once_per_read(server: Server) -> None:
+def test_settings_changes_are_applied_to_many_streams_once_per_read(server: Server) -> None:
     with RawClient(server.port) as client:
         client.send(b"".join(head(id, end=False) for id in range(1, 20_001, 2)))
         changes = settings(f.INITIAL_WINDOW_SIZE, 0) + settings(f.INITIAL_WINDOW_SIZE, 1)
@@ -254,7 +254,7 @@ def test_number_of_open_streams_is_limited(server: Server) -> None:
 
 
 @pytest.mark.slow
-def test_requests_wait_for_a_client_that_takes_no_large_answers(server: Server) -> None:
+def test_requests_wait_while_the_client_does_not_read_large_responses(server: Server) -> None:
     # Otherwise, the listener would reset the stalled streams after a few seconds.
     server.run(lambda: server.listener._timer.cancel())
     with RawClient(server.port, b"\0\x04" + f.number(0)) as client:
@@ -272,7 +272,7 @@ def test_requests_wait_for_a_client_that_takes_no_large_answers(server: Server) 
 
 
 @pytest.mark.parametrize("data", [b"", f.frame(f.HEADERS, 0, ONE, b"")], ids=["idle", "no end"])
-def test_incomplete_head_has_a_limited_time(data: bytes) -> None:
+def test_incomplete_request_head_times_out(data: bytes) -> None:
     with Server(Limits(head_seconds=3)) as server, RawClient(server.port) as client:
         client.send(data)
         client.receive_until(f.SETTINGS)
@@ -281,7 +281,7 @@ def test_incomplete_head_has_a_limited_time(data: bytes) -> None:
         server.wait_until(lambda: server.listener.connections == (0 if data else 1))
 
 
-def test_window_of_the_connection_counts_all_data(server: Server) -> None:
+def test_connection_window_counts_all_data(server: Server) -> None:
     """Otherwise, the window would shrink with each cancelled request."""
     with RawClient(server.port) as client:
         client.send(head(1, end=False) + f.frame(f.RST_STREAM, 0, ONE, f.number(8)))
@@ -292,7 +292,7 @@ def test_window_of_the_connection_counts_all_data(server: Server) -> None:
             assert int.from_bytes(update.payload, "big") > 8_000_000
 
 
-def test_answer_without_window_holds_up_no_other(server: Server) -> None:
+def test_response_blocked_by_flow_control_does_not_block_others(server: Server) -> None:
     with RawClient(server.port, b"\0\x04" + f.number(0)) as client:
         body = f.frame(f.DATA, f.END_STREAM, ONE, b"abc")
         client.send(head(1, end=False) + body + head(3))
@@ -304,7 +304,7 @@ def test_answer_without_window_holds_up_no_other(server: Server) -> None:
         assert client.receive_until(f.DATA, 1)[-1].payload == b"c"
 
 
-def test_trailers_of_a_finished_request_change_the_table(server: Server) -> None:
+def test_trailers_of_a_finished_request_still_update_the_hpack_table(server: Server) -> None:
     with RawClient(server.port) as client:
         assert ask(client, 1, b"ab") == b"ab"
         client.send(head(1, field(b"repeat", b"2", b"\x40")))
@@ -322,7 +322,7 @@ def test_late_and_unknown_frames_are_ignored(server: Server) -> None:
         assert ask(client, 3, b"body") == b"body"
 
 
-def test_small_answer_does_not_wait_for_megabytes_in_the_kernel(server: Server) -> None:
+def test_small_response_does_not_queue_behind_megabytes_in_the_kernel(server: Server) -> None:
     window = f.number(1 << 30)
     with RawClient(server.port, b"\0\x04" + window) as client:
         client.send(f.frame(f.WINDOW_UPDATE, 0, f.CONNECTION, window))

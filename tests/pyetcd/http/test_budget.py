@@ -17,7 +17,7 @@ def fill(client: Client, size: int = 10_000) -> None:
         pass
 
 
-def test_greedy_connection_gets_three_quarters_and_the_log_names_it_once(caplog) -> None:
+def test_greedy_connection_is_capped_at_three_quarters_and_logged_once(caplog) -> None:
     budget = ConnectionBudget(10 * MB)
     greedy = Client(budget)
     fill(greedy)
@@ -39,7 +39,7 @@ def test_ordinary_request_is_admitted_however_many_connections_are_greedy() -> N
     assert Client(budget, "10.0.0.2:1").account.admit(4 * MB)
 
 
-def test_greedy_host_with_many_connections_displaces_only_itself(caplog) -> None:
+def test_greedy_host_with_many_connections_evicts_only_its_own(caplog) -> None:
     budget = ConnectionBudget(10 * MB)
     other = Client(budget, "10.0.0.2:1")
     assert other.account.admit(2 * MB)
@@ -66,7 +66,7 @@ def test_last_eighth_is_denied_to_whichever_host_currently_holds_the_most() -> N
     assert (first.can_spare(2 * MB), second.can_spare(2 * MB)) == (True, False)
 
 
-def test_closed_account_counts_towards_nothing() -> None:
+def test_closed_account_is_no_longer_charged() -> None:
     budget = ConnectionBudget()
     outbox = Recorded(Client(budget).account)
     outbox.hold(100)
@@ -84,7 +84,7 @@ def stream_with(budget: ConnectionBudget, size: int) -> Recorded:
     return stream
 
 
-def test_window_shrinks_to_one_piece_during_each_congestion() -> None:
+def test_window_shrinks_to_one_chunk_during_each_congestion() -> None:
     budget = ConnectionBudget(16 * MB)
     idle, busy = stream_with(budget, 0), stream_with(budget, 1)
     for _ in range(2):
@@ -95,7 +95,7 @@ def test_window_shrinks_to_one_piece_during_each_congestion() -> None:
         other.reset()
 
 
-def test_stalled_streams_are_kept_while_nobody_needs_their_memory() -> None:
+def test_stalled_streams_are_kept_while_there_is_no_memory_pressure() -> None:
     budget = ConnectionBudget(10 * MB)
     streams = [stream_with(budget, MB) for _ in range(8)]
     streams[0].pass_seconds(10 * STALLED_SECONDS)
@@ -124,7 +124,7 @@ def test_longest_stalled_stream_is_reset_in_each_shortage(caplog) -> None:
     assert "has stalled while --quota-connection-bytes is nearly used up" in caplog.text
 
 
-def test_refusal_frees_the_stalled_streams_of_that_connection_only() -> None:
+def test_rejection_frees_only_that_connections_stalled_streams() -> None:
     budget = ConnectionBudget(10 * MB)
     own, other = stream_with(budget, MB), stream_with(budget, MB)
     own.pass_seconds(STALLED_SECONDS)
@@ -165,7 +165,7 @@ def test_connection_counts_as_stuck_only_since_it_last_read() -> None:
     assert client.is_aborted
 
 
-def test_reservations_take_turns_whatever_their_size() -> None:
+def test_reservations_are_granted_in_order_regardless_of_size() -> None:
     budget = ConnectionBudget(10 * MB)
     streams = [stream_with(budget, 0) for _ in range(4)]
     sizes = (MB, MB, 50 * MB, 50 * MB)
@@ -187,7 +187,7 @@ def test_reservations_take_turns_whatever_their_size() -> None:
     assert (budget.used, budget.collectors) == (4 * CONNECTION_BYTES, 0)
 
 
-def test_each_kind_of_response_leaves_room_for_the_next_in_each_congestion() -> None:
+def test_each_kind_of_response_leaves_capacity_for_the_next_during_congestion() -> None:
     budget = ConnectionBudget(10 * MB)
     greedy, lister, getter = (
         stream_with(budget, 600_000),
@@ -223,7 +223,7 @@ def test_buffers_that_a_reservation_covers_are_charged_once() -> None:
     assert stream.account.used == CONNECTION_BYTES + 96_000
 
 
-def test_waiting_reservation_displaces_a_stalled_holder() -> None:
+def test_waiting_reservation_evicts_a_stalled_holder() -> None:
     budget = ConnectionBudget(10 * MB)
     stalled, waiting = stream_with(budget, 1), stream_with(budget, 0)
     held = Reservation(stalled.account, 4 * MB, stalled)
@@ -254,7 +254,7 @@ def test_request_above_the_budget_is_refused_and_others_are_served(missing: int)
     assert later.paths[-1] == b"/other"
 
 
-def test_everything_is_given_back_after_the_responses() -> None:
+def test_all_memory_is_released_after_the_responses() -> None:
     later, streaming = Later(), Streaming()
 
     def handler(got: Request) -> None:

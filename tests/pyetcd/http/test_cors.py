@@ -30,7 +30,7 @@ def allowance(response):
 
 
 @pytest.mark.parametrize("origin", [A, B])
-def test_answer_to_listed_origin_names_it(origin):
+def test_response_echoes_an_allowed_origin(origin):
     response = ask([A, B], f"Origin: {origin}")
     assert allowance(response) == {**ALLOWED, "Access-Control-Allow-Origin": origin}
     assert (response.status, response.body, response.header("X-Own")) == (201, b"body", "1")
@@ -39,14 +39,14 @@ def test_answer_to_listed_origin_names_it(origin):
 @pytest.mark.parametrize(
     "headers", [(), ("Origin: http://c.example",), (f"Origin: {A}/",), ("Origin: *",)]
 )
-def test_answer_to_other_origin_has_no_cors_headers(headers):
+def test_response_to_other_origin_has_no_cors_headers(headers):
     response = ask([A], *headers)
     assert allowance(response) == {}
     assert (response.status, response.body, response.header("X-Own")) == (201, b"body", "1")
 
 
 @pytest.mark.parametrize("headers", [(), (f"Origin: {A}",)])
-def test_star_allows_all_origins(headers):
+def test_wildcard_allows_all_origins(headers):
     response = ask(["*", A], *headers)
     assert allowance(response) == {**ALLOWED, "Access-Control-Allow-Origin": "*"}
 
@@ -74,7 +74,7 @@ def test_streams_have_cors_headers():
 
 
 @pytest.mark.parametrize("path", ["/a", "/", "/no/such"])
-def test_options_is_answered_on_any_path(path):
+def test_options_request_succeeds_on_any_path(path):
     routes = cors.allow_options([Route(b"/a", {None: answer_with(201)})])
     response = Wire(Router(routes)).send(request("OPTIONS", path)).response("OPTIONS")
     assert (response.status, response.body, response.header("Content-Type")) == (200, b"", None)
@@ -93,7 +93,7 @@ def test_options_is_answered_on_any_path(path):
     ],
 )
 @pytest.mark.parametrize("method", ["POST", "PUT", "DELETE"])
-def test_writes_of_other_origins_are_refused(origins, origin, status, method):
+def test_cross_origin_writes_are_rejected(origins, origin, status, method):
     """Browsers send forms to any server."""
     assert ask(origins, f"Origin: {origin}", method=method).status == status
 
@@ -108,12 +108,12 @@ def write(host, origin, *, tls=False, hosts=(), members=()):
 @pytest.mark.parametrize(
     "host", ["localhost:1", "LOCALHOST:1", "127.0.0.1:1", "10.0.0.1:1", "[::1]:1"]
 )
-def test_own_page_writes_through_address_or_localhost(host):
+def test_same_origin_page_can_write_through_an_ip_address_or_localhost(host):
     assert write(host, f"http://{host}").status == 201
     assert write(host, "http://localhost:2").status == 403
 
 
-def test_page_writes_through_a_name_only_if_the_server_knows_it():
+def test_page_can_write_through_a_host_name_only_if_the_server_knows_it():
     """After DNS rebinding, the name of a foreign page leads to this server."""
     host, origin = "evil.example:2379", "http://evil.example:2379"
     refused = write(host, origin, members=["http://etcd.example:2379"])
@@ -137,7 +137,7 @@ def test_pages_of_other_members_may_read_and_write(member, origin):
 
 
 @pytest.mark.parametrize("method", ["GET", "HEAD", "OPTIONS"])
-def test_reads_of_other_origins_are_answered(method):
+def test_cross_origin_reads_are_served(method):
     """The browser hides the answer from the page."""
     assert ask([], "Origin: http://evil.example", method=method).status == 201
 
@@ -174,7 +174,7 @@ def test_host_name_must_be_in_whitelist(host, status):
         ("[fd00::1]:2379", {}, 200),
     ],
 )
-def test_get_of_the_v3_api_needs_a_known_host_name(host, settings, status):
+def test_v3_get_request_needs_a_known_host_name(host, settings, status):
     """After DNS rebinding, the GET of a foreign page has that page's host name and no Origin."""
     handler = cors.wrap(answer_with(200), frozenset(), **{"hosts": frozenset(), **settings})
     sent = request("GET", "/v3/maintenance/slow", headers=[f"Host: {host}"], version="1.0")

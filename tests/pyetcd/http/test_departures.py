@@ -8,7 +8,7 @@ import pytest
 from pyetcd.http.departures import CLOSED_PER_ITERATION, Departures
 
 
-def test_connections_are_closed_in_several_turns():
+def test_connections_are_closed_over_several_iterations():
     scheduled: list[Callable[[], None]] = []
     closed: list[int] = []
     departures = Departures(scheduled.append)
@@ -28,7 +28,7 @@ def test_connections_are_closed_in_several_turns():
     assert not departures.add(closed.clear)
 
 
-def test_connection_that_cannot_be_closed_keeps_no_other_open():
+def test_failure_to_close_one_connection_does_not_keep_others_open():
     scheduled: list[Callable[[], None]] = []
     closed: list[int] = []
     departures = Departures(scheduled.append)

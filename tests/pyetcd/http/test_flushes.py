@@ -40,7 +40,7 @@ def test_slow_iterations_flush_all_overdue_connections():
     assert loop.iterate() == 1000
 
 
-def test_connection_that_cannot_be_flushed_stops_no_other():
+def test_failure_to_flush_one_connection_does_not_block_others():
     loop = Loop()
     loop.flushes.add(lambda: 1 / 0)
     loop.add([1])

@@ -90,7 +90,7 @@ def test_form_with_too_many_fields_fails() -> None:
         add_fields({}, b"a;b&" * MAX_FIELDS)
 
 
-def test_form_has_fields_of_body_before_query() -> None:
+def test_body_fields_precede_query_fields() -> None:
     assert form_of("PUT", "/?a=q&b=2", b"a=body", FORM) == {b"a": [b"body", b"q"], b"b": [b"2"]}
 
 
@@ -105,7 +105,9 @@ def test_form_has_fields_of_body_before_query() -> None:
         ("PUT", "Content-Type: application/json", False),
     ],
 )
-def test_body_is_read_by_method_and_content_type(method: str, header: str, is_read: bool) -> None:
+def test_body_is_parsed_according_to_method_and_content_type(
+    method: str, header: str, is_read: bool
+) -> None:
     expected = {b"a": [b"1"]} if is_read else {}
     assert form_of(method, "/", b"a=1", header) == expected
 

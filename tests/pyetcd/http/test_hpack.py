@@ -58,7 +58,7 @@ def test_repeated_fields_take_one_byte_each() -> None:
 @pytest.mark.every_build
 @settings(max_examples=500, deadline=None)
 @given(st.lists(st.binary(min_size=1, max_size=40), min_size=1, max_size=10))
-def test_any_bytes_are_headers_or_an_error(blocks: list[bytes]) -> None:
+def test_any_input_decodes_to_headers_or_raises_an_error(blocks: list[bytes]) -> None:
     decoder = Decoder()
     with suppress(HeaderError):
         for block in blocks:
@@ -67,7 +67,7 @@ def test_any_bytes_are_headers_or_an_error(blocks: list[bytes]) -> None:
             assert decoder._table_bytes <= 4096
 
 
-def test_only_small_blocks_are_remembered() -> None:
+def test_only_small_blocks_are_cached() -> None:
     decoder = Decoder()
     for count, is_remembered in ((1, True), (200, False)):
         block = b"".join(b"\x00\x04n%03d\x01v" % number for number in range(count))
@@ -80,7 +80,7 @@ def test_repeated_invalid_request_stays_invalid() -> None:
     assert [decoder.is_request(decoder.decode(it)) for it in blocks] == [True, True, False, False]
 
 
-def test_remembered_block_does_not_inherit_the_verdict_on_a_large_one() -> None:
+def test_cached_block_does_not_inherit_the_size_error_of_a_large_one() -> None:
     decoder = Decoder()
     for block in (b"\x83\x86\x84", b"\x83" * 3000, b"\x83\x86\x84"):
         decoder.decode(block)
@@ -91,7 +91,7 @@ def test_remembered_block_does_not_inherit_the_verdict_on_a_large_one() -> None:
 @pytest.mark.every_build
 @settings(max_examples=500, deadline=None)
 @given(st.lists(st.sampled_from([0xFF, 0xFE, 0x07]) | st.integers(0, 255), max_size=8).map(bytes))
-def test_huffman_decoder_accepts_exactly_what_another_one_does(data: bytes) -> None:
+def test_huffman_decoder_accepts_exactly_what_the_reference_decoder_does(data: bytes) -> None:
     try:
         expected = reference_huffman(data)
     except hpack.HPACKDecodingError:
@@ -113,12 +113,12 @@ def test_every_index_of_a_full_table_is_read_and_the_next_one_is_an_error() -> N
             decoder.decode(block)
 
 
-def test_first_of_two_fields_with_one_name_counts() -> None:
+def test_first_of_two_fields_with_the_same_name_wins() -> None:
     block = hpack.Encoder().encode([(b"token", b"first"), (b"a", b"b"), (b"token", b"second")])
     assert Decoder().decode(block) == {b"token": b"first", b"a": b"b"}
 
 
-def test_repeated_block_follows_a_table_that_has_changed_meanwhile() -> None:
+def test_repeated_block_is_decoded_against_the_current_table() -> None:
     decoder = Decoder()
     blocks = (b"\x40\x01a\x011", b"\xbe", b"\xbe\x40\x01b\x012", b"\xbe\x40\x01b\x012", b"\xbe")
     assert [b"".join(decoder.decode(it)) for it in blocks] == [b"a", b"a", b"ab", b"b", b"b"]

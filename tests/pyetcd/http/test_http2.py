@@ -90,7 +90,7 @@ class Client:
 
 @settings(max_examples=30, deadline=None)
 @given(st.randoms(use_true_random=False))
-def test_answers_do_not_depend_on_pieces_and_windows(rng: random.Random) -> None:
+def test_responses_do_not_depend_on_fragmentation_or_window_sizes(rng: random.Random) -> None:
     def split(data: bytes) -> list[bytes]:
         size = rng.choice((1, 7, 100, 5000, 1 << 20))
         if len(data) > 1000:
@@ -127,7 +127,7 @@ def test_answers_do_not_depend_on_pieces_and_windows(rng: random.Random) -> None
 @pytest.mark.every_build
 @settings(max_examples=200, deadline=None)
 @given(st.data())
-def test_damaged_frames_end_the_connection_or_stream(data: st.DataObject) -> None:
+def test_damaged_frames_close_the_connection_or_stream(data: st.DataObject) -> None:
     server = Server()
     recorded = bytearray(recording())
     for _ in range(data.draw(st.integers(1, 4))):
@@ -147,7 +147,7 @@ def recording() -> bytes:
     return client.http.data_to_send()
 
 
-def test_small_answer_overtakes_a_large_one() -> None:
+def test_small_response_overtakes_a_large_one() -> None:
     server = Server()
     client = Client(server)
     large = client.send(b"x" * 10_000, ("repeat", "100"))
@@ -168,7 +168,7 @@ def connected() -> Server:
 LATER = REQUEST + field(b"later", b"")
 
 
-def test_data_of_one_stream_shares_frames_within_a_turn() -> None:
+def test_stream_data_is_coalesced_into_frames_within_an_iteration() -> None:
     server = connected()
     server.receive(head(1, LATER) + head(3, LATER))
     server.take()
@@ -211,7 +211,7 @@ def test_only_small_stream_messages_wait_for_other_connections(send, waits) -> N
     assert server.frames()[0].payload.startswith(b"a")
 
 
-def test_data_that_had_to_wait_shares_frames() -> None:
+def test_queued_data_is_coalesced_into_frames() -> None:
     server = connected()
     server.receive(head(1, LATER))
     server.connection.pause_writing()
@@ -227,7 +227,7 @@ def test_data_that_had_to_wait_shares_frames() -> None:
     assert frame.payload == b"".join(b"%04d" % number for number in range(1000))
 
 
-def test_heads_of_one_read_are_decoded_in_several_turns() -> None:
+def test_header_blocks_from_one_read_are_decoded_over_several_iterations() -> None:
     """Also if nothing can start yet, because the bodies are missing."""
     server = connected()
     count = 10_000
@@ -245,7 +245,7 @@ def test_heads_of_one_read_are_decoded_in_several_turns() -> None:
     assert len(server.app.started) == 1
 
 
-def test_streams_of_a_lost_connection_are_cancelled_in_several_turns() -> None:
+def test_streams_of_a_lost_connection_are_cancelled_over_several_iterations() -> None:
     server = connected()
     server.receive(b"".join(head(i, end=False) for i in range(1, 4001, 2)))
     assert server.connections.budget.used > 0
@@ -256,7 +256,7 @@ def test_streams_of_a_lost_connection_are_cancelled_in_several_turns() -> None:
     assert server.connections.budget.used == 0
 
 
-def test_cancellations_of_one_read_are_handled_in_several_turns() -> None:
+def test_cancellations_from_one_read_are_handled_over_several_iterations() -> None:
     server = connected()
     streams = range(1, 4001, 2)
     server.receive(b"".join(head(i, end=False) for i in streams))
@@ -267,7 +267,7 @@ def test_cancellations_of_one_read_are_handled_in_several_turns() -> None:
     assert not server.connection._streams.open
 
 
-def test_requests_of_one_read_start_in_several_turns() -> None:
+def test_requests_from_one_read_start_over_several_iterations() -> None:
     server = connected()
     server.connection.data_received(b"".join(head(i) for i in range(1, 2001, 2)))
     assert len(server.app.started) == 128
@@ -277,7 +277,7 @@ def test_requests_of_one_read_start_in_several_turns() -> None:
     assert server.transport.reading
 
 
-def test_ping_is_answered_together_with_the_request_after_it() -> None:
+def test_ping_ack_is_sent_together_with_the_next_response() -> None:
     server = connected()
     ping = f.frame(f.PING, 0, f.CONNECTION, b"12345678")
     server.receive(ping + head(1, LATER))
@@ -288,7 +288,7 @@ def test_ping_is_answered_together_with_the_request_after_it() -> None:
     assert len(server.transport.writes) == 3
 
 
-def test_ping_with_a_request_that_waits_is_answered_within_milliseconds() -> None:
+def test_ping_is_acknowledged_within_milliseconds_while_a_request_waits() -> None:
     server = connected()
     for stream in (1, 3):
         server.receive(f.frame(f.PING, 0, f.CONNECTION, b"12345678") + head(stream, LATER))
@@ -298,7 +298,7 @@ def test_ping_with_a_request_that_waits_is_answered_within_milliseconds() -> Non
         assert (seconds < 0.05, server.frames()[0].payload) == (True, b"12345678")
 
 
-def test_each_incomplete_header_block_has_the_whole_timeout() -> None:
+def test_each_incomplete_header_block_gets_the_full_timeout() -> None:
     server = connected()
 
     def pass_seconds(seconds: float) -> None:
@@ -329,13 +329,13 @@ def test_ping_on_a_watch_connection_shares_a_write_with_the_next_event(size: int
     assert len(server.transport.writes) == writes + 1
 
 
-def test_ping_without_open_streams_is_answered_at_once() -> None:
+def test_ping_without_open_streams_is_acknowledged_immediately() -> None:
     server = connected()
     server.receive(f.frame(f.PING, 0, f.CONNECTION, b"12345678"))
     assert [frame.payload for frame in server.frames()] == [b"12345678"]
 
 
-def test_waiting_pings_are_all_answered_in_order() -> None:
+def test_pending_pings_are_all_acknowledged_in_order() -> None:
     server = connected()
     server.receive(head(1, LATER))
     for payload in (b"first...", b"second.."):
@@ -389,7 +389,7 @@ def test_large_headers_are_refused_for_one_request() -> None:
     assert server.app.started[0].headers[b"later"] == b""
 
 
-def test_headers_in_many_frames_are_one_request() -> None:
+def test_headers_split_across_frames_form_one_request() -> None:
     server = connected()
     *parts, last = [bytes([byte]) for byte in LATER]
     frames = [f.frame(f.CONTINUATION, 0, f.number(1), part) for part in (*parts, b"")]
@@ -409,7 +409,7 @@ def test_forbidden_header_resets_only_its_stream(name: bytes) -> None:
     assert [int.from_bytes(stream.id) for stream in server.app.started] == [5]
 
 
-def test_long_headers_of_an_answer_are_several_frames() -> None:
+def test_long_response_headers_span_several_frames() -> None:
     server = connected()
     server.receive(head(1, LATER))
     server.app.started[0].finish(((b"grpc-message", b"x" * 40_000),))
@@ -421,7 +421,7 @@ def test_long_headers_of_an_answer_are_several_frames() -> None:
     assert max(len(frame.payload) for frame in frames) == f.MAX_PAYLOAD
 
 
-def test_error_after_ping_is_the_last_answer() -> None:
+def test_protocol_error_after_a_ping_sends_only_goaway() -> None:
     server = connected()
     ping = f.frame(f.PING, 0, f.CONNECTION, b"12345678")
     server.receive(ping + f.frame(f.PING, 0, f.CONNECTION, b"short"))
@@ -429,7 +429,7 @@ def test_error_after_ping_is_the_last_answer() -> None:
     assert server.transport.eof_sent
 
 
-def test_shutdown_answers_requests_in_flight_first() -> None:
+def test_shutdown_completes_in_flight_requests_first() -> None:
     server = connected()
     server.receive(head(1, LATER))
     server.connection.shut_down()
@@ -458,7 +458,7 @@ def test_windows_are_enlarged_only_after_much_data() -> None:
     assert server.frames() == [Frame(f.WINDOW_UPDATE, 0, 1, f.number(5 * 16_000))]
 
 
-def test_answers_of_one_turn_have_limited_size_whatever_the_windows() -> None:
+def test_output_per_iteration_is_limited_regardless_of_window_sizes() -> None:
     """A client can have thousands of watches for one large event."""
     server = connected()
     window = f.number(1 << 30)

@@ -30,7 +30,7 @@ def data(body: bytes, *, end: bool = True) -> bytes:
     return f.frame(f.DATA, f.END_STREAM if end else 0, f.number(1), body)
 
 
-def test_handler_answers_like_in_http1() -> None:
+def test_handler_responds_as_in_http1() -> None:
     server = Server()
     path = field(b":path", b"/a%20b?c=d")
     server.receive(head(1, b"\x83\x86" + path + field(b":authority", b"host:1"), end=False))
@@ -57,7 +57,7 @@ def test_handler_sees_the_deadline_of_each_request() -> None:
     assert [request.header(b"grpc-timeout") for request in server.requests] == deadlines
 
 
-def test_stream_of_events_ends_with_its_client() -> None:
+def test_event_stream_closes_when_its_client_disconnects() -> None:
     server = Server()
     server.receive(head(1, GET))
     left: list[bool] = []
@@ -74,7 +74,7 @@ def test_stream_of_events_ends_with_its_client() -> None:
     assert server.frames() == []
 
 
-def test_shutdown_ends_streams_and_requests_that_wait() -> None:
+def test_shutdown_terminates_streams_and_waiting_requests() -> None:
     server = Server()
     server.receive(head(1, GET) + head(3, GET) + head(5, GET))
     stream, waiting, answering = server.requests
@@ -88,7 +88,7 @@ def test_shutdown_ends_streams_and_requests_that_wait() -> None:
     assert not server.connection._streams.open
 
 
-def test_cancelled_write_counts_until_its_answer() -> None:
+def test_cancelled_write_counts_until_it_completes() -> None:
     """Otherwise, a client could start any number of writes."""
     server = Server()
     server.receive(head(1, POST) + f.frame(f.RST_STREAM, 0, f.number(1), f.number(8)))
@@ -97,7 +97,7 @@ def test_cancelled_write_counts_until_its_answer() -> None:
     assert server.connection._streams.abandoned == 0
 
 
-def test_bug_in_a_handler_ends_only_its_request() -> None:
+def test_bug_in_a_handler_fails_only_its_request() -> None:
     def handle(request: Request) -> None:
         raise RuntimeError("a bug")
 
@@ -124,7 +124,7 @@ def test_malformed_request_is_refused(fields: bytes) -> None:
     assert server.statuses()[0].startswith(b"\x8c")  # ":status: 400"
 
 
-def test_body_of_another_length_than_announced_resets_the_stream() -> None:
+def test_content_length_mismatch_resets_the_stream() -> None:
     server = Server()
     server.receive(head(1, POST + field(b"content-length", b"5"), end=False) + data(b"1234"))
     assert server.requests == []

@@ -22,7 +22,7 @@ from tests.http import Wire, request
 @pytest.mark.every_build
 @given(st.binary(max_size=40) | st.text(max_size=40).map(lambda text: text.encode()))
 @settings(deadline=None, max_examples=200)
-def test_random_body_is_read_or_refused(body):
+def test_random_body_is_parsed_or_rejected(body):
     for whole in (True, False):
         with contextlib.suppress(BadBody):
             to_texts(read_field(body, "a", whole=whole))
@@ -30,7 +30,7 @@ def test_random_body_is_read_or_refused(body):
 
 @given(st.dictionaries(st.text(max_size=3), st.lists(st.text(max_size=5), max_size=3)))
 @settings(deadline=None, max_examples=50)
-def test_field_has_the_value_of_pythons_encoder(document):
+def test_field_value_round_trips_through_pythons_json_encoder(document):
     for name in document:
         same = [other for other in document if other.casefold() == name.casefold()]
         if len(same) == 1:
@@ -44,7 +44,7 @@ def test_missing_field_and_null_are_none(body):
     assert to_texts(None) == []
 
 
-def test_only_white_space_of_json_is_ignored():
+def test_only_json_whitespace_is_ignored():
     with pytest.raises(BadBody, match="after top-level value"):
         read_field("{}\u00a0".encode(), "a")
     assert read_field("{}\u00a0".encode(), "a", whole=False) is None
@@ -68,7 +68,7 @@ def test_only_white_space_of_json_is_ignored():
         (b"[" + b"{}," * (MAX_BYTES // 3) + b"{}]", "request body too large"),
     ],
 )
-def test_malformed_json_is_refused_with_text_of_go(body, words):
+def test_malformed_json_is_rejected_with_the_go_message(body, words):
     with pytest.raises(BadBody) as raised:
         read_field(body, "a", go_type="T")
     assert str(raised.value) == words

@@ -151,7 +151,7 @@ def test_connection_above_limit_is_closed_at_once(
     run(main())
 
 
-def test_client_can_read_refusal_after_pipelined_answers(
+def test_client_can_read_a_rejection_after_pipelined_responses(
     run: Callable[[Awaitable[None]], None],
 ) -> None:
     async def main() -> None:
@@ -165,7 +165,7 @@ def test_client_can_read_refusal_after_pipelined_answers(
     run(main())
 
 
-def test_close_ends_streams_and_waits_for_answers(
+def test_close_terminates_streams_and_waits_for_responses(
     run: Callable[[Awaitable[None]], None],
 ) -> None:
     async def main() -> None:
@@ -200,7 +200,7 @@ def test_close_ends_streams_and_waits_for_answers(
     run(main())
 
 
-def test_close_drops_unanswered_requests_after_grace(
+def test_close_drops_pending_requests_after_the_grace_period(
     run: Callable[[Awaitable[None]], None],
 ) -> None:
     async def main() -> None:
@@ -217,7 +217,7 @@ def test_close_drops_unanswered_requests_after_grace(
     run(main())
 
 
-def test_busy_client_gets_an_answer_before_its_connection_closes(
+def test_busy_client_gets_a_response_before_its_connection_closes(
     run: Callable[[Awaitable[None]], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Otherwise, it would not know whether its request was executed."""
@@ -322,7 +322,7 @@ def test_real_transport_reports_buffer_of_slow_client(
     run(main())
 
 
-def test_listener_survives_lack_of_file_descriptors() -> None:
+def test_listener_survives_file_descriptor_exhaustion() -> None:
     async def main() -> None:
         bound = bind("127.0.0.1", 0)
         async with serving(answer_with(200, b"hi"), bound) as listener:
@@ -365,7 +365,7 @@ def test_timer_runs_until_close(
     run(main())
 
 
-def test_bind_to_used_address_names_it() -> None:
+def test_bind_error_names_the_address_in_use() -> None:
     with bind("127.0.0.1", 0) as bound:
         bound.listen()
         port = bound.getsockname()[1]
@@ -459,7 +459,7 @@ def test_client_without_tls_handshake_is_dropped(
     run(main())
 
 
-def test_log_names_the_client_and_the_side_that_refuses(
+def test_log_names_the_client_and_the_side_that_rejected_the_handshake(
     run: Callable[[Awaitable[None]], None], tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     (tmp_path / "other").mkdir()

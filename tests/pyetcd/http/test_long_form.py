@@ -51,7 +51,7 @@ def outcome(request: Request) -> Fields | str:
 @settings(max_examples=300)
 @given(body=st.lists(st.sampled_from(PARTS), max_size=12).map(b"".join), step=st.integers(1, 9))
 @example(body=b"x=%%41", step=3)
-def test_long_form_is_read_like_a_short_one(body: bytes, step: int) -> None:
+def test_long_form_is_parsed_like_a_short_one(body: bytes, step: int) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(long_form, "_STEP_BYTES", step)
         request = put(body)
@@ -59,13 +59,13 @@ def test_long_form_is_read_like_a_short_one(body: bytes, step: int) -> None:
     assert outcome(request) == outcome(put(body))
 
 
-def test_other_body_is_no_form() -> None:
+def test_other_body_types_are_not_parsed_as_forms() -> None:
     request = put(b"x=1", b"text/plain")
     decode(request)
     assert outcome(request) == {b"a": [b"B"]}
 
 
-def test_each_step_is_a_small_part_of_the_work() -> None:
+def test_each_decoding_step_is_short() -> None:
     def longest_share() -> float:
         times = decode(put(b"value=" + b"%3D%0D%0A" * 1_000_000))
         assert len(times) > 10

@@ -127,7 +127,7 @@ def test_client_receives_a_prefix_and_a_status_only_after_everything(actions) ->
     assert (outbox.account.budget.used, outbox.account.waiting) == (CONNECTION_BYTES, {})
 
 
-def test_data_never_overtakes_what_is_queued() -> None:
+def test_data_never_overtakes_queued_data() -> None:
     outbox = Recorded()
     for data, outbox.is_writable in ((b"a", True), (b"b", False), (b"c", True)):
         outbox.write_data(data)
@@ -154,7 +154,7 @@ def test_held_memory_is_charged_until_it_is_released_once(is_ending: bool) -> No
     assert budget.used == CONNECTION_BYTES
 
 
-def test_backlog_of_a_connection_holds_up_no_other_stream() -> None:
+def test_connection_backlog_does_not_block_other_streams() -> None:
     stalled = Recorded()
     stalled.write_large(bytes(50 << 20))
     stalled.account.count_socket(1 << 20)
@@ -236,7 +236,7 @@ def test_stalled_client_is_kept_while_its_unread_data_fits_in_the_window() -> No
 
 
 @pytest.mark.parametrize("is_window_open", [False, True])
-def test_stream_that_only_waits_its_turn_is_not_stalled(is_window_open: bool) -> None:
+def test_stream_waiting_to_be_scheduled_is_not_stalled(is_window_open: bool) -> None:
     busy = Recorded()
     outbox = Recorded(busy.account)
     outbox.is_window_open = is_window_open
@@ -253,7 +253,7 @@ def test_stream_that_only_waits_its_turn_is_not_stalled(is_window_open: bool) ->
     assert outbox.is_stalled
 
 
-def test_producer_that_does_not_wait_is_stopped_at_the_limit() -> None:
+def test_producer_that_ignores_back_pressure_is_stopped_at_the_limit() -> None:
     outbox, piece = Recorded(), bytes(1 << 20)
     for _ in range(30):
         outbox.write_data(piece)

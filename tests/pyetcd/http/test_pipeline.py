@@ -15,7 +15,7 @@ from tests.pyetcd.http.handlers import Later, Streaming, bodies
 
 @given(st.permutations(range(6)))
 @settings(max_examples=60, deadline=None)
-def test_answers_are_sent_in_order_of_requests(order: list[int]) -> None:
+def test_responses_are_sent_in_request_order(order: list[int]) -> None:
     later = Later()
     wire = Wire(later).send(b"".join(request("GET", f"/{i}") for i in range(6)))
     for index in order:
@@ -85,7 +85,7 @@ def test_client_is_dropped_if_reading_pauses_too_long() -> None:
     assert len(later.requests) == 1
 
 
-def test_requests_of_client_that_does_not_read_wait() -> None:
+def test_requests_of_a_stalled_client_wait() -> None:
     later = Later()
     wire = Wire(later)
     wire.transport.blocked = True
@@ -98,7 +98,7 @@ def test_requests_of_client_that_does_not_read_wait() -> None:
     assert later.paths == [b"/0", b"/1", b"/2"]
 
 
-def test_client_that_does_not_read_is_dropped() -> None:
+def test_stalled_client_is_dropped() -> None:
     wire = Wire(answer_with(200, b"x" * 100_000))
     wire.transport.blocked = True
     wire.send(request()).pass_seconds(9)
@@ -136,7 +136,7 @@ def test_disconnect_notifies_streams_and_waiting_requests() -> None:
     assert wire.listener.connections == 0
 
 
-def test_disconnect_after_answer_notifies_nobody() -> None:
+def test_disconnect_after_the_response_triggers_no_callback() -> None:
     later = Later()
     wire = Wire(later).send(request())
     gone: list[str] = []
@@ -146,7 +146,7 @@ def test_disconnect_after_answer_notifies_nobody() -> None:
     assert gone == []
 
 
-def test_half_closed_connection_still_receives_answers() -> None:
+def test_half_closed_connection_still_receives_responses() -> None:
     later = Later()
     wire = Wire(later).send(request("PUT", "/0") + request("PUT", "/1")).send_eof()
     later.respond(0)
@@ -158,7 +158,7 @@ def test_half_closed_connection_still_receives_answers() -> None:
 
 
 @pytest.mark.parametrize("is_finite", [True, False])
-def test_half_closed_connection_receives_answers_that_need_no_event(is_finite: bool) -> None:
+def test_half_closed_connection_receives_responses_that_need_no_event(is_finite: bool) -> None:
     later = Later()
     wire = Wire(later, Limits(half_open_seconds=5)).send(request())
     gone: list[str] = []
@@ -173,7 +173,7 @@ def test_half_closed_connection_receives_answers_that_need_no_event(is_finite: b
     assert gone == ["poll"]
 
 
-def test_half_closed_connection_does_not_wait_for_events_for_ever() -> None:
+def test_half_closed_connection_does_not_wait_for_events_forever() -> None:
     """The second request begins to wait when the first one is answered."""
     later = Later()
     wire = Wire(later, Limits(half_open_seconds=5)).send(request("PUT", "/0") + request())
@@ -191,7 +191,7 @@ def test_half_closed_tls_connection_is_closed() -> None:
     assert Wire(later, tls=True).send(request()).send_eof().lost
 
 
-def test_half_closed_connection_ends_streams() -> None:
+def test_half_closed_connection_terminates_streams() -> None:
     streaming = Streaming()
     assert Wire(streaming).send(request()).send_eof().lost
     assert streaming.gone == [0]
@@ -223,7 +223,7 @@ def test_shutdown_waits_for_the_body_of_a_request() -> None:
     assert len(later.requests) == 1
 
 
-def test_shutdown_answers_started_requests_only() -> None:
+def test_shutdown_completes_only_started_requests() -> None:
     later = Later()
     wire = Wire(later).send(request("GET", "/0") + request("GET", "/1") + request("PUT", "/2"))
     wire.protocol.shut_down()
@@ -289,7 +289,7 @@ def test_failing_disconnect_callback_does_not_stop_others() -> None:
     assert gone == [1]
 
 
-def test_requests_of_one_read_start_in_several_turns() -> None:
+def test_requests_from_one_read_start_over_several_iterations() -> None:
     """Other clients must not wait for thousands of requests."""
     turns: list[Callable[[], None]] = []
     wire = Wire(answer_with(200))
@@ -306,7 +306,7 @@ def test_requests_of_one_read_start_in_several_turns() -> None:
     assert turns == []
 
 
-def test_short_chunks_are_read_in_several_turns() -> None:
+def test_short_chunks_are_read_over_several_iterations() -> None:
     """Other clients must not wait for a body with thousands of them."""
     turns: list[Callable[[], None]] = []
     later = Later()

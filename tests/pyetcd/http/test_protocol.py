@@ -144,7 +144,7 @@ def answers(parts: list[bytes]) -> tuple[bytes, bool]:
 
 
 @pytest.mark.parametrize("data", REQUESTS + MALFORMED)
-def test_answers_do_not_depend_on_one_split(data: bytes) -> None:
+def test_responses_are_the_same_wherever_the_input_is_split(data: bytes) -> None:
     data = request("PUT", "/first", b"body") + data + request("GET", "/last")
     whole = answers([data])
     assert answers([data[i : i + 1] for i in range(len(data))]) == whole
@@ -159,7 +159,9 @@ def test_answers_do_not_depend_on_one_split(data: bytes) -> None:
     st.lists(st.integers(1, 400), max_size=6),
 )
 @settings(max_examples=150, deadline=None)
-def test_answers_do_not_depend_on_many_splits(requests: list[bytes], cuts: list[int]) -> None:
+def test_responses_are_the_same_with_many_input_splits(
+    requests: list[bytes], cuts: list[int]
+) -> None:
     data = b"".join(requests)
     points = sorted({0, *(cut for cut in cuts if cut < len(data)), len(data)})
     assert answers([data[a:b] for a, b in itertools.pairwise(points)]) == answers([data])
@@ -206,7 +208,7 @@ DAMAGE = [b"", b"\r", b"\n", b"\r\n", b" ", b"\t", b":", b",", b"0", b"1", b"\0"
     ),
 )
 @settings(max_examples=300, deadline=None)
-def test_llhttp_reads_each_accepted_request_equally(
+def test_llhttp_parses_each_accepted_request_identically(
     data: bytes, damages: list[tuple[int, int, bytes]]
 ) -> None:
     """If two servers in a row disagree, one request can smuggle another past the first server."""
@@ -233,7 +235,7 @@ def test_llhttp_reads_each_accepted_request_equally(
 @pytest.mark.every_build
 @given(st.lists(st.binary(max_size=60) | st.sampled_from(REQUESTS), max_size=6))
 @settings(max_examples=150, deadline=None)
-def test_random_input_never_raises_and_ends_by_timeout(parts: list[bytes]) -> None:
+def test_random_input_never_raises_and_eventually_times_out(parts: list[bytes]) -> None:
     # Hypothesis finds the preface of HTTP/2 in the sources, and that protocol has its own tests.
     assume(b"PRI * HTTP/2.0" not in b"".join(parts))
     limits = Limits(idle_seconds=3, head_seconds=3, body_seconds=3, linger_seconds=3)
@@ -280,7 +282,7 @@ def test_unsupported_request_is_refused(data: bytes, status: int, text: bytes) -
     assert refused(data) == (status, text)
 
 
-def test_too_long_request_line_is_refused() -> None:
+def test_oversized_request_line_is_rejected() -> None:
     line = b"GET /" + b"x" * LINE_BYTES
     assert refused(line)[0] == 431
     assert refused(line + b" HTTP/1.1\r\nHost: x\r\n\r\n")[0] == 431
@@ -290,7 +292,7 @@ def test_too_many_headers_are_refused() -> None:
     assert refused(request(headers=["a:"] * (MAX_HEADERS + 1)))[0] == 431
 
 
-def test_too_long_head_is_refused() -> None:
+def test_oversized_head_is_rejected() -> None:
     limits = Limits(head_bytes=100)
     assert refused(b"GET / HTTP/1.1\r\nA: ", limits, b"x" * 101) == (
         431,
@@ -305,7 +307,7 @@ def test_head_limit_does_not_count_body_in_same_read() -> None:
 
 
 @pytest.mark.parametrize("headers", [["Content-Length: 11"], ["Transfer-Encoding: chunked"]])
-def test_too_long_body_is_refused(headers: list[str]) -> None:
+def test_oversized_body_is_rejected(headers: list[str]) -> None:
     body = b"x" * 11 if "Content" in headers[0] else b"b\r\n" + b"x" * 11 + b"\r\n0\r\n\r\n"
     limits = Limits(body_bytes=10)
     assert refused(request("PUT", headers=headers) + body, limits)[0] == 413
@@ -319,7 +321,7 @@ def test_body_of_maximum_length_is_accepted() -> None:
     assert wire.response().body.endswith(b"|0123456789")
 
 
-def test_body_limit_applies_to_single_requests() -> None:
+def test_body_limit_applies_per_request() -> None:
     data = request("PUT", "/", b"0123456789")
     wire = Wire(echo, Limits(body_bytes=10)).send(data, data, data[:-1], data[-1:])
     assert [response.status for response in wire.responses()] == [200] * 3
@@ -331,7 +333,7 @@ def test_endless_trailers_are_refused() -> None:
     assert refused(head + b"1\r\na\r\n0\r\n", None, *trailers)[0] == 413
 
 
-def test_expect_is_answered_before_body() -> None:
+def test_expect_gets_100_continue_before_the_body() -> None:
     wire = Wire(echo)
     data = request("PUT", "/", b"body", ["Expect: 100-Continue"])
     wire.send(data[:-4])
@@ -339,7 +341,7 @@ def test_expect_is_answered_before_body() -> None:
     assert wire.send(b"body").response().body.endswith(b"|body")
 
 
-def test_expect_of_chunked_body_is_answered() -> None:
+def test_expect_with_a_chunked_body_gets_100_continue() -> None:
     wire = Wire(echo).send(
         request("PUT", headers=["Expect: 100-continue", "Transfer-Encoding: chunked"])
     )
@@ -351,17 +353,17 @@ def test_expect_without_body_is_ignored() -> None:
     assert wire.sent.startswith(b"HTTP/1.1 200")
 
 
-def test_expect_of_http10_is_ignored() -> None:
+def test_expect_is_ignored_in_http10() -> None:
     data = request("PUT", "/", b"b", ["Expect: 100-continue"], version="1.0")
     assert Wire(echo).send(data).sent.startswith(b"HTTP/1.0 200")
 
 
-def test_expect_with_too_long_body_is_refused() -> None:
+def test_expect_with_an_oversized_body_is_rejected() -> None:
     data = request("PUT", headers=["Expect: 100-continue", "Content-Length: 11"])
     assert refused(data, Limits(body_bytes=10))[0] == 413
 
 
-def test_expect_waits_for_earlier_answers() -> None:
+def test_expect_waits_for_earlier_responses() -> None:
     kept: list[Request] = []
     wire = Wire(kept.append)
     wire.send(request("PUT", "/1", b"b"), request("PUT", "/2", b"c", ["Expect: 100-continue"])[:-1])
@@ -386,7 +388,7 @@ def test_data_after_request_with_close_is_ignored(headers: list[str]) -> None:
     assert wire.lost
 
 
-def test_data_before_answer_to_close_is_ignored() -> None:
+def test_data_after_connection_close_is_ignored_while_the_response_is_pending() -> None:
     kept: list[Request] = []
     wire = Wire(kept.append)
     wire.send(request("PUT", "/", headers=["Connection: close"]) + request(), request())
@@ -416,7 +418,7 @@ def test_connection_header_may_repeat() -> None:
     assert Wire(echo).send(data).response().status == 200
 
 
-def test_refusal_waits_for_earlier_answers() -> None:
+def test_rejection_waits_for_earlier_responses() -> None:
     kept: list[Request] = []
     wire = Wire(kept.append).send(request("PUT", "/", b"b"), b"nonsense\r\n\r\n")
     wire.pass_seconds(100)
@@ -464,7 +466,7 @@ def test_head_timeout_is_not_extended_by_more_data() -> None:
 
 
 @pytest.mark.parametrize("cut", [9, -2], ids=["head", "body"])
-def test_each_request_of_a_connection_has_the_whole_timeout(cut: int) -> None:
+def test_each_request_on_a_connection_gets_the_full_timeout(cut: int) -> None:
     wire = Wire(answer_with(200), Limits(head_seconds=5, body_seconds=5))
     data = request("PUT", "/", b"body")
     for _ in range(3):
@@ -479,7 +481,7 @@ def test_waiting_request_has_no_timeout() -> None:
     assert wire.response().status == 200
 
 
-def test_idle_timeout_starts_with_last_answer() -> None:
+def test_idle_timeout_starts_after_the_last_response() -> None:
     wire = Wire(answer_with(200), Limits(idle_seconds=5))
     for _ in range(5):
         wire.send(request()).pass_seconds(4)

@@ -38,7 +38,7 @@ def test_remote_address_is_host_and_port(peer: object, shown: str) -> None:
     assert seen == [shown]
 
 
-def test_answer_has_date_and_length_in_one_write() -> None:
+def test_response_has_date_and_length_in_one_write() -> None:
     wire = Wire(answer_with(201, b"hi", b"X-A: 1\r\n")).send(request())
     assert wire.sent == (
         b"HTTP/1.1 201 Created\r\nX-A: 1\r\nDate: Thu, 01 Jan 1970 00:00:00 GMT\r\n"
@@ -47,13 +47,13 @@ def test_answer_has_date_and_length_in_one_write() -> None:
     assert len(wire.transport.writes) == 1
 
 
-def test_answer_to_head_has_length_but_no_body() -> None:
+def test_head_response_has_length_but_no_body() -> None:
     response = answer(200, method="HEAD")
     assert (response.header("Content-Length"), response.body) == ("2", b"")
 
 
 @pytest.mark.parametrize("status", [204, 304])
-def test_answer_without_body_has_no_length(status: int) -> None:
+def test_bodyless_response_has_no_length(status: int) -> None:
     response = answer(status)
     assert (response.status, response.header("Content-Length")) == (status, None)
 
@@ -67,7 +67,7 @@ def test_answer_without_body_has_no_length(status: int) -> None:
         ("1.0", "Connection: keep-alive", "keep-alive"),
     ],
 )
-def test_answer_tells_whether_connection_stays_open(
+def test_response_indicates_whether_the_connection_stays_open(
     version: str, header: str, connection: str | None
 ) -> None:
     response = answer(200, header, version=version)
@@ -75,7 +75,7 @@ def test_answer_tells_whether_connection_stays_open(
 
 
 @pytest.mark.parametrize("method", ["respond", "start_stream"])
-def test_second_answer_fails(method: str) -> None:
+def test_responding_twice_fails(method: str) -> None:
     """A client would take it for the answer to its next request."""
 
     def handler(got: Request) -> None:

@@ -18,7 +18,7 @@ from pyetcd.http.response import (
         (299, b"HTTP/1.1 299 status code 299\r\n"),
     ],
 )
-def test_status_line_has_reason_phrase_of_go(status: int, line: bytes) -> None:
+def test_status_line_has_the_go_reason_phrase(status: int, line: bytes) -> None:
     assert STATUS_LINES[status] == line
 
 

@@ -44,20 +44,20 @@ def test_router_chooses_longest_pattern(target: str, pattern: bytes) -> None:
 
 
 @pytest.mark.parametrize("target", ["/", "/ab", "/b/a", "/any/"])
-def test_router_answers_404_for_unknown_path(target: str) -> None:
+def test_router_returns_404_for_unknown_path(target: str) -> None:
     response = ask(target)
     assert (response.status, response.body) == (404, b"404 page not found\n")
     assert response.header("Content-Type") == "text/plain; charset=utf-8"
     assert response.header("X-Content-Type-Options") == "nosniff"
 
 
-def test_router_answers_405_with_allow_for_other_method() -> None:
+def test_router_returns_405_with_allow_for_unsupported_method() -> None:
     response = ask("/a", "POST")
     assert (response.status, response.body) == (405, b"Method Not Allowed\n")
     assert response.header("Allow") == "GET,PUT"
 
 
-def test_router_answers_405_without_empty_allow() -> None:
+def test_router_omits_an_empty_allow_header_from_405() -> None:
     response = ask("/nothing")
     assert (response.status, response.header("Allow")) == (405, None)
 

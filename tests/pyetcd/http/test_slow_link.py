@@ -34,5 +34,5 @@ async def bytes_taken_by_the_kernel() -> int:
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="other kernels have other buffers")
-def test_kernel_takes_little_of_an_unread_http1_response():
+def test_kernel_buffers_little_of_an_unread_http1_response():
     assert asyncio.run(asyncio.wait_for(bytes_taken_by_the_kernel(), 10)) < 1 << 20

@@ -52,7 +52,7 @@ def test_stream_ends_with_last_chunks_in_one_write() -> None:
     assert streaming.gone == []
 
 
-def test_finished_stream_waits_for_earlier_answers() -> None:
+def test_finished_stream_waits_for_earlier_responses() -> None:
     later, streaming = Later(), Streaming()
     wire = Wire(lambda got: (later if got.path == b"/0" else streaming)(got))
     wire.send(request("GET", "/0") + request("GET", "/1") + request("GET", "/2"))
@@ -74,7 +74,7 @@ def test_finished_stream_waits_for_earlier_answers() -> None:
         ("GET", "1.0", ["Connection: keep-alive"], "close", b"abcdef"),
     ],
 )
-def test_chunked_answer_is_equal_at_once_or_as_stream(
+def test_chunked_response_is_the_same_whether_sent_whole_or_streamed(
     whole: bool, method: str, version: str, headers: list[str], framing: str, body: bytes
 ) -> None:
     framed = chunk(b"abc") + chunk(b"def") + LAST_CHUNK
@@ -98,7 +98,7 @@ def test_chunked_answer_is_equal_at_once_or_as_stream(
     assert wire.lost == ("Connection" in names)
 
 
-def test_chunked_answer_waits_for_earlier_answers() -> None:
+def test_chunked_response_waits_for_earlier_responses() -> None:
     later = Later()
 
     def handler(got: Request) -> None:
@@ -125,7 +125,7 @@ def test_connection_is_reused_after_stream() -> None:
 
 
 @pytest.mark.parametrize("headers", [[], ["Connection: keep-alive"]])
-def test_stream_in_http10_ends_with_connection(headers: list[str]) -> None:
+def test_http10_stream_is_terminated_by_closing_the_connection(headers: list[str]) -> None:
     streaming = Streaming()
     wire = Wire(streaming).send(request(version="1.0", headers=headers) + request(version="1.0"))
     streaming.streams[0].write(b"abc")
@@ -141,7 +141,7 @@ def test_stream_in_http10_ends_with_connection(headers: list[str]) -> None:
     assert wire.lost
 
 
-def test_stream_waits_for_earlier_answers() -> None:
+def test_stream_waits_for_earlier_responses() -> None:
     later, streaming = Later(), Streaming()
     wire = Wire(lambda got: (later if got.path == b"/0" else streaming)(got))
     wire.send(request("GET", "/0") + request("GET", "/1") + request("GET", "/2"))
@@ -157,7 +157,7 @@ def test_stream_waits_for_earlier_answers() -> None:
     assert bodies(wire) == [b"/0", b"abcdef", b"2"]
 
 
-def test_stream_to_client_that_does_not_read_is_aborted() -> None:
+def test_stream_to_a_stalled_client_is_aborted() -> None:
     streaming = Streaming()
     wire = Wire(streaming)
     wire.transport.blocked = True

@@ -144,7 +144,7 @@ def test_each_burst_larger_than_the_budget_is_served_completely(kind: str) -> No
     assert (uploads.slots, uploads.queue, uploads.size, uploads.missing) == ({}, {}, 0, 0)
 
 
-def test_small_request_passes_the_waiting_ones() -> None:
+def test_small_request_overtakes_queued_uploads() -> None:
     server = Server()
     waiting = [server.connect("length") for _ in range(10)][-1]
     server.read()
@@ -160,7 +160,7 @@ def test_interleaved_streams_are_all_served(connections, streams) -> None:
     assert (server.answer_all(), server.refusals) == (connections * streams, (0, 0))
 
 
-def test_streams_without_a_length_are_not_refused_for_what_they_might_send() -> None:
+def test_streams_without_a_length_are_not_rejected_for_their_potential_size() -> None:
     server = Server()
     server.connect("unannounced", 20)
     assert (server.answer_all(), server.refusals) == (20, (0, 0))
@@ -176,7 +176,7 @@ def test_slow_uploads_without_a_length_leave_the_default_budget_to_others(kind: 
     assert server.answer_all() == 1
 
 
-def test_oversized_messages_count_only_as_much_as_is_read_of_them() -> None:
+def test_oversized_messages_are_charged_only_for_the_bytes_read() -> None:
     server = Server(DEFAULT_BUDGET_BYTES)
     for _ in range(3):
         slow = server.connect("oversized")
@@ -194,7 +194,7 @@ def test_request_that_announces_more_than_the_budget_causes_no_refusals() -> Non
     assert (server.answer_all(), server.refusals) == (10, (0, 0))
 
 
-def test_requests_are_refused_when_even_their_beginnings_fill_the_budget() -> None:
+def test_requests_are_rejected_when_even_their_first_bytes_fill_the_budget() -> None:
     server = Server()
     for _ in range(160):
         server.connect("length")
@@ -217,7 +217,7 @@ def test_any_number_of_stalled_uploads_delays_others_only_briefly(kind: str) -> 
         assert (server.answer_all(), server.refusals) == (1, (0, 0))
 
 
-def test_clients_that_leave_give_up_their_turns_and_places() -> None:
+def test_disconnected_clients_release_their_slots_and_queue_positions() -> None:
     server = Server()
     leaving = [server.connect(kind) for kind in ("length", "grpc") * 10]
     for sender in leaving:
@@ -229,7 +229,7 @@ def test_clients_that_leave_give_up_their_turns_and_places() -> None:
     assert server.answer_all() == 1
 
 
-def test_pipelined_uploads_leave_no_turn_behind() -> None:
+def test_pipelined_uploads_leak_no_slot() -> None:
     server = Server()
     for kind in ("length", "chunked") * 3:
         sender = server.connect(kind)
@@ -237,7 +237,7 @@ def test_pipelined_uploads_leave_no_turn_behind() -> None:
     assert (server.answer_all(), server.connections.uploads.slots) == (18, {})
 
 
-def test_malformed_upload_gives_up_its_turn_before_its_connection_closes() -> None:
+def test_malformed_upload_releases_its_slot_before_its_connection_closes() -> None:
     server = Server()
     sender = server.connect("chunked")
     sender.rest = memoryview(bytes(sender.rest[:-5]) + b"no size\r\n")
@@ -255,7 +255,7 @@ def test_queued_stream_that_ends_within_its_window_starts_without_a_slot() -> No
     assert server.later.requests[0].account not in server.connections.uploads.queue
 
 
-def test_answer_to_an_earlier_request_does_not_let_a_waiting_one_in() -> None:
+def test_response_to_an_earlier_request_does_not_admit_a_queued_upload() -> None:
     server = Server()
     for _ in range(10):
         server.connect("length").step()
@@ -265,7 +265,7 @@ def test_answer_to_an_earlier_request_does_not_let_a_waiting_one_in() -> None:
     assert not wire.transport.reading
 
 
-def test_requests_get_their_whole_time_after_turns_have_expired() -> None:
+def test_requests_get_their_full_timeout_after_slots_have_expired() -> None:
     server = Server()
     for _ in range(2):
         waiting = [server.connect("length") for _ in range(10)][-1]
@@ -276,7 +276,7 @@ def test_requests_get_their_whole_time_after_turns_have_expired() -> None:
         assert waiting.transport.reading
 
 
-def test_turns_do_not_expire_while_the_queue_moves() -> None:
+def test_slots_do_not_expire_while_the_queue_moves() -> None:
     server = Server()
     last = [server.connect("length") for _ in range(20)][-1]
     for _ in range(STALLED_SECONDS):

@@ -123,7 +123,7 @@ def test_status_of_backup_counts_its_keys(file: Path) -> None:
         read_status(file)
 
 
-def test_restored_members_have_the_same_new_cluster(file: Path, tmp_path: Path) -> None:
+def test_restored_members_form_the_same_new_cluster(file: Path, tmp_path: Path) -> None:
     """Each machine creates its own directory."""
     assert check(file).raft_index == 2
     told: list[int] = []
@@ -146,7 +146,7 @@ def test_restored_members_have_the_same_new_cluster(file: Path, tmp_path: Path) 
     assert sorted(path.name for path in tmp_path.iterdir()) == ["file", "sub", "x"]
 
 
-def test_snapshot_of_etcd_is_restored(tmp_path: Path) -> None:
+def test_etcd_snapshot_is_restored(tmp_path: Path) -> None:
     store = Store()
     store.grant_lease(7, 60, now=0)
     store.put(PutRequest(b"a", b"1", lease=7))
@@ -202,7 +202,7 @@ def test_backup_of_another_format_is_refused_with_advice(tmp_path: Path) -> None
             use(path)
 
 
-def test_restore_with_wrong_arguments_changes_nothing(
+def test_restore_with_invalid_arguments_changes_nothing(
     file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(_: Path) -> NoReturn:
@@ -238,9 +238,7 @@ def test_backup_into_empty_subdirectories_works(data_dir: Path, tmp_path: Path) 
     assert opened(copy, wal)[0] == made
 
 
-def test_lock_that_is_left_after_deleting_the_member_directory_is_no_data(
-    file: Path, tmp_path: Path
-) -> None:
+def test_leftover_lock_file_does_not_count_as_data(file: Path, tmp_path: Path) -> None:
     target = Target("x", tmp_path / "x")
     (identity,) = restore(file, [target], initial_cluster=NEW)
     shutil.rmtree(target.data_dir / "member")
@@ -248,7 +246,7 @@ def test_lock_that_is_left_after_deleting_the_member_directory_is_no_data(
     assert restore(file, [target], initial_cluster=NEW) == [identity]
 
 
-def test_incomplete_directory_of_a_crash_is_replaced(file: Path, tmp_path: Path) -> None:
+def test_incomplete_directory_left_by_a_crash_is_replaced(file: Path, tmp_path: Path) -> None:
     left = tmp_path / "x" / UNFINISHED
     left.mkdir(parents=True)
     (left / "half").touch()

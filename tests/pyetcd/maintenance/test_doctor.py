@@ -86,7 +86,7 @@ def test_running_member_can_be_examined_but_not_repaired(data_dir: Path) -> None
     disk.close()
 
 
-def test_damaged_log_is_repaired_on_demand_and_kept(data_dir: Path) -> None:
+def test_damaged_log_is_repaired_on_request_and_the_original_is_kept(data_dir: Path) -> None:
     spoil(data_dir, b"value-2")
     before = {path: path.read_bytes() for path in data_dir.rglob("*.wal")}
     report = examine(data_dir)
@@ -120,7 +120,7 @@ def test_log_with_a_damaged_beginning_cannot_be_repaired(data_dir: Path) -> None
     assert not (data_dir / "member" / "wal.aside").exists()
 
 
-def test_log_of_etcd_is_not_repaired(data_dir: Path) -> None:
+def test_etcd_log_is_not_repaired(data_dir: Path) -> None:
     (path,) = data_dir.rglob("*.wal")
     path.write_bytes(b"\x04\0\0\0\0\0\0\x84\x08\x04\x10\0" + bytes(100))
     before = {path: path.read_bytes() for path in data_dir.rglob("*") if path.is_file()}
@@ -132,7 +132,7 @@ def test_log_of_etcd_is_not_repaired(data_dir: Path) -> None:
     assert {path: path.read_bytes() for path in data_dir.rglob("*") if path.is_file()} == before
 
 
-def test_broken_snapshot_is_a_note(data_dir: Path) -> None:
+def test_broken_snapshot_is_reported_as_a_note(data_dir: Path) -> None:
     path = data_dir / "member" / "snap" / "0000000000000001-0000000000000002.snap"
     path.write_bytes(b"broken")
     (data_dir / "member" / "snap" / "1.snap.tmp").touch()
@@ -143,7 +143,7 @@ def test_broken_snapshot_is_a_note(data_dir: Path) -> None:
     assert path.exists()
 
 
-def test_incomplete_last_record_is_a_note(data_dir: Path) -> None:
+def test_incomplete_last_record_is_reported_as_a_note(data_dir: Path) -> None:
     (path,) = (data_dir / "member" / "wal").glob("*.wal")
     data = path.read_bytes()
     end = len(data.rstrip(b"\0"))
@@ -242,7 +242,7 @@ def lose_snapshot(data_dir: Path) -> None:
     ],
     ids=["record", "header", "old copy", "no log", "no snapshot"],
 )
-def test_files_that_auto_sets_aside_need_not_be_moved_by_hand(
+def test_files_that_auto_mode_sets_aside_need_not_be_moved_manually(
     data_dir: Path, damage: Callable[[Path], None]
 ) -> None:
     damage(data_dir)
@@ -271,7 +271,7 @@ def test_suggested_repair_names_a_separate_log(data_dir: Path, tmp_path: Path) -
     assert command in worst(examine(data_dir, wal_dir)).advice
 
 
-def test_log_of_a_newer_release_is_not_called_damaged(data_dir: Path) -> None:
+def test_log_of_a_newer_release_is_not_reported_as_damaged(data_dir: Path) -> None:
     (path,) = data_dir.rglob("*.wal")
     data = path.read_bytes()
     path.write_bytes(data[:7] + b"\x63" + data[8:])

@@ -183,7 +183,7 @@ def test_requests_without_permission_are_skipped(tmp_path: Path) -> None:
     assert list(v3.auth.roles) == ["writer"]
 
 
-def test_v2_snapshot_is_continued_by_the_log(tmp_path: Path) -> None:
+def test_log_is_replayed_on_top_of_the_v2_snapshot(tmp_path: Path) -> None:
     user = '{"user":"root","password":"$2a$","roles":["root"]}'
     role = '{"role":"guest","permissions":{"kv":{"read":["/*"],"write":null}}}'
     keys = node(a=node("1", 7), d=node(index=3, b=node("2", 4, "2026-01-01T00:00:10.5Z")))
@@ -201,7 +201,7 @@ def test_v2_snapshot_is_continued_by_the_log(tmp_path: Path) -> None:
     assert v2.auth.role("guest").permissions == (("/*",), None)
 
 
-def test_damaged_v2_snapshot_is_replaced_by_an_older_one(tmp_path: Path) -> None:
+def test_damaged_v2_snapshot_falls_back_to_an_older_one(tmp_path: Path) -> None:
     write_v2_snapshot(tmp_path, 1, 10, _1=node(a=node("old")))
     newer = write_v2_snapshot(tmp_path, 2, 11, _1=node(a=node("new")))
     newer.write_bytes(newer.read_bytes().replace(b"new", b"neu"))
@@ -209,13 +209,13 @@ def test_damaged_v2_snapshot_is_replaced_by_an_older_one(tmp_path: Path) -> None
     assert values(read_data_dir(tmp_path)[1]).keys() == {"/", "/a", "/b"}
 
 
-def test_replaced_entries_do_not_count(tmp_path: Path) -> None:
+def test_overwritten_entries_are_ignored(tmp_path: Path) -> None:
     old = entries(put("/1/a", "1"), put("/1/b", "1"), put("/1/c", "1"))
     write_log(tmp_path, old + entries(put("/1/d", "1"), first=2))
     assert values(read_data_dir(tmp_path)[1]).keys() == {"/", "/a", "/d"}
 
 
-def test_log_in_several_files_is_read_from_the_needed_one(tmp_path: Path) -> None:
+def test_multi_file_log_is_read_from_the_first_needed_file(tmp_path: Path) -> None:
     write_v2_snapshot(tmp_path, 2, 10, _1=node(a=node("1")))
     write_log(tmp_path, []).write_bytes(b"not needed")
     records = entries(put("/1/b", "1"), first=3)
@@ -230,7 +230,7 @@ def test_log_in_several_files_is_read_from_the_needed_one(tmp_path: Path) -> Non
         read_data_dir(tmp_path)
 
 
-def test_record_that_a_crash_has_cut_is_ignored(tmp_path: Path) -> None:
+def test_record_truncated_by_a_crash_is_ignored(tmp_path: Path) -> None:
     whole = entries(put("/1/a", "1"))
     path = write_log(tmp_path, whole)
     size = len(path.read_bytes().rstrip(b"\0"))

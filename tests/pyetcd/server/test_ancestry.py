@@ -22,7 +22,7 @@ def new_applier(ancestry: Ancestry | None) -> Applier:
 
 
 @pytest.mark.parametrize("ancestry", [None, RESTORED])
-def test_snapshot_replaces_the_record(ancestry: Ancestry | None) -> None:
+def test_snapshot_replaces_the_ancestry_record(ancestry: Ancestry | None) -> None:
     applier = new_applier(Ancestry(1, 1, 1, 1))
     meta = raft.SnapshotMeta(7, 2, raft.Configuration(), 0)
     applier.restore(meta, new_applier(ancestry).capture())

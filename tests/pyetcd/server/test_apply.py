@@ -72,7 +72,7 @@ def test_result_is_returned_once_to_its_own_request():
     assert list(world.applier.waiters) == [8]
 
 
-def test_result_comes_before_the_next_entry_is_applied():
+def test_result_is_delivered_before_the_next_entry_is_applied():
     world = World()
     seen: list[int] = []
     for request_id in (1, 2):
@@ -81,7 +81,7 @@ def test_result_comes_before_the_next_entry_is_applied():
     assert seen == [2, 3]
 
 
-def test_long_work_leaves_entries_for_another_turn():
+def test_long_apply_defers_entries_to_the_next_iteration():
     world = World()
     world.applier.clock = count(step=SLICE_SECONDS / 2).__next__
     entries = [world.entry(NORMAL, encode(request_id, PUT)) for request_id in range(1, 10)]
@@ -90,7 +90,7 @@ def test_long_work_leaves_entries_for_another_turn():
 
 
 @pytest.mark.parametrize("is_current", [True, False])
-def test_write_needs_the_permissions_of_its_own_entry(is_current: bool):
+def test_write_is_checked_against_the_permissions_at_its_own_entry(is_current: bool):
     """Another member may have permitted it before it learnt that a permission was revoked."""
     world = World()
     world.run(CreateUser("root", "hash", None, False))
@@ -107,7 +107,7 @@ def test_write_needs_the_permissions_of_its_own_entry(is_current: bool):
 # ---------------------------------------------------------------------------------------- members
 
 
-def test_membership_commands_advance_the_index_of_v2():
+def test_membership_commands_advance_the_v2_index():
     """etcd 2 stores the members in hidden keys."""
     world = World()
     assert world.run(Publish(FIRST.id, "first", ("http://a:2379",), 1)) is None
@@ -291,7 +291,7 @@ def test_snapshot_excludes_entries_after_its_capture():
     assert b"".join([first, *chunks]) == before
 
 
-def test_earlier_releases_get_only_snapshots_that_they_know():
+def test_earlier_releases_get_only_snapshots_that_they_understand():
     """They refuse another format in words, and take unknown content for damage."""
     for version, name in ((1, "pyetcd/6"), (2, "pyetcd/7")):
         cluster = Membership(7, command_version=version)

@@ -75,13 +75,15 @@ def assert_at_floor(site: BackedUpSite) -> None:
     ("unix_seconds", "floor"),
     [(0, 0), (1_735_689_600, 0), (1_735_689_610, 1_000_000), (253_402_300_799, 0)],
 )
-def test_floor_counts_from_2025_and_ignores_absurd_clocks(unix_seconds: int, floor: int) -> None:
+def test_revision_floor_counts_from_2025_and_ignores_absurd_clocks(
+    unix_seconds: int, floor: int
+) -> None:
     assert floor_at(unix_seconds * 10**9) == floor
 
 
 @pytest.mark.slow
 @virtual
-async def test_restores_in_quick_succession_start_ever_higher(
+async def test_restores_in_quick_succession_start_at_increasing_revisions(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The margin that a location adds must not carry a branch past the next restore of a file."""
@@ -277,7 +279,7 @@ async def test_earlier_branch_with_higher_revisions_is_not_ahead_of_the_survivor
 
 @pytest.mark.slow
 @virtual
-async def test_flag_that_is_left_on_forces_again_only_if_writes_are_lost(tmp_path: Path) -> None:
+async def test_leftover_force_flag_forces_again_only_if_writes_were_lost(tmp_path: Path) -> None:
     async with BackedUpSite(tmp_path, 1) as site:
         await begin(site)
         (machine,) = site.machines
@@ -343,7 +345,7 @@ async def test_forced_cluster_never_continues_the_backups_of_the_lost_one(tmp_pa
 
 @pytest.mark.slow
 @virtual
-async def test_leader_does_not_propose_the_jump_beside_an_older_release(
+async def test_leader_does_not_propose_the_revision_jump_alongside_an_older_release(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with BackedUpSite(tmp_path, 3) as site:
@@ -356,7 +358,7 @@ async def test_leader_does_not_propose_the_jump_beside_an_older_release(
 
 @pytest.mark.slow
 @virtual
-async def test_member_serves_only_after_a_snapshot_has_replaced_the_entry(
+async def test_member_serves_only_after_a_snapshot_has_compacted_the_branch_entry(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with BackedUpSite(tmp_path, 1) as site:

@@ -134,7 +134,7 @@ def test_number_of_alarms_is_limited(monkeypatch):
     assert [alarm.member_id for alarm in client.member.v3_state.alarms] == [8]
 
 
-def test_log_explains_requests_that_are_too_large_once(caplog):
+def test_oversized_requests_are_explained_once_in_the_log(caplog):
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, max_request_bytes=10, max_txn_operations=2)
     puts = [RequestOp(request_put=PutRequest(b"%d" % number)) for number in range(3)]
@@ -146,7 +146,7 @@ def test_log_explains_requests_that_are_too_large_once(caplog):
     assert re.search("3 operations from .+ --max-txn-ops is 2", transaction)
 
 
-def test_v2_api_reports_a_full_quota_with_the_text_of_etcd():
+def test_v2_api_reports_a_full_quota_with_the_etcd_message():
     client = direct.Client()
     client.server.propose = lambda command, done, *_: done(budget.OverBudget(budget.NO_SPACE))
     refused = client.put("/b")
@@ -175,7 +175,7 @@ def test_status_shows_nothing_to_defragment():
     assert 10_000 < status.dbSize == status.dbSizeInUse < 20_000
 
 
-def test_large_events_of_the_v2_api_are_dropped_early(monkeypatch):
+def test_large_v2_events_are_dropped_early(monkeypatch):
     monkeypatch.setattr(budget, "MIN_HISTORY_BYTES", 100_000)
     cluster = SimulatedCluster(1)
     set_quota(cluster.leader, 100_000)
@@ -187,7 +187,7 @@ def test_large_events_of_the_v2_api_are_dropped_early(monkeypatch):
     assert store.get("/a", 0).node.value == LONG
 
 
-def test_events_of_the_v2_api_are_dropped_after_an_attempt_has_failed(monkeypatch):
+def test_v2_events_are_still_dropped_after_a_failed_attempt(monkeypatch):
     monkeypatch.setattr(budget, "MIN_HISTORY_BYTES", 100_000)
     cluster = SimulatedCluster(1)
     member = cluster.leader
@@ -205,7 +205,7 @@ def test_events_of_the_v2_api_are_dropped_after_an_attempt_has_failed(monkeypatc
     assert member.state.store.events.size <= 50_000
 
 
-def test_chunks_above_the_limit_are_split_and_joined():
+def test_oversized_chunks_are_split_and_rejoined():
     chunks = [b"\x91small", b"\x92" + bytes(95), b"\x93" + bytes(9)]
     parts = list(split(chunks, limit=10))
     assert max(map(len, parts)) <= 10
@@ -342,7 +342,7 @@ def test_readers_must_stop_at_once_only_while_a_write_exceeds_the_remaining_slac
         assert limits.pressure_seconds() == seconds
 
 
-def test_pacing_ends_with_the_excess_and_starts_afresh_with_the_next():
+def test_pacing_stops_when_the_excess_is_gone_and_restarts_with_the_next():
     now = 0.0
     state = SimpleNamespace(size=0, history_size=0, pinned_size=0)
     limits = budget.StateBudget(1 << 30, [state], clock=lambda: now)
@@ -382,7 +382,7 @@ def test_concurrent_overwrites_wait_for_each_other_in_order():
         assert (limits.in_flight, len(limits.waiting), calls[-1].held_bytes) == (0, 0, 0)
 
 
-def test_write_above_the_share_of_its_member_does_not_wait_for_an_idle_moment():
+def test_write_above_its_members_share_does_not_wait_for_an_idle_moment():
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.leader, quota_bytes=90_000)
     client.member.server.budget.in_flight += 1000
@@ -401,7 +401,7 @@ def test_comparisons_of_a_waiting_transaction_need_no_space():
     assert client.member.v3_state.alarm_names() == []
 
 
-def test_writes_of_the_v2_api_wait_too():
+def test_v2_writes_also_wait_for_space():
     cluster = SimulatedCluster(1)
     set_quota(cluster.leader, 12_000)
     server, results = cluster.leader.server, []
@@ -429,7 +429,7 @@ def test_waiting_v2_writes_are_limited_by_the_connection_budget(monkeypatch):
     assert call.held_bytes == 0
 
 
-def test_waiting_write_is_dropped_when_its_client_leaves():
+def test_waiting_write_is_dropped_when_its_client_disconnects():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, quota_bytes=40_000)
     flood(client, [b"a"] * 5 + [b"b"])[-1].cancel()
@@ -437,7 +437,7 @@ def test_waiting_write_is_dropped_when_its_client_leaves():
     assert client.store.key_count == 1
 
 
-def test_waiting_writes_are_answered_when_the_member_stops():
+def test_waiting_writes_get_a_response_when_the_member_stops():
     cluster = SimulatedCluster(1)
     calls = flood(Client(cluster, cluster.leader, quota_bytes=40_000), [b"a"] * 10)
     cluster.leader.server.stop()
@@ -456,7 +456,7 @@ def test_waiting_writes_time_out_with_their_cause(caplog):
     assert re.search("from 127.0.0.1:1, .+ 50000 bytes of writes in flight", caplog.text)
 
 
-def test_writes_that_fail_give_their_space_back():
+def test_failed_writes_release_their_reserved_space():
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.followers[0], quota_bytes=40_000)
     cluster.isolate(client.member)
@@ -526,7 +526,7 @@ def test_many_users_or_roles_are_encoded_in_steps(monkeypatch, state_type, add):
         (64, 64, 50, 0),
     ],
 )
-def test_pins_enlarge_the_allowance_up_to_a_limit(quota, capacity, pinned, extra):
+def test_pins_enlarge_the_history_allowance_up_to_a_limit(quota, capacity, pinned, extra):
     """All sizes are in MiB."""
     state = SimpleNamespace(size=0, history_size=0, pinned_size=0)
     limits = budget.StateBudget(quota << 20, [state], clock=float)

@@ -71,7 +71,7 @@ ONE_OF_EACH: list[Command] = [
 
 
 @pytest.mark.parametrize("command", ONE_OF_EACH, ids=lambda command: type(command).__name__)
-def test_decoded_command_equals_the_encoded_one(command: Command) -> None:
+def test_command_survives_a_round_trip(command: Command) -> None:
     decoded = decode(encode(2**64 - 1, command, 7))
     assert decoded == ProposedCommand(2**64 - 1, command, 7)
     assert type(decoded.command) is type(command)
@@ -136,12 +136,12 @@ def test_data_without_a_request_id_is_refused(data: bytes) -> None:
         (2**64 - 1, NOW - 1_000_000_000),
     ],
 )
-def test_ttl_overflows_like_in_go(ttl_seconds: int, expiration: int) -> None:
+def test_ttl_overflows_as_in_go(ttl_seconds: int, expiration: int) -> None:
     assert ttl_expiration(ttl_seconds, NOW) == expiration
 
 
 @given(st.integers(0, 2**64 - 1), st.integers(1, 2**63 - 1))
-def test_expiration_of_any_ttl_has_64_bits(ttl_seconds: int, now: int) -> None:
+def test_expiration_of_any_ttl_fits_in_64_bits(ttl_seconds: int, now: int) -> None:
     assert -(2**63) <= ttl_expiration(ttl_seconds, now) < 2**63
 
 

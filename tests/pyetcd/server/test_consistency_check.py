@@ -119,7 +119,7 @@ def test_restored_member_reports_the_next_whole_block():
     assert other.reports == third.reports == one.reports[1:]
 
 
-def test_only_member_of_a_cluster_computes_no_digests():
+def test_sole_member_computes_no_digests():
     """Once another one has joined, it reports the next whole block."""
     alone, other = Digests(), Digests()
     members = alone.applier.cluster.members
@@ -144,7 +144,7 @@ def take(own: int, *reports: tuple[int, int], version: int = DIGEST_VERSION) -> 
         check.take(ReportDigest(reporter, version, BLOCK_ENTRIES, digest), MEMBERS)
 
 
-def test_member_that_differs_from_the_majority_is_told_what_to_do():
+def test_member_that_diverges_from_the_majority_logs_recovery_advice():
     with pytest.raises(Diverged, match="remove the member and add it again"):
         take(1, (A, 1), (B, 2), (C, 2))
 
@@ -160,7 +160,7 @@ def test_member_that_differs_from_the_majority_is_told_what_to_do():
     ],
     ids=["other differs", "equal", "one report", "repeated report", "not members"],
 )
-def test_member_continues_unless_a_majority_differs(reports: list[tuple[int, int]]):
+def test_member_keeps_running_unless_a_majority_disagrees_with_it(reports: list[tuple[int, int]]):
     take(2, *reports)
 
 
@@ -182,7 +182,7 @@ def test_only_the_newest_blocks_are_kept():
     assert len(check._own) == len(check._reports) == BLOCKS_KEPT
 
 
-def test_reports_in_the_log_stop_the_member_that_differs():
+def test_reports_in_the_log_stop_the_diverged_member():
     world = World()
     world.change(OTHER)
     world.applier.consistency_check._own[BLOCK_ENTRIES] = 1

@@ -90,7 +90,7 @@ def test_snapshots_and_restarts_lead_to_the_same_state() -> None:
 
 
 @pytest.mark.parametrize("alarm", [AlarmType.NOSPACE, AlarmType.CORRUPT])
-def test_no_alarm_blocks_the_commands_of_the_server(alarm: AlarmType) -> None:
+def test_no_alarm_blocks_internal_commands(alarm: AlarmType) -> None:
     replica = new_replica()
     replica.v3.alarms.add(Alarm(1, alarm))
     for command in EXAMPLES:
@@ -194,11 +194,11 @@ def new_row(monkeypatch: pytest.MonkeyPatch) -> Iterator[CommandRow]:
     server_commands._DECODERS.pop(999, None)
 
 
-def test_no_column_has_a_default() -> None:
+def test_command_table_has_no_default_values() -> None:
     assert CommandRow._field_defaults == {}
 
 
-def test_command_without_a_row_is_an_error(new_row: CommandRow) -> None:
+def test_command_missing_from_the_table_is_an_error(new_row: CommandRow) -> None:
     forgotten = type("Forgotten", (tuple,), {"__module__": "new_commands"})
     vars(sys.modules["new_commands"])["Forgotten"] = forgotten
     with pytest.raises(ValueError, match="Forgotten needs a row"):

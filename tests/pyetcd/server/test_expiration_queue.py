@@ -18,7 +18,7 @@ def test_keys_that_expire_together_are_ordered_by_path():
     assert order == ["/a", "/b", "/c"]
 
 
-def test_refreshing_a_key_needs_no_memory():
+def test_refreshing_a_key_does_not_grow_the_queue_without_bound():
     queue = ExpirationQueue()
     for moment in range(1, 20_000):
         queue.put("/a", moment)

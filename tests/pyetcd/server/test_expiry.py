@@ -40,7 +40,7 @@ def test_many_expired_keys_are_removed_in_steps_without_a_pause():
     assert keys(cluster.leader) == 0
 
 
-def test_removal_that_takes_long_is_divided_further(monkeypatch):
+def test_slow_removal_is_split_into_smaller_steps(monkeypatch):
     cluster = SimulatedCluster(1)
     for number in range(100):
         put_ttl(cluster, 1, f"/{number}")
@@ -76,7 +76,7 @@ def test_each_wave_of_expirations_starts_with_a_small_step(monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_restarted_cluster_continues_the_ttl_of_its_keys():
+def test_restarted_cluster_resumes_the_ttls_of_its_keys():
     """While a key has a TTL, an entry is written every few seconds. The next leader continues."""
     cluster = SimulatedCluster()
     put_ttl(cluster, 60)

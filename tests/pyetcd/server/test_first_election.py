@@ -45,7 +45,7 @@ async def test_member_without_a_quorum_does_not_campaign() -> None:
 
 
 @pytest.mark.parametrize("later", range(-12 * CHECKS_APART, 12 * CHECKS_APART, CHECKS_APART // 2))
-async def test_two_members_do_not_split_the_votes_again_and_again(later: int) -> None:
+async def test_two_members_do_not_split_the_vote_repeatedly(later: int) -> None:
     first = campaigns(3, 4, 5, checks=50 * CHECKS_APART)
     second = [later + check for check in campaigns(4, 3, 5, checks=50 * CHECKS_APART)]
     begin = max(first[0], second[0])

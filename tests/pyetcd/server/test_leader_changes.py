@@ -2,7 +2,7 @@ from pyetcd.server.leader_changes import FIRST, REPLACED, UNREACHABLE, LeaderCha
 from tests.pyetcd.server.cluster import SimulatedCluster
 
 
-def test_each_new_leader_has_its_reason_and_the_time_without_one():
+def test_each_leader_change_records_its_reason_and_leaderless_time():
     now, reachable = 0.0, {1, 2, 3}
     changes = LeaderChanges(reachable.__contains__, lambda: int(now * 1e9), lambda: now)
     for now, term, leader in (

@@ -101,7 +101,7 @@ FAULTS: dict[str, Callable[[World], object]] = {
 
 @pytest.mark.parametrize("fault", FAULTS)
 @virtual_time
-async def test_member_that_is_not_healthy_for_the_whole_wait_is_passed_over(fault: str) -> None:
+async def test_member_that_is_not_healthy_for_the_whole_wait_is_skipped(fault: str) -> None:
     world = World(0, 1, 2)
     await asyncio.sleep(4)
     FAULTS[fault](world)
@@ -151,14 +151,14 @@ async def test_wait_doubles_after_a_failed_transfer() -> None:
     ("priorities", "seconds"), [((0, 1, 0), 600), ((0, 0, 1), 600), ((1, 0, 2), 5)]
 )
 @virtual_time
-async def test_move_against_the_priorities_holds_for_ten_minutes(
+async def test_manual_transfer_overrides_the_priorities_for_ten_minutes(
     priorities: tuple[int, ...], seconds: int
 ) -> None:
     assert await World(*priorities, transferred_by=2).seconds_until_move() == seconds
 
 
 @virtual_time
-async def test_restart_of_the_previous_leader_ends_the_suspension() -> None:
+async def test_restart_of_the_previous_leader_lifts_the_override() -> None:
     world = World(0, 1, transferred_by=2)
     await asyncio.sleep(60.1)
     world.restart(2)
@@ -166,7 +166,7 @@ async def test_restart_of_the_previous_leader_ends_the_suspension() -> None:
 
 
 @virtual_time
-async def test_member_that_shuts_down_ranks_only_healthy_successors_and_moves_nothing() -> None:
+async def test_stopping_member_ranks_only_healthy_successors_and_starts_no_transfer() -> None:
     world = World(0, 1, 2)
     FAULTS["behind"](world)
     await asyncio.sleep(1)

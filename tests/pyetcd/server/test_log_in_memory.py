@@ -87,7 +87,7 @@ def test_leader_keeps_the_log_for_a_silent_follower_that_has_its_snapshot():
 
 
 @pytest.mark.parametrize(("size", "is_short"), [(1, True), (3, False)])
-def test_only_member_keeps_less_of_its_log(monkeypatch, size, is_short):
+def test_sole_member_keeps_less_of_its_log(monkeypatch, size, is_short):
     monkeypatch.setattr(snapshots, "KEPT_ALONE_BYTES", KEPT_BYTES // 4)
     cluster = SimulatedCluster(size)
     write(cluster, 4)
@@ -116,7 +116,7 @@ def test_log_of_a_large_state_leaves_memory_for_a_restart(monkeypatch, limit, is
 
 
 @pytest.mark.parametrize("restarts", [True, False])
-def test_old_keys_make_room_for_a_snapshot_unless_clients_can_read_them(restarts):
+def test_old_keys_are_dropped_before_a_snapshot_install_unless_clients_can_read_them(restarts):
     cluster = SimulatedCluster(3, load=Load(snapshot_count=5), catch_up_entries=0)
     write(cluster, 3)
     behind = cluster.followers[0]

@@ -36,7 +36,7 @@ def cluster(*members: Member) -> Membership:
     return Membership(0xC, {one.id: one for one in members})
 
 
-def test_ids_equal_those_of_etcd_for_its_guide() -> None:
+def test_ids_match_the_example_in_the_etcd_guide() -> None:
     guide = Membership.initial(GUIDE, "etcd-cluster-1")
     assert {one.name: f"{one.id:x}" for one in guide.in_order()} == {
         "infra0": "bf9071f4639c75cc",
@@ -46,7 +46,7 @@ def test_ids_equal_those_of_etcd_for_its_guide() -> None:
     assert f"{guide.id:x}" == "8a0d90c0afa94997"
 
 
-def test_ids_equal_those_of_etcd_for_two_peer_urls() -> None:
+def test_ids_match_etcd_for_two_peer_urls() -> None:
     urls_map = parse_urls_map("default=http://localhost:2380,default=http://localhost:7001")
     bare = Membership.initial(urls_map, "etcd-cluster")
     assert [f"{one.id:x}" for one in bare.in_order()] == ["ce2a822cea30bfca"]
@@ -92,7 +92,7 @@ def test_peer_api_shows_members_like_etcd() -> None:
     )
 
 
-def test_members_of_a_peer_are_read() -> None:
+def test_member_list_from_a_peer_is_parsed() -> None:
     members = [member(1, "a", "http://c:1"), member(2**64 - 1)]
     assert members_from_peer_json(cluster(*members).peer_members_json()) == members
     go = b'[{"id":1,"peerURLs":["http://b:1","http://a:1"],"name":"a","clientURLs":null}]'
@@ -119,7 +119,7 @@ def test_members_of_a_peer_are_read() -> None:
         b'[{"id":1,"peerURLs":["http://a:1"],"clientURLs":[{}]}]',
     ],
 )
-def test_invalid_members_of_a_peer_are_refused(body: bytes) -> None:
+def test_invalid_member_list_from_a_peer_is_rejected(body: bytes) -> None:
     """Any program may listen on that port."""
     with pytest.raises(BadMembers):
         members_from_peer_json(body)
@@ -257,7 +257,7 @@ def test_removal_can_increase_the_command_version() -> None:
     assert one.command_version == 2
 
 
-def test_decoded_cluster_equals_the_encoded_one() -> None:
+def test_cluster_survives_a_round_trip() -> None:
     one = cluster(member(1, "a", "http://c:1"), member(2**64 - 1), member(5))
     one.remove(5)
     one.version = "2.3.0"

@@ -98,7 +98,7 @@ def test_removed_leader_shuts_down_after_another_is_elected():
     assert cluster.leader is not leader
 
 
-def test_removed_member_that_alone_knows_of_it_keeps_running():
+def test_removed_member_keeps_running_if_only_it_knows_of_the_removal():
     """The other member of two cannot be elected before it learns that the removal is committed."""
     cluster = SimulatedCluster(2)
     leader, other = cluster.leader, cluster.followers[0]
@@ -129,7 +129,7 @@ def test_removed_member_whose_leader_has_stopped_keeps_running():
     assert member.process.ended
 
 
-def test_removed_member_answers_its_requests_soon():
+def test_removed_member_responds_to_its_pending_requests_promptly():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
     remove(cluster, cluster.leader, member)
@@ -144,7 +144,7 @@ def test_removed_member_answers_its_requests_soon():
         assert error.cause.endswith("permanently removed from the cluster")
 
 
-def test_member_removed_while_it_was_away_shuts_down(caplog: pytest.LogCaptureFixture):
+def test_member_removed_while_offline_shuts_down(caplog: pytest.LogCaptureFixture):
     """Its peers reject it, each with the same reason."""
     cluster = SimulatedCluster()
     member = cluster.followers[0]
@@ -158,7 +158,7 @@ def test_member_removed_while_it_was_away_shuts_down(caplog: pytest.LogCaptureFi
     assert "with an empty --data-dir and --initial-cluster-state existing" in caplog.text
 
 
-def test_other_rejections_of_peers_do_not_stop_a_member():
+def test_other_peer_rejections_do_not_stop_a_member():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
     member.server.on_rejected(cluster.leader.process.server_id, PeerRejected("another cluster"))

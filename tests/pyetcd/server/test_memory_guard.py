@@ -98,7 +98,7 @@ class Container:
         (512 * MIB, ["--quota-connection-bytes=33554432"], (360, 90, 32)),
     ],
 )
-def test_budgets_follow_from_the_limit_unless_flags_set_them(limit, flags, budgets, caplog):
+def test_budgets_are_derived_from_the_limit_unless_flags_set_them(limit, flags, budgets, caplog):
     assert Container(SimulatedCluster(1).leader, limit, *flags).mebibytes == budgets
     assert "memory limit" not in caplog.text
 
@@ -142,7 +142,7 @@ def test_allocator_follows_a_changing_limit(monkeypatch):
 
 
 @pytest.mark.parametrize(("letter", "width"), [("e", 4), ("é", 1), ("ж", 2), ("🙂", 4)])
-def test_quota_grows_by_what_v2_strings_count_but_do_not_occupy(letter, width):
+def test_quota_grows_by_the_overcounted_size_of_v2_strings(letter, width):
     cluster = SimulatedCluster(1)
     member = cluster.leader
     limits = Container(member, 256 * MIB).budget
@@ -178,7 +178,7 @@ def test_log_names_the_setting_that_limits_the_v2_events(limit, flags, setting, 
     assert f"they take 9 MiB and {setting} allows 8 MiB" in caplog.text
 
 
-def test_limit_stays_while_files_cannot_be_read():
+def test_limit_is_unchanged_while_cgroup_files_are_unreadable():
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, 256 * MIB, factor=0)
     container.limit, container.other_bytes = None, 0
@@ -186,7 +186,7 @@ def test_limit_stays_while_files_cannot_be_read():
     assert container.mebibytes == (168, 42, 116)
 
 
-def test_connections_give_back_what_the_data_needs():
+def test_connection_budget_shrinks_when_the_data_needs_the_memory():
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, 256 * MIB)
     for used, connections in (200, 32), (24, 116), (112, 72):
@@ -222,7 +222,7 @@ def test_data_may_grow_until_the_process_reaches_the_ceiling(tiny, factor):
 
 
 @pytest.mark.parametrize("api", [0, 1], ids=["v2", "v3"])
-def test_room_is_kept_for_the_copy_of_users_and_roles_in_a_snapshot(tiny, api):
+def test_memory_is_reserved_for_the_snapshot_copy_of_users_and_roles(tiny, api):
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, tiny)
     cluster.leader.applier.states[api].auth.size = container.other_bytes = 40_000
@@ -230,14 +230,14 @@ def test_room_is_kept_for_the_copy_of_users_and_roles_in_a_snapshot(tiny, api):
     assert container.measure() + 40_000 == pytest.approx(150_000, abs=6500)
 
 
-def test_memory_of_connections_does_not_lower_the_quota(tiny):
+def test_connection_memory_does_not_lower_the_quota(tiny):
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, tiny)
     container.connections.used = tiny
     assert fill(Client(cluster, cluster.leader)) > 145_000
 
 
-def test_without_writes_no_amount_of_memory_changes_the_state(tiny):
+def test_memory_usage_alone_never_changes_the_state(tiny):
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, tiny)
     client = Client(cluster, cluster.leader)
@@ -272,7 +272,7 @@ def test_history_stops_shrinking_once_the_process_has_stopped_growing(tiny):
     assert client.store.history_size > 50_000
 
 
-def test_history_gives_way_to_data(tiny):
+def test_history_shrinks_to_make_space_for_data(tiny):
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, tiny, factor=2)
     client = Client(cluster, cluster.leader)
@@ -282,7 +282,7 @@ def test_history_gives_way_to_data(tiny):
     assert fill(client) > 60_000
 
 
-def test_memory_that_a_compaction_does_not_return_is_not_used_twice(tiny):
+def test_memory_that_a_compaction_does_not_return_is_not_allocated_twice(tiny):
     """Large values cannot reuse the gaps that deleted small keys leave in the heap."""
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, tiny, "--auto-compaction-retention=0")
@@ -299,7 +299,7 @@ def test_memory_that_a_compaction_does_not_return_is_not_used_twice(tiny):
 
 
 @pytest.mark.parametrize("is_full", [True, False])
-def test_freed_memory_is_returned_before_the_quota_is_judged(tiny, monkeypatch, is_full):
+def test_freed_memory_is_returned_before_the_quota_is_evaluated(tiny, monkeypatch, is_full):
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, tiny, "--auto-compaction-retention=0")
     client = Client(cluster, cluster.leader)

@@ -41,7 +41,7 @@ def test_unreachable_follower_delays_no_writes():
         assert isinstance(results[0], Event)
 
 
-def test_proposals_in_flight_survive_their_leader_exactly_once():
+def test_in_flight_proposals_are_applied_exactly_once_across_a_leader_change():
     """Some had reached the other member's log, and some were lost with the leader."""
     cluster = SimulatedCluster()
     member, results = cluster.followers[0], []
@@ -54,7 +54,7 @@ def test_proposals_in_flight_survive_their_leader_exactly_once():
     assert queue(member) == ["job"] * 10
 
 
-def test_membership_change_in_flight_survives_its_leader():
+def test_in_flight_membership_change_survives_a_leader_change():
     cluster = SimulatedCluster()
     member, other = cluster.followers
     results: list[object] = []
@@ -82,7 +82,7 @@ def test_proposal_without_a_leader_waits_for_the_next_one(monkeypatch: pytest.Mo
 
 
 @pytest.mark.parametrize("was_proposed", [False, True])
-def test_write_is_not_retried_after_its_client_has_left(was_proposed: bool):
+def test_write_is_not_retried_after_its_client_has_disconnected(was_proposed: bool):
     """Neither if it has found no leader, nor if it was lost with one."""
     cluster = SimulatedCluster()
     member, other = cluster.followers
@@ -107,7 +107,7 @@ def test_write_is_not_retried_after_its_client_has_left(was_proposed: bool):
 
 
 @pytest.mark.parametrize(("was_proposed", "kept"), [(False, 0), (True, 2)])
-def test_writes_of_clients_that_have_left_do_not_pile_up(monkeypatch, was_proposed, kept):
+def test_writes_of_disconnected_clients_do_not_accumulate(monkeypatch, was_proposed, kept):
     monkeypatch.setattr(proposals, "MAX_ABANDONED_BYTES", 2500)
     cluster = SimulatedCluster()
     member = cluster.leader
@@ -127,7 +127,7 @@ def test_writes_of_clients_that_have_left_do_not_pile_up(monkeypatch, was_propos
     assert not any(isinstance(it, NotSent) for it in results)
 
 
-def test_write_that_has_waited_is_not_proposed_after_its_client_has_left():
+def test_queued_write_is_not_proposed_after_its_client_has_disconnected():
     """A write is proposed again with its first deadline after a change of permissions."""
     cluster = SimulatedCluster(1)
     server, results = cluster.leader.server, []
@@ -235,7 +235,7 @@ def test_rejection_without_a_valid_proposal_is_ignored(kind: int):
     SimulatedCluster().leader.server.on_proposal_rejected(Rejected(kind, b"\xc1", "why"))
 
 
-def test_one_proposal_per_sweep_is_measured():
+def test_latency_of_one_proposal_per_sweep_is_measured():
     cluster = SimulatedCluster()
     durations = cluster.leader.server.pending.durations
     before = sum(durations.counts)
@@ -250,7 +250,7 @@ def test_one_proposal_per_sweep_is_measured():
 # ------------------------------------------------------------------------------------- timeouts
 
 
-def test_request_that_may_have_left_a_minority_times_out_at_its_deadline():
+def test_request_that_may_have_escaped_a_minority_times_out_at_its_deadline():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
     timeout = member.server.config.request_timeout_seconds
@@ -279,7 +279,7 @@ def test_requests_that_never_found_a_leader_time_out_and_are_counted(
     assert (pending.failed, pending.failed_reads) == (1, 1)
 
 
-def test_member_without_a_majority_refuses_requests_that_had_no_effect():
+def test_member_without_quorum_rejects_requests_that_had_no_effect():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
     cluster.isolate(member)
@@ -302,7 +302,7 @@ def test_member_without_a_majority_refuses_requests_that_had_no_effect():
     assert (pending.count, pending.failed, pending.failed_reads) == (0, 1, 1)
 
 
-def test_requests_wait_for_a_majority_again_after_a_long_outage():
+def test_requests_wait_for_quorum_again_after_a_long_outage():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
     for _ in range(2):
@@ -334,7 +334,7 @@ def test_member_that_reaches_a_quorum_but_not_the_leader_says_so():
         cluster.run(2)
 
 
-def test_half_of_the_voters_is_no_majority():
+def test_half_of_the_voters_is_not_a_quorum():
     cluster = SimulatedCluster(2)
     (member,) = cluster.followers
     cluster.kill(cluster.leader)
@@ -344,7 +344,7 @@ def test_half_of_the_voters_is_no_majority():
     assert results[0].cause.endswith("has no connection to a majority")
 
 
-def test_timeout_after_the_loss_of_a_leader_names_it():
+def test_timeout_error_mentions_the_loss_of_the_leader():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
     results = propose(member, put("/a"))
@@ -374,7 +374,7 @@ def test_proposals_are_refused_at_once_while_all_disks_are_full():
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_full_disk_of_one_member_refuses_no_proposals():
+def test_one_full_disk_does_not_cause_proposals_to_be_rejected():
     """Also those of its own clients, and if it is the leader when its disk fills."""
     cluster = SimulatedCluster(segment_bytes=4096)
     full = cluster.leader
@@ -390,7 +390,7 @@ def test_full_disk_of_one_member_refuses_no_proposals():
     assert cluster.leader is not full
 
 
-def test_refusal_by_a_majority_without_room_names_no_member():
+def test_rejection_by_a_quorum_of_full_disks_names_no_member():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
     results = propose(member, put("/a"))
@@ -401,7 +401,7 @@ def test_refusal_by_a_majority_without_room_names_no_member():
     assert member.server.pending.failed == 1
 
 
-def test_bug_in_a_handler_does_not_end_the_member(monkeypatch: pytest.MonkeyPatch):
+def test_bug_in_a_handler_does_not_stop_the_member(monkeypatch: pytest.MonkeyPatch):
     """The client gets an error, and the next entry is applied."""
     bugs: list[object] = []
     monkeypatch.setattr(
@@ -423,7 +423,7 @@ def test_bug_in_a_handler_does_not_end_the_member(monkeypatch: pytest.MonkeyPatc
     assert isinstance(results[0], Event)
 
 
-def test_stopped_server_answers_all_requests():
+def test_stopped_server_responds_to_all_pending_requests():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
     cluster.isolate(member)

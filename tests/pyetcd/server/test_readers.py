@@ -97,7 +97,7 @@ def test_failed_comparisons_with_a_large_value_count_towards_the_connection_budg
     stall(cluster, compare, status=429)
 
 
-def test_single_client_is_not_cut_off_for_more_than_the_store_had(cluster):
+def test_single_client_is_not_cut_off_for_holding_at_most_one_copy_of_the_store(cluster):
     wire = stall(cluster, LISTING)
     for _ in range(3):
         rewrite(cluster)

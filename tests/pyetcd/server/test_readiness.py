@@ -46,7 +46,7 @@ def restart_behind(cluster: SimulatedCluster) -> SimulatedMember:
 
 
 @pytest.mark.parametrize("by_snapshot", [False, True])
-def test_restarted_member_answers_when_it_has_caught_up(by_snapshot: bool):
+def test_restarted_member_serves_once_it_has_caught_up(by_snapshot: bool):
     load = Load(snapshot_count=5 if by_snapshot else 1_000)
     cluster = SimulatedCluster(load=load, catch_up_entries=0)
     member = restart_behind(cluster)
@@ -61,7 +61,7 @@ def test_restarted_member_answers_when_it_has_caught_up(by_snapshot: bool):
     assert (created.created, created.header.revision) == (True, response.header.revision)
 
 
-def test_restarted_member_knows_the_users_before_it_answers():
+def test_restarted_member_loads_the_users_before_it_serves():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
     cluster.kill(member)
@@ -76,7 +76,7 @@ def test_restarted_member_knows_the_users_before_it_answers():
     assert read.ended == USER_NAME_EMPTY
 
 
-def test_member_without_majority_says_whom_it_cannot_reach(caplog: pytest.LogCaptureFixture):
+def test_member_without_quorum_lists_its_unreachable_peers(caplog: pytest.LogCaptureFixture):
     cluster = SimulatedCluster()
     alone, *others = cluster.running()
     for member in cluster.running():
@@ -126,7 +126,7 @@ def test_member_whose_disk_is_full_says_so_after_a_restart() -> None:
 
 
 @pytest.mark.slow
-def test_log_names_the_missing_members_while_there_is_no_majority(
+def test_log_names_the_missing_members_while_there_is_no_quorum(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     cluster = SimulatedCluster()
@@ -158,7 +158,9 @@ def test_each_loss_of_the_quorum_is_logged_soon(caplog: pytest.LogCaptureFixture
         cluster.run(2)
 
 
-def test_member_at_a_new_address_learns_how_to_announce_it(monkeypatch: pytest.MonkeyPatch):
+def test_member_at_a_new_address_is_told_how_to_update_its_peer_url(
+    monkeypatch: pytest.MonkeyPatch,
+):
     """It reaches the others, and they do not reach it."""
     cluster = SimulatedCluster()
     member = restart_behind(cluster)
@@ -171,7 +173,7 @@ def test_member_at_a_new_address_learns_how_to_announce_it(monkeypatch: pytest.M
     assert f"pyetcdctl member update {own:x} --peer-urls=URL" in member.server.start_problem
 
 
-def test_founder_with_another_token_tells_why_the_others_refuse_it():
+def test_initial_member_with_a_different_token_reports_why_peers_reject_it():
     cluster = SimulatedCluster()
     member = restart_behind(cluster)
     cluster.isolate(member)
@@ -187,7 +189,7 @@ def test_founder_with_another_token_tells_why_the_others_refuse_it():
     )
 
 
-def test_member_that_lags_behind_blames_no_flag_for_a_replaced_member(
+def test_lagging_member_does_not_blame_its_flags_for_a_replaced_member(
     caplog: pytest.LogCaptureFixture,
 ):
     member = restart_behind(SimulatedCluster())
@@ -198,7 +200,7 @@ def test_member_that_lags_behind_blames_no_flag_for_a_replaced_member(
     assert "-initial-cluster" not in caplog.text
 
 
-def test_refusal_of_a_member_that_was_replaced_is_no_reason_to_wait():
+def test_rejection_by_a_replaced_member_does_not_delay_readiness():
     cluster = SimulatedCluster()
     member = restart_behind(cluster)
     cluster.isolate(member)

@@ -48,7 +48,7 @@ def refusal(
     ("running", "waiting", "is_allowed"),
     [(1, 0, True), (1, 1, False), (2, 0, True), (2, 1, False), (3, 1, True), (3, 2, False)],
 )
-def test_added_member_needs_majority_that_has_started(
+def test_adding_a_member_requires_a_quorum_of_started_members(
     running: int, waiting: int, is_allowed: bool
 ) -> None:
     """The new member does not count as started."""

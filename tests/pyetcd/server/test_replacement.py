@@ -70,14 +70,14 @@ def test_running_member_is_not_replaced():
     assert NEW_ID not in leader.server.cluster.members
 
 
-def test_member_that_others_do_not_reach_replaces_nobody():
+def test_unreachable_member_cannot_replace_another():
     cluster = auto_cluster()
     leader, lost = cluster.leader, cluster.followers[0]
     cluster.kill(lost)
     assert ask(leader, lost, is_reached=False).startswith("later: no other member reaches this one")
 
 
-def test_member_with_another_token_replaces_nobody():
+def test_member_with_a_different_token_cannot_replace_another():
     cluster = auto_cluster()
     leader, lost = cluster.leader, cluster.followers[0]
     cluster.kill(lost)
@@ -89,7 +89,7 @@ def test_member_with_another_token_replaces_nobody():
     assert ask(leader, lost, token="ours") == ACCEPTED
 
 
-def test_replacement_that_failed_is_tried_again_after_two_seconds(monkeypatch: pytest.MonkeyPatch):
+def test_failed_replacement_is_retried_after_two_seconds(monkeypatch: pytest.MonkeyPatch):
     cluster = auto_cluster()
     leader, lost = cluster.leader, cluster.followers[0]
     cluster.kill(lost)
@@ -132,7 +132,7 @@ def test_only_the_leader_replaces_members():
     assert ask(follower, lost) == f"later: {leader.process.server_id:x} leads"
 
 
-def test_member_of_cluster_without_majority_is_not_replaced():
+def test_member_is_not_replaced_without_quorum():
     cluster = auto_cluster()
     rest, lost = cluster.leader, cluster.followers
     for member in lost:
@@ -181,13 +181,13 @@ def test_member_whose_old_disk_returns_shuts_down():
     assert len(leader.process.core.configuration.voters) == 3
 
 
-def test_other_texts_of_handshakes_get_no_answer():
+def test_unrelated_handshake_texts_get_no_response():
     cluster = SimulatedCluster(1)
     for text in ("1.0.0", "", "replace", "replace x 1 1 1"):
         assert cluster.leader.server.replacements.answer(text, NEW_ID) == ""
 
 
-def test_request_is_decoded_as_it_was_sent():
+def test_request_survives_a_round_trip():
     request = ReplaceRequest(0xFEED, 12, True, 0xBEEF)
     assert ReplaceRequest.decode(request.encode()) == request
 
@@ -211,14 +211,14 @@ class Learner:
         callback()
 
 
-def test_learner_asks_for_its_vote_until_it_has_it():
+def test_learner_requests_promotion_until_it_is_a_voter():
     learner = Learner(LearnerNotReady(NEW_ID), RaftInternal("timed out"), None)
     request_promotion(learner)
     assert (learner.results, learner.pauses) == ([], [VOTE_SECONDS, RETRY_SECONDS])
 
 
 @pytest.mark.parametrize(("is_learner", "was_removed"), [(False, False), (True, True)])
-def test_voter_or_removed_member_does_not_ask_for_a_vote(is_learner: bool, was_removed: bool):
+def test_voter_or_removed_member_does_not_request_promotion(is_learner: bool, was_removed: bool):
     member = Learner(None)
     member.is_learner, member.was_removed = is_learner, was_removed
     request_promotion(member)

@@ -33,7 +33,7 @@ def test_restarted_member_does_not_disturb_the_leader():
 
 
 @pytest.mark.parametrize("has_stopped", [True, False])
-def test_leader_counts_as_lost_when_both_connections_are(has_stopped: bool):
+def test_leader_counts_as_lost_only_when_both_connections_are_down(has_stopped: bool):
     """Then its followers do not wait for the election timeout."""
     cluster = SimulatedCluster()
     member, leader = cluster.followers[0], cluster.leader
@@ -58,7 +58,7 @@ def test_started_members_publish_name_urls_and_version(caplog: pytest.LogCapture
     assert "published {Name:m1 ClientURLs:[http://m1:2379]} to cluster c1" in caplog.text
 
 
-def test_member_publishes_itself_once_a_quorum_runs(caplog: pytest.LogCaptureFixture):
+def test_member_publishes_its_attributes_once_there_is_a_quorum(caplog: pytest.LogCaptureFixture):
     cluster = SimulatedCluster(start_seconds=0)
     alone, *others = cluster.running()
     for other in others:
@@ -70,7 +70,7 @@ def test_member_publishes_itself_once_a_quorum_runs(caplog: pytest.LogCaptureFix
     assert alone.server.cluster.members[1].client_urls == ("http://m1:2379",)
 
 
-def test_member_publishes_itself_once_its_disk_has_room():
+def test_member_publishes_its_attributes_once_its_disk_has_space():
     cluster = SimulatedCluster(1, segment_bytes=4096, start_seconds=0)
     (member,) = cluster.running()
     member.process.driver.disk_filled(full=True)
@@ -112,7 +112,7 @@ def test_snapshots_are_snapshot_count_entries_apart():
     assert snapshot_index(cluster) == 40
 
 
-def test_snapshot_waits_until_the_log_has_half_its_size():
+def test_snapshot_waits_until_the_log_is_half_the_snapshot_size():
     """So the bytes written for snapshots stay proportional to those that clients write."""
     cluster = SimulatedCluster(load=Load(snapshot_count=5))
     propose(cluster.leader, put("/large", "x" * 10_000))
@@ -126,7 +126,7 @@ def test_snapshot_waits_until_the_log_has_half_its_size():
 
 
 @pytest.mark.sources_only("changes constants")
-def test_snapshot_comes_before_its_count_if_values_are_large(monkeypatch: pytest.MonkeyPatch):
+def test_large_values_trigger_a_snapshot_before_the_entry_count(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(snapshots, "MAX_LOG_BYTES", 10_000)
     cluster = SimulatedCluster()
     write(cluster, 2, "x" * 4_000)
@@ -135,7 +135,7 @@ def test_snapshot_comes_before_its_count_if_values_are_large(monkeypatch: pytest
     assert snapshot_index(cluster) > 0
 
 
-def test_snapshot_that_found_no_room_is_retried():
+def test_snapshot_is_retried_after_running_out_of_space():
     """Also if nobody writes any more."""
     cluster = SimulatedCluster(1, load=Load(snapshot_count=20))
     disk = cluster.servers[1].disk
@@ -183,7 +183,7 @@ def test_leader_that_stops_right_after_a_quorum_check_hands_over():
     assert len(transferees) == 2
 
 
-def test_parts_of_a_large_message_keep_the_leader_in_office():
+def test_parts_of_a_large_message_prevent_an_election():
     cluster = SimulatedCluster()
     member, leader = cluster.followers[0].server, cluster.leader
     member.node.report_receiving = member.node.core.report_receiving

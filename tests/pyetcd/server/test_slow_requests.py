@@ -19,7 +19,7 @@ def latest(member: SimulatedMember) -> list[SlowRequest]:
     return list(member.server.pending.slow.latest)
 
 
-def test_quick_requests_are_not_remembered():
+def test_fast_requests_are_not_recorded():
     cluster = SimulatedCluster()
     client = Client(cluster, cluster.leader)
     for _ in range(20):
@@ -52,7 +52,7 @@ def test_slow_request_is_freed_without_the_garbage_collector():
 
 
 @pytest.mark.parametrize(("limit", "count"), [(0.2, 1), (30, 0)])
-def test_only_requests_above_the_limit_are_remembered(limit: float, count: int):
+def test_only_requests_above_the_threshold_are_recorded(limit: float, count: int):
     cluster = SimulatedCluster()
     client = Client(cluster, cluster.leader)
     client.member.server.pending.slow.slow_seconds = limit
@@ -65,7 +65,7 @@ def test_only_requests_above_the_limit_are_remembered(limit: float, count: int):
     assert len(latest(client.member)) == count
 
 
-def test_requests_of_an_isolated_leader_wait_for_the_majority():
+def test_requests_to_an_isolated_leader_wait_for_quorum():
     cluster = SimulatedCluster()
     client = Client(cluster, cluster.leader)
     cluster.isolate(client.member)
@@ -96,7 +96,7 @@ def test_write_during_an_election_waits_for_the_leader():
     assert latest(client.member)[0].cause is Cause.LEADER
 
 
-def test_change_that_takes_long_to_apply_is_named_on_all_members(monkeypatch: pytest.MonkeyPatch):
+def test_change_that_is_slow_to_apply_is_reported_on_all_members(monkeypatch: pytest.MonkeyPatch):
     cluster = SimulatedCluster()
     client = Client(cluster, cluster.leader)
     for member in cluster.running():
@@ -112,7 +112,7 @@ def test_change_that_takes_long_to_apply_is_named_on_all_members(monkeypatch: py
         assert bool(slow.client) == (member is client.member)
 
 
-def test_one_moment_does_not_replace_all_earlier_requests():
+def test_one_burst_does_not_evict_all_earlier_requests():
     cluster = SimulatedCluster()
     client = Client(cluster, cluster.leader)
     cluster.isolate(client.member)
@@ -132,7 +132,7 @@ def test_one_moment_does_not_replace_all_earlier_requests():
     assert b"later" in [record.key for record in latest(client.member)]
 
 
-def test_slow_change_of_a_path_that_is_not_utf8_ends_no_member(monkeypatch: pytest.MonkeyPatch):
+def test_slow_change_of_a_non_utf8_path_does_not_crash_a_member(monkeypatch: pytest.MonkeyPatch):
     cluster = SimulatedCluster()
     for member in cluster.running():
         times = iter(range(100))

@@ -45,7 +45,7 @@ def test_latency_equals_the_statistics_of_all_measurements(milliseconds):
     assert latency.standard_deviation == pytest.approx(expected, rel=1e-6, abs=1e-6)
 
 
-def test_latency_ends_when_the_last_entry_is_acknowledged():
+def test_latency_is_measured_until_the_last_entry_is_acknowledged():
     traffic = Traffic()
     traffic.on_append_sent(0xB, 7, 10, 1.0)
     traffic.on_append_sent(0xB, 9, 10, 1.5)

@@ -120,7 +120,7 @@ def test_deletion_above_the_history_limit_is_kept_for_an_hour():
     assert client.store.history_size < QUOTA // 4
 
 
-def test_key_history_makes_room_for_the_events_of_the_v2_api():
+def test_key_history_shrinks_to_make_space_for_v2_events():
     client = start(SimulatedCluster(1), QUOTA)
     limits = client.member.server.budget
     for _ in range(2):
@@ -231,7 +231,7 @@ def fill_listing(client: Client, size: int = 0, first: int = 0) -> None:
 
 
 @pytest.mark.parametrize(("name", "request_"), PINNING)
-def test_other_keys_and_one_busy_key_do_not_cut_off_a_response(name, request_):
+def test_writes_to_other_keys_or_one_hot_key_do_not_cut_off_a_response(name, request_):
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)
     fill_listing(client)
@@ -244,7 +244,7 @@ def test_other_keys_and_one_busy_key_do_not_cut_off_a_response(name, request_):
     assert call.ended == "OK"
 
 
-def test_readers_of_many_revisions_give_way_but_a_bystander_does_not():
+def test_readers_that_pin_many_revisions_are_cut_off_but_a_bystander_is_not():
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)
     limits = client.member.server.budget
@@ -297,7 +297,7 @@ def test_response_that_pins_too_much_slows_writes_down_for_a_limited_time():
 
 
 @pytest.mark.slow
-def test_response_that_leaves_no_room_for_the_recent_history_gives_way():
+def test_response_that_crowds_out_the_recent_history_is_cut_off():
     """Otherwise, writes would stay slow for as long as it lasts, although it fits the budget."""
     client = start_in_container()
     store, limits = client.store, client.member.server.budget
@@ -358,7 +358,7 @@ def test_download_survives_any_number_of_writes_through_another_member():
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_download", [False, True])
-def test_response_that_pins_the_whole_budget_leaves_the_recent_history(is_download):
+def test_recent_history_survives_a_response_that_pins_the_whole_budget(is_download):
     client = start_in_container()
     store, limits = client.store, client.member.server.budget
     for _ in range(2):
@@ -384,7 +384,7 @@ def test_response_that_pins_the_whole_budget_leaves_the_recent_history(is_downlo
 
 @pytest.mark.slow
 @pytest.mark.parametrize("is_download", [False, True])
-def test_reader_of_a_full_store_costs_nobody_anything_while_all_keys_are_rewritten(is_download):
+def test_reader_of_a_full_store_affects_no_other_client_while_all_keys_are_rewritten(is_download):
     cluster = SimulatedCluster(3)
     writer, reader = start(cluster, QUOTA), Client(cluster, cluster.followers[0])
     limits = reader.member.server.budget
@@ -414,7 +414,7 @@ def test_reader_of_a_full_store_costs_nobody_anything_while_all_keys_are_rewritt
         assert limits.history_allowance == limits.history_limit + limits.room
 
 
-def test_stalled_reader_within_the_budget_for_pins_survives_a_full_history():
+def test_stalled_reader_within_the_pin_budget_survives_a_full_history():
     client = start(SimulatedCluster(1), QUOTA)
     store = client.store
     fill_listing(client, 400)
@@ -576,7 +576,7 @@ def test_trickling_reader_slows_writes_down_for_a_limited_time():
 
 
 @pytest.mark.slow
-def test_reader_of_a_later_compaction_gets_its_own_time():
+def test_reader_blocking_a_later_compaction_gets_its_own_grace_period():
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA, history_bytes=1000)
     first = slow_download(client)
@@ -588,7 +588,7 @@ def test_reader_of_a_later_compaction_gets_its_own_time():
     assert (first.ended, second.ended) == ("OK", None)
 
 
-def test_stalled_reader_gives_way_before_one_that_makes_progress():
+def test_stalled_reader_is_cut_off_before_one_that_makes_progress():
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)
     reading = slow_download(client)
@@ -601,7 +601,7 @@ def test_stalled_reader_gives_way_before_one_that_makes_progress():
 
 
 @pytest.mark.slow
-def test_writes_through_other_members_do_not_use_up_the_turns_of_this_one():
+def test_writes_through_other_members_do_not_use_up_the_local_write_allowance():
     cluster = SimulatedCluster(3)
     client = start(cluster, QUOTA)
     other = Client(cluster, cluster.followers[0])
@@ -616,7 +616,7 @@ def test_writes_through_other_members_do_not_use_up_the_turns_of_this_one():
 
 
 @pytest.mark.slow
-def test_reader_of_another_member_raises_no_alarm():
+def test_reader_on_another_member_raises_no_alarm():
     cluster = SimulatedCluster(3)
     client = start(cluster, QUOTA)
     follower = Client(cluster, cluster.followers[0])
@@ -640,7 +640,7 @@ def test_deletion_of_more_than_the_budget_does_not_block_writes():
     assert client.store.history_size < QUOTA
 
 
-def test_given_number_of_revisions_is_kept():
+def test_configured_number_of_revisions_is_kept():
     cluster = SimulatedCluster(1)
     client = start(cluster, history_revisions=100)
     put(cluster, client, 300)
@@ -651,7 +651,7 @@ def test_given_number_of_revisions_is_kept():
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_revisions_of_the_last_seconds_are_kept():
+def test_revisions_within_the_retention_period_are_kept():
     cluster = SimulatedCluster(1)
     client = start(cluster, history_seconds=100)
     for _ in range(30):
@@ -675,7 +675,7 @@ def test_constant_writes_cause_few_compactions():
     assert 20 < len(compacted) < 30
 
 
-def test_number_of_revisions_causes_few_compactions():
+def test_revision_based_retention_causes_few_compactions():
     cluster = SimulatedCluster(1)
     client = start(cluster, history_revisions=100)
     compacted = []

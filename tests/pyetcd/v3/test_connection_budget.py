@@ -70,7 +70,7 @@ def test_the_documented_number_of_watch_streams_with_deadlines_fits():
     assert allocated < charged < DEFAULT_BUDGET_BYTES * 3 // 4 * count // DOCUMENTED_STREAMS
 
 
-def test_excess_dry_runs_are_refused_and_nobody_is_disconnected(caplog):
+def test_excess_dry_runs_are_rejected_without_disconnecting_clients(caplog):
     cluster = SimulatedCluster(1)
     member = cluster.leader
     member._listener.budget.limit = 3 << 20

@@ -112,7 +112,7 @@ def post(server: Server, path: str, body: str) -> bytes:
     ],
 )
 @pytest.mark.usefixtures("collector_off")
-def test_large_request_leaves_time_for_others(server: Server, path: str, body: str) -> None:
+def test_large_request_does_not_starve_others(server: Server, path: str, body: str) -> None:
 
     def longest_share() -> float:
         meter = Meter(server._backend._running._loop)
@@ -151,13 +151,13 @@ def watch(server: Server, requests: list[dict[str, object]], responses: int) -> 
 
 
 @pytest.mark.usefixtures("collector_off")
-def test_requests_for_progress_leave_time_for_others(server: Server) -> None:
+def test_progress_requests_do_not_starve_others(server: Server) -> None:
     requests = [{"create_request": ALL}] * 3000 + [{"progress_request": {}}] * 1000
     assert_below(0.1, lambda: watch(server, requests, responses=4000))
 
 
 @pytest.mark.usefixtures("collector_off")
-def test_deletion_with_a_lease_leaves_time_for_others(server: Server) -> None:
+def test_deletion_with_a_lease_does_not_starve_others(server: Server) -> None:
     """Also for those who wait for the events, which come in one response."""
     revisions = []
 
@@ -191,7 +191,7 @@ def resident_megabytes() -> int:
 
 
 @pytest.mark.skipif(not Path("/proc/self/status").exists(), reason="needs /proc")
-def test_answers_that_nobody_reads_need_little_memory() -> None:
+def test_unread_responses_need_little_memory() -> None:
     """Only the requests wait, not 500 answers of a megabyte."""
     call = b"".join(
         field(name, value)

@@ -13,7 +13,7 @@ TTL_SECONDS = 60
 
 
 @pytest.mark.slow
-def test_tokens_are_valid_as_long_as_their_connection() -> None:
+def test_tokens_stay_valid_while_their_connection_is_open() -> None:
     with Server(f"--auth-token-ttl={TTL_SECONDS}") as server:
         server.enable_auth("secret")
         address = f"{server.host}:{server.port}"

@@ -125,7 +125,7 @@ def test_medium_responses_are_paced_while_the_budget_is_congested(dialect):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("dialect", [Dialect.GRPC, Dialect.JSON])
-def test_more_readers_than_the_budget_has_windows_take_turns(dialect):
+def test_readers_queue_when_the_budget_has_too_few_windows(dialect):
     cluster, counts, endings = start(2 << 20), [], []
     for _ in range(20):
         connect(cluster, dialect).stream(
@@ -231,7 +231,7 @@ def test_json_events_that_wait_before_a_large_one_are_sent_and_released():
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("fragment", "keys"), [(False, ALL), (True, (b"few", b"fex"))])
-def test_slow_lists_hold_up_no_value_or_event(fragment, keys):
+def test_slow_lists_do_not_block_values_or_events(fragment, keys):
     cluster, messages = start(4 << 20), []
     store, budget = cluster.leader.v3_state.store, cluster.leader._listener.budget
     for number in range(5):

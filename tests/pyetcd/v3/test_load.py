@@ -52,7 +52,7 @@ def test_counts_are_exact_again_after_a_burst_and_expire_after_a_minute():
     assert load.totals(0) == {"quiet": WINDOW_SECONDS}
 
 
-def test_memory_is_bounded_whatever_keys_users_and_addresses_clients_use():
+def test_memory_is_bounded_for_any_keys_users_and_addresses():
     load = Clocked()
     load.user_of = lambda call: "u" * 1000
     for number in range(30_000):

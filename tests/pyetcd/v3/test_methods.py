@@ -164,7 +164,7 @@ def test_caller_without_a_valid_token_can_only_call_public_methods(world, row, t
 
 
 @every_row
-def test_user_without_permissions_learns_and_changes_nothing(world, row):
+def test_user_without_permissions_can_neither_read_nor_change_anything(world, row):
     for request in requests_for(row):
         outcome = world.call(world.voter, row, request, world.nobody)
         assert outcome.has_error(PERMISSION_REFUSED) or row.permission is not root_only
@@ -173,7 +173,7 @@ def test_user_without_permissions_learns_and_changes_nothing(world, row):
 
 
 @every_row
-def test_token_of_roots_previous_password_learns_and_changes_nothing(world, row):
+def test_token_of_roots_previous_password_can_neither_read_nor_change_anything(world, row):
     for request in requests_for(row):
         outcome = world.call(world.voter, row, request, world.stale_root)
         assert outcome.has_error(OLD_AUTH_REVISION) == (row.touches is not Touches.NEITHER)
@@ -183,7 +183,7 @@ def test_token_of_roots_previous_password_learns_and_changes_nothing(world, row)
 
 
 @every_row
-def test_learner_serves_only_what_its_row_allows_and_changes_nothing(world, row):
+def test_learner_serves_only_the_methods_that_the_table_allows_and_changes_nothing(world, row):
     for request in requests_for(row):
         outcome = world.call(world.learner, row, request, world.root)
         is_stale = row.served is Served.LEARNERS_IF_STALE and request.serializable
@@ -209,11 +209,11 @@ def test_root_may_send_every_read_and_it_changes_nothing(world):
 # ----------------------------------------------------------------------------- mistakes in a row
 
 
-def test_no_column_has_a_default():
+def test_method_table_has_no_default_values():
     assert Row._field_defaults == {}
 
 
-def test_method_of_the_proto_files_without_a_row_is_an_error():
+def test_proto_method_missing_from_the_table_is_an_error():
     with pytest.raises(ValueError, match=r"KV\.Put"):
         by_name(*(row for row in METHODS.values() if row.name != "KV.Put"))
 
@@ -232,6 +232,6 @@ def test_request_class_that_is_guarded_in_two_ways_is_an_error(column):
 
 
 @pytest.mark.parametrize("request_class", CACHED)
-def test_routes_that_pyetcdctl_caches_are_those_of_the_table(request_class):
+def test_routes_that_pyetcdctl_caches_match_the_table(request_class):
     name = by_request(METHODS.values())[request_class].name
     assert route_of(request_class(), name) == CACHED[request_class]

@@ -20,7 +20,7 @@ from tests.pyetcd.v3.fake_services import Timers
 from tests.pyetcd.v3.services.clients import Client
 
 
-def test_metrics_have_the_names_of_etcd_3():
+def test_metric_names_match_etcd_3():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     for _ in range(3):

@@ -89,7 +89,7 @@ def test_failed_call_is_freed(server: Server, name: str, message: Message) -> No
     assert_freed()
 
 
-def test_stream_that_the_server_ends_is_freed(server: Server) -> None:
+def test_stream_closed_by_the_server_is_freed(server: Server) -> None:
     with connect(server) as channel:
         requests = iter([LeaseKeepAliveRequest(7)])
         assert len([*callable_of(channel, "Lease.LeaseKeepAlive")(requests)]) == 1

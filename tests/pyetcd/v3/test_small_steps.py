@@ -27,7 +27,7 @@ def server(request: pytest.FixtureRequest) -> Iterator[Server]:
 
 
 @pytest.mark.slow
-def test_clients_get_complete_answers(server: Server) -> None:
+def test_clients_get_complete_responses(server: Server) -> None:
     every = RangeRequest(b"k", b"l")
     deletion = DeleteRangeRequest(b"k", b"l", prev_kv=True)
     operations = [RequestOp(request_range=every), RequestOp(request_delete_range=deletion)]

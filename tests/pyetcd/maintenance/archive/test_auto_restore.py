@@ -31,7 +31,7 @@ def test_newest_full_backup_can_be_in_a_location_that_lacks_later_changes() -> N
         assert stale.last_index < current.last_index == cluster.leader.server.raft_index
 
 
-def test_missing_directory_is_not_taken_for_an_empty_one(tmp_path: Path) -> None:
+def test_missing_directory_is_not_treated_as_empty(tmp_path: Path) -> None:
     flags = ["--initial-cluster-state=auto", "--if-backups-exist=restore"]
     config = parse([*flags, f"--backup-dir={tmp_path / 'unmounted'}"], {})
     with pytest.raises(BootstrapError, match="unmounted"):

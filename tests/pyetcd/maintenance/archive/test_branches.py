@@ -103,7 +103,7 @@ async def test_copy_does_not_replace_a_cluster_that_keeps_running(
 
 
 @virtual
-async def test_operator_chooses_between_branches_only_once(tmp_path: Path) -> None:
+async def test_operator_has_to_choose_between_branches_only_once(tmp_path: Path) -> None:
     async with BackedUpSite(tmp_path, 1) as site:
         await run_beside_a_copy(site)
         await write(site, b"later")
@@ -161,7 +161,7 @@ async def test_old_copy_of_a_restored_disk_replaces_nothing(
 
 
 @virtual
-async def test_time_whose_backups_have_expired_is_not_taken_from_the_predecessor(
+async def test_time_whose_backups_have_expired_is_not_restored_from_the_predecessor(
     tmp_path: Path,
 ) -> None:
     limits = "--max-backups=1", "--max-daily-backups=0", "--max-weekly-backups=0"
@@ -212,7 +212,7 @@ async def test_automatic_restore_skips_at_least_as_many_revisions_as_the_command
 
 
 @virtual
-async def test_cluster_that_is_forced_at_the_entry_of_a_full_backup_begins_a_branch(
+async def test_cluster_forced_at_the_index_of_a_full_backup_starts_a_branch(
     tmp_path: Path,
 ) -> None:
     async with BackedUpSite(tmp_path, 3) as site:
@@ -297,7 +297,7 @@ async def test_members_that_received_the_restored_state_record_its_ancestry(tmp_
 
 
 @virtual
-async def test_members_that_were_restored_from_different_locations_name_the_newest(
+async def test_members_restored_from_different_locations_report_the_newest(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with BackedUpSite(tmp_path, 3) as site:
@@ -327,7 +327,7 @@ async def test_members_that_were_restored_from_different_locations_name_the_newe
         assert "were restored from" not in caplog.text
 
 
-def test_log_entry_decides_between_locations_with_the_same_revision() -> None:
+def test_log_index_breaks_a_tie_between_locations_with_the_same_revision() -> None:
     """Writes of the v2 API, leases and users leave the revision unchanged."""
     records = {name: Ancestry(1, index, 1, 5) for name, index in {"a": 7, "b": 9, "c": 8}.items()}
     assert "b has the newest data" in _explain(records)
@@ -343,5 +343,7 @@ def test_log_entry_decides_between_locations_with_the_same_revision() -> None:
         (5000, 0, (0, "salt")),
     ],
 )
-def test_restore_skips_whole_steps_with_a_margin(later: int, step: int, expected: object) -> None:
+def test_restore_skips_revisions_in_whole_steps_with_a_margin(
+    later: int, step: int, expected: object
+) -> None:
     assert skip_past(later, "salt", step) == expected

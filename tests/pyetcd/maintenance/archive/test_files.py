@@ -51,7 +51,7 @@ def test_missing_directory_is_an_error_but_a_missing_folder_is_empty(tmp_path: P
             call()
 
 
-def test_files_that_crashed_members_of_this_cluster_left_are_deleted(tmp_path: Path) -> None:
+def test_leftover_files_of_this_clusters_crashed_members_are_deleted(tmp_path: Path) -> None:
     names = f"1-3{UNFINISHED}", f"1-4{UNFINISHED}", f"7-3{UNFINISHED}"
     for name, time in zip(names, (10, 30, 10), strict=True):
         (tmp_path / name).touch()
@@ -68,7 +68,7 @@ def test_changes_continue_only_their_own_history() -> None:
         assert changes.after(foreign) is None
 
 
-def test_every_damaged_or_missing_byte_of_changes_is_detected() -> None:
+def test_every_damaged_or_missing_byte_in_a_changes_file_is_detected() -> None:
     data = b"".join(encode(CHANGES))
     for place in range(len(data)):
         flipped = data[:place] + bytes([data[place] ^ 1]) + data[place + 1 :]
@@ -77,7 +77,7 @@ def test_every_damaged_or_missing_byte_of_changes_is_detected() -> None:
                 decode(damaged)
 
 
-def test_nonsense_with_a_valid_checksum_is_refused_or_well_typed() -> None:
+def test_garbage_with_a_valid_checksum_is_rejected_or_well_typed() -> None:
     random, body = Random(1), b"".join(encode(CHANGES))[:-4]
     bodies = [body[:14] + msgpack.packb(value) for value in (None, [], ["a", 1, 2], {})]
     for _ in range(2000):

@@ -9,7 +9,7 @@ from tests.pyetcd.maintenance.archive.years import live_through_years
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
-def test_backups_survive_every_event_twice() -> None:
+def test_backups_survive_every_lifecycle_event_twice() -> None:
     assert live(live_through_years, seed=1, rounds=2) == []
 
 

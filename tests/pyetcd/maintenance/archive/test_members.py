@@ -112,7 +112,7 @@ def test_status_says_that_changes_follow_an_empty_full_backup(
 
 
 @pytest.mark.slow
-def test_gap_is_restored_only_by_an_operator_and_with_status_1(
+def test_restoring_up_to_a_gap_needs_an_operator_and_exits_with_status_1(
     location: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     copy = shutil.copytree(location, tmp_path / "copy")

@@ -78,7 +78,7 @@ def files_in(location: Path) -> set[str]:
     return {path.stem for path in (*location.glob("*.db"), *location.glob("changes/*"))}
 
 
-def test_only_replaced_branches_are_deleted_and_only_on_request(location: Path) -> None:
+def test_prune_deletes_only_superseded_branches_and_only_on_request(location: Path) -> None:
     before = sorted(files_in(location))
     preview = ctl("snapshot", "prune", location)
     assert (preview.status, preview.out.count("would delete")) == (0, 2)
@@ -135,7 +135,7 @@ async def test_cluster_that_may_be_running_beside_a_copy_is_kept(tmp_path: Path)
         assert "nothing is deleted" in ctl("snapshot", "prune", site.location, "--yes").err
 
 
-def test_branch_is_kept_while_it_proves_that_another_one_is_replaced(
+def test_branch_is_kept_while_it_proves_that_another_is_superseded(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     root = recorded(backup(HOUR))
@@ -151,7 +151,7 @@ def test_branch_is_kept_while_it_proves_that_another_one_is_replaced(
 
 
 @pytest.mark.parametrize("current_time", [HOUR, 3 * HOUR])
-def test_branch_from_the_future_is_kept_until_the_current_one_has_a_later_backup(
+def test_future_dated_branch_is_kept_until_the_current_one_has_a_later_backup(
     current_time: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     old = recorded(backup(2 * HOUR))

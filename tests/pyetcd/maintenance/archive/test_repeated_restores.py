@@ -102,7 +102,9 @@ async def test_members_compare_their_locations_by_the_cluster_that_is_restored(
 
 
 @virtual
-async def test_idle_cluster_soon_shows_that_a_copy_has_not_replaced_it(tmp_path: Path) -> None:
+async def test_idle_cluster_soon_saves_a_backup_to_show_that_a_copy_has_not_replaced_it(
+    tmp_path: Path,
+) -> None:
     async with BackedUpSite(tmp_path, 1) as site:
         await site.start()
         await write(site, b"production")

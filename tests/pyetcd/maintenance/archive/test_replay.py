@@ -67,7 +67,7 @@ def test_every_second_is_restored_exactly(seed: int) -> None:
         assert restored.data[2].alarms == set()
 
 
-def test_writes_right_after_an_outage_are_not_dated_into_it() -> None:
+def test_writes_right_after_an_outage_are_not_timestamped_within_it() -> None:
     with BackedUpCluster(1) as cluster:
         cluster.write(2)
         before, during = cluster.content(), cluster.now + 3
@@ -81,7 +81,7 @@ def test_writes_right_after_an_outage_are_not_dated_into_it() -> None:
         assert restored_content(cluster.storage.restore(during)) == before
 
 
-def test_write_right_after_a_clock_step_is_not_dated_before_it() -> None:
+def test_write_right_after_a_clock_step_is_not_timestamped_before_it() -> None:
     with BackedUpCluster(1, interval=10**9) as cluster:
         cluster.write(2)
         before, skipped = cluster.content(), cluster.now + 60
@@ -103,7 +103,7 @@ def test_restore_says_when_a_wrong_clock_may_have_cut_it_short(seconds: float) -
         assert "earlier changes may be missing" in cluster.storage.restore(cluster.now).problems[0]
 
 
-def test_backup_that_a_follower_has_dated_too_early_is_skipped() -> None:
+def test_backup_that_a_follower_timestamped_too_early_is_skipped() -> None:
     with BackedUpCluster(2, interval=10) as cluster:
         cluster.write(1)
         moment = finish_second(cluster)
@@ -200,7 +200,9 @@ def test_changes_bridge_a_damaged_full_backup(
 
 
 @pytest.mark.parametrize("spoil", [flip, truncate])
-def test_damaged_full_backup_without_changes_is_a_loss(cluster: BackedUpCluster, spoil) -> None:
+def test_damaged_full_backup_without_changes_counts_as_data_loss(
+    cluster: BackedUpCluster, spoil
+) -> None:
     storage = cluster.storage
     first, second = storage.backups
     for name in storage.changes:

@@ -48,7 +48,7 @@ def test_hourly_daily_and_weekly_backups_are_kept() -> None:
 
 @pytest.mark.parametrize("hours", [6, 24, 7 * 24, 10 * 24])
 @pytest.mark.parametrize("counts", [(2, 7, 4), (24, 7, 4), (1, 0, 0), (3, 0, 5), (5, 15, 2)])
-def test_announced_number_of_backups_is_the_most_that_is_kept(hours, counts) -> None:
+def test_documented_number_of_backups_is_an_upper_bound(hours, counts) -> None:
     config = BackupConfig(Path(), hours * HOUR, *counts)
     backups = [backup(MONDAY + number * hours * HOUR) for number in range(170)]
     kept = (retained(backups[:end], config, math.inf)[0] for end in range(142, 170))
@@ -134,7 +134,7 @@ def chosen(
     return choose(Branches(storage or Storage(), listing), moment, start, lambda _: False)[1]
 
 
-def test_restored_cluster_takes_the_place_of_the_old_one() -> None:
+def test_restored_cluster_supersedes_the_old_one() -> None:
     old, new = backup(HOUR), backup(3 * HOUR, cluster=2, revision=10**9 + 5)
     listing = Listing([[old], [new]], {})
     assert chosen(listing) == [new]
@@ -208,7 +208,7 @@ def test_branch_replaces_a_distant_relative_that_ran_beside_its_predecessor() ->
     assert chosen(Listing([[root], [relative], [parent], [new]], {})) == [new]
 
 
-def test_empty_clusters_do_not_rule_each_other_out() -> None:
+def test_empty_clusters_do_not_supersede_each_other() -> None:
     first = recorded(backup(HOUR, 0))
     second = recorded(backup(2 * HOUR, 0), first, generation=1)
     branches = Branches(Storage(), Listing([[first], [second]], {}))

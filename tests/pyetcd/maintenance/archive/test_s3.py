@@ -194,7 +194,7 @@ def test_directory_bucket_gets_no_md5_header() -> None:
 
 @pytest.mark.slow
 @needs_s3
-def test_each_rotation_of_the_credentials_file_goes_unnoticed(
+def test_credentials_file_can_be_rotated_repeatedly_without_errors(
     bucket: Location, link: BadLink, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     key, secret = os.environ["AWS_ACCESS_KEY_ID"], os.environ["AWS_SECRET_ACCESS_KEY"]
@@ -306,7 +306,7 @@ def test_single_backup_is_restored_without_permission_to_list(
     assert "cannot read the other backups" in capsys.readouterr().err
 
 
-def test_missing_extra_is_named(
+def test_missing_optional_dependency_is_reported(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     isolate_aws(monkeypatch, f"http://127.0.0.1:{free_port()}")

@@ -60,7 +60,7 @@ def test_changes_continue_across_leader_changes_and_restarts() -> None:
         assert len(cluster.storage.backups) == 1
 
 
-def test_follower_takes_over_while_the_storage_of_the_leader_hangs() -> None:
+def test_follower_takes_over_while_the_leaders_storage_hangs() -> None:
     with BackedUpCluster() as cluster:
         cluster.write(2)
         cluster.workers[cluster.leader][1].seconds = 60
@@ -85,7 +85,7 @@ def test_member_that_caught_up_from_a_snapshot_starts_a_new_chain() -> None:
 
 
 @pytest.mark.slow
-def test_cut_off_member_never_reports_a_stale_backup() -> None:
+def test_partitioned_member_never_reports_a_stale_backup() -> None:
     with BackedUpCluster(is_shared=False, interval=4) as cluster:
         cluster.write(1)
         cut_off = cluster.leader
@@ -99,7 +99,7 @@ def test_cut_off_member_never_reports_a_stale_backup() -> None:
         assert cluster.metric(cut_off, "failures_total") > 0
 
 
-def test_short_outage_of_the_storage_loses_nothing(caplog: pytest.LogCaptureFixture) -> None:
+def test_short_storage_outage_loses_nothing(caplog: pytest.LogCaptureFixture) -> None:
     with BackedUpCluster(1) as cluster:
         cluster.write(2)
         for count in (1, 2):
@@ -147,7 +147,7 @@ def test_long_outage_keeps_memory_bounded_and_ends_with_a_full_backup(
 
 
 @pytest.mark.slow
-def test_changes_during_a_slow_full_backup_outlast_the_buffer(
+def test_changes_during_a_slow_full_backup_survive_a_buffer_overflow(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(recent_entries, "MAX_BYTES", 5000)
@@ -164,7 +164,7 @@ def test_changes_during_a_slow_full_backup_outlast_the_buffer(
 
 
 @pytest.mark.parametrize(("storage_seconds", "is_abandoned"), [(0.3, False), (20, True)])
-def test_backup_is_abandoned_if_it_holds_up_writes_for_long(
+def test_backup_is_abandoned_if_it_blocks_writes_for_too_long(
     storage_seconds: float,
     is_abandoned: bool,
     monkeypatch: pytest.MonkeyPatch,
@@ -188,7 +188,7 @@ def test_backup_is_abandoned_if_it_holds_up_writes_for_long(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("jump", [YEAR, -YEAR])
-def test_backups_continue_when_the_clock_jumps_and_returns(jump: int) -> None:
+def test_backups_continue_when_the_clock_jumps_and_is_corrected(jump: int) -> None:
     with BackedUpCluster(1, interval=3, max_files=2) as cluster:
         for step in (jump, -jump):
             cluster.write(4)
@@ -199,7 +199,7 @@ def test_backups_continue_when_the_clock_jumps_and_returns(jump: int) -> None:
 
 
 @pytest.mark.slow
-def test_cluster_that_starts_again_empty_leaves_the_good_backups_alone(
+def test_cluster_that_restarts_empty_leaves_the_good_backups_alone(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     with BackedUpCluster(1, interval=2, max_files=2) as old:
@@ -221,7 +221,7 @@ def test_cluster_that_starts_again_empty_leaves_the_good_backups_alone(
         assert contents == [old.content(), new.content()]
 
 
-def test_cluster_whose_keys_are_only_in_its_changes_is_not_taken_for_empty() -> None:
+def test_cluster_whose_keys_are_only_in_its_changes_is_not_treated_as_empty() -> None:
     with BackedUpCluster(1, interval=10**9) as old:
         old.write(3)
         old.run(2)
@@ -259,7 +259,7 @@ def test_old_backups_are_deleted_with_their_changes() -> None:
         assert set(cluster.storage.folders("changes")) <= set(stems)
 
 
-def test_lower_limit_makes_room_on_a_full_disk() -> None:
+def test_lowering_the_retention_limit_frees_space_on_a_full_disk() -> None:
     with BackedUpCluster(1, interval=2) as cluster:
         cluster.write(5)
         cluster.storage.room_for_backups = 3

@@ -102,7 +102,7 @@ def newest(location: str, pattern: str = "*.db") -> Path:
 
 
 @pytest.mark.usefixtures("times")
-def test_furthest_copy_of_the_current_branch_is_restored_in_any_order() -> None:
+def test_most_complete_copy_of_the_current_branch_is_restored_in_any_order() -> None:
     Path("empty").mkdir()
     results = set()
     for order in permutations(["abandoned", "behind", "current"]):
@@ -120,14 +120,14 @@ def test_time_selects_the_branch_and_a_copy_that_reaches_it(times: dict[str, int
         assert (outcome.status, keys) == (0, expected)
 
 
-def test_revisions_exceed_those_in_the_locations_that_are_not_used(times: dict[str, int]) -> None:
+def test_revisions_exceed_those_in_the_unused_locations(times: dict[str, int]) -> None:
     assert ctl("snapshot", "prune", "current", "--yes").status == 0
     assert restore("early", "current", f"--at=@{times['good']}")[1] == {b"good"}
     assert read(Path("new"))[2].store.revision > read(newest("current"))[2].store.revision + 10**8
 
 
 @pytest.mark.usefixtures("times")
-def test_named_backup_selects_a_branch_whose_furthest_copy_is_restored() -> None:
+def test_naming_a_backup_restores_the_most_complete_copy_of_its_branch() -> None:
     shutil.rmtree("current")
     outcome, keys = restore("early", "twin", "--from", newest("early"))
     assert (outcome.status, keys) == (0, {b"good", b"accident"})
@@ -136,7 +136,7 @@ def test_named_backup_selects_a_branch_whose_furthest_copy_is_restored() -> None
 @pytest.mark.parametrize("damaged", ["current", "twin"])
 @pytest.mark.parametrize("pattern", ["*.db", "changes/*/*.changes"])
 @pytest.mark.usefixtures("times")
-def test_damaged_copy_gives_way_to_an_intact_one(damaged: str, pattern: str) -> None:
+def test_intact_copy_is_preferred_to_a_damaged_one(damaged: str, pattern: str) -> None:
     newest(damaged, pattern).write_bytes(b"damaged")
     outcome, keys = restore("abandoned", "current", "twin")
     assert (outcome.status, keys) == (0, CURRENT)
@@ -171,7 +171,7 @@ def test_file_or_data_directory_is_not_skipped_like_an_empty_location() -> None:
 
 
 @pytest.mark.usefixtures("times")
-def test_status_judges_each_branch_by_all_locations() -> None:
+def test_status_evaluates_each_branch_across_all_locations() -> None:
     alone = ctl("snapshot", "status", "abandoned")
     assert re.search(
         r"would use abandoned: cluster \w+ as of .*: revision 22, log entry", alone.err
@@ -189,7 +189,7 @@ def test_status_judges_each_branch_by_all_locations() -> None:
 
 
 @pytest.mark.parametrize("at", [False, True])
-def test_printed_command_gives_the_same_cluster_later_and_elsewhere(
+def test_printed_command_restores_the_same_cluster_later_and_elsewhere(
     times: dict[str, int], at: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     flags = ["--at=10m ago"] * at

@@ -51,7 +51,7 @@ def volume(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Volume]:
         yield volume
 
 
-def test_nothing_fails_with_the_space_that_the_manual_asks_for(volume: Volume) -> None:
+def test_documented_amount_of_space_is_sufficient(volume: Volume) -> None:
     volume.resize(spare_backups=3)
     assert volume.is_complete_after(2 * INTERVAL)
     assert volume.cluster.metric(volume.cluster.leader, "failures_total") == 0

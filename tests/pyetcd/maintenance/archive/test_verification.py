@@ -64,7 +64,7 @@ def test_expired_changes_after_a_protected_backup_are_not_reported() -> None:
     assert len(verify_changes(storage)[1]) == 1
 
 
-def test_gap_of_a_storage_outage_only_splits_the_period(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_gap_from_a_storage_outage_only_splits_the_period(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(recent_entries, "MAX_BYTES", 5000)
     with BackedUpCluster(1, interval=20) as cluster:
         cluster.write(4)
@@ -154,7 +154,7 @@ def test_full_backup_of_an_idle_cluster_extends_the_period_to_the_second_before_
     assert not caplog.messages
 
 
-def test_period_follows_the_clock_after_a_time_without_a_leader() -> None:
+def test_period_follows_the_clock_after_a_leaderless_interval() -> None:
     with BackedUpCluster(1, interval=10**9) as cluster:
         cluster.write(1)
         cluster.kill(cluster.leader)
@@ -167,7 +167,7 @@ def test_period_follows_the_clock_after_a_time_without_a_leader() -> None:
     assert periods_of(cluster.storage)[-1].last >= math.floor(written_at) - 2
 
 
-def test_period_starts_after_the_writes_in_a_backup_that_is_named_too_early() -> None:
+def test_period_starts_after_the_writes_in_a_backup_whose_timestamp_is_too_early() -> None:
     with BackedUpCluster(1, interval=4, max_files=1) as cluster:
         while cluster.leader.v3_state.store.revision < 30 or len(cluster.storage.changes) != 3:
             cluster.write(0.2)

@@ -45,13 +45,13 @@ def read(content: str | bytes, **options: bytes) -> dict[str, str]:
         ('{"header": {}, "kvs": [{"key": "YQ==", "value": "aGk="}], "count": 1}', {"a": "hi"}),
     ],
 )
-def test_file_is_read(content: str, expected: dict[str, str]) -> None:
+def test_valid_file_is_parsed(content: str, expected: dict[str, str]) -> None:
     assert read(content) == expected
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
 @pytest.mark.parametrize("content", ["a: |\r\n  ü\r\n", '{\r\n\t"a": "ü\\n"\r\n}\r\n'])
-def test_encoding_and_line_ends_do_not_matter(content: str, encoding: str) -> None:
+def test_encoding_and_line_endings_do_not_matter(content: str, encoding: str) -> None:
     assert read(content.encode(encoding)) == {"a": "ü\n"}
 
 
@@ -90,12 +90,12 @@ ALIAS_BOMB = "a0: &a0 x\n" + "".join(f"a{n + 1}: &a{n + 1} [*a{n}, *a{n}]\n" for
         pytest.param(ALIAS_BOMB, "too much data", id="aliases", marks=pytest.mark.slow),
     ],
 )
-def test_file_is_refused(content: str | bytes, reason: str) -> None:
+def test_invalid_file_is_rejected(content: str | bytes, reason: str) -> None:
     with pytest.raises(InvalidFile, match=reason):
         read(content)
 
 
-def test_names_move_to_another_folder() -> None:
+def test_prefix_and_strip_remap_the_key_names() -> None:
     assert read("a: 1\n/b: 2", prefix=b"/qa") == {"/qa/a": "1", "/qa/b": "2"}
     assert read("/prod/a: 1", strip=b"/prod", prefix=b"qa:") == {"qa:a": "1"}
     with pytest.raises(InvalidFile, match='line 1: "/products/a" does not start with "/prod/"'):
@@ -124,7 +124,7 @@ def test_any_keys_survive_export_and_import(keys, as_yaml: bool) -> None:
 @pytest.mark.slow
 @seeded
 @given(start=st.sampled_from([b"", b"a: ", b"{", b"kvs:\n- ", b"a:\n  base64: "]), rest=data)
-def test_any_bytes_are_read_or_refused(start: bytes, rest: bytes) -> None:
+def test_any_input_is_parsed_or_rejected(start: bytes, rest: bytes) -> None:
     with suppress(InvalidFile):
         assert all(kv.key for kv in KeyFileReader(start + rest).read())
 

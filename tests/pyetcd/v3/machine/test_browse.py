@@ -39,7 +39,7 @@ def search(
 @pytest.mark.slow
 @pytest.mark.every_build
 @given(st.sets(_NAMES), _NAMES | st.just(b""), st.none() | st.lists(st.tuples(_NAMES, _NAMES)))
-def test_folder_has_the_next_part_of_each_readable_key(
+def test_folder_lists_the_next_path_segment_of_each_readable_key(
     keys: set[bytes], folder: bytes, granted: list[KeyRange] | None
 ) -> None:
     readable = ALL_KEYS if granted is None else KeyRanges(it for it in granted if it[0] < it[1])
@@ -57,7 +57,7 @@ def test_folder_has_the_next_part_of_each_readable_key(
     assert [(it.key, it.count) for it in response.children] == expected
 
 
-def test_outline_leads_to_each_page_of_a_folder() -> None:
+def test_outline_gives_the_bounds_of_each_page_of_a_folder() -> None:
     names = [b"/app/%04d" % number for number in range(500)]
     # Many keys, but only one child
     names[250:250] = [b"/app/0249/%04d" % number for number in range(1000)]
@@ -75,7 +75,7 @@ def test_outline_leads_to_each_page_of_a_folder() -> None:
     assert [key for page in pages for key in page] == [*names[:250], b"/app/0249/", *names[1250:]]
 
 
-def test_full_page_names_the_start_of_the_next_one() -> None:
+def test_full_page_returns_the_start_of_the_next_one() -> None:
     keys = store_of(*(b"%03d" % number for number in range(201))).keys
     response = browse.children(keys, ChildrenRequest(), ALL_KEYS)
     assert (len(response.children), response.next) == (200, b"200")
@@ -91,7 +91,7 @@ def test_search_ignores_case_and_stops_at_its_limit() -> None:
     assert found[-1].key == b"/App/%04d" % (browse.MAX_FOUND - 1)
 
 
-def test_search_finds_parts_of_a_word_in_their_order() -> None:
+def test_search_matches_word_fragments_in_order() -> None:
     store = store_of(b"/shop/Cart.json", b"/json/cart", b"/cart")
     for text, expected in (
         (b"*cart*", [b"/cart", b"/json/cart", b"/shop/Cart.json"]),
@@ -102,7 +102,7 @@ def test_search_finds_parts_of_a_word_in_their_order() -> None:
         assert [it.key for it in search(store, text)] == expected
 
 
-def test_search_in_values_examines_as_many_bytes_as_a_step_may() -> None:
+def test_value_search_is_limited_in_bytes_per_step() -> None:
     store = Store()
     values = {b"a": b"Red", b"b": b"x" * browse.STEP_BYTES, b"c": b"red", b"red": b"", b"z": b""}
     for key, value in values.items():
@@ -146,7 +146,7 @@ def test_search_finds_newest_deletions_that_can_be_undone() -> None:
     assert (len(found), found[0].key) == (browse.MAX_FOUND, b"c")
 
 
-def test_deleted_keys_of_ended_leases_come_last_and_name_their_lease() -> None:
+def test_deleted_keys_of_expired_leases_come_last_and_name_their_lease() -> None:
     store = Store()
     store.grant_lease(7, 60, 0)
     store.grant_lease(8, 60, 0)

@@ -76,7 +76,7 @@ def revision(main: int, change: int = 0) -> bytes:
     return main.to_bytes(8, "big") + b"_" + change.to_bytes(8, "big")
 
 
-def test_store_is_read_as_it_was_saved() -> None:
+def test_store_survives_a_round_trip() -> None:
     store = store_with_history()
     restored = read_store(saved(store), NOW)
     restored.check()
@@ -110,7 +110,7 @@ def test_database_has_members_and_the_applied_entry() -> None:
     assert b"finishedCompactRev" not in dict(database.rows(b"meta"))
 
 
-def test_users_are_read_as_they_were_saved() -> None:
+def test_users_survive_a_round_trip() -> None:
     auth = V3Auth()
     commands = [
         AddUser("root", "$2a$root"),
@@ -185,7 +185,7 @@ def test_quirks_of_etcd_databases_are_understood() -> None:
     assert read_store(database(lease=[lease]), NOW).next_expiration() == NOW + MAX_TTL * 10**9
 
 
-def test_number_that_leaves_no_room_for_later_ones_is_refused() -> None:
+def test_number_close_to_overflow_is_rejected() -> None:
     huge = b"\xff" * 8
     for name in (b"consistent_index", b"term"):
         with pytest.raises(BadDatabase, match="too large"):

@@ -131,7 +131,7 @@ def test_comparison_has_each_key_whose_value_or_lease_differs(history: History) 
         ] == [(key, last[key], b"") for key in keys]
 
 
-def test_comparison_notices_a_change_of_the_lease_alone() -> None:
+def test_comparison_detects_a_change_of_only_the_lease() -> None:
     store = store_of((b"a", b"same", 7), (b"a", b"same", 8))
     (difference,) = compare(store, b"a", from_revision=2).found
     assert (difference.before.lease, difference.after.lease) == (7, 8)
@@ -158,14 +158,14 @@ def test_revert_restores_all_keys_that_are_not_in_use(history: History, revision
 @pytest.mark.parametrize(
     ("undone", "value"), [((3, 4), b"2"), ((4,), b"3"), ((2, 4), b"3"), ((2, 3, 4), None)]
 )
-def test_undo_stops_at_a_change_that_it_does_not_name(undone: tuple[int], value: bytes) -> None:
+def test_undo_stops_at_a_change_that_is_not_listed(undone: tuple[int], value: bytes) -> None:
     store = store_of((b"a", b"2", 0), (b"a", b"3", 0), (b"a", b"4", 0))
     complete(Reversion(store, Undo(b"a", b"", undone, False), ALL_KEYS)).apply()
     assert content_of(store) == ({b"a": (value, 0)} if value else {})
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
-def test_key_of_a_lock_is_never_written(is_deleted: bool) -> None:
+def test_lock_key_is_never_written(is_deleted: bool) -> None:
     store = store_of((b"lock/7", b"old", 7), (b"lock/7", b"new", 7))
     if is_deleted:
         store.delete_range(DeleteRangeRequest(b"lock/7"))
@@ -190,7 +190,9 @@ def test_comparison_with_a_compacted_or_future_revision_fails(revisions: tuple[i
 
 
 @pytest.mark.parametrize(("size", "limit", "expected"), [(1, 2, 2), (past.MAX_BYTES // 3, 0, 3)])
-def test_responses_end_at_their_limit_and_say_so(size: int, limit: int, expected: int) -> None:
+def test_responses_are_truncated_at_their_limit_and_say_so(
+    size: int, limit: int, expected: int
+) -> None:
     store = store_of(*[(b"%d" % number, bytes(size), 0) for number in range(5)])
     listed = changes(store, *ALL, limit=limit)
     compared = compare(store, *ALL, from_revision=1, limit=limit)
@@ -198,7 +200,7 @@ def test_responses_end_at_their_limit_and_say_so(size: int, limit: int, expected
     assert (len(compared.found), compared.count) == (expected, 5)
 
 
-def test_cost_is_the_lower_of_the_changes_and_the_keys() -> None:
+def test_cost_is_the_smaller_of_the_change_count_and_the_key_count() -> None:
     store = store_of(*[(key, b"", 0) for key in (b"a", b"b", b"c", b"a", b"a", b"a")])
     store.delete_range(DeleteRangeRequest(b"c"))
     assert [count_examined(store, *ALL, revision) for revision in (1, 6, 8)] == [3, 2, 0]

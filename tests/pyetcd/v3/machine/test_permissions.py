@@ -70,7 +70,7 @@ def test_set_contains_a_range_if_it_contains_all_its_keys(
         assert requested[0] not in permitted
 
 
-def test_adjacent_ranges_are_one() -> None:
+def test_adjacent_ranges_are_merged() -> None:
     ranges = KeyRanges([(b"c", b"e"), (b"a", b"c"), (b"e", b""), (b"x", b"")])
     assert ranges.contain(b"a", b"e\0")
     assert not ranges.contain(b"a", b"f")
@@ -205,7 +205,7 @@ def test_keys_of_a_lease_are_examined_once_for_each_user():
         user.check(may_put, PutRequest(b"w", lease=1), leases)
 
 
-def test_lease_remembers_the_permissions_of_sixteen_users() -> None:
+def test_lease_caches_the_permissions_of_sixteen_users() -> None:
     lease = Lease(1, 60, 0)
     lease.attach(b"k")
     users = [KeyRanges([(b"k", b"l")]) for _ in range(17)]
@@ -213,7 +213,7 @@ def test_lease_remembers_the_permissions_of_sixteen_users() -> None:
     assert [keys for keys, _ in lease._checked] == users[1:]
 
 
-def test_permission_for_the_keys_of_a_lease_is_remembered() -> None:
+def test_permission_for_the_keys_of_a_lease_is_cached() -> None:
     """Also a missing one, because a client can repeat its request as often as it likes."""
     lease = Lease(1, 60, 0)
     names = {b"k%d" % number for number in range(1000)}

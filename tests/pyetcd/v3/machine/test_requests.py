@@ -104,7 +104,7 @@ def test_nested_transactions_can_write_more_than_they_can_read() -> None:
 
 
 @pytest.mark.parametrize("size", [2, 7, 8, 128, 1000])
-def test_each_part_of_a_transaction_can_have_the_largest_number(size: int) -> None:
+def test_each_part_of_a_transaction_can_have_the_maximum_number_of_operations(size: int) -> None:
     """Also if nothing is as costly as a range."""
     reads = [get(b"a")] * size
     request = TxnRequest([Compare(key=b"a")] * size, reads, reads)
@@ -123,7 +123,7 @@ def test_nested_transactions_can_write_as_much_as_one_level_allows(size: int) ->
     check_fields(TxnRequest, request.encode(), max_fields(size))
 
 
-def test_nested_transactions_have_a_common_limit() -> None:
+def test_nested_transactions_share_one_limit() -> None:
     """Two megabytes of short keys delay all members by seconds."""
     keys = map(b"%d".__mod__, count())
     level = [txn(*(put(next(keys)) for _ in range(40))) for _ in range(40 * 40)]
@@ -132,7 +132,7 @@ def test_nested_transactions_have_a_common_limit() -> None:
         check_txn(TxnRequest(success=operations), max_operations=128)
 
 
-def test_deeply_nested_changes_are_checked_in_little_time() -> None:
+def test_deeply_nested_changes_are_checked_quickly() -> None:
     """Each key is looked at once, and not at every level."""
 
     def seconds(depth: int) -> float:
@@ -162,7 +162,7 @@ def test_values_are_not_copied_for_each_level_of_a_transaction() -> None:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_large_transaction_is_checked_in_little_time() -> None:
+def test_large_transaction_is_checked_quickly() -> None:
     """The event loop waits for the check. Comparing each key with each deletion takes minutes."""
     names = [b"%d" % number for number in range(50_000)]
     operations = [put(b"a" + name) for name in names] + [delete(b"b" + name) for name in names]

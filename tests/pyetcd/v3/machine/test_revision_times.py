@@ -58,7 +58,7 @@ def revision_at(state: V3State, seconds: int) -> int | None:
         return None
 
 
-def test_revision_has_the_second_of_the_clock_and_the_user():
+def test_revision_records_its_time_in_seconds_and_its_user():
     state = dated()
     write(state, SECOND // 2, "ann")
     write(state, 3 * SECOND // 4 - 1, "ann")
@@ -69,7 +69,7 @@ def test_revision_has_the_second_of_the_clock_and_the_user():
     assert users == ["", "ann", "ann", "", "bob"]
 
 
-def test_revisions_before_the_first_clock_have_no_time():
+def test_revisions_before_the_clock_is_first_set_have_no_time():
     state = V3State()
     write(state, SECOND)
     state.execute(SetClock(NOON, 0), 2 * SECOND)
@@ -80,7 +80,7 @@ def test_revisions_before_the_first_clock_have_no_time():
     assert known.known_since(-1, 3) == (2, NOON // SECOND)
 
 
-def test_next_leader_dates_the_changes_since_its_election():
+def test_next_leader_timestamps_the_changes_since_its_election():
     """Cluster time stood still for an hour, and a client was faster than the clock."""
     state = dated()
     last = write(state, SECOND)
@@ -112,11 +112,11 @@ def test_times_do_not_decrease_after_a_clock_that_is_slightly_behind():
         ((0, -5, 0), [10, 15, 30]),
     ],
 )
-def test_revisions_of_contradicting_clocks_have_no_time(errors, expected):
+def test_revisions_written_under_contradictory_clocks_have_no_time(errors, expected):
     assert times(written_under(*errors)) == expected
 
 
-def test_only_moments_next_to_undated_revisions_are_uncertain():
+def test_only_times_next_to_undated_revisions_are_uncertain():
     state = written_under(0, 0, 86400, 0, 0)
     found = [revision_at(state, it) for it in (0, 5, 10, 19, 20, 35, 40, 50, 86430)]
     assert found == [0, 1, 2, 2, None, None, 5, 6, 6]
@@ -126,7 +126,7 @@ def test_only_moments_next_to_undated_revisions_are_uncertain():
 @pytest.mark.slow
 @pytest.mark.every_build
 @given(st.lists(st.sampled_from([0, 0, 0, -86400, -60, 60, 86400]), max_size=8))
-def test_time_is_right_or_unknown_between_two_right_clocks(errors: list[int]):
+def test_time_is_correct_or_unknown_between_two_correct_clocks(errors: list[int]):
     state = written_under(0, *errors, 0)
     found = times(state)
     assert all(time in (None, 10 * number) for number, time in enumerate(found, start=1))
@@ -146,7 +146,7 @@ def test_times_that_release_1_1_froze_are_corrected():
 
 
 @pytest.mark.parametrize("clock", [3600, -3600])
-def test_moments_stay_known_if_the_clock_is_set_again_before_a_write(clock: int):
+def test_times_stay_known_if_the_clock_is_set_again_before_a_write(clock: int):
     """Another member leads after an hour, or the first leader had a wrong clock."""
     state = dated()
     state.execute(SetClock(NOON + clock * SECOND, 1), SECOND)
@@ -157,7 +157,7 @@ def test_moments_stay_known_if_the_clock_is_set_again_before_a_write(clock: int)
     assert known.newest_at(noon + clock, 1, 2) == 1
 
 
-def test_last_cluster_time_of_raft_is_accepted():
+def test_maximum_raft_cluster_time_is_accepted():
     state = dated(LAST_TIME - SECOND)
     assert write(state, LAST_TIME) == 2
     assert state.revision_times.age_of(2, LAST_TIME) == 0
@@ -254,7 +254,7 @@ def test_sampled_times_in_a_snapshot_of_release_1_1_are_dropped(monkeypatch: pyt
     assert times(copy) == [*[None] * 6, 7, 8, 9]
 
 
-def test_compaction_forgets_users_that_wrote_nothing_since(monkeypatch: pytest.MonkeyPatch):
+def test_compaction_drops_users_without_later_writes(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(revision_times, "_MAX_USERS", 10)
     state = dated()
     for number in range(30):
@@ -275,7 +275,7 @@ def test_command_has_the_user_only_if_there_is_one():
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_all_members_know_the_same_times_after_changes_of_the_leader():
+def test_all_members_agree_on_the_times_after_leader_changes():
     cluster = SimulatedCluster(3)
     Client(cluster, cluster.leader).ask("KV.Put", PutRequest(b"a"))
     first = cluster.leader
@@ -298,7 +298,7 @@ def test_leader_with_a_slow_disk_sets_its_clock_once():
     assert cluster.leader.v3_state.revision_times.offset is not None
 
 
-def test_restart_with_a_slow_disk_keeps_the_earlier_dates():
+def test_restart_with_a_slow_disk_keeps_the_earlier_timestamps():
     cluster = SimulatedCluster(1, write_us=3_000_000, election_ticks=100, start_seconds=60)
     cluster.leader.server.propose(PutRequest(b"a"), lambda _: None)
     cluster.run(10)
@@ -334,7 +334,7 @@ def test_new_leader_sets_its_clock_after_an_attempt_has_failed():
         assert server.raft_index == before + 1
 
 
-def test_clock_that_is_wrong_for_a_moment_changes_no_dates(monkeypatch: pytest.MonkeyPatch):
+def test_briefly_wrong_clock_changes_no_timestamps(monkeypatch: pytest.MonkeyPatch):
     cluster = SimulatedCluster(1)
     Client(cluster, cluster.leader).ask("KV.Put", PutRequest(b"a"))
     server, known = cluster.leader.server, cluster.leader.v3_state.revision_times
@@ -346,7 +346,7 @@ def test_clock_that_is_wrong_for_a_moment_changes_no_dates(monkeypatch: pytest.M
         assert known.time_of(2) == (0 if hours < 0 else before)
 
 
-def test_clock_that_is_behind_until_a_restart_changes_no_dates():
+def test_clock_that_is_behind_until_a_restart_changes_no_timestamps():
     cluster = SimulatedCluster(1)
     member = cluster.leader
     Client(cluster, member).ask("KV.Put", PutRequest(b"a"))

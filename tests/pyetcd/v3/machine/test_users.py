@@ -68,7 +68,7 @@ def run(auth: V3Auth, command: Command, now: int = 0) -> None:
         (AddToken(b"1", "bob", 9), errors.USER_NOT_FOUND),
     ],
 )
-def test_refused_change_has_error_of_etcd_and_no_effect(
+def test_rejected_change_returns_the_etcd_error_and_has_no_effect(
     command: Command, error: tuple[int, str]
 ) -> None:
     auth = auth_after(*ALICE, GrantPermission("r", b"a", b"c", Type.READ))
@@ -114,7 +114,7 @@ def test_revision_counts_changes_of_users_and_roles_only() -> None:
     assert auth.revision == 7
 
 
-def test_deleted_role_is_taken_from_its_users() -> None:
+def test_deleted_role_is_revoked_from_its_users() -> None:
     auth = auth_after(*ALICE, AddRole("q"), GrantRole("alice", "q"), DeleteRole("r"))
     assert auth.users["alice"].roles == ("q",)
     run(auth, AddRole("r"))
@@ -168,7 +168,7 @@ class CountedKey(bytes):
     __hash__ = bytes.__hash__
 
 
-def test_change_of_a_permission_does_not_look_at_all_others() -> None:
+def test_changing_a_permission_does_not_scan_all_others() -> None:
     keys = [CountedKey(b"%04d" % (7 * number % 1000)) for number in range(1000)]
     auth = auth_after(AddRole("r"))
     for key in keys:
@@ -201,7 +201,7 @@ def test_user_without_password_never_gets_one() -> None:
 # ------------------------------------------------------------------------------------- tokens
 
 
-def test_token_ends_with_password_user_or_auth() -> None:
+def test_token_is_invalidated_by_password_change_user_deletion_or_auth_disable() -> None:
     tokens = (AddToken(b"1", "root", 9), AddToken(b"2", "alice", 9))
     for command in (ChangePassword("alice", "h"), DeleteUser("alice")):
         assert list(auth_after(*ROOT, *ALICE, EnableAuth(), *tokens, command).tokens) == [b"1"]
@@ -279,7 +279,7 @@ def test_malformed_state_is_refused(value: object) -> None:
         V3Auth.decode(value)
 
 
-def test_merged_permissions_of_many_users_are_not_all_kept(monkeypatch):
+def test_cache_of_merged_permissions_is_bounded(monkeypatch):
     monkeypatch.setattr("pyetcd.v3.machine.users._MAX_MERGED_BYTES", 3000)
     auth = V3Auth()
     auth.roles["shared"] = (Permission(bytes(1000), b"", Type.READ),)

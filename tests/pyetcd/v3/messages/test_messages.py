@@ -90,7 +90,7 @@ def random_messages(descriptor: Descriptor, depth: int = 0) -> st.SearchStrategy
 @pytest.mark.parametrize("google_class", GOOGLE_CLASSES, ids=lambda it: it.DESCRIPTOR.name)
 @settings(max_examples=5, deadline=None)
 @given(data=st.data())
-def test_message_equals_the_one_of_google(google_class, data):
+def test_message_matches_google_protobuf(google_class, data):
     theirs = data.draw(random_messages(google_class.DESCRIPTOR))
     ours = our_class(google_class.DESCRIPTOR).decode(theirs.SerializeToString())
     assert google_class.FromString(ours.encode()) == theirs
@@ -133,7 +133,7 @@ def test_damaged_message_raises_only_decode_error(data):
 
 
 @pytest.mark.parametrize("value", ["20", "2e1", "20.0", "200E-1", 20, 2e1])
-def test_number_can_be_a_text_in_json(value):
+def test_number_can_be_a_string_in_json(value):
     assert PutRequest.from_json({"lease": value}).lease == 20
 
 
@@ -179,7 +179,7 @@ def test_malformed_message_is_refused(data):
 
 
 @pytest.mark.parametrize("bits", range(63))
-def test_integers_of_all_lengths_are_encoded_as_google_does(bits):
+def test_integers_of_all_lengths_are_encoded_as_in_google_protobuf(bits):
     (google_class,) = [it for it in GOOGLE_CLASSES if it.DESCRIPTOR.name == "KeyValue"]
     for number in (2**bits - 1, 2**bits, -(2**bits)):
         data = google_class(mod_revision=number).SerializeToString()
@@ -196,7 +196,7 @@ def test_version_is_encoded_like_a_key_value(size, lease):
 
 
 @pytest.mark.parametrize("text", ["/+8A\n", "/+8\r\nA\r\n", "_-8A", "/+8A"])
-def test_base64_is_read_as_other_languages_write_it(text):
+def test_base64_variants_of_other_languages_are_accepted(text):
     assert PutRequest.from_json({"key": text}) == PutRequest(b"\xff\xef\x00")
 
 
@@ -256,14 +256,14 @@ def test_nested_transactions_are_limited():
         TxnRequest.from_json(json.loads(refused.to_json()))
 
 
-def test_encoded_messages_can_be_joined():
+def test_encoded_messages_can_be_concatenated():
     events = WatchResponse(events=[Event(kv=KeyValue(b"k"))])
     joined = Encoded(WatchResponse(watch_id=7).encode() + events.encode())
     assert WatchResponse.decode(joined.encode()) == WatchResponse(watch_id=7, events=events.events)
 
 
 @pytest.mark.parametrize("name", ["r", "*"])
-def test_long_bytes_have_the_same_json_in_pieces(name: str) -> None:
+def test_long_bytes_give_the_same_json_when_encoded_in_chunks(name: str) -> None:
     """Also beside a text that looks like what stands for them."""
     permission = Permission(key=bytes(500_000), range_end=bytes(range(256)) * 100)
     request = AuthRoleGrantPermissionRequest(name, permission)

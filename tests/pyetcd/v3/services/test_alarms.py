@@ -61,7 +61,7 @@ def test_write_above_the_quota_blocks_writes_until_keys_are_deleted():
     assert client.ask("KV.Put", PutRequest(b"b")).header
 
 
-def test_alarm_stays_until_there_has_been_space_for_a_whole_period():
+def test_alarm_stays_until_space_has_been_available_for_a_whole_period():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, quota_bytes=2000)
     cluster.run(CHECK_SECONDS / 2)
@@ -76,13 +76,13 @@ def test_alarm_stays_until_there_has_been_space_for_a_whole_period():
         assert alarms(client) == []
 
 
-def test_negative_quota_refuses_nothing():
+def test_negative_quota_disables_the_limit():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, quota_bytes=-1)
     assert client.ask("KV.Put", PutRequest(b"a", bytes(1000))).header
 
 
-def test_user_can_end_the_alarm_at_once():
+def test_user_can_disarm_the_alarm_immediately():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, quota_bytes=2000)
     large = RequestOp(request_put=PutRequest(b"b", bytes(2000)))
@@ -93,7 +93,7 @@ def test_user_can_end_the_alarm_at_once():
     assert client.ask("KV.Put", PutRequest(b"b")).header
 
 
-def test_no_space_refuses_only_what_needs_space():
+def test_nospace_alarm_rejects_only_requests_that_need_space():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     client.ask("KV.Put", PutRequest(b"b"))

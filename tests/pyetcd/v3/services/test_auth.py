@@ -103,7 +103,7 @@ def authenticate(client: Client, user: str, password: str = "pw") -> Any:
 # ------------------------------------------------------------------------------ authentication
 
 
-def test_only_right_password_gives_a_token(caplog):
+def test_only_the_correct_password_yields_a_token(caplog):
     client = secured().client
     assert authenticate(client, "alice", "secret") == AUTH_FAILED
     assert authenticate(client, "nobody", "pw") == AUTH_FAILED
@@ -120,7 +120,7 @@ def test_user_without_password_gets_no_token():
 
 
 @pytest.mark.parametrize("has_issuer", [False, True])
-def test_authentication_without_passwords_is_a_warning(
+def test_authentication_without_passwords_causes_a_warning(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, has_issuer: bool
 ):
     """Users can get certificates later, or have tokens of another issuer."""
@@ -142,7 +142,7 @@ def test_empty_new_password_prevents_authentication():
     assert authenticate(world.client, "alice", "") == AUTH_FAILED
 
 
-def test_too_long_password_is_refused():
+def test_overlong_password_is_rejected():
     client = Client(cluster := SimulatedCluster(1), cluster.leader)
     assert client.ask("Auth.UserAdd", AuthUserAddRequest("a", 72 * "p")).header
     code, message = client.ask("Auth.UserAdd", AuthUserAddRequest("b", 73 * "p"))
@@ -180,7 +180,7 @@ def test_password_check_survives_other_changes():
     assert call.ended == "OK"
 
 
-def test_check_is_cancelled_when_client_leaves():
+def test_check_is_cancelled_when_client_disconnects():
     world = secured()
     index = world.client.member.server.raft_index
     call = world.client.begin("Auth.Authenticate", AuthenticateRequest("alice", "pw"))
@@ -193,7 +193,7 @@ def test_check_is_cancelled_when_client_leaves():
 # -------------------------------------------------------------------------------------- tokens
 
 
-def test_new_token_is_valid_on_member_that_lags_behind():
+def test_new_token_is_valid_on_a_lagging_member():
     world = secured(3)
     follower = Client(world.cluster, world.cluster.followers[0])
     world.cluster.block(world.client.member, follower.member)
@@ -247,20 +247,22 @@ def signed(tmp_path: Path) -> Secured:
     return secured(jwt=JwtConfig("HS256", key, 60))
 
 
-def test_signed_token_stays_valid_when_others_change(signed: Secured):
+def test_signed_token_stays_valid_when_other_users_change(signed: Secured):
     ask = signed.client.ask
     assert ask("Auth.UserAdd", AuthUserAddRequest("bob", "pw"), token=signed.root).header
     assert ask("Auth.RoleAdd", AuthRoleAddRequest("q"), token=signed.root).header
     assert ask("KV.Range", RangeRequest(b"a"), token=signed.alice).header
 
 
-def test_signed_token_has_the_present_permissions_of_its_user(signed: Secured):
+def test_signed_token_has_the_current_permissions_of_its_user(signed: Secured):
     ask = signed.client.ask
     assert ask("Auth.RoleRevokePermission", REVOCATION, token=signed.root).header
     assert ask("KV.Range", RangeRequest(b"a"), token=signed.alice) == PERMISSION_REFUSED
 
 
-def test_signed_token_ends_with_password_user_or_auth(signed: Secured):
+def test_signed_token_is_invalidated_by_password_change_user_deletion_or_auth_disable(
+    signed: Secured,
+):
     ask = signed.client.ask
     token = signed.alice
 
@@ -331,7 +333,7 @@ def grants(world: Secured, count: int) -> list[RecordedCall]:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_changes_at_once_need_few_entries_and_let_others_write():
+def test_concurrent_changes_need_few_entries_and_do_not_block_writes():
     world = secured(3)
     before = world.client.member.server.raft_index
     calls = grants(world, 100)
@@ -345,7 +347,7 @@ def test_changes_at_once_need_few_entries_and_let_others_write():
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_changes_at_once_end_without_a_leader():
+def test_concurrent_changes_fail_without_a_leader():
     world = secured(3)
     calls = grants(world, 100)
     world.cluster.run(0.1)
@@ -356,7 +358,7 @@ def test_changes_at_once_end_without_a_leader():
     assert None not in {call.ended for call in calls}
 
 
-def test_alarm_permits_nothing():
+def test_alarm_does_not_bypass_permission_checks():
     world = secured()
     alarm = AlarmRequest(AlarmAction.ACTIVATE, 1, AlarmType.NOSPACE)
     assert world.client.ask("Maintenance.Alarm", alarm, token=world.root).alarms
@@ -444,7 +446,7 @@ def test_watch_without_permission_is_refused_with_reason(key, token, reason):
     assert message.cancel_reason == f"rpc error: code = {reason}"
 
 
-def test_watch_requests_are_answered_in_order_although_refusals_take_longer():
+def test_watch_responses_stay_in_order_although_rejections_take_longer():
     world = secured()
     call, requests = world.client.open("Watch.Watch", token=world.alice)
     before = call.held_bytes
@@ -459,7 +461,7 @@ def test_watch_requests_are_answered_in_order_although_refusals_take_longer():
         assert call.held_bytes == before
 
 
-def test_member_without_leader_refuses_nobody_for_lack_of_permission():
+def test_member_without_leader_never_returns_permission_denied():
     world = secured(servers=3)
     client = Client(world.cluster, world.cluster.followers[0])
     world.cluster.isolate(client.member)
@@ -483,7 +485,7 @@ def test_open_watch_keeps_its_token_valid():
     assert error == INVALID_TOKEN
 
 
-def test_watch_ends_when_its_permission_is_revoked():
+def test_watch_is_cancelled_when_its_permission_is_revoked():
     world = secured()
     call, requests = world.client.open("Watch.Watch", token=world.alice)
     requests.on_message(watch(b"a"))
@@ -499,7 +501,7 @@ def test_watch_ends_when_its_permission_is_revoked():
     assert message.cancel_reason == reason
 
 
-def test_watch_of_unknown_user_ends_when_auth_is_enabled():
+def test_watch_of_unknown_user_is_cancelled_when_auth_is_enabled():
     world = secured()
     assert world.client.ask("Auth.AuthDisable", AuthDisableRequest(), token=world.root).header
     call, requests = world.client.open("Watch.Watch")
@@ -512,7 +514,7 @@ def test_watch_of_unknown_user_ends_when_auth_is_enabled():
     assert "user name is empty" in message.cancel_reason
 
 
-def test_watch_continues_on_member_that_learns_late_of_auth():
+def test_watch_continues_on_a_member_that_learns_late_that_auth_is_enabled():
     world = secured(3)
     assert world.client.ask("Auth.AuthDisable", AuthDisableRequest(), token=world.root).header
     world.cluster.run(1)
@@ -555,7 +557,7 @@ def test_watch_with_certificate_continues_when_auth_is_enabled():
     assert [len(response.events) for response in call.take()] == [0, 1]
 
 
-def test_watch_of_client_that_left_during_the_check_is_not_created():
+def test_watch_is_not_created_if_its_client_disconnects_during_the_check():
     world = secured(3)
     follower = Client(world.cluster, world.cluster.followers[0])
     world.cluster.block(world.client.member, follower.member)
@@ -638,7 +640,7 @@ def test_lock_needs_permission_for_its_keys():
         ("UserChangePassword", AuthUserChangePasswordRequest("bob", "new"), None),
     ],
 )
-def test_waiting_user_needs_permission_when_its_turn_comes(method, message, name, change, error):
+def test_waiter_needs_permission_when_it_acquires_the_lock(method, message, name, change, error):
     world = secured()
     ask = partial(world.client.ask, token=world.root)
     locks = Permission(Type.READWRITE, b"l/", b"l0")
@@ -723,7 +725,7 @@ def test_observer_with_certificate_continues_when_auth_is_enabled():
     assert [response.kv.value for response in observer.messages] == [b"v"]
 
 
-def test_observer_learns_no_leader_after_revocation():
+def test_observer_sees_no_leader_after_revocation():
     world = secured()
     elections = Permission(Type.READ, b"e/", b"e0")
     grant = AuthRoleGrantPermissionRequest("r", elections)
@@ -767,7 +769,7 @@ def test_unknown_user_and_role_are_errors():
         assert client.ask(f"Auth.{name}", request)[1] == message
 
 
-def test_log_names_changes_without_passwords(caplog):
+def test_log_records_changes_without_passwords(caplog):
     caplog.set_level("INFO")
     world = secured()
     request = AuthUserChangePasswordRequest("alice", "topsecret")

@@ -122,7 +122,7 @@ def test_user_finds_only_readable_keys() -> None:
         assert ask(client, *query, "wrong") == INVALID_TOKEN
 
 
-def test_search_ends_when_its_client_leaves() -> None:
+def test_search_stops_when_its_client_disconnects() -> None:
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     call = client.begin("Browse.Search", SearchRequest())
@@ -139,7 +139,7 @@ def test_search_ends_when_its_client_leaves() -> None:
         (b"a" * (MAX_SEARCH_BYTES + 1), "4097 bytes"),
     ],
 )
-def test_search_for_a_long_text_is_rejected(text: bytes, reason: str) -> None:
+def test_overlong_search_string_is_rejected(text: bytes, reason: str) -> None:
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     code, message = client.ask("Browse.Search", SearchRequest(text, values=True))
@@ -192,7 +192,7 @@ def test_response_with_long_keys_is_encoded_in_steps(name: str, request_: Any, f
         (GrantPermission("r", b"b", b"", Type.READ), "OK"),
     ],
 )
-def test_listing_fails_if_its_user_loses_keys_meanwhile(
+def test_listing_fails_if_its_user_loses_permissions_midway(
     name: str, request_: Message, change: Command, ended: object
 ) -> None:
     world = secured()

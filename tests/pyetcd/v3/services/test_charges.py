@@ -60,7 +60,7 @@ def test_request_is_refused_above_the_budget(client, monkeypatch, name, request_
         assert call.ended == ending
 
 
-def test_only_unanswered_renewals_count(client):
+def test_only_pending_renewals_are_charged(client):
     call, requests = client.open("Lease.LeaseKeepAlive")
     call.budget_bytes = 10 * RENEWAL_BYTES
     for _ in range(3):
@@ -71,7 +71,7 @@ def test_only_unanswered_renewals_count(client):
         requests.on_message(LeaseKeepAliveRequest(7))
 
 
-def test_long_version_of_a_client_is_not_kept():
+def test_overlong_client_version_is_not_stored():
     counts = CallCounts()
     for version in (b"3.7", bytes(60_000)):
         counts.begin(version)

@@ -48,7 +48,7 @@ URL = "http://new:1"
 STRICT = Load(snapshot_count=1000, strict_reconfig_check=True)
 
 
-def test_learner_is_promoted_through_a_follower_when_it_has_the_log():
+def test_learner_is_promoted_through_a_follower_once_it_has_caught_up():
     cluster = SimulatedCluster(3)
     leader, follower = Client(cluster, cluster.leader), Client(cluster, cluster.followers[0])
     added = follower.ask("Cluster.MemberAdd", MemberAddRequest([URL], isLearner=True))

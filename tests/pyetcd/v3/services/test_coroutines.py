@@ -40,7 +40,7 @@ def test_each_wait_is_resumed_once_with_its_own_result():
     assert (results, call.ended) == (["first", "second"], "OK")
 
 
-def test_waits_that_are_over_at_once_do_not_grow_the_stack():
+def test_waits_that_complete_immediately_do_not_grow_the_stack():
     async def method(request, call):
         for number in range(2000):
             assert await until(lambda resume, number=number: resume(number)) == number
@@ -49,7 +49,7 @@ def test_waits_that_are_over_at_once_do_not_grow_the_stack():
     assert start(method).ended == "OK"
 
 
-def test_method_learns_the_result_of_its_write_but_starts_nothing_after_its_client_left():
+def test_method_gets_its_write_result_but_starts_nothing_after_a_disconnect():
     resumes, events = [], []
 
     async def method(request, call):
@@ -66,7 +66,7 @@ def test_method_learns_the_result_of_its_write_but_starts_nothing_after_its_clie
     assert (events, len(resumes), call.ended[0]) == (["applied", "cleanup"], 1, CANCELED)
 
 
-def test_cancellable_wait_stops_as_soon_as_the_client_leaves():
+def test_cancellable_wait_stops_as_soon_as_the_client_disconnects():
     resumes, events = [], []
 
     def begin(resume):
@@ -95,7 +95,7 @@ def test_awaiting_asyncio_fails_the_call_with_advice():
     assert call.ended[1] == "etcdserver: internal error"
 
 
-def test_long_work_stops_and_releases_the_history_when_its_client_leaves(monkeypatch):
+def test_long_work_stops_and_releases_the_history_when_its_client_disconnects(monkeypatch):
     taken = count()
     monkeypatch.setattr(history.Changes, "steps", lambda _: taken)
     cluster = SimulatedCluster(1)

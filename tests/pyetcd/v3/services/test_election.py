@@ -60,7 +60,7 @@ def test_observer_receives_each_value_of_each_leader():
     assert values(canceled) == []
 
 
-def test_thousands_of_observers_are_told_in_several_turns():
+def test_thousands_of_observers_are_notified_over_several_iterations():
     cluster, client = start()
     leader = campaign(client, 1, b"one")
     observers = [client.begin("Election.Observe", LeaderRequest(b"e")) for _ in range(200)]
@@ -104,7 +104,7 @@ def test_leader_is_found_among_many_deleted_keys():
     assert client.store.reader_count == 0
 
 
-def test_former_leader_cannot_end_its_next_term():
+def test_stale_leader_key_cannot_resign_or_proclaim_in_a_later_term():
     _, client = start()
     former = campaign(client, 1, b"one")
     client.ask("Election.Resign", ResignRequest(former))
@@ -116,7 +116,7 @@ def test_former_leader_cannot_end_its_next_term():
     assert client.ask("Election.Leader", LeaderRequest(b"e")).kv.value == b"two"
 
 
-def test_candidate_whose_lease_has_ended_does_not_lead():
+def test_candidate_whose_lease_has_expired_does_not_lead():
     cluster, client = start()
     leader = campaign(client, 1, b"one")
     candidate = client.begin("Election.Campaign", CampaignRequest(b"e", 2, b"two"))
@@ -126,7 +126,7 @@ def test_candidate_whose_lease_has_ended_does_not_lead():
     assert candidate.ended == NOT_LEADER
 
 
-def test_candidate_notices_the_end_of_a_leader_that_deletes_many_keys():
+def test_candidate_notices_a_leader_removal_that_deletes_many_keys():
     """It learns of the last changes together, because a very large revision delays them."""
     cluster, client = start()
     leader = campaign(client, 1, b"one")
@@ -148,7 +148,7 @@ def test_campaign_with_unknown_lease_is_refused():
     assert error == (UNKNOWN, LEASE_NOT_FOUND[1])
 
 
-def test_leader_without_lease_gets_one_with_its_value():
+def test_proclaim_without_a_lease_grants_a_new_one():
     _, client = start()
     leader = campaign(client, 0, b"one")
     assert leader.lease != 0

@@ -63,5 +63,5 @@ def test_tokens_of_many_streams_are_renewed_in_several_iterations() -> None:
 
 @pytest.mark.sources_only("replaces the server of a member")
 @pytest.mark.parametrize("streams", [1, 250])
-def test_tokens_with_a_fixed_end_are_not_renewed(streams: int) -> None:
+def test_tokens_with_a_fixed_expiry_are_not_renewed(streams: int) -> None:
     assert sum(uses_by_iteration(Tokens(expire_unused=False), streams, iterations=4)) == 0

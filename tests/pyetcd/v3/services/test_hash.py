@@ -17,7 +17,7 @@ def hash_at(client: Client, revision: int) -> int:
     return digest
 
 
-def test_hash_of_a_revision_is_the_same_on_all_members_and_later():
+def test_hash_of_a_revision_is_stable_across_members_and_over_time():
     cluster = SimulatedCluster(3)
     clients = [Client(cluster, member) for member in cluster.running()]
     # So much that the hash needs several steps
@@ -60,7 +60,7 @@ def test_header_has_the_revision_of_the_hash_if_keys_change_meanwhile():
 
 
 @pytest.mark.usefixtures("collector_off")
-def test_hash_ends_when_its_client_leaves():
+def test_hashing_stops_when_its_client_disconnects():
     """Otherwise, the store would keep old versions for many clients that have given up."""
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)

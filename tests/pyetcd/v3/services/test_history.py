@@ -90,7 +90,7 @@ def outcomes(response: Any) -> dict[str, Outcome]:
 
 
 @pytest.mark.parametrize("key_range", [(b"f/a", b""), (b"f/a", b"f/b"), FOLDER])
-def test_changes_are_the_newest_first_with_their_times(key_range: tuple[bytes, bytes]):
+def test_changes_are_listed_newest_first_with_their_times(key_range: tuple[bytes, bytes]):
     client = start(a="1")
     client.cluster.run(10)
     put(client, "a", "2")
@@ -104,7 +104,7 @@ def test_changes_are_the_newest_first_with_their_times(key_range: tuple[bytes, b
     assert found[1].time - found[2].time == pytest.approx(10, abs=1)
 
 
-def test_changes_are_divided_also_within_a_revision():
+def test_changes_can_be_paginated_within_a_revision():
     client = start(**{f"{number:03}": "" for number in range(30)})
     client.ask("KV.DeleteRange", DeleteRangeRequest(*FOLDER))
     request = ChangesRequest(*FOLDER, limit=7)
@@ -119,7 +119,7 @@ def test_changes_are_divided_also_within_a_revision():
     assert len(found) == len({(it.kv.key, it.kv.mod_revision) for it in found}) == 60
 
 
-def test_change_names_its_user_and_the_end_of_a_lease():
+def test_change_records_its_user_or_the_lease_expiry():
     world = secured()
     client = world.client
     assert client.ask("KV.Put", PutRequest(b"a"), token=world.alice).header
@@ -153,7 +153,7 @@ def test_user_sees_and_changes_only_permitted_keys():
     [ChangesRequest(b"a"), CompareRequest(b"a"), RevertRequest(b"a", revision=1)],
     ids=lambda it: type(it).__name__,
 )
-def test_signed_token_of_an_old_password_does_not_open_the_past(
+def test_signed_token_of_an_old_password_cannot_read_history(
     tmp_path: Path, request_on_key: Message
 ):
     (tmp_path / "key").write_bytes(b"secret")
@@ -167,7 +167,7 @@ def test_signed_token_of_an_old_password_does_not_open_the_past(
 # ----------------------------------------------------------------------------------- moments
 
 
-def test_moment_has_its_revision():
+def test_time_resolves_to_its_revision():
     client = start(a="1")
     client.cluster.run(10)
     put(client, "a", "2")
@@ -187,7 +187,7 @@ def test_moment_has_its_revision():
 @pytest.mark.slow
 @pytest.mark.every_build
 @pytest.mark.parametrize("skew", [-3600, -15, 15, 3600])
-def test_duration_does_not_depend_on_the_clock_of_the_member_that_is_asked(skew: int):
+def test_duration_does_not_depend_on_the_serving_members_clock(skew: int):
     cluster = SimulatedCluster()
     client = Client(cluster, cluster.followers[0])
     put(client, "a", "1")
@@ -199,7 +199,7 @@ def test_duration_does_not_depend_on_the_clock_of_the_member_that_is_asked(skew:
     assert found == [2, 3]
 
 
-def test_moment_among_revisions_of_a_wrong_clock_is_refused():
+def test_time_among_revisions_with_a_wrong_clock_is_rejected():
     client = start(a="right")
     client.member.clock.jump(3600 * 10**9)
     client.cluster.run(10)
@@ -235,7 +235,7 @@ def test_comparison_has_the_changed_keys_and_their_last_change(others: int):
 # ------------------------------------------------------------------------------------ revert
 
 
-def test_folder_goes_back_and_forth_in_one_revision_each():
+def test_folder_revert_and_its_undo_each_take_one_revision():
     client = start(same="1", changed="1", deleted="1")
     before = client.store.revision
     old = contents(client)
@@ -285,7 +285,7 @@ def test_undo_reverses_only_the_given_revisions():
     assert outcomes(done)["later"] == Outcome.CHANGED_SINCE
 
 
-def test_undo_removes_a_restored_key_with_a_lease_but_no_lock():
+def test_undo_deletes_a_leased_key_but_not_a_lock_key():
     client = start()
     client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 0xB))
     put(client, "alive", "1", 0xB)
@@ -312,7 +312,7 @@ def test_invalid_undo_changes_nothing(revision: int, only: list[int], error: str
     assert client.store.revision == 4
 
 
-def test_keys_of_leases_and_locks_are_left_out():
+def test_lease_and_lock_keys_are_skipped():
     client = start()
     for lease in (0xA, 0xB, 0xC):
         client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, lease))
@@ -336,7 +336,7 @@ def test_keys_of_leases_and_locks_are_left_out():
     assert contents(client) == {"alive": "1", "running": "1", "ended": "1"}
 
 
-def test_key_does_not_join_a_lease_with_keys_of_others():
+def test_key_is_not_attached_to_a_lease_that_has_other_users_keys():
     world = secured()
     client = world.client
     client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 7), token=world.root)
@@ -359,7 +359,7 @@ def test_revert_to_a_compacted_revision_changes_nothing():
     assert contents(client) == {"a": "2"}
 
 
-def test_revert_of_too_many_keys_names_the_number(monkeypatch: pytest.MonkeyPatch):
+def test_revert_of_too_many_keys_reports_the_count(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(history, "MAX_REVERTED", 2)
     client = start(a="1", b="1", c="1")
     _, text = ask(client, RevertRequest(*FOLDER, revision=1))
@@ -402,7 +402,7 @@ def kept(response: Any) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("values", ["123", "111"])
-def test_undo_keeps_only_the_new_name_whose_old_name_is_taken(values: str):
+def test_undo_keeps_a_renamed_key_only_if_its_old_name_is_taken(values: str):
     client = start(**dict(zip("abc", values, strict=True)))
     moved = rename(client, a="x", b="y", c="z")
     put(client, "b", "default")
@@ -413,7 +413,7 @@ def test_undo_keeps_only_the_new_name_whose_old_name_is_taken(values: str):
     assert (done.keys, done.header.revision) == (preview.keys, moved + 2)
 
 
-def test_undo_does_not_overwrite_the_only_copy_with_what_it_replaced():
+def test_undo_of_a_rename_does_not_overwrite_the_only_copy_of_a_value():
     client = start(a="1", x="replaced")
     moved = rename(client, a="x")
     put(client, "a", "default")
@@ -477,7 +477,7 @@ def test_revert_finds_the_rename_of_a_key_that_was_deleted_again_later():
     assert kept(ask(client, RevertRequest(*FOLDER, before))) == {"x": "a"}
 
 
-def test_old_name_that_is_written_during_an_undo_keeps_the_new_one(monkeypatch):
+def test_undo_keeps_the_new_name_if_the_old_one_is_written_concurrently(monkeypatch):
     client = start(a="1", b="2")
     moved = rename(client, a="x", b="y")
     steps = history.RevertPlan.steps
@@ -506,7 +506,7 @@ def test_large_undo_is_refused_only_if_it_would_lose_a_value(monkeypatch, is_tak
     assert contents(client) == expected
 
 
-def test_undo_does_not_confirm_a_guess_of_a_foreign_value():
+def test_undo_does_not_confirm_a_guess_of_an_unreadable_value():
     world = secured()
     store = world.client.store
     store.put(PutRequest(b"secret", b"1234"))

@@ -34,6 +34,6 @@ def test_file_is_parsed_in_steps_that_are_charged_to_its_client(client, monkeypa
     ],
     ids=["invalid", "large file", "many keys", "large value"],
 )
-def test_file_is_refused(client, monkeypatch, content: bytes, reason: str) -> None:
+def test_invalid_file_is_rejected(client, monkeypatch, content: bytes, reason: str) -> None:
     monkeypatch.setattr(key_file, "MAX_KEYS", 999)
     assert reason in str(client.ask("KeyFile.Parse", ParseFileRequest(content)))

@@ -39,7 +39,7 @@ from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, cut_off
 
 
-def test_write_is_answered_with_its_revision_and_term():
+def test_write_response_has_its_revision_and_term():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     header = client.ask("KV.Put", PutRequest(b"a", b"1")).header
@@ -196,7 +196,9 @@ def test_writing_transaction_that_examines_too_many_old_versions_is_refused():
         ({"revision": -1}, 2000),
     ],
 )
-def test_transaction_can_read_a_few_of_many_keys_again(options: dict[str, int], found: int):
+def test_transaction_can_repeatedly_read_a_few_keys_of_a_large_range(
+    options: dict[str, int], found: int
+):
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     put_2000_keys(client)
@@ -207,7 +209,7 @@ def test_transaction_can_read_a_few_of_many_keys_again(options: dict[str, int], 
     assert client.store.reader_count == 0
 
 
-def test_call_ends_although_its_client_left_while_a_transaction_was_measured():
+def test_call_finishes_if_its_client_disconnects_while_a_transaction_is_measured():
     """Connections count the calls that their clients have left, until they end."""
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
@@ -220,7 +222,7 @@ def test_call_ends_although_its_client_left_while_a_transaction_was_measured():
     assert call.ended == "OK"
 
 
-def test_transaction_reads_the_value_of_a_limited_range_often_only_if_it_is_small():
+def test_repeated_limited_ranges_are_rejected_only_if_they_return_large_values():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     client.ask("KV.Put", PutRequest(b"a"))
@@ -231,7 +233,7 @@ def test_transaction_reads_the_value_of_a_limited_range_often_only_if_it_is_smal
         assert response == expected if expected else response.succeeded
 
 
-def test_transaction_with_a_later_revision_is_measured():
+def test_transaction_that_reads_a_future_revision_is_still_measured():
     """The revision can exist when the transaction runs."""
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
@@ -323,7 +325,7 @@ def test_kubernetes_lists_all_keys_in_pages_of_any_size(count, value_bytes, limi
         assert listed == keys
 
 
-def test_large_answer_to_a_transaction_is_complete():
+def test_large_transaction_response_is_complete():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     client.ask("KV.Put", PutRequest(b"a", bytes(200_000)))
@@ -337,7 +339,7 @@ def test_large_answer_to_a_transaction_is_complete():
     assert third.response_range.count == 2
 
 
-def test_transaction_with_large_replaced_values_is_answered_in_parts():
+def test_transaction_response_with_large_previous_values_is_sent_in_chunks():
     """They are as large as the values of a range."""
     puts = [
         PutResponse(prev_kv=KeyValue(b"k%d" % number, value=bytes(200_000))) for number in (1, 2)
@@ -351,7 +353,7 @@ def test_transaction_with_large_replaced_values_is_answered_in_parts():
     assert max(map(len, parts)) < len(encoded) / 1.9
 
 
-def test_large_value_is_written_to_json_in_several_turns():
+def test_large_value_is_encoded_as_json_over_several_iterations():
     response = RangeResponse(kvs=[KeyValue(b"k", value=bytes(1_000_000)), KeyValue(b"l")])
     pieces = [*json_pieces(Parts("kvs", lambda: [RangeResponse(), response, response]))]
     twice = RangeResponse(kvs=2 * response.kvs)
@@ -359,7 +361,7 @@ def test_large_value_is_written_to_json_in_several_turns():
     assert max(map(len, pieces)) < 20_000
 
 
-def test_transaction_with_many_nested_results_is_answered_in_parts():
+def test_transaction_response_with_many_nested_results_is_sent_in_chunks():
     """Also if no transaction has many operations itself."""
 
     def answer(depth: int) -> TxnResponse:

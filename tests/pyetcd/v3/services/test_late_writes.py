@@ -40,7 +40,7 @@ WRITES: dict[str, Message] = {
 }
 
 
-def test_requests_of_clients_that_have_left_change_nothing_later():
+def test_requests_of_disconnected_clients_have_no_delayed_effect():
     cluster = SimulatedCluster()
     client = Client(cluster, cluster.followers[0])
     assert client.ask("KV.Put", PutRequest(b"a", b"1")).header

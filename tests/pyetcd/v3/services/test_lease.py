@@ -5,7 +5,7 @@ from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 
 
-def test_renewals_of_one_turn_are_one_log_entry():
+def test_renewals_in_one_iteration_share_a_log_entry():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     for lease_id in (1, 2):
@@ -26,7 +26,7 @@ def test_renewals_of_one_turn_are_one_log_entry():
     assert second.ended is None
 
 
-def test_renewals_without_quorum_end_their_streams():
+def test_renewal_streams_fail_without_quorum():
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.followers[0])
     client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 1))
@@ -43,7 +43,7 @@ def test_renewals_without_quorum_end_their_streams():
     assert canceled.ended is None
 
 
-def test_renewals_that_need_leader_end_without_one():
+def test_renewals_that_require_a_leader_fail_without_one():
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.followers[0])
     call, _ = client.open("Lease.LeaseKeepAlive", hasleader="true")
@@ -56,7 +56,7 @@ def test_renewals_that_need_leader_end_without_one():
     assert other.ended is None
 
 
-def test_lease_without_id_gets_a_free_one():
+def test_lease_without_id_gets_an_unused_one():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     # Both members of the API begin with the same id, because the time is the same.
@@ -67,7 +67,7 @@ def test_lease_without_id_gets_a_free_one():
     assert client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, first)) == LEASE_EXISTS
 
 
-def test_ttl_is_limited_in_both_directions():
+def test_ttl_has_a_minimum_and_a_maximum():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     assert client.ask("Lease.LeaseGrant", LeaseGrantRequest(-5)).TTL == 2

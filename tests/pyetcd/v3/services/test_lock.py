@@ -31,7 +31,7 @@ def keys(client: Client) -> list[bytes]:
     return [kv.key for kv in client.ask("KV.Range", RangeRequest(b"l/", b"l0")).kvs]
 
 
-def test_lock_is_owned_in_the_order_of_requests():
+def test_lock_is_granted_in_request_order():
     cluster, client = start()
     calls = [lock(cluster, client, lease_id) for lease_id in (3, 1, 2)]
     for number, call in enumerate(calls):
@@ -50,7 +50,7 @@ def test_key_put_by_a_client_library_holds_the_lock():
     assert call.messages[0].key == b"l/2"
 
 
-def test_cancelled_call_leaves_no_key_and_wakes_nobody():
+def test_cancelled_call_leaves_no_key_and_wakes_no_waiter():
     cluster, client = start()
     owner, canceled, last = [lock(cluster, client, lease_id) for lease_id in (1, 2, 3)]
     canceled.cancel()
@@ -72,7 +72,7 @@ def test_cancelled_call_does_not_release_what_its_lease_already_owns():
     assert keys(client) == [b"l/1"]
 
 
-def test_lock_fails_if_its_lease_has_ended():
+def test_lock_fails_if_its_lease_has_expired():
     cluster, client = start()
     owner, waiting = [lock(cluster, client, lease_id) for lease_id in (1, 2)]
     client.ask("Lease.LeaseRevoke", LeaseRevokeRequest(2))
@@ -91,7 +91,7 @@ def test_lock_fails_if_its_key_was_deleted_and_created_again():
     assert waiting.ended == SESSION_EXPIRED
 
 
-def test_member_that_lags_behind_gives_no_lock_to_an_expired_lease():
+def test_lagging_member_grants_no_lock_to_an_expired_lease():
     cluster, client = start(3)
     other = Client(cluster, cluster.followers[0])
     owner = lock(cluster, client, 1)
@@ -109,7 +109,7 @@ def test_member_that_lags_behind_gives_no_lock_to_an_expired_lease():
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_lock_is_answered_after_snapshot_from_leader():
+def test_lock_is_granted_after_a_snapshot_from_the_leader():
     cluster, client = start(3, snapshot_entries=10)
     follower = Client(cluster, cluster.followers[0])
     owner = lock(cluster, client, 1)
@@ -126,7 +126,7 @@ def test_lock_is_answered_after_snapshot_from_leader():
     assert waiting.messages[0].key == b"l/2"
 
 
-def test_lock_without_lease_ends_after_a_minute():
+def test_lock_without_lease_expires_after_a_minute():
     cluster, client = start()
     key = client.ask("Lock.Lock", LockRequest(b"l")).key
     lease_id = int(key.removeprefix(b"l/"), 16)
@@ -136,14 +136,14 @@ def test_lock_without_lease_ends_after_a_minute():
     assert keys(client) == []
 
 
-def test_refusal_of_unlock_has_etcds_code():
+def test_rejected_unlock_has_the_etcd_error_code():
     _, client = start()
     assert client.ask("Lock.Unlock", UnlockRequest()) == (UNKNOWN, KEY_NOT_PROVIDED[1])
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
-def test_lock_always_has_one_owner_and_ends_without_keys(seed: int):
+def test_lock_always_has_one_owner_and_leaves_no_keys(seed: int):
     random = Random(seed)
     cluster = SimulatedCluster(3, seed=seed)
     clients = [Client(cluster, member) for member in cluster.running()]

@@ -87,7 +87,7 @@ def test_older_keys_that_block_a_lock_are_listed_with_its_candidates():
         "b:blocks b-a:blocks write-a:blocks a-x:blocks part/a:blocks read-a:waits",
     ],
 )
-def test_listing_tells_holders_from_waiters_for_each_kind_of_lock(queue):
+def test_listing_distinguishes_holders_from_waiters_for_each_kind_of_lock(queue):
     expected = [tuple(entry.split(":")) for entry in queue.split()]
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)

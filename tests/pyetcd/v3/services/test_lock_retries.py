@@ -40,7 +40,7 @@ def test_call_without_a_retry_writes_its_key_once(begin):
 
 
 @pytest.mark.parametrize("is_on_same_member", [True, False])
-def test_retry_for_a_free_lock_keeps_what_it_has_won(begin, is_on_same_member):
+def test_retry_keeps_a_free_lock_that_the_first_call_acquired(begin, is_on_same_member):
     cluster, client, follower = three_members()
     begin(client, 1).cancel()
     retry = begin(client if is_on_same_member else follower, 1)
@@ -92,7 +92,7 @@ def test_request_that_arrives_after_its_retry_does_not_disturb_it(begin):
     assert retry.ended == "OK"
 
 
-def test_winner_takes_its_key_back_from_a_later_call(begin):
+def test_winner_reclaims_its_key_from_a_later_call(begin):
     cluster, client, follower = three_members()
     lock(cluster, client, 1)
     winner = begin(client, 2)
@@ -109,7 +109,7 @@ def test_winner_takes_its_key_back_from_a_later_call(begin):
     assert (winner.ended, rival.ended) == ("OK", None)
 
 
-def test_call_fails_if_its_key_is_deleted_before_it_has_taken_it_back(begin, monkeypatch):
+def test_call_fails_if_its_key_is_deleted_before_it_is_reclaimed(begin, monkeypatch):
     cluster, client, follower = three_members()
     lock(cluster, client, 1)
     first = begin(follower, 2)
@@ -188,7 +188,7 @@ def test_withdrawal_is_retried_until_the_member_reaches_a_leader(begin):
     assert keys(client) == [b"l/1"]
 
 
-def test_unlock_whose_client_has_left_spares_the_next_acquisition():
+def test_unlock_from_a_disconnected_client_does_not_release_the_next_acquisition():
     cluster, client, follower = three_members()
     lock(cluster, client, 1)
     client.ask("Lock.Unlock", UnlockRequest(b"l/1"))
@@ -198,7 +198,7 @@ def test_unlock_whose_client_has_left_spares_the_next_acquisition():
     assert keys(client) == [b"l/1"]
 
 
-def test_unlock_whose_proposal_is_delayed_spares_the_next_acquisition(monkeypatch):
+def test_delayed_unlock_does_not_release_the_next_acquisition(monkeypatch):
     cluster, client, follower = three_members()
     lock(cluster, client, 1)
     pending, delayed = follower.member.server.pending, []

@@ -60,7 +60,7 @@ def test_watch_is_cancelled_after_a_password_change(world: Secured, changes):
     assert INVALID_TOKEN[1] in response.cancel_reason
 
 
-def test_observer_learns_no_leader_after_a_password_change(world: Secured):
+def test_observer_sees_no_leader_after_a_password_change(world: Secured):
     grant = api.AuthRoleGrantPermissionRequest("r", Permission(Type.READ, b"e/", b"e0"))
     change(world, {"RoleGrantPermission": grant})
     call = world.client.begin("Election.Observe", LeaderRequest(b"e"), token=world.alice)

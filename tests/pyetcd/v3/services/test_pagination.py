@@ -40,7 +40,7 @@ COUNT = 50
     ],
     ids=["range", "put", "deletion", "nested"],
 )
-def test_many_small_results_with_large_values_are_divided(result: ResponseOp) -> None:
+def test_many_small_results_with_large_values_are_split(result: ResponseOp) -> None:
     whole = TxnResponse(responses=[result] * COUNT)
     encoded = whole.encode()
     large = divided(whole, PAGE_BYTES)
@@ -60,7 +60,7 @@ def test_single_large_value_has_a_step_of_its_own() -> None:
     assert large.whole() == RangeResponse(kvs=[kv], count=1)
 
 
-def test_long_names_are_divided_like_large_values() -> None:
+def test_long_keys_are_split_like_large_values() -> None:
     kvs = [KeyValue(b"%05d" % number + bytes(LARGE)) for number in range(COUNT)]
     whole = RangeResponse(kvs=kvs, count=COUNT)
     encoded = whole.encode()

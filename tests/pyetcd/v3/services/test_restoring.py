@@ -152,7 +152,7 @@ def test_neither_a_paused_reader_nor_an_observer_keeps_the_old_keys(client):
     assert [it.kv.value for it in observer.take()] == [OLD_VALUE, b"new"]
 
 
-def test_waiting_lock_outlasts_a_restore_that_begins_as_it_wakes_up(client, monkeypatch):
+def test_waiting_lock_survives_a_restore_that_begins_as_it_wakes_up(client, monkeypatch):
     client.ask("Lease.LeaseGrant", LeaseGrantRequest(1000, 7))
     call = client.begin("Lock.Lock", LockRequest(b"k", 7))
     client.cluster.run(0.1)
@@ -178,7 +178,7 @@ def test_waiter_that_is_cancelled_during_a_restore_leaves_the_queue(client):
     assert client.ask("KV.Range", RangeRequest(b"k/7")).kvs == []
 
 
-def test_observer_outlasts_a_restore_that_begins_as_it_wakes_up(client):
+def test_observer_survives_a_restore_that_begins_as_it_wakes_up(client):
     observer = client.begin("Election.Observe", LeaderRequest(b"k"))
     client.cluster.run(0.1)
     client.store.put(PutRequest(b"k/0", b"new"))

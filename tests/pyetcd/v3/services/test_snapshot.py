@@ -35,7 +35,7 @@ def finished(cluster: SimulatedCluster, call: RecordedCall) -> Store:
 
 @pytest.mark.slow
 @pytest.mark.every_build
-def test_snapshot_has_the_writes_that_were_acknowledged_before() -> None:
+def test_snapshot_includes_all_previously_acknowledged_writes() -> None:
     cluster = SimulatedCluster(3)
     leader, follower = (Client(cluster, it) for it in (cluster.leader, cluster.followers[0]))
     for number in range(50):
@@ -47,7 +47,7 @@ def test_snapshot_has_the_writes_that_were_acknowledged_before() -> None:
     assert store.range(RangeRequest(b"49")).count == 1
 
 
-def test_snapshot_without_quorum_has_the_state_of_the_member() -> None:
+def test_snapshot_without_quorum_has_the_members_local_state() -> None:
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.leader)
     client.ask("KV.Put", PutRequest(b"a"))
@@ -99,7 +99,7 @@ def kept_history(client: Client) -> int:
     return client.store.history_size + client.store.pinned_size
 
 
-def test_client_that_leaves_or_reads_nothing_keeps_no_memory() -> None:
+def test_disconnected_or_stalled_client_holds_no_memory() -> None:
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     client.ask("KV.Put", PutRequest(b"a", bytes(10**6)))
@@ -115,7 +115,7 @@ def test_client_that_leaves_or_reads_nothing_keeps_no_memory() -> None:
     assert kept_history(client) < 10**4
 
 
-def test_client_that_leaves_lends_no_keys_of_the_v2_api() -> None:
+def test_disconnected_client_releases_the_v2_keys() -> None:
     """A loan keeps old nodes in memory, and the collector runs rarely."""
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
@@ -134,7 +134,7 @@ def test_client_that_leaves_lends_no_keys_of_the_v2_api() -> None:
         gc.enable()
 
 
-def test_client_that_has_closed_only_its_side_receives_the_snapshot(monkeypatch) -> None:
+def test_half_closed_client_receives_the_snapshot(monkeypatch) -> None:
     monkeypatch.setattr(RecordedCall, "is_closed", property(lambda call: call.ended is not None))
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)

@@ -51,7 +51,7 @@ def encode(data: bytes) -> bytes:
     return urlsafe_b64encode(data).rstrip(b"=")
 
 
-def test_token_of_another_member_names_its_user(tokens):
+def test_token_from_another_member_identifies_its_user(tokens):
     assert tokens.identify(sign(CLAIMS)) == ("alice", 7)
 
 
@@ -66,7 +66,7 @@ def test_signature_is_checked_once(tokens, monkeypatch):
         tokens.identify(token)
 
 
-def test_known_tokens_need_little_memory(tokens):
+def test_token_cache_needs_little_memory(tokens):
     """Base64 ignores the signs at the end, so a client can send many forms of its token."""
     token = sign(CLAIMS)
     tracemalloc.start()
@@ -77,7 +77,7 @@ def test_known_tokens_need_little_memory(tokens):
     assert size < 100_000
 
 
-def test_issued_token_has_revision_of_users(tokens):
+def test_issued_token_has_the_auth_revision(tokens):
     issued = []
     tokens.issue("bob", issued.append)
     assert tokens.identify(issued[0]) == ("bob", 1)
@@ -178,7 +178,7 @@ def test_member_with_public_key_accepts_tokens_and_issues_none(pairs, algorithm,
     assert issued[1].args == ONLY_PUBLIC_KEY
 
 
-def test_unusable_key_is_named_with_the_command_that_creates_one(pairs):
+def test_unusable_key_error_shows_the_command_that_creates_one(pairs):
     for config, text in {
         ("RS256", pairs["ES256"][0], 60): "openssl genpkey -algorithm RSA -out",
         ("ES256", pairs["ES512"][0], 60): "openssl genpkey -algorithm EC .*P-256 -out",
@@ -189,7 +189,7 @@ def test_unusable_key_is_named_with_the_command_that_creates_one(pairs):
             create(*config)
 
 
-def test_keys_of_two_pairs_are_refused(pairs, tmp_path):
+def test_mismatched_key_pair_is_rejected(pairs, tmp_path):
     other = tmp_path / "other.pub"
     key = ec.generate_private_key(ec.SECP256R1()).public_key()
     other.write_bytes(key.public_bytes(PEM, PublicFormat.SubjectPublicKeyInfo))

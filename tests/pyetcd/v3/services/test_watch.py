@@ -165,7 +165,7 @@ def test_change_reaches_thousands_of_watches_in_several_steps():
     assert set(map(tuple, received.values())) == {(2, 3, 4)}
 
 
-def test_watches_that_are_late_learn_of_it_in_steps_and_miss_nothing():
+def test_lagging_watches_are_notified_in_steps_and_miss_nothing():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     streams = [client.open("Watch.Watch") for _ in range(WATCHES_AT_ONCE + 500)]
@@ -186,7 +186,7 @@ def test_watches_that_are_late_learn_of_it_in_steps_and_miss_nothing():
         assert (client.store.behind_count, client.store.reader_count) == (0, 0)
 
 
-def test_watches_take_turns_with_a_revision_that_exceeds_the_budget():
+def test_watches_send_a_revision_that_exceeds_the_budget_one_at_a_time():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     for number in range(4 * HISTORY_LIMIT):
@@ -273,7 +273,7 @@ def test_watch_waits_while_its_client_has_more_than_half_a_megabyte_to_read():
     assert revisions(call) == []
 
 
-def test_slow_client_that_leaves_is_forgotten():
+def test_slow_client_is_cleaned_up_after_it_disconnects():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     call, requests = client.open("Watch.Watch")
@@ -289,7 +289,7 @@ def test_slow_client_that_leaves_is_forgotten():
     assert client.store.behind_count == 0
 
 
-def test_slow_client_that_leaves_with_thousands_of_watches_is_forgotten():
+def test_slow_client_with_thousands_of_watches_is_cleaned_up_after_it_disconnects():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     call, requests = client.open("Watch.Watch")
@@ -306,7 +306,7 @@ def test_slow_client_that_leaves_with_thousands_of_watches_is_forgotten():
     assert client.store.behind_count == 0
 
 
-def test_streams_that_end_together_stop_their_watches_in_several_steps():
+def test_streams_that_close_together_stop_their_watches_in_several_steps():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     streams = [client.open("Watch.Watch")[1] for _ in range(10)]
@@ -386,7 +386,7 @@ def test_idle_watch_is_notified_of_progress():
 @pytest.mark.slow
 @pytest.mark.every_build
 @pytest.mark.parametrize(("setting", "seconds", "count"), [(0, 600, 1), (0.001, 0.1, 3)])
-def test_notifications_of_progress_never_flood(setting, seconds, count):
+def test_progress_notifications_never_flood_the_client(setting, seconds, count):
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, watch_progress_seconds=setting)
     call, requests = client.open("Watch.Watch")
@@ -434,7 +434,7 @@ def test_canceled_watch_leaves_no_reference_cycle():
     assert not any(isinstance(thing, OneWatch) for thing in gc.get_objects())
 
 
-def test_stream_that_needs_leader_ends_without_one():
+def test_stream_that_requires_a_leader_is_closed_without_one():
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.followers[0])
     call, requests = client.open("Watch.Watch", hasleader="true")
@@ -449,7 +449,7 @@ def test_stream_that_needs_leader_ends_without_one():
     assert not call.messages
 
 
-def test_only_consecutive_seconds_without_a_leader_end_a_stream(monkeypatch):
+def test_only_consecutive_seconds_without_a_leader_close_a_stream(monkeypatch):
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
 
@@ -498,7 +498,7 @@ def test_watch_receives_each_change_after_a_very_large_deletion(buffered_bytes):
     assert received == {0: expected, 1: expected}
 
 
-def test_watch_asks_for_memory_only_while_its_client_reads():
+def test_watch_reserves_memory_only_while_its_client_reads():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     for number in range(2 * HISTORY_LIMIT):
@@ -516,7 +516,7 @@ def test_watch_asks_for_memory_only_while_its_client_reads():
     assert len(revisions(call)) == 2 * HISTORY_LIMIT
 
 
-def test_large_earlier_values_are_sent_in_steps():
+def test_large_previous_values_are_sent_in_steps():
     cluster = SimulatedCluster(1)
     keys = [b"a%d" % number for number in range(5)]
     for key in keys:
@@ -538,7 +538,7 @@ def test_large_earlier_values_are_sent_in_steps():
     assert max(sizes) < 2 * PAGE_BYTES
 
 
-def test_bug_in_sending_an_event_ends_only_that_stream():
+def test_bug_in_sending_an_event_closes_only_that_stream():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     (broken, first), (other, second) = client.open("Watch.Watch"), client.open("Watch.Watch")
@@ -553,7 +553,7 @@ def test_bug_in_sending_an_event_ends_only_that_stream():
 
 
 @pytest.mark.parametrize("name", ["Lock.Lock", "Election.Observe"])
-def test_bug_in_waking_a_waiter_ends_only_its_call(name):
+def test_bug_in_waking_a_waiter_fails_only_its_call(name):
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
     held = client.ask("Lock.Lock", LockRequest(b"a"))

@@ -12,7 +12,7 @@ def history_up_to(last):
     return History([Version(b"a", 1, revision, revision) for revision in range(1, last + 1)])
 
 
-def test_reader_keeps_its_place_while_earlier_changes_are_removed():
+def test_reader_keeps_its_position_while_earlier_changes_are_removed():
     history = history_up_to(3000)
     changes = history.between(2001, 2950)
     read = []

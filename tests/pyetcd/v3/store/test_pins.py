@@ -83,7 +83,7 @@ def read_twice(steps, expected):
 
 @pytest.mark.sources_only("shrinks constants, which compiled modules have inlined")
 @pytest.mark.parametrize("seed", range(8))
-def test_ranges_are_right_amid_writes_and_compactions(seed, monkeypatch):
+def test_ranges_are_correct_during_writes_and_compactions(seed, monkeypatch):
     for module, name in [
         (keys, "PAGE_KEYS"),
         (keys, "PAGE_VERSIONS"),
@@ -115,7 +115,7 @@ def test_ranges_are_right_amid_writes_and_compactions(seed, monkeypatch):
     assert most_pinned > 0
 
 
-def test_versions_are_kept_once_and_until_their_last_reader_ends():
+def test_versions_are_kept_once_and_until_their_last_reader_finishes():
     store = filled()
     readers = [store.range_in_steps(ALL) for _ in range(3)]
     for _ in range(2):
@@ -166,7 +166,7 @@ def test_keys_that_are_sent_are_freed():
     assert sent == 1000
 
 
-def test_readers_that_share_too_much_give_way_together():
+def test_readers_that_share_too_much_pinned_memory_are_interrupted_together():
     store, asked = filled(), {}
     pins = {name: store.pin(b"k", b"l", store.revision) for name in ("first", "second")}
     pins["unrelated"] = store.pin(b"x", b"y", store.revision)
@@ -179,7 +179,7 @@ def test_readers_that_share_too_much_give_way_together():
     assert asked == {"first": 5.0, "second": 5.0}
 
 
-def test_pin_on_replaced_keys_gives_way():
+def test_pin_on_replaced_keys_is_interrupted():
     store, asked = filled(10), []
     pin = store.pin(b"k", b"l", store.revision)
     pin.interrupt = lambda _, seconds: asked.append(seconds)
@@ -187,7 +187,7 @@ def test_pin_on_replaced_keys_gives_way():
     assert asked == [math.inf]
 
 
-def test_range_is_right_although_the_keys_of_a_snapshot_are_compacted():
+def test_range_is_correct_even_if_the_keys_of_a_snapshot_are_compacted():
     store = filled()
     steps, expected = store.range_in_steps(ALL), store.range(ALL)
     store.install(finish(Store.restore_in_steps(store.capture())))

@@ -4,7 +4,7 @@ import random
 from pyetcd.v3.store.prefixes import Prefixes
 
 
-def test_finds_what_a_search_of_all_prefixes_finds() -> None:
+def test_lookup_matches_a_brute_force_search_of_all_prefixes() -> None:
     rng = random.Random(7)
 
     def word() -> bytes:

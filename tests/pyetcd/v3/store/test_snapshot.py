@@ -23,7 +23,7 @@ def store_with_history() -> Store:
     return store
 
 
-def test_snapshot_has_state_of_its_beginning() -> None:
+def test_snapshot_has_the_state_at_the_time_it_started() -> None:
     """Writes and compactions between two chunks do not change it."""
     store = store_with_history()
     expected = list(store.capture())

@@ -47,7 +47,7 @@ def test_key_that_is_deleted_and_put_in_one_transaction_is_new() -> None:
     store.check()
 
 
-def test_expiration_deletes_about_as_many_keys_as_allowed() -> None:
+def test_expiration_deletes_roughly_the_allowed_number_of_keys() -> None:
     """A lease is never split, because its keys are deleted in one revision."""
     store = Store()
     for lease in (1, 2, 3):
@@ -74,7 +74,7 @@ def test_expiration_deletes_about_as_many_keys_as_allowed() -> None:
         {"keys_only": True},
     ],
 )
-def test_large_range_shows_one_revision_whatever_happens_meanwhile(
+def test_large_range_shows_one_revision_despite_concurrent_changes(
     revision: int, target: SortTarget, options: dict[str, Any]
 ) -> None:
     store = Store()
@@ -158,7 +158,7 @@ def test_range_before_a_large_deletion_is_read_in_steps() -> None:
     assert store.range_in_steps(RangeRequest(b"0", b"\0", limit=1, revision=revision))
 
 
-def test_range_of_long_ago_is_read_in_steps():
+def test_range_at_an_old_revision_is_read_in_steps():
     store = Store()
     for number in range(300):
         store.put(PutRequest(b"k%03d" % number))
@@ -186,7 +186,7 @@ def test_range_of_long_ago_is_read_in_steps():
         (SortTarget.CREATE, SortOrder.ASCEND),
     ],
 )
-def test_first_keys_of_a_large_range_need_no_sort_of_all(target, order):
+def test_first_keys_of_a_large_range_need_no_full_sort(target, order):
     store = Store()
     for number in range(2000):
         store.put(PutRequest(b"k%04d" % (number * 7 % 2000), b"%d" % (number % 9)))
@@ -256,7 +256,7 @@ def test_transaction_may_not_read_a_large_value_many_times(keys_only):
 @pytest.mark.slow
 @pytest.mark.every_build
 @pytest.mark.parametrize("range_end", [b"", b"l"])
-def test_old_version_of_a_busy_key_is_found_in_steps(range_end):
+def test_old_version_of_a_hot_key_is_found_in_steps(range_end):
     store = Store()
     store.put(PutRequest(b"k", b"old"))
     revision = store.revision
@@ -274,7 +274,7 @@ def test_old_version_of_a_busy_key_is_found_in_steps(range_end):
 @pytest.mark.slow
 @pytest.mark.every_build
 @pytest.mark.usefixtures("collector_off")
-def test_large_deletions_do_not_look_at_each_lease():
+def test_large_deletions_do_not_scan_every_lease():
     """A transaction can have more than a hundred of them."""
 
     def seconds(store: Store) -> float:
@@ -297,7 +297,7 @@ def test_large_deletions_do_not_look_at_each_lease():
 
 
 @pytest.mark.usefixtures("collector_off")
-def test_deletion_does_not_look_at_all_keys_with_leases():
+def test_deletion_does_not_scan_all_leased_keys():
     """Leases can have a million keys."""
 
     def seconds(store: Store) -> float:

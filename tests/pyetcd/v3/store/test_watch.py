@@ -28,7 +28,7 @@ def put(store: Store, *keys: bytes) -> None:
     store.txn(TxnRequest(success=[RequestOp(request_put=PutRequest(key, b"v")) for key in keys]))
 
 
-def test_watcher_with_future_start_receives_nothing_before() -> None:
+def test_watcher_with_a_future_start_revision_receives_nothing_earlier() -> None:
     store = Store()
     client = Client(store, 4)
     put(store, b"a")
@@ -48,7 +48,7 @@ def test_watch_from_compacted_revision_is_refused() -> None:
         Client(store, 2)
 
 
-def test_watcher_that_was_removed_resumes_where_it_ended() -> None:
+def test_removed_watcher_resumes_where_it_stopped() -> None:
     """Slow clients are removed, and read the history later."""
     store = Store()
     client = Client(store, 2)
@@ -105,7 +105,7 @@ def test_watcher_receives_past_changes_below_the_limit_of_clients() -> None:
     assert len(received) < 30
 
 
-def test_watcher_receives_large_revision_whole_and_alone() -> None:
+def test_watcher_receives_a_large_revision_in_a_batch_of_its_own() -> None:
     store = Store()
     put(store, b"a")
     puts = [

@@ -105,7 +105,7 @@ def post(wire: Wire, path: str, body: str, *headers: str) -> Response:
     return wire.responses()[-1]
 
 
-def test_half_closed_connection_receives_whole_answer(wire, timers):
+def test_half_closed_connection_receives_the_whole_response(wire, timers):
     wire.send(request("POST", "/v3/kv/range", b'{"key": "YQ=="}')).send_eof()
     timers.run()
     assert json.loads(wire.settle().response().body)["count"] == "3"
@@ -126,7 +126,7 @@ def test_half_closed_connection_receives_a_stream_that_needs_no_event(
     assert len(wire.settle().response().chunks) == 2
 
 
-def test_stopping_server_completes_an_answer(wire, timers):
+def test_stopping_server_completes_a_response(wire, timers):
     wire.send(request("POST", "/v3/kv/range", b'{"key": "YQ=="}'))
     wire.protocol.shut_down()
     timers.run()
@@ -143,7 +143,7 @@ def test_slow_client_that_is_dropped_keeps_no_watch(wire, service, counts):
     assert counts["Watch.Watch"].ended == {OK: 0, CANCELED: 1}
 
 
-def test_call_can_be_given_up_before_its_response_begins(wire, service):
+def test_call_can_be_aborted_before_its_response_begins(wire, service):
     wire.send(request("POST", "/v3/watch"))
     service.call.give_up("keeps too much")
     assert service.log == ["end", "cancel"]
@@ -151,7 +151,7 @@ def test_call_can_be_given_up_before_its_response_begins(wire, service):
 
 
 @pytest.mark.parametrize("path", ["/v3/kv/put", "/v3beta/kv/put"])
-def test_gateway_answers_request_with_json(wire, path):
+def test_gateway_responds_with_json(wire, path):
     response = post(wire, path, '{"key": "Zm9v", "value": "YmFy"}')
     assert (response.status, response.header("Content-Type")) == (200, "application/json")
     assert response.body == b'{"prev_kv":{"key":"Zm9v","value":"YmFy"}}'
@@ -162,13 +162,13 @@ def test_gateway_ignores_a_byte_order_mark(wire):
 
 
 @pytest.mark.parametrize("lease", ["7", "7.0", "7e0", '"7"'])
-def test_gateway_reads_integers_in_all_forms(wire, lease):
+def test_gateway_parses_integers_in_all_forms(wire, lease):
     """The service knows no lease, so it refuses each one except 0."""
     assert post(wire, "/v3/kv/put", f'{{"lease": {lease}}}').status == 404
     assert post(wire, "/v3/kv/put", f'{{"lease": {lease.replace("7", "0")}}}').status == 200
 
 
-def test_gateway_takes_empty_body_for_empty_request(wire):
+def test_gateway_treats_an_empty_body_as_an_empty_request(wire):
     assert post(wire, "/v3/kv/put", "").body == b'{"prev_kv":{}}'
 
 
@@ -196,7 +196,7 @@ def test_gateway_refuses_request_with_too_many_fields(service, timers, caplog):
     ids=["fields", "fractions", "digits", "messages", "lists", "text"],
 )
 @pytest.mark.usefixtures("collector_off")
-def test_gateway_reads_many_small_parts_in_little_time(service, timers, body):
+def test_gateway_parses_many_small_parts_quickly(service, timers, body):
     """All other clients wait for that."""
 
     def seconds() -> float:
@@ -213,7 +213,7 @@ def test_gateway_reads_many_small_parts_in_little_time(service, timers, body):
     assert_below(0.25, seconds)
 
 
-def test_large_requests_of_several_clients_are_read_in_several_turns(service, timers):
+def test_large_requests_of_several_clients_are_parsed_over_several_iterations(service, timers):
     clock = count(step=SLICE_SECONDS).__next__
     gateway = Gateway({"KV.Put": service.put}, Scheduler(timers.call_later, clock), {})
     wires = [Wire(Router(gateway.routes)) for _ in range(3)]
@@ -225,7 +225,7 @@ def test_large_requests_of_several_clients_are_read_in_several_turns(service, ti
         assert wire.response().status == 400
 
 
-def test_client_that_leaves_before_its_large_request_begins_is_cancelled(timers):
+def test_large_request_is_cancelled_if_its_client_disconnects_before_it_starts(timers):
     """Otherwise, it could get a lock."""
     log = []
 
@@ -247,7 +247,7 @@ def test_large_request_that_has_timed_out_does_not_begin(timers):
     assert (wire.response().status, log) == (504, [])
 
 
-def test_gateway_answers_error_with_code_and_message(wire):
+def test_gateway_returns_errors_with_code_and_message(wire):
     response = post(wire, "/v3/kv/put", '{"lease": "5"}')
     assert (response.status, response.header("Content-Type")) == (404, "application/json")
     text = b"etcdserver: requested lease not found"
@@ -274,13 +274,13 @@ def test_gateway_refuses_invalid_json(wire, body):
     assert (response.status, json.loads(response.body)["code"]) == (400, 3)
 
 
-def test_gateway_refuses_too_large_request(wire, caplog):
+def test_gateway_rejects_an_oversized_request(wire, caplog):
     assert post(wire, "/v3/kv/put", '{"value": "%s"}' % ("A" * 3980)).status == 200
     assert post(wire, "/v3/kv/put", '{"value": "%s"}' % ("A" * 4000)).status == 429
     assert "4013 bytes of JSON" in caplog.text
 
 
-def test_gateway_joins_the_parts_of_a_large_answer(wire, timers):
+def test_gateway_joins_the_parts_of_a_large_response(wire, timers):
     wire.send(request("POST", "/v3/kv/range", b'{"key": "YQ=="}'))
     assert wire.response().body == b""
     timers.run()
@@ -291,7 +291,7 @@ def test_gateway_joins_the_parts_of_a_large_answer(wire, timers):
 @pytest.mark.parametrize(
     ("header", "seconds"), [("90000m", 90), ("2M", 120), ("1H", 3600), ("5S", 5), ("0n", 0)]
 )
-def test_call_ends_after_the_timeout_of_the_client(wire, service, timers, header, seconds):
+def test_call_fails_after_the_client_timeout(wire, service, timers, header, seconds):
     wire.send(request("POST", "/v3/kv/range", headers=[f"Grpc-Timeout: {header}"]))
     assert sum(timers.run()) == seconds
     response = wire.response()
@@ -302,7 +302,7 @@ def test_call_ends_after_the_timeout_of_the_client(wire, service, timers, header
     assert wire.response()
 
 
-def test_watch_ends_after_the_timeout_of_the_client(wire, service, timers):
+def test_watch_is_cancelled_after_the_client_timeout(wire, service, timers):
     wire.send(request("POST", "/v3/watch", headers=["Grpc-Timeout: 1S"]))
     service.call.send(WatchResponse())
     timers.run()
@@ -310,7 +310,7 @@ def test_watch_ends_after_the_timeout_of_the_client(wire, service, timers):
     assert json.loads(wire.response().chunks[-1])["error"]["code"] == 4
 
 
-def test_timeout_after_the_answer_has_no_effect_and_needs_no_memory(wire, service, timers):
+def test_timeout_after_the_response_has_no_effect_and_needs_no_memory(wire, service, timers):
     assert post(wire, "/v3/kv/put", "{}", "Grpc-Timeout: 1S").status == 200
     answered = ref(service.call)
     del service.call
@@ -367,7 +367,7 @@ def test_stream_receives_all_messages_of_body(wire, service):
     assert service.log == [WATCH_A, WATCH_B, "end"]
 
 
-def test_many_messages_of_a_stream_are_handled_in_several_turns(wire, service, timers):
+def test_many_stream_messages_are_handled_over_several_iterations(wire, service, timers):
     wire.send(request("POST", "/v3/watch", b'{"create_request": {"key": "YQ=="}}' * 50))
     assert service.log == [WATCH_A] * 20
     timers.run()
@@ -384,7 +384,7 @@ def test_stream_ends_with_error_on_last_line(wire, service):
     assert (error["code"], error["grpc_code"], error["http_code"]) == (5, 5, 404)
 
 
-def test_stream_that_fails_at_once_has_status_of_error(wire, service):
+def test_stream_that_fails_immediately_has_the_error_status(wire, service):
     wire.send(request("POST", "/v3/watch"))
     service.call.fail(V3Error(*LEASE_NOT_FOUND))
     response = wire.response()
@@ -403,7 +403,7 @@ def test_watch_is_cancelled_when_client_disconnects(wire, service, counts, has_a
     assert counts["Watch.Watch"].ended == {OK: 0, CANCELED: 1}
 
 
-def test_watch_is_told_about_shutdown(wire, service, counts):
+def test_watch_is_notified_of_shutdown(wire, service, counts):
     wire.send(request("POST", "/v3/watch"))
     service.call.send(WatchResponse())
     wire.protocol.shut_down()
@@ -412,7 +412,7 @@ def test_watch_is_told_about_shutdown(wire, service, counts):
     assert counts["Watch.Watch"].ended == {OK: 0, UNAVAILABLE: 1}
 
 
-def test_answers_that_wait_are_not_encoded_for_a_client_that_has_left(wire, service, counts):
+def test_pending_responses_are_not_encoded_for_a_disconnected_client(wire, service, counts):
     """Thousands of them would hold up all others."""
     wire.send(request("POST", "/v3/watch"))
     for _ in range(50):
@@ -422,7 +422,7 @@ def test_answers_that_wait_are_not_encoded_for_a_client_that_has_left(wire, serv
     assert (counts["Watch.Watch"].sent, counts["Watch.Watch"].ended) == (1, {OK: 1})
 
 
-def test_answers_that_wait_are_sent_before_a_shutdown(wire, service):
+def test_pending_responses_are_sent_before_a_shutdown(wire, service):
     wire.send(request("POST", "/v3/watch"))
     for _ in range(50):
         service.call.send(WatchResponse())
@@ -431,7 +431,7 @@ def test_answers_that_wait_are_sent_before_a_shutdown(wire, service):
     assert len(wire.response().chunks) == 50
 
 
-def test_large_message_does_not_overtake_those_that_wait(wire, service, timers):
+def test_large_message_does_not_overtake_queued_ones(wire, service, timers):
     wire.send(request("POST", "/v3/watch"))
     for number in range(1, 500):
         service.call.send(WatchResponse(watch_id=number))
@@ -441,7 +441,7 @@ def test_large_message_does_not_overtake_those_that_wait(wire, service, timers):
     assert ids == list(range(1, 501))
 
 
-def test_nothing_follows_the_error_of_a_stream(wire, service, timers):
+def test_nothing_is_sent_after_a_stream_error(wire, service, timers):
     wire.send(request("POST", "/v3/watch"))
     for _ in range(3):
         service.call.send(WatchResponse())

@@ -93,7 +93,7 @@ def call_of(name: str) -> bytes:
     return b"\x83\x86" + path + field(b"content-type", b"application/grpc")
 
 
-def test_many_calls_at_once_are_all_answered(channel: grpc.Channel) -> None:
+def test_many_concurrent_calls_all_get_responses(channel: grpc.Channel) -> None:
     put = callable_of(channel, "KV.Put")
     calls = [put.future(PutRequest(b"%d" % i, b"v" * i), timeout=20) for i in range(1000)]
     for pending in calls:
@@ -130,7 +130,7 @@ def test_messages_larger_than_the_windows_are_complete(channel: grpc.Channel) ->
         ),
     ],
 )
-def test_refusal_has_the_code_and_text_of_etcd(
+def test_rejection_has_the_etcd_code_and_message(
     channel: grpc.Channel, name: str, request_: Message, code: grpc.StatusCode, text: str
 ) -> None:
     with pytest.raises(grpc.RpcError) as error:
@@ -178,7 +178,7 @@ def test_invalid_message_stops_the_watches_of_its_stream(
     assert not server.services.watches
 
 
-def test_stream_ends_after_the_client_has_ended_it(channel: grpc.Channel) -> None:
+def test_stream_closes_after_the_client_has_closed_its_side(channel: grpc.Channel) -> None:
     requests = [LeaseKeepAliveRequest(ID=i) for i in range(10)]
     responses = callable_of(channel, "Lease.LeaseKeepAlive")(iter(requests), timeout=20)
     assert [response.ID for response in responses] == list(range(10))
@@ -206,7 +206,7 @@ def test_request_with_too_many_fields_is_refused_before_decoding(channel: grpc.C
         assert error.value.code() == grpc.StatusCode.INVALID_ARGUMENT
 
 
-def test_large_compressed_requests_start_in_several_turns() -> None:
+def test_large_compressed_requests_start_over_several_iterations() -> None:
     services = FakeServices()
     connection = OneConnection(
         GrpcServer(services.methods, Scheduler(Timers().call_later, float)).open
@@ -225,7 +225,7 @@ def test_large_compressed_requests_start_in_several_turns() -> None:
     assert list(services.values) == [b"1", b"3", b"5", b"7"]
 
 
-def test_requests_with_large_answers_start_in_several_turns() -> None:
+def test_requests_with_large_responses_start_over_several_iterations() -> None:
     services = FakeServices()
     started: list[bytes] = []
 
@@ -322,7 +322,7 @@ def test_compressed_messages_of_a_stream_are_unpacked_in_separate_time_slices() 
         connection.turn()
 
 
-def test_bug_in_a_method_ends_only_its_connection(server: Server, channel: grpc.Channel) -> None:
+def test_bug_in_a_method_closes_only_its_connection(server: Server, channel: grpc.Channel) -> None:
     with pytest.raises(grpc.RpcError):
         call(channel, "KV.Range", RangeRequest(b"bug"))
     assert [str(crash) for crash in server.crashes] == ["a bug"]
@@ -360,7 +360,7 @@ def test_calls_are_counted_once_by_their_result(server: Server, channel: grpc.Ch
     assert counts.sent_bytes == len(RangeResponse(kvs=[KeyValue(b"k")]).encode())
 
 
-def test_shutdown_ends_watches_as_unavailable(server: Server, channel: grpc.Channel) -> None:
+def test_shutdown_closes_watches_as_unavailable(server: Server, channel: grpc.Channel) -> None:
     requests: queue.Queue[WatchRequest] = queue.Queue()
     requests.put(WatchRequest())
     responses = callable_of(channel, "Watch.Watch")(iter(requests.get, None), timeout=20)
@@ -371,7 +371,7 @@ def test_shutdown_ends_watches_as_unavailable(server: Server, channel: grpc.Chan
     assert error.value.code() == grpc.StatusCode.UNAVAILABLE
 
 
-def test_shutdown_ends_calls_that_wait(server: Server, channel: grpc.Channel) -> None:
+def test_shutdown_fails_waiting_calls(server: Server, channel: grpc.Channel) -> None:
     waiting = callable_of(channel, "KV.Range").future(RangeRequest(b"later"), timeout=20)
     call(channel, "KV.Put", PutRequest(b"k"))
     server.close()
@@ -380,7 +380,7 @@ def test_shutdown_ends_calls_that_wait(server: Server, channel: grpc.Channel) ->
 
 
 @pytest.mark.parametrize(("client_cert_auth", "common_name"), [(False, b""), (True, b"alice")])
-def test_server_knows_name_in_verified_certificate(
+def test_server_sees_the_common_name_of_a_verified_certificate(
     tmp_path: Path, client_cert_auth: bool, common_name: bytes
 ) -> None:
     authority = Authority(tmp_path)
@@ -430,7 +430,7 @@ def prefixed(message: Message) -> bytes:
 @pytest.mark.every_build
 @settings(deadline=None)
 @given(st.lists(st.integers(1, 2**40), max_size=9), st.data())
-def test_messages_do_not_depend_on_the_pieces(ids: list[int], data: st.DataObject) -> None:
+def test_messages_do_not_depend_on_fragmentation(ids: list[int], data: st.DataObject) -> None:
     timers = Timers()
     connection = open_stream("Lease.LeaseKeepAlive", timers)
     sent = b"".join(prefixed(LeaseKeepAliveRequest(ID=id)) for id in ids)
@@ -452,7 +452,7 @@ def test_messages_do_not_depend_on_the_pieces(ids: list[int], data: st.DataObjec
 
 @settings(deadline=None)
 @given(st.sampled_from(["KV.Put", "Watch.Watch"]), st.integers(0, 11), st.binary(max_size=3))
-def test_damaged_message_ends_only_its_stream(name: str, position: int, damage: bytes) -> None:
+def test_damaged_message_closes_only_its_stream(name: str, position: int, damage: bytes) -> None:
     connection = open_stream(name)
     data = bytearray(prefixed(PutRequest(b"key", b"v")))
     data[position : position + 1] = damage
@@ -474,7 +474,7 @@ def open_stream(
     return connection
 
 
-def test_transactions_with_thousands_of_operations_begin_in_several_turns() -> None:
+def test_transactions_with_thousands_of_operations_start_over_several_iterations() -> None:
     begun: list[Message] = []
     methods: Methods = {"KV.Txn": lambda request, call: begun.append(request)}
     connection = OneConnection(GrpcServer(methods, Scheduler(Timers().call_later, float)).open)
@@ -491,7 +491,7 @@ def test_transactions_with_thousands_of_operations_begin_in_several_turns() -> N
     assert len(begun) == len(streams)
 
 
-def test_long_error_is_cut_off() -> None:
+def test_long_error_message_is_truncated() -> None:
     """The name of a method can have 64 KB, and take nine times as much in the answer."""
     connection = OneConnection(GrpcServer({}, Scheduler(Timers().call_later, float)).open)
     connection.receive(f.PREFACE + f.frame(f.SETTINGS, 0, f.CONNECTION, b""))
@@ -501,7 +501,7 @@ def test_long_error_is_cut_off() -> None:
     assert len(answer) < 10_000
 
 
-def test_large_answer_is_encoded_in_several_turns() -> None:
+def test_large_response_is_encoded_over_several_iterations() -> None:
     timers = Timers()
     connection = open_stream("KV.Range", timers)
     request = prefixed(RangeRequest(b"large"))
@@ -515,7 +515,7 @@ def test_large_answer_is_encoded_in_several_turns() -> None:
     assert (response.count, [kv.key for kv in response.kvs]) == (3, [b"0", b"1", b"2"])
 
 
-def test_stream_of_parts_waits_for_a_slow_client() -> None:
+def test_multi_part_stream_waits_for_a_slow_client() -> None:
     timers, services = Timers(), FakeServices()
     parts = [
         RangeStreamResponse(RangeResponse(count=n, kvs=[KeyValue(bytes(99_999))])) for n in range(9)
@@ -532,7 +532,7 @@ def test_stream_of_parts_waits_for_a_slow_client() -> None:
     assert connection.connection._streams.open == {}
 
 
-def test_client_learns_of_a_bug_in_a_large_answer() -> None:
+def test_client_learns_of_a_bug_in_a_large_response() -> None:
     timers, services = Timers(), FakeServices()
     parts = chain([None], map(int, ["not a message"]))
     services.methods["KV.Range"] = lambda _, call: call.answer(Parts("kvs", lambda: parts))
@@ -544,7 +544,7 @@ def test_client_learns_of_a_bug_in_a_large_answer() -> None:
     assert connection.frames()[-1].payload.endswith(b"etcdserver: internal error")
 
 
-def test_large_answer_is_given_up_when_the_client_has_left() -> None:
+def test_large_response_is_abandoned_when_the_client_disconnects() -> None:
     timers = Timers()
     connection = open_stream("KV.Range", timers)
     request = prefixed(RangeRequest(b"large"))
@@ -555,7 +555,7 @@ def test_large_answer_is_given_up_when_the_client_has_left() -> None:
     assert connection.connection._streams.abandoned == 0
 
 
-def test_answer_that_a_client_does_not_take_delays_no_other_requests() -> None:
+def test_stalled_client_delays_no_other_requests() -> None:
     services = FakeServices()
     services.values[b"key"] = bytes(100_000)  # more than the window of the stream
     connection = open_stream("KV.Range", services=services)
@@ -566,7 +566,7 @@ def test_answer_that_a_client_does_not_take_delays_no_other_requests() -> None:
     assert connection.connection._streams.abandoned == 0
 
 
-def test_endless_answer_whose_client_has_left_delays_no_other_requests() -> None:
+def test_endless_response_to_a_disconnected_client_delays_no_other_requests() -> None:
     services = FakeServices()
     services.methods["Health.Watch"] = lambda request, call: None
     connection = open_stream("Health.Watch", services=services)
@@ -608,7 +608,7 @@ def event(revision: int, size: int) -> WatchResponse:
     return WatchResponse(events=[Event(kv=KeyValue(mod_revision=revision, value=bytes(size)))])
 
 
-def test_nothing_follows_the_error_for_a_slow_client() -> None:
+def test_nothing_is_sent_to_a_slow_client_after_the_error() -> None:
     services = FakeServices()
     connection = open_stream("Watch.Watch", services=services)
     connection.receive(f.frame(f.DATA, 0, f.number(1), prefixed(WatchRequest())))
@@ -748,7 +748,7 @@ def test_stream_that_fails_before_a_large_message_drops_the_later_ones_too() -> 
 
 @pytest.mark.parametrize("name", ["KV.Put", "Watch.Watch"])
 @pytest.mark.parametrize("part", ["metadata", "message"])
-def test_streams_above_the_budget_get_the_error_of_etcd(name: str, part: str) -> None:
+def test_streams_above_the_budget_get_the_etcd_error(name: str, part: str) -> None:
     connection = open_stream(name)
     budget = connection.connections.budget
     budget.limit = 1_000_000
@@ -856,7 +856,7 @@ def test_compressed_message_needs_a_known_encoding(
     assert (b"grpc-accept-encoding" in trailers) == (code == b"12")
 
 
-def test_only_post_requests_of_grpc_are_calls() -> None:
+def test_only_grpc_post_requests_are_calls() -> None:
     """A browser can send GET requests and texts to this server from any page."""
     server = GrpcServer(FakeServices().methods, Scheduler(never, float))
     connection = OneConnection(server.open, lambda request: request.respond(404))

@@ -14,7 +14,7 @@ from scripts import large_lists
 from scripts.fairness import LARGE, Target
 from scripts.scoreboard.meter import Meter, Scenario
 from scripts.scoreboard.score import Score
-from tests.cluster import test_greedy_clients as greedy
+from tests.cluster import greedy_clients as greedy
 
 SMALL_BUDGET: Final = f"--quota-connection-bytes={8 << 20}"
 LIST_MEGABYTES: Final = 40
@@ -29,7 +29,7 @@ def simulation(seed: int, meter: Meter) -> None:
 
 
 def greedy_writers(quota: int, meter: Meter) -> None:
-    """Run the test, and read a small key while each greedy client is at work."""
+    """Run the check, and read a small key while each greedy client is at work."""
     work = greedy.GreedyClient.__call__
 
     def work_beside_reader(client: greedy.GreedyClient) -> None:
@@ -44,7 +44,7 @@ def greedy_writers(quota: int, meter: Meter) -> None:
         working.result()
 
     meter.patch.setattr(greedy.GreedyClient, "__call__", work_beside_reader)
-    greedy.test_member_survives_greedy_clients_and_restarts(meter.directory, meter.patch, quota, 0)
+    greedy.check_survival(meter.directory, meter.patch, quota, 0)
 
 
 def stalled_readers(flags: list[str], meter: Meter) -> None:
@@ -55,9 +55,7 @@ def stalled_readers(flags: list[str], meter: Meter) -> None:
             return call(program, name, *arguments)
 
     meter.patch.setattr(greedy.Program, "call", timed_call)
-    greedy.test_bystanders_do_not_pay_for_clients_that_stop_reading(
-        meter.directory, meter.patch, flags
-    )
+    greedy.check_bystanders(meter.directory, meter.patch, flags)
 
 
 def simultaneous_lists(flags: list[str], meter: Meter) -> None:

@@ -14,8 +14,8 @@ import grpc
 import pytest
 
 from scripts.scoreboard.score import Score
+from tests.cluster.greedy_clients import peak_memory
 from tests.cluster.processes import COMMAND, Cluster, Member
-from tests.cluster.test_greedy_clients import peak_memory
 
 ROOT: Final = Path(__file__).parents[2]
 

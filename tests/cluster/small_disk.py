@@ -1,5 +1,6 @@
 """A small disk for one member, which a test can fill."""
 
+import itertools
 import os
 import subprocess
 from collections.abc import Iterator
@@ -7,6 +8,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+
+from tests.cluster.processes import Member, Response
 
 
 class SmallDisk:
@@ -38,3 +41,23 @@ def small_disk(directory: Path, *, megabytes: int) -> Iterator[SmallDisk]:
         yield SmallDisk(directory)
     finally:
         subprocess.run(["umount", str(directory)], check=True)
+
+
+# Enough for two log files, but not for many more.
+MEGABYTES = 40
+VALUE = "x" * 60_000
+# More values than a log file can hold.
+MOST = 300
+KEY_NUMBERS = itertools.count()
+
+
+def fill_log(member: Member) -> tuple[dict[str, str], Response]:
+    """Write until a write is refused; return the acknowledged writes and the refusal."""
+    acknowledged: dict[str, str] = {}
+    for _ in range(MOST):
+        key, value = f"key{next(KEY_NUMBERS)}", VALUE + str(len(acknowledged))
+        answer = member.put(key, value)
+        if answer.status != 201:
+            return acknowledged, answer
+        acknowledged[key] = value
+    raise AssertionError(f"a member with a full disk acknowledged {MOST} writes")

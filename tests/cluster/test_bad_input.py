@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.processes import Cluster, Member
-from tests.pyetcd.v2.api.test_hostile_requests import random_request
+from tests.pyetcd.v2.api.random_requests import random_request
 
 pytestmark = pytest.mark.slow
 

@@ -6,10 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.clocks import LIBFAKETIME, Clocks
 from tests.cluster.processes import OTHER_SERVER, Cluster, Member, wait_for
 
-# "" if it is not installed.
-LIBFAKETIME = next(map(str, Path("/usr/lib").glob("*/faketime/libfaketime.so.1")), "")
 TTL_SECONDS = 2
 # An election or a busy machine can extend a TTL by this much.
 LATE_SECONDS = 10.0
@@ -21,32 +20,6 @@ pytestmark = [
     pytest.mark.skipif(OTHER_SERVER, reason="pyetcd's own clock"),
     pytest.mark.skipif(not LIBFAKETIME, reason="needs libfaketime"),
 ]
-
-
-class Clocks:
-    """The wall clocks of a cluster's members."""
-
-    def __init__(self, cluster: Cluster, directory: Path) -> None:
-        self._directory = directory
-        for member in cluster.members:
-            self.set(member, "+0")
-            member.environment |= {
-                "LD_PRELOAD": LIBFAKETIME,
-                "FAKETIME_TIMESTAMP_FILE": str(self._path(member)),
-                "FAKETIME_CACHE_DURATION": "1",
-                "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-                # Otherwise, a thread can wait for half a second until Python lets it run.
-                "FAKETIME_FORCE_MONOTONIC_FIX": "0",
-            }
-
-    def set(self, member: Member, how: str) -> None:
-        """Change a clock by an offset in seconds, like "+3600"."""
-        fresh = self._path(member).with_suffix(".new")
-        fresh.write_text(how + "\n")
-        fresh.rename(self._path(member))
-
-    def _path(self, member: Member) -> Path:
-        return self._directory / f"clock-{member.name}"
 
 
 class Lease:

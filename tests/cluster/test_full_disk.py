@@ -1,37 +1,16 @@
 """Members with a full disk answer reads, go on if a majority has space, and lose nothing."""
 
-import itertools
 from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import OTHER_SERVER, Cluster, Member, Response, wait_for
-from tests.cluster.small_disk import small_disk
+from tests.cluster.processes import OTHER_SERVER, Cluster, Member, wait_for
+from tests.cluster.small_disk import KEY_NUMBERS, MEGABYTES, MOST, VALUE, fill_log, small_disk
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.skipif(OTHER_SERVER, reason="etcd exits if its disk is full"),
 ]
-
-# Enough for two log files, but not for many more.
-MEGABYTES = 40
-VALUE = "x" * 60_000
-# More values than a log file can hold.
-MOST = 300
-
-_numbers = itertools.count()
-
-
-def fill_log(member: Member) -> tuple[dict[str, str], Response]:
-    """Write until a write is refused; return the acknowledged writes and the refusal."""
-    acknowledged: dict[str, str] = {}
-    for _ in range(MOST):
-        key, value = f"key{next(_numbers)}", VALUE + str(len(acknowledged))
-        answer = member.put(key, value)
-        if answer.status != 201:
-            return acknowledged, answer
-        acknowledged[key] = value
-    raise AssertionError(f"a member with a full disk acknowledged {MOST} writes")
 
 
 def assert_kept(member: Member, acknowledged: dict[str, str]) -> None:
@@ -125,7 +104,7 @@ def test_full_disk_of_one_member_stops_no_clients(tmp_path: Path) -> None:
 
         def write(count: int) -> None:
             for _ in range(count):
-                key, value = f"key{next(_numbers)}", VALUE + str(len(acknowledged))
+                key, value = f"key{next(KEY_NUMBERS)}", VALUE + str(len(acknowledged))
                 answer = full.put(key, value)
                 assert answer.status == 201, answer.body
                 acknowledged[key] = value

@@ -14,8 +14,8 @@ from pyetcd.client.errors import Refused
 from pyetcd.ctl.main import run
 from pyetcd.testing import Cluster as InProcessCluster
 from scripts.soak.disk import Plan
+from tests.cluster.clocks import LIBFAKETIME, Clocks
 from tests.cluster.processes import IMPORT_PATH, Cluster, wait_for
-from tests.cluster.test_clocks import LIBFAKETIME, Clocks
 from tests.releases.sources import RELEASES, extract
 
 pytestmark = pytest.mark.slow

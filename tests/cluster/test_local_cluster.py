@@ -11,62 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import (
-    IMPORT_PATH,
-    free_port,
-    port_is_free,
-    request,
-    reserve_port,
-    wait_for,
-)
+from tests.cluster.local_cluster import LocalCluster
+from tests.cluster.processes import IMPORT_PATH, port_is_free, request
 
 pytestmark = pytest.mark.slow
-
-SCRIPT = Path(__file__).parents[2] / "scripts" / "local_cluster.py"
-
-
-class LocalCluster:
-    """The script in one terminal, and its commands from another one."""
-
-    def __init__(self, directory: Path) -> None:
-        self.directory = directory
-        self.ports = three_free_ports()
-        self.output = directory / "output"
-        self.run()
-
-    def run(self) -> None:
-        with self.output.open("wb") as output:
-            self.process = subprocess.Popen(
-                [sys.executable, str(SCRIPT), f"--base-port={self.ports[0]}"],
-                cwd=self.directory,
-                env=os.environ | {"PYTHONPATH": IMPORT_PATH},
-                stdout=output,
-                stderr=output,
-            )
-        wait_for(self.summary, 60, "the summary")
-
-    def summary(self) -> str:
-        text = self.output.read_text()
-        return text if "Press Ctrl-C" in text else ""
-
-    def command(self, *words: str) -> str:
-        """Return what a command prints."""
-        return subprocess.run(
-            [sys.executable, str(SCRIPT), *words],
-            cwd=self.directory,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            timeout=60,
-            check=False,
-        ).stdout
-
-    def key(self, number: int) -> str:
-        return f"http://127.0.0.1:{self.ports[number]}/v2/keys/message"
-
-    def press_ctrl_c(self) -> int:
-        self.process.send_signal(signal.SIGINT)
-        return self.process.wait(30)
 
 
 @pytest.fixture
@@ -165,13 +113,3 @@ def test_member_that_cannot_start_is_reported_with_its_reason(cluster: LocalClus
     log.write_bytes(b"damaged" * 1000)
     printed = cluster.command("start", "infra0")
     assert printed.startswith("error: infra0 has exited; local-cluster/infra0.log ends with: ")
-
-
-def three_free_ports() -> list[int]:
-    """Return client ports 1000 apart; the port before each and two after it are free as well."""
-    while True:
-        # Below the ports that the system chooses, also for the third member.
-        base_port = free_port() % 10_000 + 20_000
-        ports = [base_port + 1000 * number for number in range(3)]
-        if all(reserve_port(port + offset) for port in ports for offset in (-1, 0, 1, 2)):
-            return ports

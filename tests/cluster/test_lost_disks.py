@@ -17,7 +17,7 @@ from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.server.replacement import ReplaceRequest
 from raft.transport.handshake import Hello
 from tests.cluster.processes import NO_ANSWER, OTHER_SERVER, Cluster, Member, wait_for
-from tests.cluster.test_tls import Files, secure
+from tests.cluster.tls import Files, secure
 from tests.releases.sources import RELEASES, extract
 
 pytestmark = [

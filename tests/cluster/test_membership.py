@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.membership import add, all_names, member_id
 from tests.cluster.processes import OTHER_SERVER, Cluster, Member, free_port, wait_for
 
 pytestmark = pytest.mark.slow
@@ -139,22 +140,6 @@ def test_member_with_two_peer_urls_is_reached_through_one(tmp_path: Path) -> Non
         assert several.value("infra1", quorum="true") == "1"
 
 
-def add(through: Member, joining: Member):
-    return through.request("POST", "/v2/members", body={"peerURLs": [joining.peer_url]})
-
-
 def _added(through: Member, joining: Member):
     answer = add(through, joining)
     return answer.json() if answer.status == 201 else None
-
-
-def member_id(through: Member, name: str) -> str:
-    members = through.request("GET", "/v2/members").json()["members"]
-    return next(member["id"] for member in members if member["name"] == name)
-
-
-def all_names(through: Member, count: int) -> list[str]:
-    """Return the names of all members, or an empty list if there are not `count` names yet."""
-    members = through.request("GET", "/v2/members").json()["members"]
-    names = sorted(member["name"] for member in members)
-    return names if len(names) == count and all(names) else []

@@ -6,11 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.clocks import LIBFAKETIME, Clocks
 from tests.cluster.processes import OTHER_SERVER, Cluster, Member, request, wait_for
-from tests.cluster.small_disk import small_disk
-from tests.cluster.test_clocks import LIBFAKETIME, Clocks
-from tests.cluster.test_full_disk import MEGABYTES, fill_log
-from tests.cluster.test_tls import Files, secured
+from tests.cluster.small_disk import MEGABYTES, fill_log, small_disk
+from tests.cluster.tls import Files, secured
 
 PAGE = Path(__file__).parents[2] / "docs" / "errors.md"
 # A clock without a battery begins in 1970, and the certificates of the tests in 2000.

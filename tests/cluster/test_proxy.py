@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.cluster.processes import NO_ANSWER, OTHER_SERVER, Cluster, Member, wait_for
-from tests.cluster.test_tls import Files, secure, secured
+from tests.cluster.tls import Files, secure, secured
 
 pytestmark = [
     pytest.mark.slow,

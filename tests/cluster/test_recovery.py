@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.load import Load
+from tests.cluster.membership import add, all_names, member_id
 from tests.cluster.processes import OTHER_SERVER, Cluster, wait_for
-from tests.cluster.test_membership import add, all_names, member_id
 
 pytestmark = [
     pytest.mark.slow,

@@ -3,7 +3,6 @@
 import asyncio
 import random
 import sys
-from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
@@ -13,15 +12,8 @@ from pyetcd.client import Client
 from pyetcd.server.commands import COMMAND_VERSION
 from tests.cluster.clients import COUNTER, Clients
 from tests.cluster.load import OFTEN, compact_logs
-from tests.cluster.processes import (
-    COMMAND,
-    IMPORT_PATH,
-    OTHER_SERVER,
-    Cluster,
-    Member,
-    key_path,
-    wait_for,
-)
+from tests.cluster.processes import COMMAND, IMPORT_PATH, OTHER_SERVER, Cluster, key_path, wait_for
+from tests.cluster.upgrades import NEXT_RELEASE, hash_keys, restart, use_during
 from tests.releases.sources import MIXED, PREVIOUS, RELEASES, extract
 
 pytestmark = [
@@ -29,23 +21,6 @@ pytestmark = [
     pytest.mark.timeout(300),
     pytest.mark.skipif(OTHER_SERVER, reason="changes the code of a pyetcd member"),
 ]
-
-# A later release, which has a new command for the deletion of keys.
-NEXT_RELEASE = """
-from pyetcd.server import commands
-from pyetcd.v2 import state
-from pyetcd.v2.commands import Delete
-commands.COMMAND_VERSION += 1
-commands.DECLARED[Delete] = commands.DECLARED[Delete]._replace(version=commands.COMMAND_VERSION)
-from pyetcd.cli import main
-main()
-"""
-
-
-def restart(member: Member, command: list[str]) -> None:
-    member.terminate()
-    member.command = command
-    member.start()
 
 
 def test_new_command_is_refused_until_all_members_are_upgraded(tmp_path: Path) -> None:
@@ -110,21 +85,6 @@ def test_mixed_version_cluster_is_transparent_to_clients(release: str, tmp_path:
         assert len(set(events)) == len(events)
         assert written < set(events)
         assert others == [events, events]
-
-
-def hash_keys(member: Member) -> int:
-    """Return the hash of the v3 keys."""
-    answer = member.request("POST", "/v3/maintenance/hash", body={}).json()
-    return int(answer["hash"])
-
-
-async def use_during(cluster: Cluster, change: Callable[[Clients], None]) -> Clients:
-    """Use all members while another thread changes them."""
-    async with asyncio.TaskGroup() as group:
-        clients = Clients(cluster.members, group)
-        await asyncio.to_thread(change, clients)
-        await clients.end()
-    return clients
 
 
 def upgrade(cluster: Cluster, rng: random.Random, clients: Clients) -> None:

@@ -9,8 +9,8 @@ from textwrap import dedent, indent
 import pytest
 
 from pyetcd.server.commands import COMMAND_VERSION, DECLARED
+from tests.docs.manual import ROOT
 from tests.docs.page import Reader
-from tests.docs.test_pages import ROOT, reader  # noqa: F401 - a fixture
 
 SNIPPET = re.compile(r"^   ```python\n   # (\S+), (.*?)\n(.*?)^   ```$", re.MULTILINE | re.DOTALL)
 IMPORT = re.compile(r"^(?:from|import) .*\n", re.MULTILINE)
@@ -77,7 +77,7 @@ def insert(path: Path, place: str, snippet: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(240)
-def test_example_write_works_at_the_first_start(reader: Reader, tmp_path: Path) -> None:  # noqa: F811
+def test_example_write_works_at_the_first_start(reader: Reader, tmp_path: Path) -> None:
     # Other processes write bytecode to temporary files, which can disappear during the copy.
     temporary = shutil.ignore_patterns("*.pyc.*")
     for name in ("pyetcd", "raft", "scripts", "tests"):

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.docs.machines import Machines
+from tests.docs.manual import README, ROOT
 from tests.docs.page import Reader, blocks
-from tests.docs.test_pages import README, ROOT, reader  # noqa: F401 (a fixture)
 
 PAGE = (ROOT / "docs" / "deploy.md").read_text()
 COMMANDS = blocks(PAGE)[0].text.splitlines()
@@ -36,7 +36,7 @@ def test_readme_shows_commands_of_the_page() -> None:
 
 @pytest.fixture
 def machines(
-    reader: Reader,  # noqa: F811
+    reader: Reader,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> Iterator[Machines]:
@@ -86,7 +86,7 @@ class Administrator:
 @pytest.mark.slow
 @pytest.mark.timeout(400)
 def test_documented_steps_create_a_secure_cluster_that_can_grow_and_renew(
-    reader: Reader,  # noqa: F811
+    reader: Reader,
     machines: Machines,
     tmp_path: Path,
 ) -> None:
@@ -112,7 +112,7 @@ def test_documented_steps_create_a_secure_cluster_that_can_grow_and_renew(
 
 @pytest.mark.slow
 def test_install_script_overwrites_only_its_own_files(
-    reader: Reader,  # noqa: F811
+    reader: Reader,
     machines: Machines,
     tmp_path: Path,
 ) -> None:

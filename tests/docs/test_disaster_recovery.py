@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.processes import wait_for
+from tests.docs.manual import CLUSTER, ROOT
 from tests.docs.page import Reader, blocks
-from tests.docs.test_pages import CLUSTER, ROOT, reader  # noqa: F401
 from tests.s3_server import needs_s3, s3_server
 
 # The most that may be lost: two shipping intervals
@@ -45,7 +45,7 @@ START = "".join(shell(f"# terminal infra{n}\nenv $(cat infra{n}.env) pyetcd") fo
 
 @pytest.mark.slow
 @pytest.mark.timeout(240)
-def test_manual_restores_a_cluster_from_a_directory(reader: Reader) -> None:  # noqa: F811
+def test_manual_restores_a_cluster_from_a_directory(reader: Reader) -> None:
     backups, restore = sections("backups.md"), sections("restore.md")
     settings, start = CLUSTER.split("\nStart each member")
     reader.read(settings + backups["Back up to a directory"] + start, alone=True)
@@ -75,7 +75,7 @@ def test_manual_restores_a_cluster_from_a_directory(reader: Reader) -> None:  # 
 @pytest.mark.slow
 @pytest.mark.timeout(240)
 @needs_s3
-def test_manual_restores_a_cluster_from_s3(reader: Reader, tmp_path: Path) -> None:  # noqa: F811
+def test_manual_restores_a_cluster_from_s3(reader: Reader, tmp_path: Path) -> None:
     """The members have TLS and users, and are killed under load."""
     tls, page, restore = sections("tls.md"), sections("backups.md"), sections("restore.md")
     settings, client = blocks(tls["Start a new cluster with mutual TLS"])

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 import trustme
 
+from tests.docs.manual import ROOT
 from tests.docs.page import Reader, blocks
-from tests.docs.test_pages import ROOT, reader  # noqa: F401 (a fixture)
-from tests.raft.runtime.test_tls import issue
+from tests.raft.runtime.certificates import issue
 from tests.releases.sources import RELEASES
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
@@ -65,7 +65,7 @@ EARLIER = find_pages()
 
 
 @pytest.mark.parametrize("place", EARLIER)
-def test_earlier_manual_examples_work(place: str, reader: Reader, tmp_path: Path) -> None:  # noqa: F811
+def test_earlier_manual_examples_work(place: str, reader: Reader, tmp_path: Path) -> None:
     commit, name = place.split(":")
     page = re.sub(r"^(pip install|pytest) .*$", "true", EARLIER[place], flags=re.MULTILINE)
     for old, new in DOCUMENTED.items():

@@ -32,39 +32,20 @@ from pyetcd.system.log_outputs import JOURNAL
 from pyetcd.testing import ClientLink, Cluster, Server
 from pyetcd.v3 import errors
 from pyetcd.v3.services.cluster import _REFUSALS
-from tests.cluster.processes import OTHER_SERVER
-from tests.docs.page import Network, Reader, blocks, missing_lines
-from tests.raft.runtime.test_tls import issue
+from tests.docs.manual import CLUSTER, PROXIES, README, ROOT
+from tests.docs.page import Reader, blocks, missing_lines
+from tests.raft.runtime.certificates import issue
 from tests.real_etcd import ETCD
 
-ROOT = Path(__file__).parents[2]
-README = (ROOT / "README.md").read_text()
 API = (ROOT / "docs" / "v2-api.md").read_text()
 ERRORS = (ROOT / "docs" / "errors.md").read_text()
-CLUSTER, _, PROXIES = (ROOT / "docs" / "operations.md").read_text().partition("\n## Proxies")
 LIMITS = (ROOT / "docs" / "limits.md").read_text()
 MONITORING = (ROOT / "docs" / "monitoring.md").read_text()
 RECOVERY = (ROOT / "docs" / "recovery.md").read_text()
 RESTORE = (ROOT / "docs" / "restore.md").read_text()
 UNIT = ROOT / "deploy" / "pyetcd.service"
-TOOLS = ("bash", "curl", "ip", "nsenter", "openssl", "unshare")
 
 pytestmark = pytest.mark.timeout(240)
-
-
-@pytest.fixture
-def reader(tmp_path: Path):
-    """A reader with an empty directory and an own network."""
-    if OTHER_SERVER or not all(map(shutil.which, TOOLS)):
-        pytest.skip(f"needs pyetcd and {', '.join(TOOLS)}")
-    try:
-        network = Network()
-    except PermissionError as error:
-        pytest.skip(f"may not make a network: {error}")
-    reader = Reader(network, tmp_path)
-    yield reader
-    reader.close()
-    network.close()
 
 
 @pytest.mark.slow

@@ -1,24 +1,21 @@
 """Real members in one process: how they start, stop, restart and fail."""
 
 import asyncio
-import functools
 import json
 import re
 import shutil
 import socket
-from collections.abc import Callable, Coroutine
 from contextlib import closing
 from pathlib import Path
-from typing import ParamSpec
 
 import msgpack
 import pytest
 
 from pyetcd import bootstrap
 from pyetcd.client import AsyncClient, Unavailable
-from pyetcd.config import Config, parse
+from pyetcd.config import parse
 from pyetcd.http import ListenError
-from pyetcd.member import Member, RunningMember
+from pyetcd.member import Member
 from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.v2.store import Event
 from raft import CONFIG, NORMAL, DiskStorage, Envelope, StorageConfig
@@ -27,98 +24,7 @@ from raft.messages import Propose
 from raft.transport.handshake import MAGIC, Hello
 from tests.cluster.processes import free_port
 from tests.pyetcd.bootstrap.network import FakeNetwork
-from tests.virtual_time import no_loose_errors
-
-P = ParamSpec("P")
-PATIENCE_SECONDS = 20
-
-
-def in_loop(test: Callable[P, Coroutine[None, None, None]]) -> Callable[P, None]:
-    """Run a coroutine function in an event loop. An exception in a callback fails the test."""
-
-    @functools.wraps(test)
-    def run(*args: P.args, **kwargs: P.kwargs) -> None:
-        with asyncio.Runner() as runner, no_loose_errors(runner.get_loop()):
-            runner.run(test(*args, **kwargs))
-
-    return run
-
-
-class World:
-    """The members of one cluster, in this process."""
-
-    def __init__(self, directory: Path, size: int = 1, *flags: str) -> None:
-        self.flags = flags
-        self.directory = directory
-        self.peer_ports = [free_port() for _ in range(size)]
-        self.client_ports = [free_port() for _ in range(size)]
-        self.errors: list[BaseException] = []
-
-    def config(self, number: int = 0, *flags: str) -> Config:
-        """Return the configuration of a member."""
-        peers = [f"http://127.0.0.1:{port}" for port in self.peer_ports]
-        client = f"http://127.0.0.1:{self.client_ports[number]}"
-        argv = [
-            "-name",
-            f"m{number}",
-            "-data-dir",
-            str(self.data_dir(number)),
-            "-listen-client-urls",
-            client,
-            "-advertise-client-urls",
-            client,
-            "-listen-peer-urls",
-            peers[number],
-            "-initial-advertise-peer-urls",
-            peers[number],
-            "-initial-cluster",
-            ",".join(f"m{i}={url}" for i, url in enumerate(peers)),
-            "-heartbeat-interval",
-            "20",
-            "-election-timeout",
-            "200",
-            *self.flags,
-            *flags,
-        ]
-        return parse(argv, {})
-
-    def data_dir(self, number: int = 0) -> Path:
-        """Return the data directory of a member."""
-        return self.directory / f"m{number}"
-
-    async def start(self, number: int = 0, *flags: str) -> RunningMember:
-        """Start a member."""
-        return await RunningMember.start(
-            self.config(number, *flags),
-            die=self.errors.append,
-            on_removed=lambda: None,
-        )
-
-    async def ask(
-        self, method: str, path: str, body: str = "", number: int = 0, authorization: str = ""
-    ) -> tuple[int, bytes]:
-        """Send a request; return the status and the body of the response."""
-        port = self.client_ports[number]
-        reader, writer = await asyncio.open_connection("127.0.0.1", port)
-        head = [f"{method} {path} HTTP/1.1", "Host: x", "Connection: close"]
-        head.append("Content-Type: application/x-www-form-urlencoded")
-        head.append(f"Content-Length: {len(body)}")
-        head.append(f"Authorization: {authorization}")
-        writer.write("\r\n".join([*head, "", body]).encode())
-        data = await reader.read()
-        writer.close()
-        await writer.wait_closed()
-        answer, _, rest = data.partition(b"\r\n\r\n")
-        return int(answer.split()[1]), rest
-
-    async def until(self, condition: Callable[[], bool]) -> None:
-        """Wait until the condition holds."""
-        loop = asyncio.get_running_loop()
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            while not condition():
-                looked = asyncio.Event()
-                loop.call_later(0.005, looked.set)
-                await looked.wait()
+from tests.pyetcd.member_world import World, in_loop
 
 
 def names_in(directory: Path) -> list[str]:

@@ -25,57 +25,20 @@ from raft.codec import (
     pack,
 )
 from raft.messages import (
-    Append,
-    AppendReject,
-    AppendResponse,
     CommandVersion,
-    CommitTo,
     Envelope,
     Heartbeat,
     HeartbeatResponse,
-    InstallSnapshot,
     Message,
-    Poll,
-    PollResponse,
     PreVote,
     PreVoteResponse,
-    ProbeDisk,
     Propose,
-    ProposeReject,
-    ReadIndex,
-    ReadIndexResponse,
     Received,
     TimeoutNow,
-    Vote,
-    VoteResponse,
 )
-from raft.types import CONFIG, NOOP, NORMAL, Configuration, Entry, HardState, SnapshotMeta
+from raft.types import CONFIG, NOOP, NORMAL, Entry, HardState
+from tests.raft.sample_messages import MESSAGES, META
 
-META = SnapshotMeta(9, 2, Configuration((1, 2**64 - 1), (1, 5), (7,), (5,)), 2**63 - 1)
-# One of each class, in the order of their tags.
-MESSAGES: list[Message] = [
-    PreVote(5, 2),
-    PreVoteResponse(True, 5, 2),
-    Vote(0, 0, transfer=True),
-    VoteResponse(False, 0, 0),
-    TimeoutNow(),
-    Append(4, 2, 9, [Entry(5, 2, NORMAL, b"\0\xff", 7), Entry(6, 3, NOOP, b"", 9)]),
-    AppendResponse(0),
-    AppendReject(7, 5, 1),
-    InstallSnapshot(META),
-    Heartbeat(3, 0),
-    HeartbeatResponse(2**64 - 1),
-    Propose([(NORMAL, b"x"), (CONFIG, b"")]),
-    ProposeReject("no leader", [(NORMAL, b"x")]),
-    ReadIndex(1),
-    ReadIndexResponse(1, 2),
-    CommitTo(3),
-    CommandVersion(7),
-    Received(4),
-    Poll(8),
-    PollResponse(8, 0),
-    ProbeDisk(),
-]
 SETTINGS = settings(deadline=None, max_examples=60)
 
 

@@ -70,8 +70,7 @@ from raft import (
 from raft.codec import NEWEST_VERSION, encode_envelopes
 from raft.messages import Envelope
 from tests.pyetcd.server.applied import waiter
-from tests.raft.test_codec import MESSAGES
-from tests.raft.transport.test_handshake import HELLO
+from tests.raft.sample_messages import HELLO, MESSAGES
 
 SECOND: Final = 1_000_000_000
 TERM: Final = 2

@@ -13,8 +13,7 @@ from pyetcd.version import PREVIOUS_COMMAND_VERSION, PREVIOUS_RELEASE, VERSION, 
 from raft import CONFIG, DiskStorage, StorageConfig, decode_change
 from raft.codec import decode_envelopes, encode_envelopes
 from raft.transport.handshake import check_hello, decode_hello
-from tests.raft.test_codec import MESSAGES
-from tests.raft.transport.test_handshake import HELLO
+from tests.raft.sample_messages import HELLO, MESSAGES
 from tests.releases.members import check_ends
 from tests.releases.record import IDENTITY, Replica, record
 

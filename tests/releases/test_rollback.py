@@ -27,7 +27,7 @@ from tests.cluster.processes import (
     last_number,
     wait_for,
 )
-from tests.cluster.test_upgrade import NEXT_RELEASE, hash_keys, restart, use_during
+from tests.cluster.upgrades import NEXT_RELEASE, hash_keys, restart, use_during
 from tests.releases.sources import PREVIOUS, RELEASES, extract
 
 pytestmark = [

@@ -7,8 +7,8 @@ import pytest
 
 from pyetcd.testing.gateway import call
 from pyetcd.version import VERSION
+from tests.cluster.local_cluster import LocalCluster
 from tests.cluster.processes import wait_for
-from tests.cluster.test_local_cluster import LocalCluster
 
 pytestmark = pytest.mark.slow
 

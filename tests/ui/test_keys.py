@@ -2,31 +2,14 @@
 
 import json
 import re
-from base64 import b64decode, b64encode
 from urllib.request import Request, urlopen
 
 import pytest
 
 from pyetcd.testing.gateway import call, enable_auth
+from tests.ui.keys import delete, encode, get, put
 
 pytestmark = pytest.mark.slow
-
-
-def encode(data: str | bytes) -> str:
-    return b64encode(data.encode() if isinstance(data, str) else data).decode()
-
-
-def put(etcd, key, value="") -> None:
-    call(etcd.url, "kv/put", key=encode(key), value=encode(value))
-
-
-def delete(etcd, key, range_end=b"") -> None:
-    call(etcd.url, "kv/deleterange", key=encode(key), range_end=encode(range_end))
-
-
-def get(etcd, key) -> str | None:
-    found = call(etcd.url, "kv/range", key=encode(key)).get("kvs")
-    return b64decode(found[0].get("value", "")).decode() if found else None
 
 
 def delete_on(page) -> None:

@@ -7,8 +7,8 @@ import pytest
 
 from pyetcd.client.v3 import Client, LeaseLost
 from pyetcd.testing.gateway import call, enable_auth
-from tests.ui.test_keys import encode, get
-from tests.ui.test_users import log_in
+from tests.ui.actions import log_in
+from tests.ui.keys import encode, get
 
 pytestmark = pytest.mark.slow
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.ui.test_users import stop_timers
+from tests.ui.actions import stop_timers
 
 pytestmark = pytest.mark.slow
 

@@ -8,8 +8,8 @@ import pytest
 
 from pyetcd.testing.gateway import enable_auth
 from tests.cluster.processes import wait_for
-from tests.ui.test_keys import delete, get, put
-from tests.ui.test_users import log_in
+from tests.ui.actions import log_in
+from tests.ui.keys import delete, get, put
 
 pytestmark = pytest.mark.slow
 

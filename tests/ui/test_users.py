@@ -3,22 +3,9 @@
 import pytest
 
 from pyetcd.testing.gateway import enable_auth
+from tests.ui.actions import log_in, stop_timers
 
 pytestmark = pytest.mark.slow
-
-
-def log_in(page, name, password):
-    dialog = page.get_by_role("dialog", name="Log in")
-    dialog.get_by_label("Name").fill(name)
-    dialog.get_by_label("Password").fill(password)
-    dialog.get_by_role("button", name="Log in").click()
-    dialog.wait_for(state="detached")
-
-
-def stop_timers(page):
-    """Keep the timers of the page from firing. Call this before opening the page."""
-    page.clock.install(time=0)
-    page.clock.pause_at(3600)
 
 
 def test_new_user_can_log_in_and_sees_why_changes_are_refused(etcd, page):

@@ -1,8 +1,6 @@
 """A member without data finds its place with `-initial-cluster-state auto`."""
 
 import asyncio
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 from random import Random
 
@@ -12,30 +10,17 @@ from pyetcd.bootstrap import BootstrapError, Hooks, Identity, Plan, Start, plan
 from pyetcd.bootstrap.auto import BREAK_SECONDS, REMIND_SECONDS, AutoStart
 from pyetcd.bootstrap.founding import QUIET_SECONDS
 from pyetcd.bootstrap.new_id import draw_id, forget_id, saved_id
-from pyetcd.bootstrap.remote import Answer, Network, Unreachable
-from pyetcd.bootstrap.without_data import Dialer, Waiting
+from pyetcd.bootstrap.remote import Answer, Unreachable
+from pyetcd.bootstrap.without_data import Dialer
 from pyetcd.config import parse
 from pyetcd.parsers.urls import parse_urls_map
 from pyetcd.server.membership import Member, Membership, cluster_id
 from pyetcd.server.replacement import ReplaceRequest
-from raft import DirectoryOutdated, MemberRemoved
+from raft import DirectoryOutdated
 from raft.testing import virtual_time
 from raft.transport.handshake import Hello
-from tests.pyetcd.bootstrap.network import FakeNetwork
+from tests.pyetcd.bootstrap.world import NAMES, OLD, PEERS, RUNNING, A, B, C, World
 
-A, B, C = (f"http://1.0.0.{number}:1" for number in (1, 2, 3))
-PEERS = f"a={A},b={B},c={C}"
-FLAGS_ID = Membership.initial(parse_urls_map(PEERS), "etcd-cluster").id
-NAMES = {A: "a", B: "b", C: "c"}
-OLD = Member(1, "a", (A,), ("http://1.0.0.1:2",))
-RUNNING = Membership(
-    0xFEED,
-    {
-        1: OLD,
-        2: Member(2, "b", (B,), ("http://1.0.0.2:2",)),
-        3: Member(3, "c", (C,), ("http://1.0.0.3:2",)),
-    },
-)
 # As `pyetcdctl member add` leaves it
 UNNAMED = Member(1, "", (A,))
 # A new cluster in which no member has published its client URLs
@@ -43,49 +28,6 @@ UNPUBLISHED = Membership(
     cluster_id([1, 2, 3]),
     {member.id: member._replace(client_urls=()) for member in RUNNING.in_order()},
 )
-
-
-class World(FakeNetwork):
-    """Members with and without data, which can answer the question of a new one."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        # By peer URL; the last answer is repeated.
-        self.replies: dict[str, list[str]] = {}
-        self.waiting: Waiting | None = None
-        self.questions: list[Hello] = []
-        # Another member dials the old one.
-        self.dialers = {Dialer(RUNNING.id, 1, (B,))}
-
-    def add_empty(self, url: str, member: int, flags: int = FLAGS_ID, dialer: str = "") -> None:
-        """Let a member without data answer."""
-        page = Waiting(Member(member, NAMES[url], (url,)), flags)
-        if dialer:
-            page.dialers.add(Dialer(9, 9, (dialer,)))
-        self.answers[f"{url}/members"] = Answer(503, "", page.page())
-
-    def network(self) -> Network:
-        return super().network()._replace(ask=self._answer, open_ports=self._open)
-
-    async def _answer(self, url: str, hello: Hello) -> str:
-        self.questions.append(hello)
-        replies = self.replies.get(url)
-        if replies is None:
-            raise OSError("connection refused")
-        reply = replies.pop(0) if len(replies) > 1 else replies[0]
-        if reply == "removed":
-            raise MemberRemoved
-        if reply == "accepted":
-            changed = Membership(RUNNING.id, dict(RUNNING.members))
-            changed.replace(1, hello.sender, 2)
-            self.serve(changed, B, C)
-        return reply
-
-    @asynccontextmanager
-    async def _open(self, waiting: Waiting) -> AsyncIterator[None]:
-        self.waiting = waiting
-        waiting.dialers |= self.dialers
-        yield
 
 
 async def start(world: World, directory: Path, name: str = "a", extra: str = "") -> Plan:

@@ -16,7 +16,7 @@ from pyetcd.parsers.urls import parse_urls_map
 from pyetcd.server.membership import Membership, cluster_id
 from raft.testing import virtual_time
 from tests.pyetcd.bootstrap.network import FakeNetwork
-from tests.pyetcd.bootstrap.test_auto import FLAGS_ID, PEERS, A, B, World
+from tests.pyetcd.bootstrap.world import FLAGS_ID, PEERS, A, B, World
 
 FLAGS = Membership.initial(parse_urls_map("a=http://1.0.0.1:1,b=http://1.0.0.2:1"), "token")
 

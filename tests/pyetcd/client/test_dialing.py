@@ -9,7 +9,7 @@ import pytest
 from pyetcd.client.async_stream import Resolver
 from pyetcd.client.dialing import connect_tcp
 from pyetcd.client.transport import Address
-from tests.raft.transport.test_dialing import dead_address
+from tests.raft.transport.dead_address import dead_address
 
 
 @pytest.mark.slow

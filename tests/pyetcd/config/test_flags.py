@@ -2,6 +2,7 @@
 
 from pyetcd.config.command_line import help_text, read
 from pyetcd.config.flags import FLAGS, SECTIONS
+from tests.pyetcd.config.own_flags import OWN_FLAGS
 
 # All flags of etcd 2.3.8, including those of 0.4 that it still accepts.
 ETCD_FLAGS = """
@@ -51,11 +52,6 @@ peer-skip-client-san-verification pre-vote quota-backend-bytes raft-read-timeout
 self-signed-cert-validity snapshot-catchup-entries socket-reuse-address socket-reuse-port
 tls-max-version tls-min-version unsafe-no-fsync v2-deprecation warning-apply-duration
 warning-unary-request-duration watch-progress-notify-interval
-"""
-OWN_FLAGS = """
-backup-changes-interval backup-dir backup-interval client-cert-allowed-cn leader-priority
-max-backups max-daily-backups max-weekly-backups ui if-backups-exist
-quota-connection-bytes initial-root-password-file
 """
 
 

@@ -12,7 +12,7 @@ from pyetcd.config import ConfigError, ShowAndExit, parse
 from pyetcd.config.command_line import CLIENT_COMMANDS, Value, read
 from pyetcd.config.flags import FLAGS, Flag, Kind
 from pyetcd.ctl.commands import SHARED, V2, V3
-from tests.pyetcd.config.test_flags import OWN_FLAGS
+from tests.pyetcd.config.own_flags import OWN_FLAGS
 
 # The other two flags select an action rather than hold a value.
 SETTINGS = [flag for name, flag in FLAGS.items() if name not in ("version", "config-file")]

@@ -7,7 +7,7 @@ from pyetcd.http.budget import CONNECTION_BYTES, STALLED_SECONDS, ConnectionBudg
 from pyetcd.http.reservation import Reservation
 from tests.http import Wire, request
 from tests.pyetcd.http.handlers import Later, Streaming
-from tests.pyetcd.http.test_outbox import Client, Recorded
+from tests.pyetcd.http.recorded import Client, Recorded
 
 MB = 1_000_000
 

@@ -9,44 +9,16 @@ import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import Any
 
 import pytest
 import uvloop
 
 from pyetcd.certificates.files import TlsFiles
 from pyetcd.certificates.tls import Certificates
-from pyetcd.http import (
-    Handler,
-    Limits,
-    Listener,
-    ListenError,
-    Request,
-    StreamedResponse,
-    bind,
-)
+from pyetcd.http import Handler, Limits, Listener, ListenError, Request, StreamedResponse, bind
 from pyetcd.http.outbox import MAX_BACKLOG_BYTES
 from pyetcd.testing.certificates import Authority
 from tests.http import Response, answer_with, read_responses, request
-
-LOOPS: list[Callable[[], asyncio.AbstractEventLoop]] = [
-    uvloop.new_event_loop,
-    asyncio.new_event_loop,
-]
-
-
-@pytest.fixture(params=LOOPS, ids=["uvloop", "asyncio"])
-def run(request: pytest.FixtureRequest) -> Callable[[Awaitable[None]], None]:
-    """Return a function that runs a coroutine, and fails on errors in callbacks."""
-
-    def run_on_loop(main: Awaitable[None]) -> None:
-        errors: list[dict[str, Any]] = []
-        with asyncio.Runner(loop_factory=request.param) as runner:
-            runner.get_loop().set_exception_handler(lambda _, context: errors.append(context))
-            runner.run(asyncio.wait_for(main, 10))
-        assert not errors, errors
-
-    return run_on_loop
 
 
 @asynccontextmanager

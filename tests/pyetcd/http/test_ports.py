@@ -15,7 +15,6 @@ from pyetcd.http import Listener, ListenError
 from pyetcd.http.ports import Port, bind_urls, serve
 from pyetcd.testing.certificates import Authority
 from tests.http import answer_with, request
-from tests.pyetcd.http.test_listener import run  # noqa: F401  (a fixture)
 
 CLOSING = request(headers=["Connection: close"])
 
@@ -30,7 +29,7 @@ async def ask(opened: Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter
 
 
 def test_port_and_socket_serve_clients_with_and_without_tls(
-    run: Callable[[Awaitable[None]], None],  # noqa: F811
+    run: Callable[[Awaitable[None]], None],
     tmp_path: Path,
 ) -> None:
     authority = Authority(tmp_path)

@@ -18,9 +18,7 @@ from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.reading import NoObserver
 from pyetcd.maintenance.status import Status, read_status
 from pyetcd.server.apply import Applier
-from pyetcd.server.commands import AddMember, config_change, encode
-from pyetcd.server.membership import Member, Membership, member_id
-from pyetcd.v2.commands import Set, Ttl
+from pyetcd.server.membership import Membership, member_id
 from pyetcd.v2.state import V2State
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.database import DatabaseFile
@@ -29,41 +27,19 @@ from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
 from pyetcd.v3.store import Store
 from raft import (
-    CONFIG,
-    NORMAL,
     Configuration,
     DiskStorage,
-    Entry,
     HardState,
     Recovered,
     SnapshotMeta,
     StorageConfig,
     Write,
-    encode_change,
     encode_snapshot,
 )
 from tests.pyetcd.maintenance.restoring import restore
+from tests.pyetcd.maintenance.sample_member import IDENTITY, ME, NOW, URLS, applied, log
 
-URLS = ("http://a:1",)
-ME = Member(member_id(URLS, "t"), "infra0", URLS)
-IDENTITY = Identity(ME.id, 0xC1, ME.name, "t", False, (ME,))
-# Cluster time.
-NOW = 1_000_000_000_000_000_000
 NEW = {"x": ("http://x:1",), "y": ("http://y:1",)}
-
-
-def log() -> list[Entry]:
-    change = config_change(0, AddMember(ME.id, ME.name, ME.peer_urls))
-    put = encode(1, Set("/a", "value", False, Ttl(60, 0), False))
-    return [Entry(1, 1, CONFIG, encode_change(change)), Entry(2, 1, NORMAL, put, NOW)]
-
-
-def applied() -> Applier:
-    """Return the state after the log."""
-    applier = Applier([V2State(), V3State()], Membership(IDENTITY.cluster_id), NoObserver())
-    applier.cluster.add(ME)
-    applier.apply(log()[1:])
-    return applier
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ from pyetcd.maintenance.backup import digest_of
 from pyetcd.maintenance.doctor import examine
 from pyetcd.maintenance.reading import read
 from raft.storage.filesystem import DiskFiles
-from tests.pyetcd.maintenance.test_backup import IDENTITY, ME, NOW, applied, log
+from tests.pyetcd.maintenance.sample_member import IDENTITY, ME, NOW, applied, log
 
 
 @pytest.fixture

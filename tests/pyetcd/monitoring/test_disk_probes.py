@@ -12,7 +12,7 @@ from pyetcd.monitoring.prometheus import MetricsPage
 from pyetcd.monitoring.report import Report
 from tests.http import Wire, request
 from tests.pyetcd.fake_server import FIRST, SECOND, FakeServer
-from tests.pyetcd.monitoring.test_health_checks import begin
+from tests.pyetcd.monitoring.health_requests import begin
 from tests.virtual_time import virtual
 
 

@@ -1,19 +1,9 @@
 import pytest
 
 from pyetcd.errors import RaftInternal
-from pyetcd.http import Router
 from pyetcd.monitoring.health_checks import HealthChecks
-from pyetcd.pages import Ports, routes
-from tests.http import Wire, request
 from tests.pyetcd.fake_server import FakeServer
-
-
-def begin(server: FakeServer, path: str, *alarms: str) -> Wire:
-    return ask(HealthChecks(server, lambda: alarms), path)
-
-
-def ask(health: HealthChecks, path: str) -> Wire:
-    return Wire(Router(routes(Ports.METRICS, health=health))).send(request("GET", path))
+from tests.pyetcd.monitoring.health_requests import ask, begin
 
 
 def test_live_member_need_not_be_ready():

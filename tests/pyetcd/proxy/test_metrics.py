@@ -6,7 +6,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.http import request
-from tests.pyetcd.proxy.test_proxy import CLOSE, OK, proxy_of, refused_url
+from tests.pyetcd.proxy.proxies import CLOSE, OK, proxy_of, refused_url
 from tests.upstream import Upstream, answering, breaking_off, exchange
 
 pytestmark = pytest.mark.asyncio

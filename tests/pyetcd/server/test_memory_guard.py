@@ -2,21 +2,17 @@ import logging
 
 import pytest
 
-from pyetcd.config import parse
-from pyetcd.http.budget import ConnectionBudget
 from pyetcd.scheduler import finish
 from pyetcd.server import budget, memory_guard
-from pyetcd.server.memory_guard import MemoryGuard
-from pyetcd.sim.member import SimulatedMember
 from pyetcd.system.memory import container_limit
 from pyetcd.v2.commands import Delete
-from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.errors import NO_SPACE
 from pyetcd.v3.messages.maintenance import StatusRequest
 from pyetcd.v3.messages.rpc import CompactionRequest, DeleteRangeRequest, PutRequest
 from pyetcd.v3.services.quota import CHECK_SECONDS
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
-from tests.pyetcd.v3.services.clients import Client, set_quota
+from tests.pyetcd.server.container import Container
+from tests.pyetcd.v3.services.clients import Client
 
 MIB = 1 << 20
 V1 = "memory/%smemory.limit_in_bytes"
@@ -47,40 +43,6 @@ def test_limit_is_read_from_cgroup_files(tmp_path, groups, files, limit):
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(text)
     assert container_limit(tmp_path) == limit
-
-
-class Container:
-    """A guarded member whose data needs `factor` times the memory that it counts."""
-
-    def __init__(
-        self, member: SimulatedMember, limit: int | None, *flags: str, factor: float = 1
-    ) -> None:
-        config = parse(list(flags), {})
-        set_quota(member, config.quota_bytes)
-        self._store = member.v3_state.store
-        self.limit = limit
-        self.factor = factor
-        self.other_bytes = memory_guard.PROCESS_BYTES
-        self.budget = member.server.budget
-        self.connections = ConnectionBudget(config.connection_quota_bytes)
-        guard = MemoryGuard(
-            member.server, config, self.connections, lambda: self.limit, self.measure
-        )
-        guard.start()
-        AutoCompaction(member.server, member.v3_state, config).start()
-
-    def measure(self) -> int:
-        data = round(self.factor * (self._store.size + self._store.history_size))
-        return self.other_bytes + data + self.connections.used
-
-    @property
-    def mebibytes(self) -> tuple[int, int, int]:
-        """The budgets for data, history and connections."""
-        return (
-            self.budget.quota >> 20,
-            self.budget.history_limit >> 20,
-            self.connections.limit >> 20,
-        )
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from pyetcd.v3.machine.alarms import Alarm
 from pyetcd.v3.messages.maintenance import AlarmType
 from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.server.cluster import SimulatedCluster
-from tests.pyetcd.server.test_memory_guard import Container
+from tests.pyetcd.server.container import Container
 from tests.pyetcd.v3.services.clients import Client
 
 MIB = 1 << 20

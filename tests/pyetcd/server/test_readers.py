@@ -13,8 +13,8 @@ from pyetcd.v3.messages.rpc import PutRequest
 from raft import SnapshotMeta
 from tests.http import Wire, never, request
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
+from tests.pyetcd.v3.compacting import start
 from tests.pyetcd.v3.services.clients import set_quota
-from tests.pyetcd.v3.test_compaction import start
 
 VALUE_BYTES = 100_000
 KEYS = 12

@@ -15,7 +15,7 @@ from socket import AF_UNIX, SOCK_DGRAM, socket
 import pytest
 
 from pyetcd.system.watchdog import send_signs_of_life, watchdog_seconds
-from tests.pyetcd.test_member import World, in_loop
+from tests.pyetcd.member_world import World, in_loop
 
 UNIT = Path(__file__).parents[3] / "deploy" / "pyetcd.service"
 LIMIT = {"WATCHDOG_USEC": "200000"}

@@ -1,16 +1,14 @@
-from dataclasses import replace
 from itertools import pairwise
 
 import pytest
 
 from pyetcd.bbolt import Database
-from pyetcd.config import parse
 from pyetcd.scheduler import in_pieces
 from pyetcd.server import budget
 from pyetcd.server.budget import CHECK_SECONDS
 from pyetcd.server.commands import DECLARED
 from pyetcd.server.readers import PACING_SECONDS
-from pyetcd.v3.compaction import PROTECTED_SECONDS, AutoCompaction
+from pyetcd.v3.compaction import PROTECTED_SECONDS
 from pyetcd.v3.errors import RESOURCE_EXHAUSTED, UNAVAILABLE
 from pyetcd.v3.machine.commands import Compact
 from pyetcd.v3.messages import Message
@@ -27,6 +25,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
 from tests.pyetcd.server.cluster import put as put_v2
+from tests.pyetcd.v3.compacting import start
 from tests.pyetcd.v3.services.clients import RESPONSES, Client, RecordedCall, set_quota
 
 # A quarter of it is the limit for the history.
@@ -36,17 +35,6 @@ QUOTA = 200_000
 @pytest.fixture(autouse=True)
 def small_budgets(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(budget, "MIN_HISTORY_BYTES", 0)
-
-
-def start(
-    cluster: SimulatedCluster, quota_bytes: int = -1, history_bytes: int = 0, **limits: int
-) -> Client:
-    """Let all members compact; return a client of the leader."""
-    config = replace(parse([], {}), history_bytes=history_bytes, **limits)
-    for member in cluster.running():
-        set_quota(member, quota_bytes)
-        AutoCompaction(member.server, member.v3_state, config).start()
-    return Client(cluster, cluster.leader)
 
 
 def start_in_container() -> Client:

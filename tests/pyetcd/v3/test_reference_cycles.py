@@ -22,7 +22,7 @@ from pyetcd.v3.messages.lock import LockRequest
 from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, PutRequest
 from tests.cluster.processes import wait_for
 from tests.http import request
-from tests.pyetcd.v3.transport.test_grpc import call, callable_of
+from tests.pyetcd.v3.transport.grpc_calls import call, callable_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("collector_off")]
 

@@ -14,7 +14,7 @@ from pyetcd.v3.messages.rpc import DeleteRangeRequest, RangeRequest, RequestOp, 
 from pyetcd.v3.store import keys, ranges
 from raft.sim import Options
 from raft.sim.small_steps import limits_of
-from tests.pyetcd.v3.transport.test_grpc import call
+from tests.pyetcd.v3.transport.grpc_calls import call
 
 pytestmark = pytest.mark.sources_only("changes constants")
 

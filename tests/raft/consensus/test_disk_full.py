@@ -14,7 +14,6 @@ from raft.messages import (
     Envelope,
     Heartbeat,
     HeartbeatResponse,
-    Message,
     PreVote,
     PreVoteResponse,
     Propose,
@@ -24,18 +23,13 @@ from raft.messages import (
     VoteResponse,
 )
 from raft.types import NOOP, NORMAL, Entry
+from tests.raft.consensus.disks import SECOND, THIRD, sent
 from tests.raft.consensus.server import LabServer, make_followed_leader, make_leader, make_server
-
-SECOND, THIRD = Entry(2, 1, NORMAL, b"a"), Entry(3, 1, NORMAL, b"b")
 
 
 def fill(server: LabServer) -> LabServer:
     server.core.report_disk_full(full=True)
     return server
-
-
-def sent(envelopes: list[Envelope], recipient: int = 2) -> list[Message]:
-    return [envelope.message for envelope in envelopes if envelope.recipient == recipient]
 
 
 # ---------------------------------------------------------------------------------- followers

@@ -4,8 +4,8 @@ import pytest
 
 from raft.lab.server import LabServer
 from raft.messages import Heartbeat, ProbeDisk
+from tests.raft.consensus.disks import OVERDUE_TICKS, STALL_TICKS, follow
 from tests.raft.consensus.server import make_server
-from tests.raft.consensus.test_slow_disk import OVERDUE_TICKS, STALL_TICKS, follow
 from tests.raft.consensus.timed_cluster import HUNG, TimedCluster
 
 IDLE_TICKS = 10

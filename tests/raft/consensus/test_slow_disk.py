@@ -13,11 +13,8 @@ from raft.messages import (
     Received,
 )
 from raft.types import NORMAL, Entry
+from tests.raft.consensus.disks import OVERDUE_TICKS, SECOND, STALL_TICKS, THIRD, follow, sent
 from tests.raft.consensus.server import make_followed_leader, make_server
-from tests.raft.consensus.test_disk_full import SECOND, THIRD, sent
-
-# With ticks of 100 ms
-STALL_TICKS, OVERDUE_TICKS = 31, 62
 
 
 def slow_follower(**options: int) -> LabServer:
@@ -27,15 +24,6 @@ def slow_follower(**options: int) -> LabServer:
     assert server.core.applied_index == 1
     assert sent(server.tick(2)) == [Received(2)]
     return server
-
-
-def follow(server: LabServer, ticks: int) -> HeartbeatResponse:
-    """Let time pass with heartbeats, and return the last response."""
-    for _ in range(ticks):
-        server.tick(1)
-        (response,) = sent(server.receive(2, Heartbeat(1, 0)))
-    assert isinstance(response, HeartbeatResponse)
-    return response
 
 
 def lead(leader: LabServer, ticks: int, *stalled: int) -> None:

@@ -4,8 +4,8 @@ import pytest
 
 from raft.lab.server import LabServer
 from raft.messages import Heartbeat, PreVote, PreVoteResponse, Vote, VoteResponse
+from tests.raft.consensus.disks import sent
 from tests.raft.consensus.server import make_server
-from tests.raft.consensus.test_disk_full import sent
 from tests.raft.consensus.timed_cluster import ELECTION_TICKS, HUNG, TimedCluster
 
 

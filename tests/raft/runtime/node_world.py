@@ -1,11 +1,13 @@
 """Nodes for tests, with a real disk and a simulated network."""
 
 import asyncio
+import functools
 import os
 import random
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Coroutine, Iterable, Iterator
 from pathlib import Path
+from typing import ParamSpec
 
 from raft import (
     ConfigChange,
@@ -22,6 +24,7 @@ from raft import (
     bootstrap,
 )
 from tests.raft.storage.crash_files import UnflushedFiles
+from tests.virtual_time import no_loose_errors
 
 TICK_SECONDS = 0.001
 # Nothing in these tests takes longer.
@@ -236,3 +239,17 @@ class World:
     def snapshot_files(self) -> list[str]:
         """Return the names of the snapshots."""
         return sorted(path.name for path in (self.directory / "member" / "snap").iterdir())
+
+
+P = ParamSpec("P")
+
+
+def in_loop(test: Callable[P, Coroutine[None, None, None]]) -> Callable[P, None]:
+    """Run a test in a `ShiftedLoop`."""
+
+    @functools.wraps(test)
+    def run(*args: P.args, **kwargs: P.kwargs) -> None:
+        with asyncio.Runner(loop_factory=ShiftedLoop) as runner, no_loose_errors(runner.get_loop()):
+            runner.run(test(*args, **kwargs))
+
+    return run

@@ -16,7 +16,7 @@ from raft import (
     force_new_cluster,
 )
 from raft.runtime import disk_threads
-from tests.raft.runtime.test_server import running
+from tests.raft.runtime.server_cluster import running
 
 
 def move(directory: Path) -> None:

@@ -1,49 +1,18 @@
 """A node recovers, reports changes, and stops after any failure."""
 
 import asyncio
-import functools
 import threading
-from collections.abc import Callable, Coroutine
 from pathlib import Path
-from typing import ParamSpec
 
 import pytest
 
-from raft import (
-    ADD_VOTER,
-    Change,
-    ConfigChange,
-    Envelope,
-    Leadership,
-    ProposalDropped,
-    Stopped,
-)
+from raft import ADD_VOTER, Change, ConfigChange, Envelope, Leadership, ProposalDropped, Stopped
 from raft.errors import NotLeader
-from raft.messages import (
-    Heartbeat,
-    HeartbeatResponse,
-    InstallSnapshot,
-    PreVote,
-    Propose,
-)
+from raft.messages import Heartbeat, HeartbeatResponse, InstallSnapshot, PreVote, Propose
 from raft.runtime.disk_threads import DiskThread
 from raft.storage.snapshots import read_snapshot
 from raft.testing import virtual_time
-from tests.raft.runtime.node_world import TICK_SECONDS, TIMEOUT_SECONDS, ShiftedLoop, World
-from tests.virtual_time import no_loose_errors
-
-P = ParamSpec("P")
-
-
-def in_loop(test: Callable[P, Coroutine[None, None, None]]) -> Callable[P, None]:
-    """Run a test in a `ShiftedLoop`."""
-
-    @functools.wraps(test)
-    def run(*args: P.args, **kwargs: P.kwargs) -> None:
-        with asyncio.Runner(loop_factory=ShiftedLoop) as runner, no_loose_errors(runner.get_loop()):
-            runner.run(test(*args, **kwargs))
-
-    return run
+from tests.raft.runtime.node_world import TICK_SECONDS, TIMEOUT_SECONDS, ShiftedLoop, World, in_loop
 
 
 def pair(directory: Path) -> list[World]:

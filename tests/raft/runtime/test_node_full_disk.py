@@ -7,8 +7,7 @@ import pytest
 
 from raft import ProposalDropped
 from raft.runtime.disk_threads import COMPLAINT_SECONDS, ROOM_SECONDS, describe_full
-from tests.raft.runtime.node_world import World
-from tests.raft.runtime.test_node import in_loop
+from tests.raft.runtime.node_world import World, in_loop
 
 # The data fills half of a log file, when the next one is created, or most of it.
 HALF, MOST = b"h" * 33_000, b"m" * 50_000

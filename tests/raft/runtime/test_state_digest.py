@@ -2,36 +2,17 @@
 
 import bz2
 import gzip
-import json
 import lzma
 import pickle
 import random
 import zlib
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Any
 
 import msgpack
 import pytest
 
-from raft.runtime.state_digest import StateDigester, StateDigests
-
-
-@dataclass
-class Account:
-    owners: set[int]
-    balance: int
-
-
-def digests(*chunks: bytes) -> StateDigests:
-    digester = StateDigester()
-    digester.add(chunks)
-    return digester.finish()
-
-
-def as_json(value: object) -> bytes:
-    return json.dumps(value).encode()
-
+from tests.raft.runtime.digests import Account, as_json, digests
 
 ENCODINGS: list[Callable[[Any], bytes]] = [
     as_json,

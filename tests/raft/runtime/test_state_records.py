@@ -12,7 +12,7 @@ import msgpack
 import pytest
 
 from raft.runtime.state_digest import StateDigests
-from tests.raft.runtime.test_state_digest import Account, as_json, digests
+from tests.raft.runtime.digests import Account, as_json, digests
 
 EQUAL, REPORTED, STOPS = "equal", "reported", "stops"
 

@@ -9,16 +9,7 @@ import trustme
 from raft import TLS, InvalidRequest, ProposalDropped, Server
 from tests.cluster.processes import free_port
 from tests.raft.runtime.applications import Counter
-
-
-def issue(authority: trustme.CA, directory: Path) -> TLS:
-    """Write the files of one server."""
-    directory.mkdir(exist_ok=True)
-    certificate = authority.issue_cert("127.0.0.1")
-    certificate.cert_chain_pems[0].write_to_path(directory / "server.crt")
-    certificate.private_key_pem.write_to_path(directory / "server.key")
-    authority.cert_pem.write_to_path(directory / "authority.crt")
-    return TLS(directory / "server.crt", directory / "server.key", directory / "authority.crt")
+from tests.raft.runtime.certificates import issue
 
 
 def make(server_id: int, urls: dict[int, str], tls: TLS, directory: Path) -> Server[int]:

@@ -15,30 +15,17 @@ from hypothesis import strategies as st
 from raft.codec import Batch, encode_batch, pack
 from raft.errors import CorruptRecord
 from raft.storage.filesystem import DiskFiles, NoRoom
-from raft.storage.recovery import LogImage
 from raft.storage.segment import MAGIC, SECTOR, SegmentReader, encode_record
 from raft.storage.wal import Wal, list_segments
 from raft.types import NO_HARD_STATE, NORMAL, Configuration, Entry, HardState, SnapshotMeta
 from tests.raft.storage.crash_files import UnflushedFiles
+from tests.raft.storage.sample_logs import SEGMENT, entries, load
 
 pytestmark = pytest.mark.usefixtures("each_platform")
-
-SEGMENT = 8192
-
-
-def entries(first: int, count: int, size: int = 30, term: int = 1) -> list[Entry]:
-    return [Entry(i, term, NORMAL, b"\xab" * size) for i in range(first, first + count)]
 
 
 def create(directory: Path) -> Wal:
     return Wal.create(UnflushedFiles(), directory, b"me", SEGMENT)
-
-
-def load(directory: Path, snapshot_index: int = 0) -> LogImage:
-    wal, image, metadata = Wal.open(UnflushedFiles(), directory, snapshot_index, SEGMENT)
-    wal.close()
-    assert metadata == b"me"
-    return image
 
 
 def written(directory: Path, *sizes: int) -> tuple[Path, list[int]]:

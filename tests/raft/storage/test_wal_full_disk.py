@@ -12,7 +12,7 @@ from raft.storage.filesystem import NoRoom
 from raft.storage.wal import Wal
 from raft.types import HardState
 from tests.raft.storage.crash_files import UnflushedFiles
-from tests.raft.storage.test_wal import SEGMENT, entries, load
+from tests.raft.storage.sample_logs import SEGMENT, entries, load
 
 
 class FullFiles(UnflushedFiles):

@@ -6,7 +6,6 @@ import socket
 import ssl
 import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -18,6 +17,7 @@ from raft.testing import virtual_time
 from raft.transport import Tuning
 from raft.transport.dialing import StepTimeout, begin_step, open_stream, race, step_timeout
 from tests.raft.transport.conftest import Run
+from tests.raft.transport.dead_address import dead_address
 from tests.raft.transport.members import Member, cluster, stranger
 
 
@@ -52,16 +52,6 @@ def dns(monkeypatch: pytest.MonkeyPatch) -> Iterator[Resolver]:
     for thread in threading.enumerate():
         if thread.name == "raft-dns":
             thread.join()
-
-
-@contextmanager
-def dead_address(host: str, port: int = 0) -> Iterator[int]:
-    """Yield a port whose backlog is full, so that it drops packets as a firewall does."""
-    with (
-        socket.create_server((host, port), backlog=0) as server,
-        socket.create_connection(server.getsockname()),
-    ):
-        yield server.getsockname()[1]
 
 
 async def say_nothing(_: asyncio.StreamReader, __: asyncio.StreamWriter) -> None:

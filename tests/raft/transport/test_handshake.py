@@ -21,15 +21,7 @@ from raft.transport.handshake import (
     encode_answer,
     read_version,
 )
-
-HELLO = Hello(
-    cluster_id=0x7E27652122E8B2AE,
-    sender=0xCE2A822CEA30BFCA,
-    recipient=2,
-    text="0.1.0",
-    peer_urls=("http://10.0.0.1:2380", "http://[::1]:7001"),
-    snapshot=b"envelope",
-)
+from tests.raft.sample_messages import HELLO
 
 
 def check(data: bytes) -> Hello:

@@ -12,7 +12,7 @@ from raft.transport import Tcp
 from raft.transport.tunnel import Via, dial_through
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.members import QUICK, Member, cluster, heartbeat, hello, install, until
-from tests.raft.transport.test_tls import KEY_AND_CERTIFICATE, contexts
+from tests.raft.transport.tls_contexts import KEY_AND_CERTIFICATE, contexts
 
 TUNING = replace(QUICK, tick_seconds=0.01, silent_ticks=100)
 

@@ -5,9 +5,7 @@ import shutil
 import subprocess
 import threading
 import time
-from collections.abc import Callable
 from pathlib import Path
-from urllib.request import urlopen
 
 import pytest
 
@@ -23,31 +21,15 @@ from pyetcd.system.logs import NOTICE
 from pyetcd.testing import Server
 from pyetcd.v3.messages.rpc import PutRequest
 from raft import StorageConfig
+from tests.pyetcd.maintenance.archive.waiting import (
+    PATIENCE_SECONDS,
+    metric,
+    until,
+    wait_until_shipped,
+)
 from tests.real_etcd import ETCDUTL, needs_etcd
 
-PATIENCE_SECONDS = 30
 IDENTITY = new_identities({"a": ("http://a:1",)}, "t", "salt")["a"]
-
-
-def until(condition: Callable[[], object]) -> None:
-    """Wait until the condition holds."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, "it never happened"
-        time.sleep(0.01)
-
-
-def metric(server: Server, name: str) -> float:
-    with urlopen(f"{server.url}/metrics") as page:
-        lines = page.read().decode().splitlines()
-    return next(
-        float(line.split()[1]) for line in lines if line.startswith(f"pyetcd_backup_{name} ")
-    )
-
-
-def wait_until_shipped(server: Server) -> None:
-    now = time.time()
-    until(lambda: metric(server, "changes_last_success_timestamp_seconds") >= now)
 
 
 @pytest.fixture(scope="module")

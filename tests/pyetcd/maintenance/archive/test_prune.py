@@ -17,15 +17,15 @@ from pyetcd.maintenance.archive.catalog import Listing
 from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.archive.replaced import plan_deletions
 from pyetcd.v3.messages.rpc import PutRequest
-from tests.pyetcd.maintenance.archive.machines import HOUR, BackedUpSite, ctl, without_threads
-from tests.pyetcd.maintenance.archive.simulated import Storage
-from tests.pyetcd.maintenance.archive.test_branches import (
+from tests.pyetcd.maintenance.archive.branching import (
     restore,
     restored_keys,
     run_beside_a_copy,
     write,
 )
-from tests.pyetcd.maintenance.archive.test_retention import backup, recorded
+from tests.pyetcd.maintenance.archive.machines import HOUR, BackedUpSite, ctl, without_threads
+from tests.pyetcd.maintenance.archive.sample_backups import backup, recorded
+from tests.pyetcd.maintenance.archive.simulated import Storage
 from tests.virtual_time import virtual
 
 pytestmark = pytest.mark.slow

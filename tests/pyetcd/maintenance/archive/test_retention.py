@@ -7,24 +7,18 @@ import pytest
 
 from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.archive.branches import Branches
-from pyetcd.maintenance.archive.catalog import Backup, Listing, Name
+from pyetcd.maintenance.archive.catalog import Backup, Listing
 from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_name
 from pyetcd.maintenance.archive.choice import Ambiguous, choose, current_histories
-from pyetcd.maintenance.archive.full_backup import Beginning, End, Summary
 from pyetcd.maintenance.archive.retention import describe_retention, most_scheduled, prune, retained
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS
-from pyetcd.server.ancestry import Ancestry
 from raft import NORMAL, Entry
+from tests.pyetcd.maintenance.archive.sample_backups import backup, recorded
 from tests.pyetcd.maintenance.archive.simulated import Storage
 
 HOUR, DAY = 3600, 86_400
 MONDAY = 20_437 * DAY
 DEFAULTS = BackupConfig(Path(), HOUR, 24, 7, 4)
-
-
-def backup(time: int, keys: int = 100, *, cluster: int = 1, revision: int = 9, url="a") -> Backup:
-    summary = Summary(Position(1, 1), revision, keys, peer_urls=(url,))
-    return Backup(Name.create(time, cluster, "m"), 1, summary)
 
 
 def survivors(backups: list[Backup], config: BackupConfig = DEFAULTS) -> list[int]:
@@ -169,19 +163,6 @@ def test_unrelated_clusters_must_be_chosen_by_name(other: Backup) -> None:
     with pytest.raises(Ambiguous) as raised:
         chosen(Listing([[own], [other]], {}))
     assert raised.value.histories == [[own], [other]]
-
-
-def recorded(base: Backup, *seen: Backup, parent: int | None = None, generation: int = 0) -> Backup:
-    """Return the first backup of a history that began when the location held `seen`."""
-    ends = tuple(
-        End(*saved.history_id, saved.summary.position.index, saved.name.time) for saved in seen
-    )
-    summary = base.summary._replace(
-        generation=generation,
-        ancestry=None if parent is None else Ancestry(parent, 1, 1, 9),
-        beginning=Beginning(base.name.time, ends),
-    )
-    return base._replace(summary=summary)
 
 
 def test_branch_is_current_from_the_second_of_its_first_backup() -> None:

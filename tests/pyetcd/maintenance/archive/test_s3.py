@@ -1,9 +1,7 @@
 """Backups in a real S3 server, behind a link that can fail or stall."""
 
-import asyncio
 import errno
 import os
-import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -20,42 +18,13 @@ from pyetcd.maintenance.archive.replay import read_archive
 from pyetcd.maintenance.newest import find_newest
 from pyetcd.parsers.backup_location import S3Url
 from pyetcd.testing import Server
-from pyetcd.testing.relay import Link, Relay, copy, read, write
 from tests.cluster.processes import free_port
+from tests.pyetcd.maintenance.archive.bad_link import BadLink
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage
-from tests.pyetcd.maintenance.archive.test_members import metric, until, wait_until_shipped
+from tests.pyetcd.maintenance.archive.waiting import metric, until, wait_until_shipped
 from tests.s3_server import BUCKET, isolate_aws, needs_s3, s3_server
 
 pytestmark = pytest.mark.timeout(150)
-
-
-class BadLink(Relay):
-    """Can drop connections, hold back the bodies of uploads, or reject requests as S3 would."""
-
-    is_down = False
-    is_stalling = False
-    has_stalled = False
-    # Requests whose head matches this pattern get an error with this status and code.
-    rejects: tuple[str, int, str] | None = None
-
-    async def directions(self, link: Link):
-        return self._requests(link), copy(link.answers, link.client)
-
-    async def _requests(self, link: Link) -> None:
-        while True:
-            data = await read(link.requests)
-            while self.is_stalling and data.startswith(b"PUT "):
-                self.has_stalled = True
-                await asyncio.sleep(0.01)
-            if self.is_down:
-                raise EOFError
-            pattern, status, code = self.rejects or ("", 0, "")
-            if pattern and re.match(pattern.encode(), data, re.DOTALL):
-                body = f"<Error><Code>{code}</Code><Message>rejected</Message></Error>"
-                head = f"HTTP/1.1 {status} No\r\nConnection: close\r\nContent-Length: {len(body)}"
-                await write(link.client, f"{head}\r\n\r\n{body}".encode())
-            else:
-                await write(link.server, data)
 
 
 @pytest.fixture(scope="module")

@@ -19,7 +19,7 @@ from pyetcd.parsers.backup_location import S3Url
 from tests.pyetcd.maintenance.archive.machines import ctl
 from tests.pyetcd.maintenance.archive.s3_stand_in import Request, Response, StandIn, error
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage
-from tests.pyetcd.maintenance.test_backup import IDENTITY
+from tests.pyetcd.maintenance.sample_member import IDENTITY
 from tests.s3_server import isolate_aws
 
 pytestmark = pytest.mark.slow

@@ -11,7 +11,7 @@ from pyetcd.v3.machine.commands import Compact
 from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage, restored_content
 from tests.pyetcd.server.cluster import propose
-from tests.pyetcd.v3.test_compaction import start
+from tests.pyetcd.v3.compacting import start
 
 YEAR = 365 * 86_400 * 10**9
 FULL = "last_success_timestamp_seconds"

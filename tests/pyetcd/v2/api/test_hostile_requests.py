@@ -6,13 +6,8 @@ import pytest
 
 from tests.http import Wire, request
 from tests.pyetcd.v2.api.auth_world import AuthWorld, authorization
-from tests.pyetcd.v2.api.direct import FORM, Client
-
-
-def words(text: str) -> list[str]:
-    """Return the words of a text."""
-    return text.split()
-
+from tests.pyetcd.v2.api.direct import Client
+from tests.pyetcd.v2.api.random_requests import random_request, words
 
 # Spellings of `/b/secret`, its directories, and other keys that alice may not read.
 PATHS = words(r"""
@@ -56,23 +51,6 @@ def test_no_spelling_of_a_path_bypasses_permissions(world: AuthWorld, who: str |
             world.settle()
             changed = [event.key for event in world.store.history(before + 1) if event is not None]
             assert all(key.startswith("/a/") for key in changed), (method, path)
-
-
-FIELDS = words("""
-value prevValue prevIndex prevExist ttl waitIndex recursive sorted wait dir quorum stream refresh
-noValueOnSuccess x
-""")
-VALUES = ["", "1", "0", "-1", "true", "false", "x", "%", "%00", "%ff", "1e9", "9" * 19, "9" * 5000]
-PARTS = ["a", "b", "_c", "", ".", "..", "%2f", "%00", "%ff", "é", "x" * 300]
-
-
-def random_request(rng: random.Random) -> bytes:
-    """Return a request on keys whose parameters are sometimes valid."""
-    path = "/".join(rng.choices(PARTS, k=rng.randrange(5)))
-    fields = [f"{rng.choice(FIELDS)}={rng.choice(VALUES)}" for _ in range(rng.randrange(5))]
-    query, body = "&".join(fields[:2]), "&".join(fields[2:]).encode()
-    method = rng.choice(["GET", "GET", "HEAD", "PUT", "PUT", "PUT", "POST", "DELETE", "PATCH"])
-    return request(method, f"/v2/keys/{path}?{query}", body, [FORM])
 
 
 @pytest.mark.slow

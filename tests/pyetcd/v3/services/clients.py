@@ -16,7 +16,7 @@ from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services import methods
 from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.transport.call import Receiver
-from tests.pyetcd.http.test_outbox import Client as Connection
+from tests.pyetcd.http.recorded import Client as Connection
 from tests.pyetcd.server.cluster import SimulatedCluster
 
 RESPONSES = {name: row.method.response for name, row in METHODS.items()}

@@ -1,6 +1,5 @@
 """Users and permissions of the v3 API on a whole cluster."""
 
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -63,42 +62,7 @@ from pyetcd.v3.messages.rpc import (
 from tests.pyetcd.server.applied import change_auth
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall, cut_off
-
-REVOCATION = AuthRoleRevokePermissionRequest("r", b"a")
-
-
-@dataclass
-class Secured:
-    """A cluster with auth, where alice may read and write the key `a`."""
-
-    cluster: SimulatedCluster
-    client: Client
-    root: str
-    alice: str
-
-
-def secured(servers: int = 1, **limits: Any) -> Secured:
-    cluster = SimulatedCluster(servers)
-    client = Client(cluster, cluster.leader, **limits)
-    permission = Permission(Type.READWRITE, b"a")
-    for name, request in (
-        ("UserAdd", AuthUserAddRequest("root", "pw")),
-        ("UserGrantRole", AuthUserGrantRoleRequest("root", "root")),
-        ("UserAdd", AuthUserAddRequest("alice", "pw")),
-        ("RoleAdd", AuthRoleAddRequest("r")),
-        ("UserGrantRole", AuthUserGrantRoleRequest("alice", "r")),
-        ("RoleGrantPermission", AuthRoleGrantPermissionRequest("r", permission)),
-        ("AuthEnable", AuthEnableRequest()),
-    ):
-        assert client.ask(f"Auth.{name}", request).header.revision == 1
-    return Secured(cluster, client, authenticate(client, "root"), authenticate(client, "alice"))
-
-
-def authenticate(client: Client, user: str, password: str = "pw") -> Any:
-    """Return a token, or an error."""
-    response = client.ask("Auth.Authenticate", AuthenticateRequest(user, password))
-    return response if isinstance(response, tuple) else response.token
-
+from tests.pyetcd.v3.services.secured import REVOCATION, Secured, authenticate, secured
 
 # ------------------------------------------------------------------------------ authentication
 

@@ -19,45 +19,18 @@ from pyetcd.v3.messages.auth_service import (
     AuthUserAddRequest,
     AuthUserGrantRoleRequest,
 )
-from pyetcd.v3.messages.browse import (
-    ChildrenRequest,
-    ChildrenResponse,
-    SearchRequest,
-    UsageRequest,
-)
+from pyetcd.v3.messages.browse import ChildrenRequest, ChildrenResponse, SearchRequest, UsageRequest
 from pyetcd.v3.messages.candidates import CandidatesRequest
 from pyetcd.v3.messages.parts import json_pieces
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from pyetcd.v3.store import Store
 from tests.pyetcd.server.applied import change_auth
 from tests.pyetcd.server.cluster import SimulatedCluster
-from tests.pyetcd.v3.services.clients import Client, RecordedCall
-from tests.pyetcd.v3.services.test_auth import secured
+from tests.pyetcd.v3.services.clients import Client
+from tests.pyetcd.v3.services.json_calls import JsonCall, ask
+from tests.pyetcd.v3.services.secured import secured
 
 LONG_KEY = b"k" * 200_000
-
-
-class JsonCall(RecordedCall):
-    """Receives messages that have no binary form."""
-
-    def send(self, message: Message) -> None:
-        self.messages.append(message)
-
-
-def ask(client: Client, name: str, request: Message, token: str = "") -> Any:
-    """Call a method, and return the keys in its response or its error."""
-    call = JsonCall(ChildrenResponse, {"token": token})
-    method: Any = client.methods[f"Browse.{name}"]
-    method(request, call)
-    client.cluster.run(0.5)
-    if call.ended != "OK":
-        return call.ended
-    (response,) = call.messages
-    if name == "Outline":
-        return response.starts
-    if name == "Usage":
-        return [child.key for child in response.largest]
-    return [item.key for item in (response.children if name == "Children" else response.kvs)]
 
 
 def test_search_finds_keys_that_were_just_deleted_together() -> None:

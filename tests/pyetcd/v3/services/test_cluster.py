@@ -42,7 +42,7 @@ from pyetcd.v3.messages.maintenance import (
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
-from tests.pyetcd.v3.services.test_browse import ask as browse
+from tests.pyetcd.v3.services.json_calls import ask as browse
 
 URL = "http://new:1"
 STRICT = Load(snapshot_count=1000, strict_reconfig_check=True)

@@ -15,7 +15,7 @@ from pyetcd.v3.services.coroutines import ClientLeft, as_callback, until, until_
 from tests.pyetcd.server.applied import change_auth
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
-from tests.pyetcd.v3.services.test_auth import REVOCATION, secured
+from tests.pyetcd.v3.services.secured import REVOCATION, secured
 
 
 def start(method: Any) -> RecordedCall:

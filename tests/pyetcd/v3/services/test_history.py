@@ -39,8 +39,8 @@ from pyetcd.v3.services import history
 from pyetcd.v3.services.quota import CHECK_SECONDS
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, set_quota
-from tests.pyetcd.v3.services.test_auth import secured
-from tests.pyetcd.v3.services.test_browse import JsonCall
+from tests.pyetcd.v3.services.json_calls import JsonCall
+from tests.pyetcd.v3.services.secured import secured
 
 METHODS = {request: row.method for request, row in BY_REQUEST.items()}
 FOLDER = (b"f/", b"f0")

@@ -5,30 +5,11 @@ import pytest
 from pyetcd.v3.errors import KEY_NOT_PROVIDED, UNKNOWN
 from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest
 from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
-from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
+from pyetcd.v3.messages.rpc import PutRequest
 from pyetcd.v3.services.lock import SESSION_EXPIRED
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
-
-
-def start(servers: int = 1, **options: int) -> tuple[SimulatedCluster, Client]:
-    """Start a cluster with the leases 1 to 4."""
-    cluster = SimulatedCluster(servers, **options)
-    client = Client(cluster, cluster.leader)
-    for lease_id in range(1, 5):
-        client.ask("Lease.LeaseGrant", LeaseGrantRequest(1000, lease_id))
-    return cluster, client
-
-
-def lock(cluster: SimulatedCluster, client: Client, lease_id: int) -> RecordedCall:
-    call = client.begin("Lock.Lock", LockRequest(b"l", lease_id))
-    cluster.run(0.1)
-    return call
-
-
-def keys(client: Client) -> list[bytes]:
-    """Return the keys of the lock."""
-    return [kv.key for kv in client.ask("KV.Range", RangeRequest(b"l/", b"l0")).kvs]
+from tests.pyetcd.v3.services.locks import keys, lock, start
 
 
 def test_lock_is_granted_in_request_order():

@@ -9,7 +9,7 @@ from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, PutRequest
 from pyetcd.v3.services import lock_listing
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
-from tests.pyetcd.v3.services.test_browse import JsonCall
+from tests.pyetcd.v3.services.json_calls import JsonCall
 
 
 def test_candidates_are_listed_in_their_order_with_their_hosts():

@@ -9,7 +9,7 @@ from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
 from pyetcd.v3.services.election import NOT_LEADER
 from pyetcd.v3.services.lock import SESSION_EXPIRED
 from tests.pyetcd.v3.services.clients import Client
-from tests.pyetcd.v3.services.test_lock import keys, lock, start
+from tests.pyetcd.v3.services.locks import keys, lock, start
 
 
 @pytest.fixture(params=["Lock.Lock", "Election.Campaign"])

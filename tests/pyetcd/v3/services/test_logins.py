@@ -15,7 +15,7 @@ from pyetcd.v3.services.guard import Guard, Login
 from pyetcd.v3.services.tokens import SimpleTokens
 from tests.pyetcd.server.applied import captured
 from tests.pyetcd.v3.services.clients import RecordedCall
-from tests.pyetcd.v3.services.test_auth import Secured, secured
+from tests.pyetcd.v3.services.secured import Secured, secured
 
 NEW_PASSWORD = {"UserChangePassword": api.AuthUserChangePasswordRequest("alice", "new")}
 NEW_USER = {

@@ -18,42 +18,21 @@ from pyetcd.v3.messages.rpc import (
     RequestOp,
     TxnRequest,
     WatchCancelRequest,
-    WatchCreateRequest,
     WatchProgressRequest,
     WatchRequest,
 )
 from pyetcd.v3.services.leader_check import MAX_MISSES
-from pyetcd.v3.services.watch import (
-    STOPPED_PER_STEP,
-    STREAM_BYTES,
-    WATCH_BYTES,
-)
+from pyetcd.v3.services.watch import STOPPED_PER_STEP, STREAM_BYTES, WATCH_BYTES
 from pyetcd.v3.services.watch_delivery import HISTORY_LIMIT, WATCHES_PER_STEP, OneWatch
 from pyetcd.v3.store.ranges import PAGE_BYTES
 from pyetcd.v3.store.watchers import AT_ONCE_BYTES, CHANGE_BYTES, LISTED_BYTES, WATCHER_BYTES
-from pyetcd.v3.transport.call import Receiver
-from tests.pyetcd.http.test_outbox import Client as Connection
+from tests.pyetcd.http.recorded import Client as Connection
 from tests.pyetcd.server.cluster import SimulatedCluster
-from tests.pyetcd.v3.services.clients import Client, RecordedCall
+from tests.pyetcd.v3.services.clients import Client
+from tests.pyetcd.v3.services.watches import create, put, revisions
 
 # How many watches are notified of a put of "a" at once
 WATCHES_AT_ONCE = -(-AT_ONCE_BYTES // (WATCHER_BYTES + CHANGE_BYTES + 1))
-
-
-def create(requests: Receiver, key: bytes = b"a", **options: Any) -> None:
-    requests.on_message(WatchRequest(create_request=WatchCreateRequest(key, **options)))
-
-
-def put(cluster: SimulatedCluster, count: int = 1, key: bytes = b"a") -> None:
-    client = Client(cluster, cluster.leader)
-    calls = [client.begin("KV.Put", PutRequest(key, b"%d" % number)) for number in range(count)]
-    cluster.run(0.5)
-    assert all(call.ended == "OK" for call in calls)
-
-
-def revisions(call: RecordedCall) -> list[int]:
-    """Return the revisions of the events since the last call of this function."""
-    return [event.kv.mod_revision for message in call.take() for event in message.events]
 
 
 def test_watch_on_follower_receives_each_change_once():

@@ -3,7 +3,7 @@
 from pyetcd.v3.messages.rpc import WatchProgressRequest, WatchRequest
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
-from tests.pyetcd.v3.services.test_watch import create, put, revisions
+from tests.pyetcd.v3.services.watches import create, put, revisions
 
 PROGRESS = WatchRequest(progress_request=WatchProgressRequest())
 

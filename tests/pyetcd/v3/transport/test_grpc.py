@@ -40,14 +40,12 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
-from pyetcd.v3.messages.services import SERVICES
 from pyetcd.v3.transport.call import Methods
 from pyetcd.v3.transport.grpc import GrpcServer
 from tests.http import never, read_responses
 from tests.http2 import Frame, OneConnection, ServerThread, field, head
 from tests.pyetcd.v3.fake_services import FakeServices, Timers, Watch
-
-METHODS = {method.name: (path.decode(), method) for path, method in SERVICES.items()}
+from tests.pyetcd.v3.transport.grpc_calls import METHODS, call, callable_of
 
 
 class Server(ServerThread):
@@ -71,20 +69,6 @@ def channel(server: Server) -> Iterator[grpc.Channel]:
     """Return a connected client."""
     with grpc.insecure_channel(f"127.0.0.1:{server.port}") as channel:
         yield channel
-
-
-def callable_of(channel: grpc.Channel, name: str) -> Any:
-    """Return the client's side of a method."""
-    path, method = METHODS[name]
-    create = channel.stream_stream if method.client_streams else channel.unary_unary
-    return create(
-        path, request_serializer=lambda m: m.encode(), response_deserializer=method.response.decode
-    )
-
-
-def call(channel: grpc.Channel, name: str, request: Message) -> Any:
-    """Return the response of a method."""
-    return callable_of(channel, name)(request, timeout=20)
 
 
 def call_of(name: str) -> bytes:

@@ -1,0 +1,39 @@
+"""Restarts members with another release while clients use them."""
+
+import asyncio
+from collections.abc import Callable
+
+from tests.cluster.clients import Clients
+from tests.cluster.processes import Cluster, Member
+
+# A later release, which has a new command for the deletion of keys.
+NEXT_RELEASE = """
+from pyetcd.server import commands
+from pyetcd.v2 import state
+from pyetcd.v2.commands import Delete
+commands.COMMAND_VERSION += 1
+commands.DECLARED[Delete] = commands.DECLARED[Delete]._replace(version=commands.COMMAND_VERSION)
+from pyetcd.cli import main
+main()
+"""
+
+
+def restart(member: Member, command: list[str]) -> None:
+    member.terminate()
+    member.command = command
+    member.start()
+
+
+def hash_keys(member: Member) -> int:
+    """Return the hash of the v3 keys."""
+    answer = member.request("POST", "/v3/maintenance/hash", body={}).json()
+    return int(answer["hash"])
+
+
+async def use_during(cluster: Cluster, change: Callable[[Clients], None]) -> Clients:
+    """Use all members while another thread changes them."""
+    async with asyncio.TaskGroup() as group:
+        clients = Clients(cluster.members, group)
+        await asyncio.to_thread(change, clients)
+        await clients.end()
+    return clients

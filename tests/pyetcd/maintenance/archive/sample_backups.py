@@ -1,0 +1,24 @@
+"""Creates catalog entries of backups without any files."""
+
+from pyetcd.maintenance.archive.catalog import Backup, Name
+from pyetcd.maintenance.archive.changes import Position
+from pyetcd.maintenance.archive.full_backup import Beginning, End, Summary
+from pyetcd.server.ancestry import Ancestry
+
+
+def backup(time: int, keys: int = 100, *, cluster: int = 1, revision: int = 9, url="a") -> Backup:
+    summary = Summary(Position(1, 1), revision, keys, peer_urls=(url,))
+    return Backup(Name.create(time, cluster, "m"), 1, summary)
+
+
+def recorded(base: Backup, *seen: Backup, parent: int | None = None, generation: int = 0) -> Backup:
+    """Return the first backup of a history that began when the location held `seen`."""
+    ends = tuple(
+        End(*saved.history_id, saved.summary.position.index, saved.name.time) for saved in seen
+    )
+    summary = base.summary._replace(
+        generation=generation,
+        ancestry=None if parent is None else Ancestry(parent, 1, 1, 9),
+        beginning=Beginning(base.name.time, ends),
+    )
+    return base._replace(summary=summary)

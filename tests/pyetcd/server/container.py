@@ -1,0 +1,43 @@
+"""A member in a simulated container with a memory limit."""
+
+from pyetcd.config import parse
+from pyetcd.http.budget import ConnectionBudget
+from pyetcd.server import memory_guard
+from pyetcd.server.memory_guard import MemoryGuard
+from pyetcd.sim.member import SimulatedMember
+from pyetcd.v3.compaction import AutoCompaction
+from tests.pyetcd.v3.services.clients import set_quota
+
+
+class Container:
+    """A guarded member whose data needs `factor` times the memory that it counts."""
+
+    def __init__(
+        self, member: SimulatedMember, limit: int | None, *flags: str, factor: float = 1
+    ) -> None:
+        config = parse(list(flags), {})
+        set_quota(member, config.quota_bytes)
+        self._store = member.v3_state.store
+        self.limit = limit
+        self.factor = factor
+        self.other_bytes = memory_guard.PROCESS_BYTES
+        self.budget = member.server.budget
+        self.connections = ConnectionBudget(config.connection_quota_bytes)
+        guard = MemoryGuard(
+            member.server, config, self.connections, lambda: self.limit, self.measure
+        )
+        guard.start()
+        AutoCompaction(member.server, member.v3_state, config).start()
+
+    def measure(self) -> int:
+        data = round(self.factor * (self._store.size + self._store.history_size))
+        return self.other_bytes + data + self.connections.used
+
+    @property
+    def mebibytes(self) -> tuple[int, int, int]:
+        """The budgets for data, history and connections."""
+        return (
+            self.budget.quota >> 20,
+            self.budget.history_limit >> 20,
+            self.connections.limit >> 20,
+        )

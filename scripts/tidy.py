@@ -1,4 +1,4 @@
-"""Find modules that nothing imports, and names in the documents that no longer exist.
+"""Find unused modules, imports of test modules, and names in the documents that no longer exist.
 
 `make lint` runs it.
 """
@@ -25,6 +25,7 @@ ROOTS = {
     "raft.objects",
     *(f"pyetcd.ctl.{module}" for module, _ in (*V3.values(), *V2.values(), *SHARED.values())),
 }
+TEST_MODULE = re.compile(r"tests(\.(?!test_)\w+)*\.test_\w+")
 LINK = re.compile(r"\[[^\]\n]*\]\(([^)\s]+)\)")
 QUOTED = re.compile(r"`([^`\n]+)`")
 # A file and the name of something in it, such as `scripts/tidy.py`: `main`.
@@ -48,6 +49,17 @@ def unused_modules(root: Path) -> Iterator[str]:
         if name.startswith(PACKAGES) and path.stem not in ("__init__", "__main__"):
             if name not in imported | ROOTS:
                 yield f"{path.relative_to(root)}:1: nothing imports {name}"
+
+
+def imported_tests(root: Path) -> Iterator[str]:
+    """Find imports of test modules."""
+    for folder in ("tests", "scripts"):
+        for path in sorted((root / folder).rglob("*.py")):
+            for name in sorted(filter(TEST_MODULE.fullmatch, imports(path))):
+                yield (
+                    f"{path.relative_to(root)}:1: imports {name};"
+                    " move the shared code to a helper module or to conftest.py"
+                )
 
 
 def imports(path: Path) -> set[str]:
@@ -118,7 +130,7 @@ def link_exists(document: Path, link: str) -> bool:
 
 def main(root: Path) -> int:
     """Print all problems, and return 1 if there are any."""
-    problems = [*unused_modules(root), *dead_names(root)]
+    problems = [*unused_modules(root), *imported_tests(root), *dead_names(root)]
     print("\n".join(problems), end="\n" if problems else "")
     return 1 if problems else 0
 

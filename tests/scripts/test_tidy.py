@@ -35,3 +35,22 @@ def test_tidy_finds_unused_modules_and_dead_names(
         "docs/a.md:7: gone in ../raft/used.py does not exist",
         "raft/b.md:1: gone.md does not exist",
     ]
+
+
+@pytest.mark.parametrize(
+    ("statement", "is_rejected"),
+    [
+        ("from tests.a.test_b import helper", True),
+        ("from tests.a import test_b as other", True),
+        ("def load():\n    import tests.a.test_b", True),
+        ("from tests.a.helpers import helper", False),
+    ],
+)
+def test_tidy_rejects_imports_of_test_modules(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], statement: str, is_rejected: bool
+) -> None:
+    (tmp_path / "Makefile").touch()
+    (tmp_path / "tests").mkdir()
+    (tmp_path / "tests/test_c.py").write_text(statement)
+    assert main(tmp_path) == is_rejected
+    assert capsys.readouterr().out.count("test_c.py:1: imports tests.a.test_b;") == is_rejected

@@ -23,8 +23,6 @@ _MAX_CLOCKS: Final = 1000
 # The size of the author list above which compaction drops authors with no retained revisions
 _MAX_USERS: Final = 1000
 _LAST_SECOND: Final = 2**32 - 1
-# Closes the runs of a branch, so that its last timestamp is not applied to later revisions
-_UNKNOWN: Final = -1
 _revision_of: Final = attrgetter("revision")
 
 
@@ -48,8 +46,6 @@ class RevisionTimes:
     def __init__(self) -> None:
         # Each revision's cluster time in seconds, shifted to align with the wall clock's seconds
         self._seconds = Runs()
-        # The last runs of `_seconds` before this branch, which are too far back for `Runs` to hold
-        self._earlier: list[tuple[int, int]] = []
         # Each revision's author, as an index into `_users`
         self._writers = Runs()
         # User names, with the same special values as `Origin.user`
@@ -60,7 +56,6 @@ class RevisionTimes:
 
     def install(self, other: "RevisionTimes") -> None:
         self._seconds, self._writers = other._seconds, other._writers
-        self._earlier = other._earlier
         self._users, self._places = other._users, other._places
         self._set_clocks(other._clocks)
 
@@ -83,13 +78,12 @@ class RevisionTimes:
             self._writers.add(before + 1, place)
 
     def start_branch(self, now: int, clock: int, revision: int) -> None:
-        """Jump to `revision`, keeping only the timestamps that a compaction would keep."""
+        """Jump to `revision`, keeping the most recent timestamps and authors."""
         if self._clocks:
             # Cluster time stood still, and `SetClock` has to wait until all members have started.
             self.set_clock(now, clock, revision - 1, revision)
-        runs = [*self._earlier, *self._seconds.last_runs(MAX_OLD_TIMES), (revision, _UNKNOWN)]
-        self._earlier = runs[-MAX_OLD_TIMES:]
-        self._seconds, self._writers = Runs(), Runs()
+        self._seconds = self._seconds.jump_to(revision, keep=MAX_OLD_TIMES)
+        self._writers = self._writers.jump_to(revision, keep=MAX_OLD_TIMES)
         self._seconds.add(revision, self._second_of(now))
 
     def _second_of(self, now: int) -> int:
@@ -115,7 +109,7 @@ class RevisionTimes:
         if since == first.revision:
             # The new clock replaces the first clock, so no earlier timestamps need preserving. If
             # the new clock is behind, assume that the first clock was wrong all along.
-            second = self._second_at(since) or 0
+            second = self._seconds.at(since) or 0
             earliest = min(first.earliest, second + offset // SECOND)
         kept = [earlier for earlier in clocks[1 - _MAX_CLOCKS :] if earlier.revision < since]
         self._set_clocks([*kept, Clock(since, offset, earliest)])
@@ -124,6 +118,7 @@ class RevisionTimes:
         """Drop the authors and most of the timestamps of the revisions before `revision`."""
         self._seconds.drop_before(revision, keep=MAX_OLD_TIMES)
         self._writers.drop_before(revision, keep=0)
+        self._writers.earlier = []
         if len(self._users) > _MAX_USERS:
             self._users = [self._users[place] for place in self._writers.renumber()]
             self._places = {user: place for place, user in enumerate(self._users)}
@@ -151,16 +146,10 @@ class RevisionTimes:
     def time_of(self, revision: int) -> int:
         """Return the Unix time at which a revision was written, or 0 if it is unknown."""
         position = bisect_left(self._clocks, revision, key=_revision_of) - 1
-        second = self._second_at(revision)
+        second = self._seconds.at(revision)
         if position < 0 or second is None or not self._trusted[position]:
             return 0
         return self._clocks[position].unix_time(second)
-
-    def _second_at(self, revision: int) -> int | None:
-        second = self._seconds.at(revision)
-        if second is None and (count := bisect_left(self._earlier, (revision + 1, _UNKNOWN))):
-            second = self._earlier[count - 1][1]
-        return None if second == _UNKNOWN else second
 
     def origin_of(self, revision: int) -> Origin:
         writer = self._writers.at(revision)
@@ -213,7 +202,7 @@ class RevisionTimes:
 
     def age_of(self, revision: int, now: int) -> int | None:
         """Return the age of a revision in nanoseconds, or None if it predates all records."""
-        second = self._second_at(revision)
+        second = self._seconds.at(revision)
         return None if second is None else max(self._second_of(now) - second, 0) * SECOND
 
     # ------------------------------------------------------------------------------- snapshots
@@ -228,10 +217,12 @@ class RevisionTimes:
             return iter(())
         clocks = [tuple(clock) for clock in self._clocks]
         runs = {"seconds": self._seconds.capture(), "writers": self._writers.capture()}
-        # Earlier releases take this for a list of users, which the next chunk then overwrites.
-        earlier = [msgpack.packb(("times", (), (("earlier", self._earlier),)))]
         chunks = _encode(("times", clocks, self._users.copy()), runs)
-        return chain(earlier, chunks) if self._earlier else chunks
+        if not self._seconds.earlier:
+            return chunks
+        # Releases up to 1.3 take this for a list of users, which the next chunk then overwrites.
+        earlier = "earlier", self._seconds.earlier, self._writers.earlier
+        return chain([msgpack.packb(("times", (), (earlier,)))], chunks)
 
     def take(self, record: Any) -> bool:
         """Load a decoded snapshot chunk, or return False if it belongs to another component.
@@ -239,12 +230,15 @@ class RevisionTimes:
         Raises ValueError if the chunk is malformed.
         """
         match record:
-            case ["times", [], [["earlier", [*runs]]]]:
-                self._earlier = [(int(revision), int(second)) for revision, second in runs]
+            case ["times", [], [["earlier", [*seconds], [*writers]]]]:
+                self._seconds.earlier = [(int(start), int(second)) for start, second in seconds]
+                self._writers.earlier = [(int(start), int(place)) for start, place in writers]
             case ["times", [*clocks], [*users]]:
                 self._set_clocks([_decode_clock(clock) for clock in clocks])
                 self._users = [user if user is None else str(user) for user in users]
                 self._places = {user: place for place, user in enumerate(self._users)}
+                if any(place >= len(users) for _, place in self._writers.earlier):
+                    raise ValueError("the user of a revision is missing")
             case ["seconds", [*_], [*_]]:
                 self._seconds.restore(record[1:])
             case ["writers", [*_], [*_]]:

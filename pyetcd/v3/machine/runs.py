@@ -4,6 +4,7 @@ from array import array
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from itertools import accumulate, pairwise
+from operator import itemgetter
 from typing import Final, TypeAlias
 
 from pyetcd.step_size import StepSize
@@ -15,6 +16,8 @@ Page: TypeAlias = tuple[list[int], list[int]]
 _PAGE_RUNS: Final[StepSize] = 10_000
 # The largest revision offset that `Runs` can store, because its arrays hold 32-bit integers
 MAX_DISTANCE: Final = 2**32 - 1
+# Closes the runs before a jump, so that their last number is not applied to later revisions
+_NONE: Final = -1
 
 
 class Runs:
@@ -25,23 +28,28 @@ class Runs:
       2. The arrays are only appended to or replaced, so existing captures stay valid.
     """
 
-    __slots__ = ("_first", "_numbers", "_revisions", "last")
+    __slots__ = ("_first", "_numbers", "_revisions", "earlier", "last")
 
     def __init__(self) -> None:
         # `_revisions` holds offsets from this base revision.
         self._first = 0
         self._revisions = array("I")
         self._numbers = array("I")
+        # The (revision, number) runs before the last jump, which are too far back for the arrays
+        self.earlier: list[tuple[int, int]] = []
         # The number assigned to the latest run, or -1 if there are no runs
         self.last = -1
 
     def __len__(self) -> int:
         return len(self._revisions)
 
-    def last_runs(self, count: int) -> list[tuple[int, int]]:
-        """Return the first revision and the number of each of the last `count` runs."""
-        runs = zip(self._revisions[-count:], self._numbers[-count:], strict=True)
-        return [(self._first + distance, number) for distance, number in runs]
+    def jump_to(self, revision: int, *, keep: int) -> "Runs":
+        """Return runs that can continue at a distant `revision`, with the last `keep` of these."""
+        runs = zip(self._revisions[-keep:], self._numbers[-keep:], strict=True)
+        closed = [(self._first + distance, number) for distance, number in runs]
+        jumped = Runs()
+        jumped.earlier = [*self.earlier, *closed, (revision, _NONE)][-keep:]
+        return jumped
 
     def add(self, revision: int, number: int) -> None:
         """Assign `number` to `revision` and all later revisions."""
@@ -65,7 +73,11 @@ class Runs:
     def at(self, revision: int) -> int | None:
         """Return the number assigned to a revision, or None if it precedes the first run."""
         position = bisect_right(self._revisions, revision - self._first) - 1
-        return None if position < 0 else self._numbers[position]
+        if position >= 0:
+            return self._numbers[position]
+        position = bisect_right(self.earlier, revision, key=itemgetter(0)) - 1
+        number = _NONE if position < 0 else self.earlier[position][1]
+        return None if number == _NONE else number
 
     def newest_with(self, number: int) -> int:
         """Return the first revision of the last run whose number is at most `number`, or 0.

@@ -380,3 +380,17 @@ def test_clock_that_jumps_as_soon_as_a_write_is_acknowledged_does_not_redate_it(
     member.server.propose(PutRequest(b"a"), lambda _: member.clock.jump(3600 * SECOND))
     cluster.run(1)
     assert member.v3_state.revision_times.time_of(2) == pytest.approx(now, abs=1)
+
+
+def test_times_and_authors_survive_a_jump_and_a_snapshot() -> None:
+    state, jump = dated(), 10**13
+    old = write(state, 5 * SECOND, "ann")
+    state.start_branch(jump, 6 * SECOND, NOON + 100 * SECOND)
+    new = write(state, 7 * SECOND, "bob")
+    restored = V3State()
+    finish(restored.restore_in_steps(state.capture()))()
+    noon, origin_of = NOON // SECOND, restored.revision_times.origin_of
+    assert (origin_of(old), origin_of(new)) == (Origin(noon + 5, "ann"), Origin(noon + 101, "bob"))
+    assert origin_of(jump).user == ""
+    restored.execute(Compact(new), 8 * SECOND)
+    assert origin_of(old) == Origin(noon + 5, "")

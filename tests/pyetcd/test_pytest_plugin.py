@@ -183,7 +183,7 @@ def test_leaks(etcd):
     watch = urllib.request.urlopen(f"{etcd.url}/v3/watch", b'{"create_request": {"key": "aw=="}}')
     watch.readline()
 
-def test_end():
+def test_clean_up_the_leaks():
     watch.close()
     ended.set()
 """,
@@ -297,12 +297,12 @@ def test_links_are_closed_or_healed_after_their_test(pytester: pytest.Pytester) 
 def lasting(etcd_server):
     return etcd_server.link()
 
-def test_first(etcd, lasting):
+def test_open_one_link_and_crash_another(etcd, lasting):
     global own
     own = etcd.link()
     lasting.crash()
 
-def test_second(etcd, lasting):
+def test_links_from_the_previous_test_are_healed_or_closed(etcd, lasting):
     urllib.request.urlopen(f"{lasting.url}/version").close()
     with pytest.raises(RuntimeError, match="is closed"):
         own.heal()
@@ -338,7 +338,7 @@ def test_server(etcd):
     assert is_empty(etcd)
     put(etcd)
 
-def test_again(etcd):
+def test_server_is_empty_for_the_next_test(etcd):
     assert is_empty(etcd)
 
 def test_member(etcd):
@@ -380,13 +380,13 @@ def test_users(etcd):
     etcd.enable_auth("secret")
     put(etcd)
 
-def test_again(etcd):
+def test_server_is_empty_for_the_next_test(etcd):
     assert is_empty(etcd)
     assert (etcd.client.user_list(), etcd.client.role_list()) == ((), ())
     with urllib.request.urlopen(f"{etcd.url}/v2/keys") as answer:
         assert b"/dir" not in answer.read()
 
-def test_last(etcd):
+def test_leave_authentication_enabled(etcd):
     etcd.enable_auth("other")
 """
     with Server(command=command_of(server)) as etcd:
@@ -401,7 +401,7 @@ def test_users(etcd):
     etcd.enable_auth("secret")
     etcd.client.user_passwd("root", "unknown")
 
-def test_again(etcd):
+def test_server_is_empty_for_the_next_test(etcd):
     pass
 """
     with Server() as etcd:

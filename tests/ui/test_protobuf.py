@@ -111,7 +111,7 @@ def test_string_that_is_also_a_valid_message_stays_a_string(etcd, page):
     assert yaml.safe_load(text)["spec"]["containers"][0]["env"][0]["value"] == value
 
 
-def test_kubernetes_settings_keep_their_line_breaks(etcd, page):
+def test_kubernetes_config_maps_keep_their_line_breaks(etcd, page):
     data = field(1, "nginx.conf") + field(2, "server {\n  listen 80;\n}\n")
     settings = kubernetes("v1", "ConfigMap", field(1, META) + field(2, data))
     text = shown(etcd, page, settings)

@@ -108,7 +108,7 @@ def test_unreadable_file_is_rejected_with_the_reason(etcd, page):
     assert read(etcd, b"a") == {}
 
 
-def test_import_goes_into_the_open_folder_by_default(etcd, page):
+def test_import_defaults_to_the_open_folder(etcd, page):
     write(etcd, {b"/qa/replicas": b"1", b"/prod/replicas": b"9"})
     page.goto(f"{etcd.url}/ui/#/keys//qa/")
     choose(page, "prod.yaml", "/prod/replicas: 2")

@@ -39,7 +39,7 @@ async def found(table: dict[str, list[Record]], *, must_be_member: bool = True) 
     return await srv_cluster(parse(ME, {}), network, lookup=lookup, must_be_member=must_be_member)
 
 
-async def test_own_record_gets_the_name_and_others_get_numbers() -> None:
+async def test_own_srv_record_gets_the_member_name_and_others_are_numbered() -> None:
     table = {
         PLAIN: [Record(0, 0, "a.test", 1), Record(0, 0, "b.test", 1)],
         SECURE: [Record(0, 0, "c.test", 1)],
@@ -95,7 +95,7 @@ async def test_proxy_missing_in_the_records_is_accepted() -> None:
     assert await found(table, must_be_member=False) == {"0": ("http://b.test:1",)}
 
 
-async def test_unknown_own_host_is_refused() -> None:
+async def test_unresolvable_own_host_is_rejected() -> None:
     with pytest.raises(BootstrapError, match=r"couldn't resolve host me\.test:1"):
         await srv_cluster(parse(ME, {}), FakeNetwork().network())
 

@@ -488,7 +488,7 @@ def locked_key(ca: Authority, tmp_path: Path) -> TlsFiles:
         (locked_key, "--key-file {dir}/locked.pem: the key has a passphrase, which is not support"),
     ],
 )
-def test_unusable_file_is_named_with_its_flag(
+def test_unusable_file_is_reported_with_its_flag(
     ca: Authority, tmp_path: Path, make: Callable[[Authority, Path], TlsFiles], line: str
 ) -> None:
     files = make(ca, tmp_path)

@@ -44,7 +44,7 @@ async def test_refusal_is_reported_and_not_retried():
 
 
 @virtual
-async def test_caller_and_close_wait_no_longer_than_their_timeouts():
+async def test_close_cancels_a_hung_cleanup_after_its_timeout():
     now, cleanups, closed = asyncio.get_running_loop().time, Cleanups(), []
     started_at = now()
 

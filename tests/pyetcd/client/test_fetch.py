@@ -138,7 +138,7 @@ async def test_password_does_not_follow_a_redirect_to_plain_http(servers: Server
     assert [LOGIN in request for request in servers.requests] == [False, True, False]
 
 
-async def test_redirect_target_must_be_a_server(servers: Servers) -> None:
+async def test_redirect_loops_and_non_http_targets_are_rejected(servers: Servers) -> None:
     with pytest.raises(FetchError, match="too many redirects"):
         await put(await servers.serve(*[redirect(307, "/")] * 11))
     with pytest.raises(FetchError, match="file:///a is not an http or https URL"):

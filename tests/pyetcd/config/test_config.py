@@ -403,7 +403,9 @@ def test_certificates_are_ignored_without_https() -> None:
         ("TLS_RSA_WITH_RC4_128_SHA", "", 1),
     ],
 )
-def test_insecure_cipher_suites_of_etcd_are_accepted(suites: str, ciphers: str, count: int) -> None:
+def test_insecure_cipher_suites_that_etcd_allows_are_accepted(
+    suites: str, ciphers: str, count: int
+) -> None:
     argv = ["-cipher-suites", suites]
     assert parse(argv, {}).client_tls.protocol.ciphers == ciphers
     warnings = warnings_of(*argv)
@@ -574,7 +576,7 @@ def test_invalid_log_package_levels_only_cause_a_warning() -> None:
     ) in [note.text for note in config.notes]
 
 
-def test_addresses_of_etcd_0_4_become_urls() -> None:
+def test_etcd_0_4_address_flags_become_urls() -> None:
     """A member with only an advertised address listens on its port on all interfaces."""
     config = parse(["-addr", "1.2.3.4:4001", "-peer-addr", "1.2.3.4:7001"], {})
     assert config.advertise_client_urls == ("http://1.2.3.4:4001",)
@@ -586,7 +588,7 @@ def test_addresses_of_etcd_0_4_become_urls() -> None:
     assert config.listen_peer_urls == ("http://0.0.0.0:2",)
 
 
-def test_empty_addresses_of_etcd_0_4_change_nothing() -> None:
+def test_empty_etcd_0_4_address_flags_change_nothing() -> None:
     empty = parse(["-addr=", "-bind-addr=", "-peer-addr=", "-peer-bind-addr="], {})
     assert dataclasses.replace(empty, explicit=frozenset()) == parse([], {})
     with pytest.raises(ConfigError, match="--advertise-client-urls is required"):
@@ -768,7 +770,7 @@ def test_client_port_can_have_two_schemes() -> None:
     assert "needs the path of a socket" in error_of("-listen-client-urls=unix://")
 
 
-def test_endpoint_discovery_derives_all_ids_from_its_token() -> None:
+def test_endpoint_discovery_uses_its_token_as_the_cluster_token() -> None:
     line = (
         "-name a -discovery-endpoints b:2379,a:2379 -discovery-token t -discovery-user u:p"
         " -discovery-cacert c -discovery-insecure-skip-tls-verify"

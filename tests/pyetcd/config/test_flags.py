@@ -55,7 +55,7 @@ warning-unary-request-duration watch-progress-notify-interval
 """
 
 
-def test_table_has_every_flag_of_etcd() -> None:
+def test_table_has_every_etcd_flag() -> None:
     assert sorted(FLAGS) == sorted((ETCD_FLAGS + LATER_FLAGS + OWN_FLAGS).split())
 
 

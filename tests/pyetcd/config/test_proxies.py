@@ -6,7 +6,7 @@ from pyetcd.config import ConfigError, ShowAndExit
 from pyetcd.config.proxies import Discovery, parse_gateway, parse_grpc_proxy
 
 
-def test_gateway_has_the_flags_of_etcd() -> None:
+def test_gateway_has_the_etcd_flags() -> None:
     config = parse_gateway(["start"])
     assert (config.listen, config.endpoints) == (
         "http://127.0.0.1:23790",
@@ -34,7 +34,7 @@ def test_gateway_has_the_flags_of_etcd() -> None:
         ),
     ],
 )
-def test_flag_without_effect_is_named(words: str, line: str) -> None:
+def test_ineffective_flag_is_reported(words: str, line: str) -> None:
     (note,) = parse_grpc_proxy(["start", *words.split()]).notes
     assert note.text.startswith(line)
 

@@ -64,7 +64,7 @@ def test_checksum_is_crc_32c() -> None:
     assert crc32c(b"6789", crc32c(b"12345")) == 0xE3069283
 
 
-def test_requests_of_etcd_2_are_applied(tmp_path: Path) -> None:
+def test_etcd_2_requests_are_applied(tmp_path: Path) -> None:
     removal = MemberChange(1, 5)
     changes = [
         (ENTRY, LogEntry(1, 1, index, change.encode()).encode())
@@ -108,7 +108,7 @@ def test_requests_of_etcd_2_are_applied(tmp_path: Path) -> None:
     assert v3.store.revision == 1
 
 
-def test_requests_of_etcd_3_are_applied(tmp_path: Path) -> None:
+def test_etcd_3_requests_are_applied(tmp_path: Path) -> None:
     """The database of a killed member lags behind its log."""
     hashed = b64encode(b"$2a$").decode()
     role = Permission(Type.READ, b"a", b"b")

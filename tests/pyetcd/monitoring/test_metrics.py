@@ -86,7 +86,7 @@ def test_metrics_are_computed_once_per_iteration():
     assert len(calls) == 1
 
 
-def test_metrics_request_terminates_if_a_metric_fails():
+def test_failing_metric_closes_the_connection():
     timers = Timers()
     wire = Wire(MetricsPage(timers.call_later, lambda: 1 / 0).get).send(request("GET", "/metrics"))
     timers.run()

@@ -170,7 +170,7 @@ def test_bad_log_level_is_refused_and_changes_nothing(levels, body, text):
 # ------------------------------------------------------------------------------------ variables
 
 
-def test_variables_are_printed_like_gos_expvar():
+def test_variables_are_printed_as_by_go_expvar():
     response = begin(FakeServer(), "/debug/vars").response()
     assert response.header("Content-Type") == "application/json; charset=utf-8"
     assert response.body.startswith(b'{\n"cmdline": [')

@@ -332,7 +332,7 @@ def test_concurrent_writes_do_not_overshoot_the_history_budget():
     assert len(limits.waiting) == 2
 
 
-def test_readers_must_stop_at_once_only_while_a_write_exceeds_the_remaining_slack():
+def test_readers_are_cut_off_immediately_only_while_a_write_exceeds_the_slack():
     state = SimpleNamespace(size=0, history_size=0, pinned_size=0)
     limits = budget.StateBudget(1 << 30, [state], clock=lambda: 0.0)
     state.history_size = limits.history_allowance + 1

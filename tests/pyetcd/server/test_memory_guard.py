@@ -199,7 +199,7 @@ def test_connection_memory_does_not_lower_the_quota(tiny):
     assert fill(Client(cluster, cluster.leader)) > 145_000
 
 
-def test_memory_usage_alone_never_changes_the_state(tiny):
+def test_memory_pressure_without_writes_never_changes_the_state(tiny):
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, tiny)
     client = Client(cluster, cluster.leader)

@@ -250,7 +250,7 @@ def test_latency_of_one_proposal_per_sweep_is_measured():
 # ------------------------------------------------------------------------------------- timeouts
 
 
-def test_request_that_may_have_escaped_a_minority_times_out_at_its_deadline():
+def test_possibly_forwarded_request_in_a_minority_times_out_at_its_deadline():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
     timeout = member.server.config.request_timeout_seconds

@@ -69,7 +69,7 @@ def test_no_member_is_added_while_one_of_three_is_down(change: MemberChange) -> 
     assert refusal(change, running=4, down=1) is None
 
 
-def test_running_member_is_removed_only_if_the_others_have_a_majority() -> None:
+def test_running_member_is_removed_only_if_the_others_keep_a_quorum() -> None:
     assert refusal(REMOVE_FIRST, running=3) is None
     assert refusal(REMOVE_FIRST, running=2, down=1) is UnhealthyCluster
     assert refusal(REMOVE_FIRST, running=1, waiting=1) is NotEnoughStartedMembers

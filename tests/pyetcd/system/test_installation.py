@@ -88,7 +88,7 @@ def test_new_locations_of_moved_names_exist() -> None:
             assert hasattr(import_module(module), name), place
 
 
-def test_removed_client_methods_point_to_their_replacement() -> None:
+def test_v2_methods_on_the_v3_client_point_to_the_v2_client() -> None:
     with Client() as client:
         for name in blocking._V2_NAMES:
             with pytest.raises(AttributeError, match=r"pyetcd\.client\.v2\.Client, .* has it"):
@@ -114,7 +114,7 @@ def test_missing_standard_library_module_is_reported(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("packed", [True, False], ids=["zipapp", "only bytecode"])
-def test_frozen_program_includes_all_its_parts(tmp_path: Path, packed: bool) -> None:
+def test_program_runs_from_a_zipapp_or_from_bytecode_alone(tmp_path: Path, packed: bool) -> None:
     site = tmp_path / "site"
     for package in (pyetcd, raft):
         source = Path(package.__file__).parent

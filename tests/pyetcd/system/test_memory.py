@@ -46,7 +46,7 @@ print(before - memory.anonymous_memory())
     ("limit", "size", "is_returned"),
     [(511 << 20, 1_000_000, True), (512 << 20, 1_500_000, False), (512 << 20, 2_500_000, True)],
 )
-def test_only_request_buffers_leave_heap_holes_and_only_under_a_high_limit(
+def test_only_request_sized_buffers_stay_in_the_heap_and_only_under_a_high_limit(
     limit, size, is_returned
 ):
     command = [sys.executable, "-c", HOLES, str(limit), str(size)]

@@ -50,7 +50,7 @@ def test_majority_of_a_partitioned_cluster_elects_a_leader(cluster: Cluster) -> 
     assert old.client.get("k").value == b"v"
 
 
-def test_cluster_without_a_majority_has_no_leader(cluster: Cluster) -> None:
+def test_cluster_without_quorum_has_no_leader(cluster: Cluster) -> None:
     cluster.partition([0], [1], [2])
     with pytest.raises(TimeoutError, match=r"no leader after 0\.1 s"):
         cluster.wait_leader(seconds=0.1)

@@ -15,7 +15,7 @@ from pyetcd.testing.faults import Faults
 from tests.cluster.processes import wait_for
 
 
-def test_connection_closes_with_the_fault_injector_while_the_server_is_unresponsive() -> None:
+def test_closing_the_fault_injector_closes_connections_to_an_unresponsive_server() -> None:
     with socket.create_server(("127.0.0.1", 0), backlog=0) as server:
         address = server.getsockname()
         # The kernel ignores further connections while this one waits to be accepted.

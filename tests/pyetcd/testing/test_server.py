@@ -184,7 +184,9 @@ def test_watch_of_a_namespace_is_found_by_its_prefix(etcd: Server) -> None:
         assert "queues/q/\0" in etcd.watched()
 
 
-def test_watch_of_a_holder_on_its_own_key_is_neither_listed_nor_a_leak(etcd: Server) -> None:
+def test_lock_holders_watch_on_its_own_key_is_neither_listed_nor_reported_as_a_leak(
+    etcd: Server,
+) -> None:
     with etcd.client.lock("l", ttl_seconds=60) as lock:
         wait_for(lambda: etcd._backend._resetting.watched, SECONDS, "the holder's watch")
         assert etcd.watched() == etcd._backend.ever_watched() == []

@@ -119,7 +119,7 @@ async def test_member_calls_send_the_requests_that_etcd_expects() -> None:
         assert server.asked[2].headers["Content-Type"] == "application/json"
 
 
-async def test_member_error_shows_text_or_status() -> None:
+async def test_member_error_shows_the_message_or_the_status() -> None:
     async with FakeMember() as server, Client([server.url]) as client:
         server.tell({"message": "etcdserver: peerURL exists"}, status=409)
         server.tell({"message": "unseen"}, status=400)

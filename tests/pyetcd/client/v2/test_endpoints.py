@@ -250,7 +250,7 @@ async def test_timeout_names_the_endpoint() -> None:
         assert reason == f"client: endpoint {member.url} exceeded header timeout"
 
 
-async def test_unknown_host_is_named() -> None:
+async def test_unknown_host_is_reported() -> None:
     async with client_of("http://no.such.host.invalid:1") as client:
         with pytest.raises(Unavailable) as caught:
             await client.get("/a")
@@ -258,7 +258,7 @@ async def test_unknown_host_is_named() -> None:
     assert caught.value.attempts[0].unsent
 
 
-async def test_unusable_tls_file_is_named(tmp_path: Path) -> None:
+async def test_unusable_tls_file_is_reported(tmp_path: Path) -> None:
     wrong = tmp_path / "wrong.pem"
     wrong.write_text("no certificate")
     with pytest.raises(BadSetting, match=r"gone\.pem"):

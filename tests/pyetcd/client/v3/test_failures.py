@@ -48,7 +48,7 @@ async def test_write_is_executed_once_although_its_response_is_lost(relay: Relay
             assert found.version == version
 
 
-async def test_lease_and_lock_are_usable_if_their_first_responses_were_lost(relay: Relay) -> None:
+async def test_lease_works_although_its_grant_and_revoke_responses_are_lost(relay: Relay) -> None:
     async with relay.client() as client:
         relay.lose_answer()
         async with client.lease() as lease:

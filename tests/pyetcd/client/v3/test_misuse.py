@@ -237,7 +237,7 @@ def test_failed_transaction_and_empty_listing_are_falsy_with_a_warning(etcd: Ser
         assert not client.get_prefix("other")
 
 
-def test_iterating_over_a_listing_points_to_its_keys(etcd: Server) -> None:
+def test_iterating_over_a_listing_suggests_its_kvs_attribute(etcd: Server) -> None:
     with pytest.raises(TypeError, match=r"its keys are in `\.kvs`"):
         list(etcd.client.get_prefix("k"))  # type: ignore[call-overload]
 

@@ -181,7 +181,7 @@ def test_invalid_file_changes_nothing(
     assert not values(etcd.client)
 
 
-def test_import_warns_about_a_field_that_maps_to_no_key(etcd, ctl, tmp_path: Path) -> None:
+def test_import_warns_about_a_field_that_does_not_become_a_key(etcd, ctl, tmp_path: Path) -> None:
     (tmp_path / "file").write_text("logo: {base64: aGk=}\nbanner:\n  text: Sale\n")
     code, output = ctl("import", str(tmp_path / "file"), "--prefix", "app/")
     assert (code, output.count("Warning")) == (0, 1)

@@ -124,7 +124,7 @@ def test_nothing_is_deleted_while_the_current_branch_is_damaged(location: Path) 
 
 
 @virtual
-async def test_cluster_that_may_be_running_beside_a_copy_is_kept(tmp_path: Path) -> None:
+async def test_cluster_that_may_be_running_alongside_a_copy_is_kept(tmp_path: Path) -> None:
     async with BackedUpSite(tmp_path, 1) as site:
         await run_beside_a_copy(site)
         (branches,) = list_locations([Directory(site.location)])

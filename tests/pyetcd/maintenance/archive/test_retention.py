@@ -42,7 +42,7 @@ def test_hourly_daily_and_weekly_backups_are_kept() -> None:
 
 @pytest.mark.parametrize("hours", [6, 24, 7 * 24, 10 * 24])
 @pytest.mark.parametrize("counts", [(2, 7, 4), (24, 7, 4), (1, 0, 0), (3, 0, 5), (5, 15, 2)])
-def test_documented_number_of_backups_is_an_upper_bound(hours, counts) -> None:
+def test_announced_number_of_backups_is_the_most_that_is_retained(hours, counts) -> None:
     config = BackupConfig(Path(), hours * HOUR, *counts)
     backups = [backup(MONDAY + number * hours * HOUR) for number in range(170)]
     kept = (retained(backups[:end], config, math.inf)[0] for end in range(142, 170))
@@ -181,7 +181,7 @@ def test_branch_does_not_replace_a_generation_that_it_has_not_seen() -> None:
     assert raised.value.histories == [[behind], [new]]
 
 
-def test_branch_replaces_a_distant_relative_that_ran_beside_its_predecessor() -> None:
+def test_branch_supersedes_a_distant_relative_that_ran_alongside_its_predecessor() -> None:
     root = recorded(backup(HOUR))
     relative = recorded(backup(2 * HOUR, cluster=2), root, parent=1)
     parent = recorded(backup(2 * HOUR, cluster=3), root, parent=1)

@@ -88,7 +88,7 @@ def test_learner_serves_only_stale_reads_and_its_status():
     assert learner.ask("KV.Put", PutRequest(b"a")).header.revision == 3
 
 
-def test_refused_change_has_etcds_code_and_text():
+def test_rejected_change_has_the_etcd_code_and_message():
     cluster = SimulatedCluster(1, load=STRICT)
     client = Client(cluster, cluster.leader)
     own = client.ask("Cluster.MemberList", MemberListRequest()).members[0]

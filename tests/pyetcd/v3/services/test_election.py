@@ -126,7 +126,7 @@ def test_candidate_whose_lease_has_expired_does_not_lead():
     assert candidate.ended == NOT_LEADER
 
 
-def test_candidate_notices_a_leader_removal_that_deletes_many_keys():
+def test_candidate_is_elected_even_if_the_leaders_last_changes_arrive_in_one_batch():
     """It learns of the last changes together, because a very large revision delays them."""
     cluster, client = start()
     leader = campaign(client, 1, b"one")

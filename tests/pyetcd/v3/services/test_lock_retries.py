@@ -60,7 +60,7 @@ def test_calls_for_a_free_lock_that_all_time_out_leave_no_key(begin):
 
 
 @pytest.mark.parametrize("has_won", [True, False])
-def test_late_withdrawal_leaves_the_key_to_the_retry(begin, has_won):
+def test_late_withdrawal_keeps_the_key_for_the_retry(begin, has_won):
     cluster, client, follower = three_members()
     lock(cluster, client, 1)
     first = begin(follower, 2)

@@ -92,7 +92,7 @@ def past_changes(store: Store) -> list[list[KeyChange]]:
     return received
 
 
-def test_watcher_receives_past_changes_below_the_limit_of_clients() -> None:
+def test_past_changes_are_batched_below_the_grpc_message_limit() -> None:
     """Clients of gRPC refuse more than 4 MiB, and would ask for the same changes for ever."""
     store = Store()
     for number in range(40):

@@ -550,7 +550,7 @@ def test_stalled_client_delays_no_other_requests() -> None:
     assert connection.connection._streams.abandoned == 0
 
 
-def test_endless_response_to_a_disconnected_client_delays_no_other_requests() -> None:
+def test_cancelled_endless_stream_does_not_count_as_an_abandoned_request() -> None:
     services = FakeServices()
     services.methods["Health.Watch"] = lambda request, call: None
     connection = open_stream("Health.Watch", services=services)
@@ -775,7 +775,7 @@ def test_message_that_grpc_cannot_frame_is_refused() -> None:
     ("timeout", "times", "error"),
     [(b"500m", [0.5], b"context deadline exceeded"), (b"500", [], b"invalid grpc-timeout: 500")],
 )
-def test_deadline_ends_a_call_that_waits(timeout: bytes, times: list[float], error: bytes) -> None:
+def test_deadline_cancels_a_waiting_call(timeout: bytes, times: list[float], error: bytes) -> None:
     timers, services = Timers(), FakeServices()
     fields = call_of("KV.Range") + field(b"grpc-timeout", timeout)
     methods = GrpcServer(services.methods, Scheduler(timers.call_later, float))

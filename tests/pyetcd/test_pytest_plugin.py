@@ -96,7 +96,9 @@ def fill(etcd):
 first = []
 
 def is_new(etcd):
-    members = [(it.id, it.peer_urls, it.is_learner) for it in etcd.client.member_list()]
+    members = [
+        (member.id, member.peer_urls, member.is_learner) for member in etcd.client.member_list()
+    ]
     state = [etcd.url, members, etcd.client.put("k", "v")]
     first[:] = first or [state]
     return state == first[0]

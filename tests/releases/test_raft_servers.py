@@ -184,7 +184,7 @@ import asyncio, json, pickle, sys, raft
 
 class Bank:
     def __init__(self):
-        self.names = {f"user {it}" for it in range(50)}  # Each process has its own order.
+        self.names = {f"user {n}" for n in range(50)}  # Each process has its own order.
         self.balances = [["ann", 100], ["bob", 900]]
     def apply(self, command):
         pass
@@ -208,7 +208,8 @@ async def main(number, directory, ports):
                 await server.propose(b"")
                 last = server.status().applied_index
                 states.ask()
-                while not any(at > last and len(it) == 3 for at, it in states._answers.items()):
+                while not any(at > last and len(answers) == 3
+                              for at, answers in states._answers.items()):
                     await asyncio.sleep(0.01)
             await server.read_barrier()
             print(json.dumps(server.status().states_differ), flush=True)

@@ -16,7 +16,7 @@ def test_names_are_harmless_in_commands_and_file_names(etcd, page):
         """async (names) => {
           const { quote } = await import("./shell.js");
           const { fromText, toFileName } = await import("./keys/names.js");
-          return [names.map(quote), names.map((it) => toFileName(fromText(it)))];
+          return [names.map(quote), names.map((name) => toFileName(fromText(name)))];
         }""",
         [*TEXT_NAMES],
     )

@@ -74,7 +74,7 @@ def test_partitioned_member_does_not_hide_a_new_member(local_cluster, page, peer
     new = page.get_by_role("heading", name="new member")
     new.wait_for()
     # The old list arrives ten times per second.
-    stays = "it => new Promise(done => setTimeout(() => done(it.isConnected), 1000))"
+    stays = "node => new Promise(done => setTimeout(() => done(node.isConnected), 1000))"
     assert new.evaluate(stays)
 
 

@@ -330,7 +330,7 @@ def test_folder_with_100000_keys_scrolls_to_any_of_them(etcd_factory, page):
     page.goto(f"{etcd.url}/ui/#/keys")
     tree = page.get_by_role("tree")
     page.get_by_role("treeitem", name="00000").wait_for()
-    tree.evaluate("it => it.scrollTop = it.scrollHeight / 2")
+    tree.evaluate("tree => tree.scrollTop = tree.scrollHeight / 2")
     page.get_by_role("treeitem", name="50000").wait_for()
     tree.press("End")
     page.get_by_role("treeitem", name="99999").wait_for()

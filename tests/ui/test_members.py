@@ -49,7 +49,9 @@ def test_start_command_has_certificates_for_https_and_fits_a_phone_screen(
     assert "--listen-client-urls=http://" in command
     assert "--cert-file" not in command
     assert page.evaluate("document.documentElement.scrollWidth") == 390
-    levels = page.evaluate("[...document.querySelectorAll('h1, h2, h3')].map(it => +it.tagName[1])")
+    levels = page.evaluate(
+        "[...document.querySelectorAll('h1, h2, h3')].map(heading => +heading.tagName[1])"
+    )
     assert all(after <= before + 1 for before, after in pairwise(levels))
 
 

@@ -147,4 +147,4 @@ def test_phone_layout_shows_who_deleted_a_key(etcd, page):
     log_in(page, "root", "secret")
     page.get_by_role("button", name="Deleted keys").click()
     origin = page.get_by_role("option").get_by_text(", root")
-    assert origin.evaluate("it => it.scrollWidth <= it.clientWidth")
+    assert origin.evaluate("node => node.scrollWidth <= node.clientWidth")

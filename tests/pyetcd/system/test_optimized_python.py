@@ -23,7 +23,7 @@ async def main(url):
             print("raft checks")
 
 def asserts(code):
-    inner = [it for it in code.co_consts if hasattr(it, "co_code")]
+    inner = [constant for constant in code.co_consts if hasattr(constant, "co_code")]
     return "AssertionError" in dis.Bytecode(code).dis().replace("ASSERTION_ERROR", "AssertionError"
     ) or any(map(asserts, inner))
 

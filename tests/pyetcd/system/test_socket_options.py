@@ -16,9 +16,9 @@ def test_option_works_even_if_the_socket_module_lacks_its_constant() -> None:
         import socket
         vars(socket).pop("TCP_NOTSENT_LOWAT", None)
         from pyetcd.system.socket_options import try_options
-        with socket.socket() as it:
-            try_options(it, {"TCP_NOTSENT_LOWAT": 4096, "TCP_MISSING": 1})
-            print(it.getsockopt(socket.IPPROTO_TCP, 25))
+        with socket.socket() as sock:
+            try_options(sock, {"TCP_NOTSENT_LOWAT": 4096, "TCP_MISSING": 1})
+            print(sock.getsockopt(socket.IPPROTO_TCP, 25))
     """
     done = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True)
     assert (done.stdout, done.stderr) == ("4096\n", "")

@@ -98,8 +98,8 @@ def test_all_work_is_done_in_short_time_slices(works, calls) -> None:
     expected = [
         (str(name), at) for name, (_, steps) in enumerate(works) for at in range(len(steps))
     ]
-    assert sorted(it for it in done if it[0] != "call") == sorted(expected)
-    assert sum(it[0] == "call" for it in done) == sum(len(seconds) for _, seconds in calls)
+    assert sorted(step for step in done if step[0] != "call") == sorted(expected)
+    assert sum(step[0] == "call" for step in done) == sum(len(seconds) for _, seconds in calls)
     for turn in loop.turns:
         # Two long steps never share a turn.
         costs = [works[int(name)][1][at] for name, at in turn if name != "call"]

@@ -50,7 +50,7 @@ def test_greedy_host_with_many_connections_evicts_only_its_own(caplog) -> None:
     assert Client(budget, "10.0.0.3:1").account.admit(90_000)
     assert "disconnected client 10.0.0.1:" in caplog.text
     assert budget.refusals["connection_closed"] == 302 - len(budget.accounts)
-    assert budget.used == sum(it.used for it in budget.accounts)
+    assert budget.used == sum(account.used for account in budget.accounts)
 
 
 def test_last_eighth_is_denied_to_whichever_host_currently_holds_the_most() -> None:
@@ -99,7 +99,7 @@ def test_stalled_streams_are_kept_while_there_is_no_memory_pressure() -> None:
     budget = ConnectionBudget(10 * MB)
     streams = [stream_with(budget, MB) for _ in range(8)]
     streams[0].pass_seconds(10 * STALLED_SECONDS)
-    assert not any(it.is_closed for it in streams)
+    assert not any(stream.is_closed for stream in streams)
 
 
 def test_longest_stalled_stream_is_reset_in_each_shortage(caplog) -> None:
@@ -118,7 +118,7 @@ def test_longest_stalled_stream_is_reset_in_each_shortage(caplog) -> None:
             assert not older.is_closed
             reading.read(1)
             budget.tick()
-        assert [it.is_closed for it in (older, newer, reading)] == [True, False, False]
+        assert [stream.is_closed for stream in (older, newer, reading)] == [True, False, False]
         assert (bystander.has_room, budget.refusals["slow_reader"]) == (True, count)
         newer.reset()
     assert "has stalled while --quota-connection-bytes is nearly used up" in caplog.text
@@ -170,7 +170,7 @@ def test_reservations_are_granted_in_order_regardless_of_size() -> None:
     streams = [stream_with(budget, 0) for _ in range(4)]
     sizes = (MB, MB, 50 * MB, 50 * MB)
     first, second, *huge = [
-        Reservation(it.account, n, it) for it, n in zip(streams, sizes, strict=True)
+        Reservation(stream.account, n, stream) for stream, n in zip(streams, sizes, strict=True)
     ]
     assert [reservation.acquire() for reservation in (first, second, *huge)] == [
         True,
@@ -195,7 +195,7 @@ def test_each_kind_of_response_leaves_capacity_for_the_next_during_congestion() 
         stream_with(budget, 0),
     )
     other_host = Recorded(Client(budget, "10.0.0.2:1").account)
-    running = [Reservation(it.account, 0, it) for it in (greedy, getter)]
+    running = [Reservation(stream.account, 0, stream) for stream in (greedy, getter)]
     assert all(reservation.acquire() for reservation in running)
     for size, waiting in [(3 * MB, 1), (5 * MB, 2), (8_200_000, 4), (0, 0)] * 2:
         crowd = stream_with(budget, size)
@@ -272,7 +272,7 @@ def test_all_memory_is_released_after_the_responses() -> None:
     assert 2 * MB + 10_000 < budget.used < 2.1 * MB
     wire.transport.blocked = False
     wire.transport.take(MB)
-    assert [len(it.body) for it in wire.responses()] == [MB, MB]
+    assert [len(response.body) for response in wire.responses()] == [MB, MB]
     assert budget.used == CONNECTION_BYTES
     wire.disconnect()
     assert budget.used == 0

@@ -77,7 +77,12 @@ def test_only_small_blocks_are_cached() -> None:
 def test_repeated_invalid_request_stays_invalid() -> None:
     decoder = Decoder()
     blocks = [b"\x83\x86\x84"] * 2 + [b"\x83\x86"] * 2
-    assert [decoder.is_request(decoder.decode(it)) for it in blocks] == [True, True, False, False]
+    assert [decoder.is_request(decoder.decode(block)) for block in blocks] == [
+        True,
+        True,
+        False,
+        False,
+    ]
 
 
 def test_cached_block_does_not_inherit_the_size_error_of_a_large_one() -> None:
@@ -121,7 +126,7 @@ def test_first_of_two_fields_with_the_same_name_wins() -> None:
 def test_repeated_block_is_decoded_against_the_current_table() -> None:
     decoder = Decoder()
     blocks = (b"\x40\x01a\x011", b"\xbe", b"\xbe\x40\x01b\x012", b"\xbe\x40\x01b\x012", b"\xbe")
-    assert [b"".join(decoder.decode(it)) for it in blocks] == [b"a", b"a", b"ab", b"b", b"b"]
+    assert [b"".join(decoder.decode(block)) for block in blocks] == [b"a", b"a", b"ab", b"b", b"b"]
 
 
 def test_pseudo_headers_are_counted_again_when_the_names_change() -> None:
@@ -171,4 +176,4 @@ def test_requests_that_differ_only_in_their_deadlines_share_their_headers() -> N
         results.append(decoder.decode(encoder.encode(fields)))
         assert decoder.timeout == timeout
     assert results[0] == {b":path": b"/etcdserverpb.KV/Put"}
-    assert all(it is results[0] for it in results)
+    assert all(result is results[0] for result in results)

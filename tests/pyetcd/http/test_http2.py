@@ -365,7 +365,10 @@ def test_malformed_request_resets_only_its_stream(fields: bytes) -> None:
     # The second time, the block is known.
     server.receive(head(1, fields) + head(3, fields) + head(5))
     resets = [frame for frame in server.frames() if frame.kind == f.RST_STREAM]
-    assert [(it.stream, it.payload[-1]) for it in resets] == [(1, 1), (3, 1)]  # PROTOCOL_ERROR
+    assert [(frame.stream, frame.payload[-1]) for frame in resets] == [
+        (1, 1),
+        (3, 1),
+    ]  # PROTOCOL_ERROR
     assert [int.from_bytes(stream.id) for stream in server.app.started] == [5]
 
 

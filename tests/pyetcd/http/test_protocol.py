@@ -202,7 +202,9 @@ DAMAGE = [b"", b"\r", b"\n", b"\r\n", b" ", b"\t", b":", b",", b"0", b"1", b"\0"
 @pytest.mark.slow
 @pytest.mark.every_build
 @given(
-    st.sampled_from([it for it in REQUESTS + MALFORMED if it.isascii() and b"pgrade" not in it]),
+    st.sampled_from(
+        [raw for raw in REQUESTS + MALFORMED if raw.isascii() and b"pgrade" not in raw]
+    ),
     st.lists(
         st.tuples(st.integers(0, 200), st.integers(0, 2), st.sampled_from(DAMAGE)), max_size=3
     ),

@@ -102,7 +102,7 @@ def test_write_is_not_retried_after_its_client_has_disconnected(was_proposed: bo
     cluster.run(3)
     assert queue(member) == ["job"]
     assert len(member.server.cluster.members) == 3
-    refusals = [it.cause for it in results if isinstance(it, RaftInternal)]
+    refusals = [result.cause for result in results if isinstance(result, RaftInternal)]
     assert ["the client has left" in cause for cause in refusals] == [True, True]
 
 
@@ -123,8 +123,8 @@ def test_writes_of_disconnected_clients_do_not_accumulate(monkeypatch, was_propo
     assert member.server.pending.count == 1 + kept
     # A write that may be in a log must not be reported as one without effect.
     expected = "request timed out" if was_proposed else "the client has left"
-    assert [expected in it.cause for it in results] == [True] * (9 - kept)
-    assert not any(isinstance(it, NotSent) for it in results)
+    assert [expected in result.cause for result in results] == [True] * (9 - kept)
+    assert not any(isinstance(result, NotSent) for result in results)
 
 
 def test_queued_write_is_not_proposed_after_its_client_has_disconnected():
@@ -136,7 +136,7 @@ def test_queued_write_is_not_proposed_after_its_client_has_disconnected():
         call.has_left = value == "left"
         server.propose(enqueue(value), results.append, server.pending.last_sweep(), call)
     cluster.run(0.1)
-    assert [type(it) for it in results] == [RaftInternal, Event]
+    assert [type(result) for result in results] == [RaftInternal, Event]
     assert (queue(cluster.leader), server.pending.count) == (["waits"], 0)
 
 
@@ -180,7 +180,7 @@ def test_membership_change_during_another_one_is_retried():
 def test_promotion_of_a_learner_without_data_is_refused_at_once():
     cluster = SimulatedCluster()
     server, results = cluster.leader.server, []
-    cluster.network.blocked |= {(it, 0xABC) for it in cluster.servers}
+    cluster.network.blocked |= {(server_id, 0xABC) for server_id in cluster.servers}
     lost = cluster.followers[0]
     cluster.kill(lost)
     change = ReplaceMember(0xABC, lost.process.server_id, COMMAND_VERSION)
@@ -188,7 +188,7 @@ def test_promotion_of_a_learner_without_data_is_refused_at_once():
     cluster.run(0.5)
     server.promote_member(0xABC, results.append)
     cluster.run(0.1)
-    assert [type(it) for it in results] == [type(None), LearnerNotReady]
+    assert [type(result) for result in results] == [type(None), LearnerNotReady]
 
 
 def test_late_rejection_does_not_repeat_a_proposal():
@@ -275,7 +275,7 @@ def test_requests_that_never_found_a_leader_time_out_and_are_counted(
     cluster.run(3)
     written, confirmed = propose(member, put("/a")), read(member)
     cluster.run(member.server.config.request_timeout_seconds + SWEEP_SECONDS)
-    assert [type(it) for it in written + confirmed] == [NotSent, RaftInternal]
+    assert [type(result) for result in written + confirmed] == [NotSent, RaftInternal]
     assert (pending.failed, pending.failed_reads) == (1, 1)
 
 

@@ -62,7 +62,10 @@ def has_failed(cluster: SimulatedCluster, wire: Wire) -> bool:
 
 
 def nodes_below(prefix: str) -> int:
-    return sum(type(it) is KeyNode and it.path.startswith(prefix) for it in gc.get_objects())
+    return sum(
+        type(instance) is KeyNode and instance.path.startswith(prefix)
+        for instance in gc.get_objects()
+    )
 
 
 @pytest.mark.parametrize("read", READS)

@@ -135,7 +135,7 @@ def test_log_names_the_missing_members_while_there_is_no_quorum(
         cluster.kill(other)
     caplog.clear()
     cluster.run(3 * COMPLAINT_SECONDS)
-    lines = [it for it in caplog.messages if "cannot accept writes" in it]
+    lines = [message for message in caplog.messages if "cannot accept writes" in message]
     assert len(lines) == 3
     for other in others:
         assert f" {other.process.server_id:x} (m" in lines[-1]

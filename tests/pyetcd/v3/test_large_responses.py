@@ -44,7 +44,7 @@ def start(budget_bytes: int = BUDGET_BYTES) -> SimulatedCluster:
     cluster = SimulatedCluster(1)
     cluster.leader._listener.budget.limit = budget_bytes
     puts = [PutRequest(b"k%03d" % number, bytes(size)) for number, size in enumerate(SIZES)]
-    cluster.leader.v3_state.store.txn(TxnRequest(success=[RequestOp(None, it) for it in puts]))
+    cluster.leader.v3_state.store.txn(TxnRequest(success=[RequestOp(None, put) for put in puts]))
     return cluster
 
 
@@ -129,7 +129,7 @@ def test_readers_queue_when_the_budget_has_too_few_windows(dialect):
     cluster, counts, endings = start(2 << 20), [], []
     for _ in range(20):
         connect(cluster, dialect).stream(
-            *REQUESTS["range"], lambda it: counts.append(len(it.kvs)), endings.append
+            *REQUESTS["range"], lambda response: counts.append(len(response.kvs)), endings.append
         )
     cluster.run(30)
     assert (counts, endings) == ([len(SIZES)] * 20, [None] * 20)
@@ -267,5 +267,8 @@ def test_watch_responses_follow_a_large_event_in_order():
     stream._send(WatchRequest(cancel_request=WatchCancelRequest(7)))
     stream._send(WatchRequest(WatchCreateRequest(b"other", watch_id=7)))
     cluster.run(3)
-    seen = [(it.watch_id, it.created, len(it.events), it.canceled) for it in responses]
+    seen = [
+        (response.watch_id, response.created, len(response.events), response.canceled)
+        for response in responses
+    ]
     assert seen == [(7, True, 0, False), (7, False, 302, False), (7, False, 0, True), seen[0]]

@@ -378,7 +378,7 @@ def test_status_checks_all_backups_of_a_directory(
     second.write_bytes(content)
     assert run(["-w", "json", "snapshot", "status", str(directory)]) == 1
     shown = capsys.readouterr()
-    assert [it["file"] for it in json.loads(shown.out)] == [first.name]
+    assert [status["file"] for status in json.loads(shown.out)] == [first.name]
     assert f"{second} is damaged" in shown.err
 
 

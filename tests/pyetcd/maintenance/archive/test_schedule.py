@@ -31,7 +31,7 @@ def test_members_that_share_a_location_save_and_ship_once() -> None:
     with BackedUpCluster(interval=5) as cluster:
         cluster.write(11)
         assert_all_restorable(cluster)
-        slots = [it.name.time // 5 for it in cluster.storage.backups]
+        slots = [backup.name.time // 5 for backup in cluster.storage.backups]
         assert len(slots) == len(set(slots)) >= 3
         assert cluster.storage.uploads <= 11 + 4 * len(slots)
         for member in cluster.running():
@@ -124,7 +124,7 @@ def test_each_failed_upload_is_aborted(step: str) -> None:
     storage.upload = begin
     with BackedUpCluster(1, storage=storage, changes=0) as cluster:
         cluster.run(4)
-        assert [it.abort.call_count for it in uploads] == [1, 1]
+        assert [upload.abort.call_count for upload in uploads] == [1, 1]
         del storage.upload
         assert_all_restorable(cluster)
 
@@ -159,7 +159,9 @@ def test_changes_during_a_slow_full_backup_survive_a_buffer_overflow(
         newest = cluster.storage.backups[-1]
         assert cluster.storage.restore().backup == newest
         # Its own folder has all that follows it.
-        first = next(it for it in cluster.storage.changes if it.startswith(newest.name.folder))
+        first = next(
+            name for name in cluster.storage.changes if name.startswith(newest.name.folder)
+        )
         assert f"/{newest.summary.position.index + 1:016d}-" in first
 
 
@@ -216,8 +218,8 @@ def test_cluster_that_restarts_empty_leaves_the_good_backups_alone(
         assert good.items() <= new.storage.content.items()
         with pytest.raises(BackupError, match="choose one with --from") as raised:
             new.storage.restore()
-        names = [it.split()[0] for it in str(raised.value).split("--from ")[1:]]
-        contents = [restored_content(new.storage.restore(start=it)) for it in names]
+        names = [choice.split()[0] for choice in str(raised.value).split("--from ")[1:]]
+        contents = [restored_content(new.storage.restore(start=name)) for name in names]
         assert contents == [old.content(), new.content()]
 
 
@@ -246,7 +248,7 @@ def test_cluster_whose_disks_return_continues_its_own_backups() -> None:
         old.restart()
         old.run(2)
         old.write(6)
-        assert [it for it in old.storage.backups if it.summary.generation] == [foreign]
+        assert [backup for backup in old.storage.backups if backup.summary.generation] == [foreign]
         assert_all_restorable(old)
 
 
@@ -254,7 +256,7 @@ def test_old_backups_are_deleted_with_their_changes() -> None:
     with BackedUpCluster(1, interval=2, max_files=2) as cluster:
         cluster.write(9)
         assert_all_restorable(cluster)
-        stems = [it.name.stem for it in cluster.storage.backups]
+        stems = [backup.name.stem for backup in cluster.storage.backups]
         assert len(stems) == 2
         assert set(cluster.storage.folders("changes")) <= set(stems)
 
@@ -333,7 +335,9 @@ def test_each_new_history_gets_the_next_generation(caplog: pytest.LogCaptureFixt
         caplog.clear()
         with BackedUpCluster(1, storage=storage, interval=1, seed=generation + 1) as cluster:
             cluster.write(3)
-        assert {it.summary.generation for it in storage.backups[len(earlier) :]} == {generation}
+        assert {backup.summary.generation for backup in storage.backups[len(earlier) :]} == {
+            generation
+        }
         if earlier:
             newest = earlier[-1]
             assert (

@@ -423,7 +423,7 @@ def test_requests_are_counted_by_method_and_error_status():
 def test_large_values_are_proposed_one_per_time_slice():
     client = Client()
     client.server.scheduler.clock = count(step=SLICE_SECONDS).__next__
-    wires = [client.begin("PUT", f"/{it}", b"value=" + b"v" * 100_000) for it in range(9)]
+    wires = [client.begin("PUT", f"/{number}", b"value=" + b"v" * 100_000) for number in range(9)]
     assert len(client.server.commands) == 1
     while client.server.timers:
         before = len(client.server.commands)

@@ -512,7 +512,7 @@ def test_bug_in_sending_an_event_closes_only_that_watch(options: str, monkeypatc
         patch.setattr(Watches, "pieces", lambda *_: 1 / 0)
         # A long event is passed on while the store applies the write.
         client.store.set("/a", "<" * 1_000_000, 0)
-    assert [type(it) for it in broken.crashes] == [ZeroDivisionError]
+    assert [type(crash) for crash in broken.crashes] == [ZeroDivisionError]
     assert broken.transport.aborted
     client.put("/b")
     send_all(client)

@@ -14,7 +14,7 @@ from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
 from pyetcd.v3.store import Store
 
 _NAMES = st.sampled_from(
-    ["".join(it).encode() for size in range(1, 5) for it in product("/ab", repeat=size)]
+    ["".join(chars).encode() for size in range(1, 5) for chars in product("/ab", repeat=size)]
 )
 
 
@@ -42,19 +42,23 @@ def search(
 def test_folder_lists_the_next_path_segment_of_each_readable_key(
     keys: set[bytes], folder: bytes, granted: list[KeyRange] | None
 ) -> None:
-    readable = ALL_KEYS if granted is None else KeyRanges(it for it in granted if it[0] < it[1])
+    readable = (
+        ALL_KEYS
+        if granted is None
+        else KeyRanges(bounds for bounds in granted if bounds[0] < bounds[1])
+    )
 
     def child(key: bytes) -> tuple[bytes, bool]:
         slash = key.find(b"/", len(folder) + 1)
         return (key, False) if slash < 0 else (key[: slash + 1], True)
 
-    visible = sorted(it for it in keys if it.startswith(folder) and readable.contain(it))
+    visible = sorted(key for key in keys if key.startswith(folder) and readable.contain(key))
     expected = [
         (name, len(list(group)) if is_folder else 0)
         for (name, is_folder), group in groupby(visible, child)
     ]
     response = browse.children(store_of(*keys).keys, ChildrenRequest(folder), readable)
-    assert [(it.key, it.count) for it in response.children] == expected
+    assert [(listed.key, listed.count) for listed in response.children] == expected
 
 
 def test_outline_gives_the_bounds_of_each_page_of_a_folder() -> None:
@@ -83,8 +87,8 @@ def test_full_page_returns_the_start_of_the_next_one() -> None:
 
 def test_search_ignores_case_and_stops_at_its_limit() -> None:
     store = store_of(*(b"/App/%04d" % number for number in range(2 * browse.STEP_KEYS)), b"/b/app")
-    assert [it.key for it in search(store, b"B/aPP")] == [b"/b/app"]
-    assert [it.key for it in search(store, b" app B ")] == [b"/b/app"]
+    assert [kv.key for kv in search(store, b"B/aPP")] == [b"/b/app"]
+    assert [kv.key for kv in search(store, b" app B ")] == [b"/b/app"]
     found = search(store, b"app")
     assert len(found) == browse.MAX_FOUND
     assert (found[0].key, found[0].mod_revision) == (b"/App/0000", 2)
@@ -99,7 +103,7 @@ def test_search_matches_word_fragments_in_order() -> None:
         (b"cart*art", []),
         (b"* json*cart", [b"/json/cart"]),
     ):
-        assert [it.key for it in search(store, text)] == expected
+        assert [kv.key for kv in search(store, text)] == expected
 
 
 def test_value_search_is_limited_in_bytes_per_step() -> None:
@@ -108,12 +112,12 @@ def test_value_search_is_limited_in_bytes_per_step() -> None:
     for key, value in values.items():
         store.put(PutRequest(key, value))
     store.delete_range(DeleteRangeRequest(b"c"))
-    assert [it.key for it in search(store, b"red")] == [b"red"]
-    assert [it.key for it in search(store, b"red", values=True)] == [b"a", b"red"]
-    assert [it.key for it in search(store, b"red", values=True, deleted=True)] == [b"c"]
+    assert [kv.key for kv in search(store, b"red")] == [b"red"]
+    assert [kv.key for kv in search(store, b"red", values=True)] == [b"a", b"red"]
+    assert [kv.key for kv in search(store, b"red", values=True, deleted=True)] == [b"c"]
     found = browse.Search([(b"", b"\0")], b"red", deleted=False, values=True)
     assert found.step(store.keys, store.compact_revision)
-    assert [it.key for it in found.found] == [b"a"]
+    assert [kv.key for kv in found.found] == [b"a"]
 
 
 def test_search_for_many_words_examines_fewer_keys_in_a_step() -> None:
@@ -131,13 +135,13 @@ def test_search_finds_newest_deletions_that_can_be_undone() -> None:
     for key in (b"b", b"/a/0007", b"c"):
         store.delete_range(DeleteRangeRequest(key))
     last = store.revision
-    assert [(it.key, it.mod_revision) for it in search(store, b"", deleted=True)] == [
+    assert [(kv.key, kv.mod_revision) for kv in search(store, b"", deleted=True)] == [
         (b"c", last),
         (b"/a/0007", last - 1),
         (b"b", last - 2),
     ]
     store.compact(last - 1)
-    assert [it.key for it in search(store, b"", deleted=True)] == [b"c"]
+    assert [kv.key for kv in search(store, b"", deleted=True)] == [b"c"]
     store.put(PutRequest(b"c"))
     assert search(store, b"", deleted=True) == []
     store.delete_range(DeleteRangeRequest(b"/a/", b"/a0"))
@@ -159,7 +163,7 @@ def test_deleted_keys_of_expired_leases_come_last_and_name_their_lease() -> None
     )
     while found.step(store.keys, store.compact_revision):
         pass
-    assert [(it.key, it.lease) for it in found.found] == [(b"living", 0), (b"a", 0), (b"lock/7", 7)]
+    assert [(kv.key, kv.lease) for kv in found.found] == [(b"living", 0), (b"a", 0), (b"lock/7", 7)]
 
 
 @pytest.mark.parametrize(
@@ -171,8 +175,8 @@ def test_history_has_each_version_that_can_be_read(compacted: int, expected: lis
     store.delete_range(DeleteRangeRequest(b"a"))
     store.put(PutRequest(b"a", b"new"))
     versions = browse.history(store.keys, b"a", compacted)
-    assert [it.mod_revision for it in versions] == expected
-    assert {it.value for it in versions} == {b""}
+    assert [version.mod_revision for version in versions] == expected
+    assert {version.value for version in versions} == {b""}
 
 
 @pytest.mark.slow
@@ -181,20 +185,26 @@ def test_history_has_each_version_that_can_be_read(compacted: int, expected: lis
 def test_usage_counts_each_readable_key_once(
     keys: set[bytes], folder: bytes, granted: list[KeyRange] | None
 ) -> None:
-    readable = ALL_KEYS if granted is None else KeyRanges(it for it in granted if it[0] < it[1])
+    readable = (
+        ALL_KEYS
+        if granted is None
+        else KeyRanges(bounds for bounds in granted if bounds[0] < bounds[1])
+    )
     store = store_of(*keys)
     usage = browse.Usage(readable, folder)
     while usage.step(store.keys):
         pass
-    visible = [it for it in keys if it.startswith(folder) and readable.contain(it)]
+    visible = [key for key in keys if key.startswith(folder) and readable.contain(key)]
     shown = browse.children(store.keys, ChildrenRequest(folder), readable).children
     found = usage.response
     assert found.count == len(visible)
-    assert found.size == sum(store.keys.get(it).size for it in visible)
+    assert found.size == sum(store.keys.get(key).size for key in visible)
     assert len(found.largest) == min(len(shown), browse.MAX_LARGEST)
-    assert {(it.key, it.count) for it in found.largest} <= {(it.key, it.count) for it in shown}
+    assert {(child.key, child.count) for child in found.largest} <= {
+        (child.key, child.count) for child in shown
+    }
     if len(shown) <= browse.MAX_LARGEST:
-        assert sum(it.size for it in found.largest) == found.size
+        assert sum(child.size for child in found.largest) == found.size
 
 
 def test_usage_names_the_largest_children_first() -> None:
@@ -206,4 +216,4 @@ def test_usage_names_the_largest_children_first() -> None:
     usage = browse.Usage(ALL_KEYS, b"")
     while usage.step(store.keys):
         pass
-    assert [it.key for it in usage.response.largest] == [b"/large", b"/many/", b"/small"]
+    assert [child.key for child in usage.response.largest] == [b"/large", b"/many/", b"/small"]

@@ -47,12 +47,16 @@ def keys_in(key: bytes, range_end: bytes) -> set[bytes]:
     """Return those of `KEYS` that a request with this range selects."""
     if not range_end:
         return {key}
-    return {it for it in KEYS if key <= it and (range_end == b"\0" or it < range_end)}
+    return {
+        candidate
+        for candidate in KEYS
+        if key <= candidate and (range_end == b"\0" or candidate < range_end)
+    }
 
 
 _keys = st.sampled_from(KEYS)
 _ranges = st.tuples(_keys, st.sampled_from([b"", *KEYS])).filter(
-    lambda it: it[1] in (b"", b"\0") or it[0] < it[1]
+    lambda bounds: bounds[1] in (b"", b"\0") or bounds[0] < bounds[1]
 )
 
 
@@ -63,7 +67,7 @@ def test_set_contains_a_range_if_it_contains_all_its_keys(
     granted: list[KeyRange], requested: KeyRange
 ) -> None:
     is_contained = KeyRanges(granted).contain(*requested)
-    permitted = set().union(*(keys_in(*it) for it in granted))
+    permitted = set().union(*(keys_in(*bounds) for bounds in granted))
     if is_contained:
         assert keys_in(*requested) <= permitted
     elif not requested[1]:

@@ -95,7 +95,8 @@ def test_fields_of_nested_transactions_count_together() -> None:
 
 def test_nested_transactions_can_write_more_than_they_can_read() -> None:
     puts = [
-        txn(*(put(b"%d" % (number + it)) for it in range(100))) for number in range(0, 900, 100)
+        txn(*(put(b"%d" % (number + offset)) for offset in range(100)))
+        for number in range(0, 900, 100)
     ]
     check_txn(TxnRequest(success=puts), max_operations=128)
     reads = [txn(*[get(b"a")] * 100)] * 9
@@ -116,7 +117,7 @@ def test_each_part_of_a_transaction_can_have_the_maximum_number_of_operations(si
 def test_nested_transactions_can_write_as_much_as_one_level_allows(size: int) -> None:
     """`pyetcdctl mirror` needs that for large revisions."""
     count = (size - 1) // 2
-    operations = nested([put(b"%d" % it) for it in range(count * (size - 1 - count))], size)
+    operations = nested([put(b"%d" % number) for number in range(count * (size - 1 - count))], size)
     assert operations is not None
     request = TxnRequest(success=[*operations, A])
     check_txn(request, max_operations=size)

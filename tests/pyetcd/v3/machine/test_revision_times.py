@@ -65,7 +65,7 @@ def test_revision_records_its_time_in_seconds_and_its_user():
     write(state, 3 * SECOND // 4)
     write(state, 5 * SECOND, "bob")
     assert times(state) == [0, 0, 1, 5]
-    users = [state.revision_times.origin_of(it).user for it in range(1, 6)]
+    users = [state.revision_times.origin_of(revision).user for revision in range(1, 6)]
     assert users == ["", "ann", "ann", "", "bob"]
 
 
@@ -118,7 +118,7 @@ def test_revisions_written_under_contradictory_clocks_have_no_time(errors, expec
 
 def test_only_times_next_to_undated_revisions_are_uncertain():
     state = written_under(0, 0, 86400, 0, 0)
-    found = [revision_at(state, it) for it in (0, 5, 10, 19, 20, 35, 40, 50, 86430)]
+    found = [revision_at(state, seconds) for seconds in (0, 5, 10, 19, 20, 35, 40, 50, 86430)]
     assert found == [0, 1, 2, 2, None, None, 5, 6, 6]
     assert revision_at(written_under(86400, 0), 15) is None
 
@@ -168,7 +168,7 @@ def test_state_at_a_time_has_all_changes_up_to_it():
     for seconds in (1, 1, 5, 9):
         write(state, seconds * SECOND)
     known, noon = state.revision_times, NOON // SECOND
-    found = [known.newest_at(noon + it, 1, 5) for it in (-9, 0, 1, 4, 5, 8, 9, 10)]
+    found = [known.newest_at(noon + offset, 1, 5) for offset in (-9, 0, 1, 4, 5, 8, 9, 10)]
     assert found == [0, 1, 3, 3, 4, 4, 5, 5]
 
 
@@ -263,7 +263,7 @@ def test_compaction_drops_users_without_later_writes(monkeypatch: pytest.MonkeyP
     assert len(state.revision_times._users) == 7
     write(state, SECOND, "user 29")
     write(state, SECOND, "new")
-    users = [state.revision_times.origin_of(it).user for it in (25, 31, 32, 33)]
+    users = [state.revision_times.origin_of(revision).user for revision in (25, 31, 32, 33)]
     assert users == ["user 23", "user 29", "user 29", "new"]
 
 
@@ -284,7 +284,7 @@ def test_all_members_agree_on_the_times_after_leader_changes():
     Client(cluster, cluster.leader).ask("KV.Put", PutRequest(b"a"))
     cluster.restart()
     cluster.run(5)
-    found = {tuple(it.v3_state.revision_times.capture()) for it in cluster.running()}
+    found = {tuple(member.v3_state.revision_times.capture()) for member in cluster.running()}
     assert len(found) == 1
     known = cluster.leader.v3_state.revision_times
     assert known.time_of(3) - known.time_of(2) == pytest.approx(30, abs=2)

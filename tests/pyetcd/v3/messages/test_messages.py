@@ -87,7 +87,9 @@ def random_messages(descriptor: Descriptor, depth: int = 0) -> st.SearchStrategy
 
 # Google's own decoder causes this warning in Python 3.15.
 @pytest.mark.filterwarnings("ignore:.*in URL-safe Base64 data:FutureWarning")
-@pytest.mark.parametrize("google_class", GOOGLE_CLASSES, ids=lambda it: it.DESCRIPTOR.name)
+@pytest.mark.parametrize(
+    "google_class", GOOGLE_CLASSES, ids=lambda message_class: message_class.DESCRIPTOR.name
+)
 @settings(max_examples=5, deadline=None)
 @given(data=st.data())
 def test_message_matches_google_protobuf(google_class, data):
@@ -111,7 +113,9 @@ def test_json_escapes_only_what_it_must():
 @given(data=st.data())
 def test_request_in_the_log_equals_the_proposed_one(name, data):
     """The proposing member applies the request itself, and the others apply what they decode."""
-    (google_class,) = [it for it in GOOGLE_CLASSES if it.DESCRIPTOR.name == name]
+    (google_class,) = [
+        message_class for message_class in GOOGLE_CLASSES if message_class.DESCRIPTOR.name == name
+    ]
     theirs = data.draw(random_messages(google_class.DESCRIPTOR))
     proposed = our_class(google_class.DESCRIPTOR).decode(theirs.SerializeToString())
     logged = decode(encode(1, proposed)).command
@@ -180,7 +184,11 @@ def test_malformed_message_is_refused(data):
 
 @pytest.mark.parametrize("bits", range(63))
 def test_integers_of_all_lengths_are_encoded_as_in_google_protobuf(bits):
-    (google_class,) = [it for it in GOOGLE_CLASSES if it.DESCRIPTOR.name == "KeyValue"]
+    (google_class,) = [
+        message_class
+        for message_class in GOOGLE_CLASSES
+        if message_class.DESCRIPTOR.name == "KeyValue"
+    ]
     for number in (2**bits - 1, 2**bits, -(2**bits)):
         data = google_class(mod_revision=number).SerializeToString()
         assert KeyValue(mod_revision=number).encode() == data

@@ -291,7 +291,9 @@ def grants(world: Secured, count: int) -> list[RecordedCall]:
     calls = []
     for number in range(count):
         grant = AuthRoleGrantPermissionRequest("r", Permission(Type.READ, b"%d" % number))
-        calls += [it.begin("Auth.RoleGrantPermission", grant, token=world.root) for it in clients]
+        calls += [
+            client.begin("Auth.RoleGrantPermission", grant, token=world.root) for client in clients
+        ]
     return calls
 
 
@@ -420,7 +422,7 @@ def test_watch_responses_stay_in_order_although_rejections_take_longer():
         for watch_id in (first, first + 1):
             requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(watch_id)))
         world.cluster.run(1)
-        ids = [it.watch_id for it in call.take()]
+        ids = [response.watch_id for response in call.take()]
         assert ids == [-1, first, -1, -1, first + 1, first, first + 1]
         assert call.held_bytes == before
 

@@ -79,11 +79,11 @@ def put(client: Client, key: str, value: str, lease: int = 0) -> None:
 def contents(client: Client) -> dict[str, str]:
     """Return the keys of the folder."""
     found = client.store.keys.select(*FOLDER)
-    return {it.key.decode()[2:]: it.value.decode() for it in found}
+    return {kv.key.decode()[2:]: kv.value.decode() for kv in found}
 
 
 def outcomes(response: Any) -> dict[str, Outcome]:
-    return {it.key.decode()[2:]: Outcome(it.outcome) for it in response.keys}
+    return {reverted.key.decode()[2:]: Outcome(reverted.outcome) for reverted in response.keys}
 
 
 # ----------------------------------------------------------------------------------- changes
@@ -96,7 +96,7 @@ def test_changes_are_listed_newest_first_with_their_times(key_range: tuple[bytes
     put(client, "a", "2")
     client.ask("KV.DeleteRange", DeleteRangeRequest(b"f/a"))
     found = ask(client, ChangesRequest(*key_range)).events
-    assert [(it.type, it.kv.value, it.kv.mod_revision) for it in found] == [
+    assert [(event.type, event.kv.value, event.kv.mod_revision) for event in found] == [
         (1, b"", 4),
         (0, b"2", 3),
         (0, b"1", 2),
@@ -115,8 +115,8 @@ def test_changes_can_be_paginated_within_a_revision():
         if not response.more:
             break
         request.max_revision = found[-1].kv.mod_revision
-        request.skip = sum(it.kv.mod_revision == request.max_revision for it in found)
-    assert len(found) == len({(it.kv.key, it.kv.mod_revision) for it in found}) == 60
+        request.skip = sum(event.kv.mod_revision == request.max_revision for event in found)
+    assert len(found) == len({(event.kv.key, event.kv.mod_revision) for event in found}) == 60
 
 
 def test_change_records_its_user_or_the_lease_expiry():
@@ -128,7 +128,7 @@ def test_change_records_its_user_or_the_lease_expiry():
     world.cluster.run(5)
     assert client.ask("KV.Put", PutRequest(b"a"), token=world.root).header
     found = ask(client, ChangesRequest(b"a"), world.alice).events
-    assert [(it.user, it.lease_ended) for it in found] == [
+    assert [(event.user, event.lease_ended) for event in found] == [
         ("root", False),
         ("", True),
         ("alice", False),
@@ -151,7 +151,7 @@ def test_user_sees_and_changes_only_permitted_keys():
 @pytest.mark.parametrize(
     "request_on_key",
     [ChangesRequest(b"a"), CompareRequest(b"a"), RevertRequest(b"a", revision=1)],
-    ids=lambda it: type(it).__name__,
+    ids=lambda request: type(request).__name__,
 )
 def test_signed_token_of_an_old_password_cannot_read_history(
     tmp_path: Path, request_on_key: Message
@@ -225,11 +225,19 @@ def test_comparison_has_the_changed_keys_and_their_last_change(others: int):
     client.ask("KV.DeleteRange", DeleteRangeRequest(b"f/deleted"))
     found = ask(client, CompareRequest(*FOLDER, from_revision=before))
     assert [
-        (it.before and it.before.value, it.after and it.after.value, it.change.kv.mod_revision)
-        for it in found.differences
+        (
+            difference.before and difference.before.value,
+            difference.after and difference.after.value,
+            difference.change.kv.mod_revision,
+        )
+        for difference in found.differences
     ] == [(b"1", b"2", before + 1), (b"1", None, before + 5), (None, b"1", before + 2)]
     back = ask(client, CompareRequest(*FOLDER, to_revision=before))
-    assert [it.after and it.after.value for it in back.differences] == [b"1", b"1", None]
+    assert [difference.after and difference.after.value for difference in back.differences] == [
+        b"1",
+        b"1",
+        None,
+    ]
 
 
 # ------------------------------------------------------------------------------------ revert
@@ -345,7 +353,7 @@ def test_key_is_not_attached_to_a_lease_that_has_other_users_keys():
     client.ask("KV.Put", PutRequest(b"b", lease=7), token=world.root)
     client.ask("KV.DeleteRange", DeleteRangeRequest(b"a"), token=world.alice)
     refused = ask(client, RevertRequest(b"a", revision=before), world.alice)
-    assert [it.outcome for it in refused.keys] == [Outcome.NOT_PERMITTED]
+    assert [reverted.outcome for reverted in refused.keys] == [Outcome.NOT_PERMITTED]
     assert ask(client, RevertRequest(b"a", revision=before), world.root).put == 1
 
 
@@ -376,8 +384,8 @@ def test_all_members_revert_in_the_same_way():
     put(client, "b", "2")
     assert ask(client, RevertRequest(*FOLDER, revision=before)).put == 1
     cluster.run(1)
-    states = [it.v3_state for it in cluster.running()]
-    assert len({tuple(it.capture()) for it in states}) == 1
+    states = [member.v3_state for member in cluster.running()]
+    assert len({tuple(state.capture()) for state in states}) == 1
     assert contents(client) == {"a": "1"}
 
 
@@ -397,8 +405,8 @@ def rename(client: Client, **names: str) -> int:
 
 def kept(response: Any) -> dict[str, str]:
     """Return the new names that a revert has left, with their old names."""
-    found = (it for it in response.keys if it.renamed_from)
-    return {it.key.decode()[2:]: it.renamed_from.decode()[2:] for it in found}
+    found = (reverted for reverted in response.keys if reverted.renamed_from)
+    return {reverted.key.decode()[2:]: reverted.renamed_from.decode()[2:] for reverted in found}
 
 
 @pytest.mark.parametrize("values", ["123", "111"])
@@ -447,10 +455,10 @@ def test_undo_of_several_renames_loses_no_value(seed: int):
     before, revisions = contents(client), []
     for _ in range(rng.randint(1, 4)):
         used = contents(client)
-        new = rng.choice([it for it in "abcde" if it not in used])
+        new = rng.choice([key for key in "abcde" if key not in used])
         revisions.append(rename(client, **{rng.choice([*used]): new}))
     if seed % 3:
-        put(client, rng.choice([it for it in "abcde" if it not in contents(client)]), "default")
+        put(client, rng.choice([key for key in "abcde" if key not in contents(client)]), "default")
     ask(client, RevertRequest(*FOLDER, only=revisions))
     assert {*contents(client).values()} >= {*"123"}
     assert seed % 3 or contents(client) == before

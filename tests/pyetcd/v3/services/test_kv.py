@@ -112,7 +112,7 @@ def test_member_list_has_no_revision():
 
 def read(*keys: tuple[bytes, bytes], **options: Any) -> list[RequestOp]:
     """Return operations that read these ranges."""
-    return [RequestOp(request_range=RangeRequest(*it, **options)) for it in keys]
+    return [RequestOp(request_range=RangeRequest(*bounds, **options)) for bounds in keys]
 
 
 EVERYTHING = (b"a", b"\0")
@@ -131,7 +131,7 @@ def test_transaction_that_reads_too_much_is_refused():
     # Both branches can read as much as a single one.
     half = read(*[EVERYTHING] * 20)
     response = client.ask("KV.Txn", TxnRequest(success=half, failure=half))
-    assert [it.response_range.count for it in response.responses] == [1] * 20
+    assert [result.response_range.count for result in response.responses] == [1] * 20
 
 
 def put_2000_keys(client: Client) -> None:
@@ -184,7 +184,7 @@ def test_writing_transaction_that_examines_too_many_old_versions_is_refused():
     often = read(*[(b"0", b"")] * 2, revision=revision)
     assert client.ask("KV.Txn", TxnRequest(success=[write, *often])) == TOO_LARGE_RANGES
     response = client.ask("KV.Txn", TxnRequest(success=often))
-    assert [it.response_range.kvs[0].mod_revision for it in response.responses] == [2, 2]
+    assert [result.response_range.kvs[0].mod_revision for result in response.responses] == [2, 2]
 
 
 @pytest.mark.parametrize(
@@ -205,7 +205,7 @@ def test_transaction_can_repeatedly_read_a_few_keys_of_a_large_range(
     client.store.put(PutRequest(b"a", bytes(40_000_000)))
     success = read(*[(b"0", b"a")] * 5, **options)
     response = client.ask("KV.Txn", TxnRequest(success=success))
-    assert [len(it.response_range.kvs) for it in response.responses] == [found] * 5
+    assert [len(result.response_range.kvs) for result in response.responses] == [found] * 5
     assert client.store.reader_count == 0
 
 
@@ -344,7 +344,9 @@ def test_transaction_response_with_large_previous_values_is_sent_in_chunks():
     puts = [
         PutResponse(prev_kv=KeyValue(b"k%d" % number, value=bytes(200_000))) for number in (1, 2)
     ]
-    response = TxnResponse(responses=[ResponseOp(response_put=it) for it in puts])
+    response = TxnResponse(
+        responses=[ResponseOp(response_put=put_response) for put_response in puts]
+    )
     encoded = response.encode()
     large = divided(response, PAGE_BYTES)
     assert isinstance(large, Parts)

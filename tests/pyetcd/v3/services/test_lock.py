@@ -16,7 +16,9 @@ def test_lock_is_granted_in_request_order():
     cluster, client = start()
     calls = [lock(cluster, client, lease_id) for lease_id in (3, 1, 2)]
     for number, call in enumerate(calls):
-        assert [it.ended for it in calls] == ["OK"] * (number + 1) + [None] * (2 - number)
+        assert [lock_call.ended for lock_call in calls] == ["OK"] * (number + 1) + [None] * (
+            2 - number
+        )
         client.ask("Lock.Unlock", UnlockRequest(call.messages[0].key))
     assert keys(client) == []
 

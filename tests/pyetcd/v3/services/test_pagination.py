@@ -106,7 +106,7 @@ def test_pieces_add_up_to_the_measured_message(versions, is_nested) -> None:
 def test_large_items_are_sorted_in_short_runs() -> None:
     """Equal beginnings take long to compare."""
     items = [bytes(LARGE) + b"%05d" % (7 * number % COUNT) for number in range(COUNT)]
-    pages = [page for page in sort_in_steps(items, key=lambda it: it, size_of=len) if page]
+    pages = [page for page in sort_in_steps(items, key=lambda item: item, size_of=len) if page]
     assert [item for page in pages for item in page] == sorted(items)
     assert max(map(len, pages)) <= PAGE_BYTES // LARGE
 
@@ -114,6 +114,6 @@ def test_large_items_are_sorted_in_short_runs() -> None:
 def test_items_are_read_while_they_are_sorted() -> None:
     """Hundreds of thousands of leases need no list of their own before the first step."""
     items = iter(range(100_000))
-    steps = sort_in_steps(items, key=lambda it: it, size_of=lambda _: 0)
+    steps = sort_in_steps(items, key=lambda item: item, size_of=lambda _: 0)
     assert next(steps) is None
     assert next(items) < 2_000

@@ -124,10 +124,14 @@ def test_watch_of_past_revisions_waits_without_reporting_progress(client):
     client.cluster.run(0.1)
     requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(2)))
     requests.on_message(WatchRequest(progress_request=WatchProgressRequest()))
-    assert [it.created or it.canceled for it in call.take()] == [True] * 4
+    assert [response.created or response.canceled for response in call.take()] == [True] * 4
     finish(steps)
     client.cluster.run(0.1)
-    events = [(it.watch_id, event.kv.mod_revision) for it in call.take() for event in it.events]
+    events = [
+        (response.watch_id, event.kv.mod_revision)
+        for response in call.take()
+        for event in response.events
+    ]
     assert events == [(0, 2), (0, 3), (1, 3)]
 
 
@@ -135,7 +139,10 @@ def test_watch_of_past_revisions_waits_without_reporting_progress(client):
 @pytest.mark.every_build
 def test_neither_a_paused_reader_nor_an_observer_keeps_the_old_keys(client):
     def old_versions() -> int:
-        return sum(type(it) is Version and it.value is OLD_VALUE for it in gc.get_objects())
+        return sum(
+            type(instance) is Version and instance.value is OLD_VALUE
+            for instance in gc.get_objects()
+        )
 
     gc.collect()
     observer = client.begin("Election.Observe", LeaderRequest(b"k"))
@@ -149,7 +156,7 @@ def test_neither_a_paused_reader_nor_an_observer_keeps_the_old_keys(client):
     finish(steps)
     client.ask("KV.Put", PutRequest(b"k/0", b"new"))
     client.cluster.run(0.1)
-    assert [it.kv.value for it in observer.take()] == [OLD_VALUE, b"new"]
+    assert [response.kv.value for response in observer.take()] == [OLD_VALUE, b"new"]
 
 
 def test_waiting_lock_survives_a_restore_that_begins_as_it_wakes_up(client, monkeypatch):
@@ -186,7 +193,7 @@ def test_observer_survives_a_restore_that_begins_as_it_wakes_up(client):
     client.cluster.run(0.1)
     finish(steps)
     client.cluster.run(0.1)
-    assert [it.kv.value for it in observer.take()] == [OLD_VALUE, b"new"]
+    assert [response.kv.value for response in observer.take()] == [OLD_VALUE, b"new"]
 
 
 def test_number_of_keys_does_not_drop_to_zero(client):

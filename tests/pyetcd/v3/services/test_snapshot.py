@@ -37,7 +37,9 @@ def finished(cluster: SimulatedCluster, call: RecordedCall) -> Store:
 @pytest.mark.every_build
 def test_snapshot_includes_all_previously_acknowledged_writes() -> None:
     cluster = SimulatedCluster(3)
-    leader, follower = (Client(cluster, it) for it in (cluster.leader, cluster.followers[0]))
+    leader, follower = (
+        Client(cluster, member) for member in (cluster.leader, cluster.followers[0])
+    )
     for number in range(50):
         leader.ask("KV.Put", PutRequest(b"%d" % number, bytes(5000)))
     call = follower.begin("Maintenance.Snapshot", SnapshotRequest())

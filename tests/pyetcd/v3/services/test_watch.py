@@ -98,8 +98,8 @@ def test_header_of_a_resumed_watch_is_never_ahead_of_its_events(size, fragment):
     cluster.run(0.1)
     _, *responses = call.take()
     assert len(responses) > 1
-    headers = [it.header.revision for it in responses]
-    assert headers == [it.events[-1].kv.mod_revision for it in responses]
+    headers = [response.header.revision for response in responses]
+    assert headers == [response.events[-1].kv.mod_revision for response in responses]
 
 
 def test_thousands_of_watches_resume_on_one_stream():
@@ -153,7 +153,7 @@ def test_lagging_watches_are_notified_in_steps_and_miss_nothing():
     last, its_requests = streams[-1]
     for first in (2, 4):
         client.store.put(PutRequest(b"a"))
-        assert sum(it._delivery._is_catching_up for _, it in streams) == 200
+        assert sum(stream._delivery._is_catching_up for _, stream in streams) == 200
         last.take()
         its_requests.on_message(WatchRequest(progress_request=WatchProgressRequest()))
         assert not last.messages
@@ -526,7 +526,7 @@ def test_bug_in_sending_an_event_closes_only_that_stream():
     crashes = []
     broken.send, broken.crash = lambda _: 1 / 0, crashes.append
     put(cluster, 2)
-    assert [type(it) for it in crashes] == [ZeroDivisionError]
+    assert [type(crash) for crash in crashes] == [ZeroDivisionError]
     assert revisions(other) == [2, 3]
     assert (client.store.watcher_count, client.store.behind_count) == (1, 0)
 
@@ -544,7 +544,7 @@ def test_bug_in_waking_a_waiter_fails_only_its_call(name):
     watcher.on_changes = lambda *_: 1 / 0
     assert client.ask("KV.DeleteRange", DeleteRangeRequest(held.key)).deleted == 1
     cluster.run(0.1)
-    assert [type(it) for it in crashes] == [ZeroDivisionError]
+    assert [type(crash) for crash in crashes] == [ZeroDivisionError]
 
 
 def test_watch_above_the_budget_is_refused_until_another_is_cancelled():
@@ -557,7 +557,7 @@ def test_watch_above_the_budget_is_refused_until_another_is_cancelled():
     requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(0)))
     create(requests)
     _, *responses = call.take()
-    assert [it.watch_id for it in responses] == [0, 1, -1, 0, 2]
+    assert [response.watch_id for response in responses] == [0, 1, -1, 0, 2]
     assert responses[2].cancel_reason == (
         "rpc error: code = ResourceExhausted desc = etcdserver: too many requests"
     )

@@ -37,7 +37,9 @@ def test_snapshot_has_the_state_at_the_time_it_started() -> None:
         store.put(PutRequest(b"key/00000", b"newer"))
         store.compact(store.revision)
         store.discard(10_000)
-    assert [chunk for chunk in drawn if len(chunk) > 30] == [it for it in expected if len(it) > 30]
+    assert [chunk for chunk in drawn if len(chunk) > 30] == [
+        data for data in expected if len(data) > 30
+    ]
     restored = finish(Store.restore_in_steps(iter(drawn)))
     restored.check()
     assert restored.range(RangeRequest(b"key/", b"key0")).count == 2999

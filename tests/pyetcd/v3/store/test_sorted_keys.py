@@ -15,7 +15,7 @@ def test_neighbours_in_sorted_keys_equal_those_in_a_list():
     for _ in range(400):
         # Some have other keys among them.
         start, step = rng.randrange(50_000), rng.choice((1, 1, 50))
-        added = [b"%06d" % (start + step * it) for it in range(rng.randint(1, 500))]
+        added = [b"%06d" % (start + step * number) for number in range(rng.randint(1, 500))]
         added = [key for key in added if key not in keys]
         if added:
             keys.add_neighbours(added)

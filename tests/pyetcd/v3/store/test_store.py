@@ -283,7 +283,9 @@ def test_large_deletions_do_not_scan_every_lease():
         deletions = [
             DeleteRangeRequest(b"k%04d" % at, b"k%04d" % (at + 20)) for at in range(0, 2000, 20)
         ]
-        request = TxnRequest(success=[RequestOp(request_delete_range=it) for it in deletions])
+        request = TxnRequest(
+            success=[RequestOp(request_delete_range=deletion) for deletion in deletions]
+        )
         start = time.process_time()
         store.txn(request)
         return time.process_time() - start

@@ -135,7 +135,7 @@ def test_log_names_the_client_size_and_flag_of_an_oversized_message(
 ) -> None:
     with pytest.raises(grpc.RpcError):
         channel.unary_unary("/etcdserverpb.KV/Put")(request_, timeout=20)
-    (line,) = [it for it in caplog.messages if flag in it]
+    (line,) = [message for message in caplog.messages if flag in message]
     assert "from 127.0.0.1:" in line
 
 
@@ -467,8 +467,8 @@ def test_transactions_with_thousands_of_operations_start_over_several_iterations
     data = f.frame(f.DATA, f.END_STREAM, f.number(1), prefixed(TxnRequest(success=puts)))
     streams = range(1, 41, 2)
     connection.connection.data_received(
-        b"".join(head(it, call_of("KV.Txn"), end=False) for it in streams)
-        + b"".join(data[:5] + f.number(it) + data[9:] for it in streams)
+        b"".join(head(stream_id, call_of("KV.Txn"), end=False) for stream_id in streams)
+        + b"".join(data[:5] + f.number(stream_id) + data[9:] for stream_id in streams)
     )
     assert 0 < len(begun) < 5
     connection.turn()
@@ -584,7 +584,9 @@ def read_everything(connection: OneConnection) -> tuple[list[bytes], bytes]:
         assert end <= len(data), "a truncated message"
         messages.append(data[5:end])
         data = data[end:]
-    last = [it.payload for it in frames if it.kind == f.HEADERS and it.flags & f.END_STREAM]
+    last = [
+        frame.payload for frame in frames if frame.kind == f.HEADERS and frame.flags & f.END_STREAM
+    ]
     return messages, b"".join(last)
 
 
@@ -637,7 +639,7 @@ def test_stalled_client_gets_whole_messages_and_then_the_status(patience: int) -
     call.end()
     messages, trailers = read_everything(connection)
     if patience == FOREVER:
-        assert messages[1:] == [it.encode() for it in sent]
+        assert messages[1:] == [message.encode() for message in sent]
         assert trailers.endswith(b"grpc-status\x010")
     else:
         assert messages[1:] == [sent[0].encode()]
@@ -673,7 +675,7 @@ def test_small_message_can_follow_a_very_large_one(is_paced: bool) -> None:
     call.send(sent[1])
     open_windows(connection, timers)
     messages, trailers = read_everything(connection)
-    assert (messages[1:], trailers) == ([it.encode() for it in sent], b"")
+    assert (messages[1:], trailers) == ([message.encode() for message in sent], b"")
 
 
 def test_no_message_comes_between_fragments() -> None:

@@ -1,4 +1,4 @@
-"""Find unused modules, imports of test modules, and names in the documents that no longer exist.
+"""Find unused modules, imports of test modules, variables named `it`, and stale names in documents.
 
 `make lint` runs it.
 """
@@ -8,6 +8,7 @@ import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
+from symtable import SymbolTable, symtable
 
 from pyetcd.ctl.commands import SHARED, V2, V3
 
@@ -34,6 +35,8 @@ LINKED = re.compile(r"\[`(\w+)`\]\(([^)\s]+\.py)\)")
 PROJECT_PATH = re.compile(r"(?:raft|pyetcd|tests|scripts|examples|docs|deploy)/[\w./-]+")
 # In backticks, or as a line of a block.
 MAKE = re.compile(r"(?:`|^\s+|^\$ )make(?: \w+=\S+)* ([a-z][a-z-]*)")
+# A declaration or an arrow function's parameter in JavaScript.
+JAVASCRIPT_IT = re.compile(r"\b(?:const|let) it\b|\bit\b(?:[\w, \]]*\))? =>")
 
 
 def unused_modules(root: Path) -> Iterator[str]:
@@ -71,6 +74,33 @@ def imports(path: Path) -> set[str]:
         elif isinstance(node, ast.ImportFrom) and node.module:
             names |= {node.module, *(f"{node.module}.{alias.name}" for alias in node.names)}
     return names
+
+
+def vague_variables(root: Path) -> Iterator[str]:
+    """Find variables named `it` in Python files and in the web UI."""
+    folders = (*PACKAGES, "scripts", "examples", "tests")
+    sources = [path for folder in folders for path in sorted((root / folder).rglob("*.py"))]
+    found = {
+        (path, number)
+        for path in [*root.glob("*.py"), *sources]
+        for number in scopes_with("it", symtable(path.read_text(), str(path), "exec"))
+    }
+    found |= {
+        (path, number)
+        for path in (root / "pyetcd").rglob("*.js")
+        for number, line in enumerate(path.read_text().splitlines(), start=1)
+        if JAVASCRIPT_IT.search(line)
+    }
+    for path, number in sorted(found):
+        yield f"{path.relative_to(root)}:{number}: name the variable `it` for what it holds"
+
+
+def scopes_with(name: str, scope: SymbolTable) -> Iterator[int]:
+    """Yield the first line of each scope that uses a name, from `scope` inwards."""
+    if name in scope.get_identifiers():
+        yield scope.get_lineno() or 1
+    for child in scope.get_children():
+        yield from scopes_with(name, child)
 
 
 def dead_names(root: Path) -> Iterator[str]:
@@ -130,7 +160,12 @@ def link_exists(document: Path, link: str) -> bool:
 
 def main(root: Path) -> int:
     """Print all problems, and return 1 if there are any."""
-    problems = [*unused_modules(root), *imported_tests(root), *dead_names(root)]
+    problems = [
+        *unused_modules(root),
+        *imported_tests(root),
+        *vague_variables(root),
+        *dead_names(root),
+    ]
     print("\n".join(problems), end="\n" if problems else "")
     return 1 if problems else 0
 

@@ -54,3 +54,29 @@ def test_tidy_rejects_imports_of_test_modules(
     (tmp_path / "tests/test_c.py").write_text(statement)
     assert main(tmp_path) == is_rejected
     assert capsys.readouterr().out.count("test_c.py:1: imports tests.a.test_b;") == is_rejected
+
+
+@pytest.mark.parametrize(
+    ("name", "template"),
+    [
+        ("scripts/a.py", "[1 for NAME in 'for it in']"),
+        ("examples/a.py", "lambda NAME: 'it'"),
+        ("tests/a.py", "import sys as NAME; NAME.exit()"),
+        ("setup.py", "def ignore(*NAME): pass  # Ignore it."),
+        ("pyetcd/a.js", "items.map((NAME, index) => 'Keep it.');"),
+        ("pyetcd/a.js", "items.map(([, NAME]) => 1);"),
+        ("pyetcd/a.js", "items.map(NAME => 1);"),
+        ("pyetcd/a.js", "for (const NAME of items) count++; // Count it (once)."),
+    ],
+)
+def test_tidy_rejects_variables_named_it(
+    name: str, template: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "Makefile").touch()
+    path = tmp_path / name
+    path.parent.mkdir(exist_ok=True)
+    path.write_text(template.replace("NAME", "item"))
+    assert main(tmp_path) == 0
+    path.write_text(template.replace("NAME", "it"))
+    assert main(tmp_path) == 1
+    assert capsys.readouterr().out == f"{name}:1: name the variable `it` for what it holds\n"

@@ -6,7 +6,10 @@ backup comes next, and clients that are making progress come last.
 """
 
 from collections.abc import Callable, Iterator
-from typing import Final, TypeAlias
+from itertools import chain
+from typing import Final, TypeAlias, TypeVar
+
+T = TypeVar("T")
 
 # How long a backup may delay writes. It is shorter than the request timeout, so that even a hung
 # storage fails no write, and the schedule simply tries again.
@@ -26,6 +29,18 @@ KEEPS_REPLACED_KEYS: Final = "reads keys that a snapshot from the leader is repl
 def must_give_way(seconds: float, *, is_stalled: bool) -> bool:
     """Return whether to abort a response that has delayed writes for `seconds`."""
     return is_stalled or seconds >= PACING_SECONDS
+
+
+def with_cleanup(steps: Iterator[T], clean_up: Callable[[], object]) -> Iterator[T]:
+    """Yield from `steps`, and call `clean_up` when they finish, fail or are abandoned.
+
+    A compiled generator skips its `finally` block if it is abandoned, so compiled modules use this
+    function instead. This module must therefore stay uncompiled.
+    """
+    try:
+        yield from steps
+    finally:
+        clean_up()
 
 
 def _ignore(reason: str, seconds: float) -> None:
@@ -59,17 +74,8 @@ class Pin:
     def release_after(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
         """Return an iterator over `chunks` that releases the pin when it is exhausted or closed.
 
-        Raft abandons a snapshot by dropping its iterator, which closes a generator only if it has
-        started and is not compiled. This module must therefore stay uncompiled.
+        Raft abandons a snapshot by dropping its iterator, which cleans up only if it has started.
         """
-
-        def read() -> Iterator[bytes]:
-            try:
-                yield b""
-                yield from chunks
-            finally:
-                self.release()
-
-        started = read()
+        started = with_cleanup(chain([b""], chunks), self.release)
         next(started)
         return started

@@ -15,7 +15,7 @@ from typing import Final, Protocol
 from pyetcd.errors import EtcdError
 from pyetcd.http.reservation import Reservation
 from pyetcd.scheduler import Retry, Work
-from pyetcd.server.readers import Pin
+from pyetcd.server.readers import Pin, with_cleanup
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages import Encoded, Parts
@@ -151,17 +151,18 @@ class Delivery:
             self._history = self.service.store.pin_missed_changes()
             if self._history is not None:
                 self._history.release_under_pressure()
-            self.service.scheduler.add(self._catch_up(), self.call)
+            work = with_cleanup(self._catch_up(), self._end_catch_up)
+            self.service.scheduler.add(work, self.call)
 
     def _catch_up(self) -> Work:
         """Serve the lagging watches round-robin until all have caught up, at the client's pace."""
-        try:
-            while self._late:
-                self._continue_some()
-                yield Retry(self._try_to_continue)
-        finally:
-            self._is_catching_up = False
-            self._unpin()
+        while self._late:
+            self._continue_some()
+            yield Retry(self._try_to_continue)
+
+    def _end_catch_up(self) -> None:
+        self._is_catching_up = False
+        self._unpin()
 
     def _unpin(self) -> None:
         if self._history is not None:

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
-from pyetcd.server.readers import Pin
+from pyetcd.server.readers import Pin, with_cleanup
 from pyetcd.v3.errors import COMPACTED, FUTURE_REVISION, RESTORING, TOO_LARGE_RANGES, V3Error
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
@@ -175,17 +175,20 @@ class ReadableStore:
             if 0 < request.revision < self.compact_revision:
                 continue  # The revision was compacted during the earlier steps.
             steps = self._range_in_steps(request)
-            try:
-                for response in [self._range(request)] if steps is None else steps.responses():
-                    if response is not None:
-                        allowed -= sum([overhead + size_of(kv) for kv in response.kvs])
-                        if allowed < 0:
-                            raise V3Error(*TOO_LARGE_RANGES)
-                    if steps is not None:
-                        yield
-            finally:
+            responses: Iterator[RangeResponse | None]
+            if steps is None:
+                responses = iter([self._range(request)])
+            else:
+                responses = with_cleanup(steps.responses(), steps.pin.release)
+            for response in responses:
+                if response is not None:
+                    allowed -= sum([overhead + size_of(kv) for kv in response.kvs])
+                    if allowed < 0:
+                        if steps is not None:
+                            steps.pin.release()  # The traceback would keep `responses` alive.
+                        raise V3Error(*TOO_LARGE_RANGES)
                 if steps is not None:
-                    steps.pin.release()
+                    yield
 
     def _largest_size(self, request: RangeRequest) -> int:
         """Return an upper bound on the size of a read's result."""

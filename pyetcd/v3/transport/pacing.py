@@ -1,11 +1,13 @@
 """Writes each large response at the client's pace, buffering at most one flow-control window."""
 
 from collections.abc import Callable, Iterator
+from functools import partial
 from typing import Final
 
 from pyetcd.http.outbox import Outbox
 from pyetcd.http.reservation import Reservation
 from pyetcd.scheduler import Retry, Work
+from pyetcd.server.readers import with_cleanup
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.parts import release_pins
@@ -32,19 +34,25 @@ def send_paced(
     elif not response.is_reserved:
         size, is_short = response.collected_bytes, response.is_short
         reservation = Reservation(outbox.account, size, outbox, is_short=is_short)
-    try:
-        if reservation is not None and not reservation.acquire():
-            yield Retry(reservation.acquire)
-        if not outbox.is_closed:
-            for reader in work:
-                yield reader
-                if outbox.is_closed:
-                    break
-    finally:
-        release_pins(response)
-        if reservation is not None:
-            reservation.release()
+    steps = _send_when_reserved(outbox, reservation, work)
+    yield from with_cleanup(steps, partial(_release, response, reservation))
     done()
+
+
+def _send_when_reserved(outbox: Outbox, reservation: Reservation | None, work: Work) -> Work:
+    if reservation is not None and not reservation.acquire():
+        yield Retry(reservation.acquire)
+    if not outbox.is_closed:
+        for reader in work:
+            yield reader
+            if outbox.is_closed:
+                break
+
+
+def _release(response: Message, reservation: Reservation | None) -> None:
+    release_pins(response)
+    if reservation is not None:
+        reservation.release()
 
 
 def write_paced(

@@ -1,6 +1,6 @@
 """Clients that call the services of a simulated cluster directly."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any
 
@@ -12,6 +12,7 @@ from pyetcd.sim.member import SimulatedMember, SlowPasswords
 from pyetcd.v3.errors import UNAVAILABLE, V3Error
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.parts import messages_in, release_pins
+from pyetcd.v3.messages.rpc import PutRequest
 from pyetcd.v3.methods import METHODS
 from pyetcd.v3.services import methods
 from pyetcd.v3.services.quota import Quota
@@ -177,3 +178,8 @@ class Client:
         call = RecordedCall(RESPONSES[name], metadata, common_name)
         method: Any = self.methods[name]
         return call, method(call)
+
+
+def flood(client: Client, keys: Iterable[bytes]) -> list[RecordedCall]:
+    """Begin writes of 10 kB each, all before the first one is applied."""
+    return [client.begin("KV.Put", PutRequest(key, bytes(10_000))) for key in keys]

@@ -1,0 +1,101 @@
+"""Writes wait for space in order, until they fit, time out or lose their client."""
+
+import re
+
+from pyetcd.errors import EtcdError
+from pyetcd.server import budget
+from pyetcd.v2 import commands as v2
+from pyetcd.v3.errors import TOO_MANY_REQUESTS, UNAVAILABLE
+from pyetcd.v3.messages.rpc import Compare, CompareTarget, PutRequest, RequestOp, TxnRequest
+from tests.pyetcd.server.cluster import SimulatedCluster, put
+from tests.pyetcd.v3.services.clients import Client, RecordedCall, flood, set_quota
+
+LONG = "x" * 5000
+
+
+def test_concurrent_overwrites_wait_for_each_other_in_order():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=40_000)
+    limits = client.member.server.budget
+    for _ in range(2):
+        calls = flood(client, [b"a"] * 10)
+        # The transport has charged for the request, so waiting costs nothing more.
+        assert (len(limits.waiting) > 0, calls[-1].held_bytes) == (True, 0)
+        cluster.run(0.1)
+        revisions = [call.messages[0].header.revision for call in calls]
+        assert revisions == sorted(revisions)
+        assert (limits.in_flight, len(limits.waiting), calls[-1].held_bytes) == (0, 0, 0)
+
+
+def test_write_above_its_members_share_does_not_wait_for_an_idle_moment():
+    cluster = SimulatedCluster(3)
+    client = Client(cluster, cluster.leader, quota_bytes=90_000)
+    client.member.server.budget.in_flight += 1000
+    assert client.ask("KV.Put", PutRequest(b"a", bytes(50_000))).header
+
+
+def test_comparisons_of_a_waiting_transaction_need_no_space():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=100_000)
+    client.ask("KV.Put", PutRequest(b"large", bytes(60_000)))
+    unchanged = Compare(target=CompareTarget.VALUE, key=b"large", value=bytes(60_000))
+    request = TxnRequest([unchanged], [RequestOp(request_put=PutRequest(b"small"))])
+    calls = [client.begin("KV.Txn", request) for _ in range(2)]
+    cluster.run(1)
+    assert [call.ended for call in calls] == ["OK", "OK"]
+    assert client.member.v3_state.alarm_names() == []
+
+
+def test_v2_writes_also_wait_for_space():
+    cluster = SimulatedCluster(1)
+    set_quota(cluster.leader, 12_000)
+    server, results = cluster.leader.server, []
+    for command in [put("/a", LONG)] * 5 + [v2.Delete("/b", False, False)]:
+        server.propose(command, results.append, client=RecordedCall(PutRequest, {}))
+    assert len(server.budget.waiting) == 3
+    cluster.run(0.1)
+    assert [isinstance(result, EtcdError) for result in results] == [False] * 2 + [True] + [
+        False
+    ] * 3
+
+
+def test_waiting_v2_writes_are_limited_by_the_connection_budget(monkeypatch):
+    monkeypatch.setattr(RecordedCall, "budget_bytes", 3 * len(LONG) // 2)
+    cluster = SimulatedCluster(1)
+    set_quota(cluster.leader, 12_000)
+    server, results, call = cluster.leader.server, [], RecordedCall(PutRequest, {})
+    for _ in range(4):
+        server.propose(put("/a", LONG), results.append, client=call)
+    assert (len(server.budget.waiting), call.held_bytes > len(LONG)) == (1, True)
+    cluster.run(0.1)
+    assert [result.cause for result in results if isinstance(result, EtcdError)] == [
+        budget.TOO_MANY_REQUESTS
+    ]
+    assert call.held_bytes == 0
+
+
+def test_waiting_write_is_dropped_when_its_client_disconnects():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=40_000)
+    flood(client, [b"a"] * 5 + [b"b"])[-1].cancel()
+    cluster.run(1)
+    assert client.store.key_count == 1
+
+
+def test_waiting_writes_get_a_response_when_the_member_stops():
+    cluster = SimulatedCluster(1)
+    calls = flood(Client(cluster, cluster.leader, quota_bytes=40_000), [b"a"] * 10)
+    cluster.leader.server.stop()
+    assert {call.ended for call in calls} == {(UNAVAILABLE, "etcdserver: server stopped")}
+
+
+def test_waiting_writes_time_out_with_their_cause(caplog):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=40_000)
+    limits = client.member.server.budget
+    limits.in_flight += 50_000
+    (call,) = flood(client, [b"a"])
+    cluster.run(client.member.server.config.request_timeout_seconds + 1)
+    assert (call.ended, client.store.key_count) == (TOO_MANY_REQUESTS, 0)
+    assert limits.refused_writes["writes_in_flight"] == 1
+    assert re.search("from 127.0.0.1:1, .+ 50000 bytes of writes in flight", caplog.text)

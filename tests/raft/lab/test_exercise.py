@@ -307,9 +307,15 @@ BROKEN = {
 }
 
 
-# These mistakes need a slow disk, a crash or a snapshot, which the earlier steps lack. Their tests
-# start at this step, because the earlier ones would only repeat the test of the solution.
+# These mistakes need a proposal, a slow disk, a crash or a snapshot, which the earlier steps lack.
+# Their tests start at this step, because the earlier ones would only repeat the solution's test.
 FIRST_STEP = {
+    "commits with half of the servers": 2,
+    "commits entries of earlier terms": 2,
+    "keeps entries that differ": 2,
+    "adds no entry as a new leader": 2,
+    "skips the check of the previous entry": 2,
+    "removes entries after a delayed append": 2,
     "sends votes before they are written": 3,
     "acknowledges entries before they are written": 3,
     "forgets its vote at a restart": 3,

@@ -36,7 +36,7 @@ RUNNING = Membership(
     ("answer", "reason"),
     [
         (Answer(404, "1", b"[]"), "responded with status 404"),
-        (Answer(200, "1", b"{}"), "not a list of members: {}"),
+        (Answer(200, "1", b"{}"), "expected a list of members, not {}"),
         (Answer(200, "", RUNNING.peer_members_json()), "the response does not describe a cluster"),
         (Answer(200, "0", RUNNING.peer_members_json()), "the response does not describe a cluster"),
         (

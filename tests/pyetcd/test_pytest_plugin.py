@@ -42,6 +42,8 @@ def run(pytester: pytest.Pytester, tests: str, *options: str) -> pytest.RunResul
     return pytester.runpytest_inprocess("-p", "pyetcd.pytest_plugin", *warnings, *options)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_each_test_gets_an_empty_running_server(pytester: pytest.Pytester) -> None:
     result = run(
         pytester,

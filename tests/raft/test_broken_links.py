@@ -22,6 +22,8 @@ class Counter:
         self.count = int(b"".join(chunks))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_proposal_in_flight_survives_the_loss_of_the_link_to_the_leader() -> None:
     async with Cluster(Counter) as cluster:

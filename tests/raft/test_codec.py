@@ -218,6 +218,8 @@ def runs(draw: Callable[[st.SearchStrategy[int]], int]) -> list[Entry]:
     return made
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @SETTINGS
 @given(runs(), st.booleans(), st.integers(1, 2**64 - 1), NUMBERS, NUMBERS)
 def test_log_record_survives_a_round_trip(

@@ -14,6 +14,7 @@ print(*sorted(name for name in names - set(sys.stdlib_module_names) if name[0] !
 """
 
 
+@pytest.mark.slow
 def test_raft_has_few_dependencies() -> None:
     done = subprocess.run([sys.executable, "-c", PROGRAM], capture_output=True, text=True)
     # `raft__mypyc` has the compiled modules of a wheel.

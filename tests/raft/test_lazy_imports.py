@@ -3,6 +3,8 @@
 import subprocess
 import sys
 
+import pytest
+
 PROGRAM = """
 import time
 from unittest import mock
@@ -16,5 +18,7 @@ assert Environment().clock() > 0
 """
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_lazy_import_finds_all_names_and_does_not_capture_a_patched_clock() -> None:
     subprocess.run([sys.executable, "-c", PROGRAM], check=True)

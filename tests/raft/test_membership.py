@@ -105,6 +105,8 @@ def test_decode_change_rejects_values_of_another_shape(value: object) -> None:
         decode_change(msgpack.packb(value))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=40) | st.binary(max_size=20).map(lambda tail: b"\x92\x91\x92" + tail))
 def test_decode_change_raises_only_value_errors(data: bytes) -> None:

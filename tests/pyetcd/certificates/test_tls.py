@@ -245,6 +245,8 @@ def test_self_signed_certificates_are_reused_until_they_expire(tmp_path: Path) -
     assert (tmp_path / "cert").read_bytes() != ended
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_ca_without_key_usage_is_accepted(tmp_path: Path) -> None:
     """`openssl req -x509` makes such ones, and Python 3.13 refuses them by default."""
     pair = openssl_pair(tmp_path, "-subj /CN=a -addext subjectAltName=IP:127.0.0.1")
@@ -271,6 +273,8 @@ def test_protocols_before_tls_1_2_are_refused(ca: Authority) -> None:
         assert context.minimum_version is ssl.TLSVersion.TLSv1_2
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_connections_use_only_the_allowed_ciphers_and_versions(ca: Authority) -> None:
     protocol = TlsProtocol(
         highest=ssl.TLSVersion.TLSv1_2,

@@ -14,6 +14,8 @@ CLIENTS = pytest.mark.parametrize("create", [AsyncClient, v2.Client])
 USER = {"username": "ann", "password": "hush"}
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @CLIENTS
 def test_endpoint_without_scheme_uses_tls_if_there_is_a_context(create: Create) -> None:
     assert create("h:1", tls=tls_context())._endpoints.urls == ("https://h:1",)
@@ -21,6 +23,8 @@ def test_endpoint_without_scheme_uses_tls_if_there_is_a_context(create: Create) 
     assert all(url.startswith("https:") for url in create(tls=tls_context())._endpoints.urls)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @CLIENTS
 def test_password_and_plain_endpoint_are_refused_together_with_tls(create: Create) -> None:
     with pytest.raises(BadSetting, match="http://b:1 would get the password in plain text"):
@@ -57,6 +61,8 @@ def test_password_is_not_sent_to_discovered_endpoints_without_tls(tls: Any) -> N
     assert endpoints.urls == ("https://c:1",)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_discovered_endpoints_without_tls_are_ignored_if_there_is_a_password() -> None:
     found = Ranked(["https://a:1", "http://b:1"])
     assert Endpoints(found, tls=tls_context(), **USER).urls == ("https://a:1",)

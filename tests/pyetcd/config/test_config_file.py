@@ -151,6 +151,8 @@ peer-transport-security: *tls
     assert (values["peer-cert-file"], values["peer-key-file"]) == ("c", "k")
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_second_document_and_many_unknown_settings_cause_warnings(file: Path) -> None:
     lines = "\n".join(f"unknown{number}: 1" for number in range(5000))
     file.write_text(f"{lines}\nname: a\n---\nname: b\n")

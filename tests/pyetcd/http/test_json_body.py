@@ -28,6 +28,8 @@ def test_random_body_is_parsed_or_rejected(body):
             to_texts(read_field(body, "a", whole=whole))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(st.dictionaries(st.text(max_size=3), st.lists(st.text(max_size=5), max_size=3)))
 @settings(deadline=None, max_examples=50)
 def test_field_value_round_trips_through_pythons_json_encoder(document):

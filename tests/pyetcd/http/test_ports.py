@@ -28,6 +28,8 @@ async def ask(opened: Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter
     return answer
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_port_and_socket_serve_clients_with_and_without_tls(
     run: Callable[[Awaitable[None]], None],
     tmp_path: Path,

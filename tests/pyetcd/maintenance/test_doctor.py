@@ -86,6 +86,8 @@ def test_running_member_can_be_examined_but_not_repaired(data_dir: Path) -> None
     disk.close()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_damaged_log_is_repaired_on_request_and_the_original_is_kept(data_dir: Path) -> None:
     spoil(data_dir, b"value-2")
     before = {path: path.read_bytes() for path in data_dir.rglob("*.wal")}

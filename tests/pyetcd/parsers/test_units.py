@@ -68,6 +68,7 @@ def test_fractions_are_exact(number: int) -> None:
     assert parse_size(f"{text}GB") == nanoseconds(f"{text}s") == number
 
 
+@pytest.mark.slow
 @seeded
 @given(st.lists(st.sampled_from([*"019.,- _\nmMsbBiKGµ²٣\N{KELVIN SIGN}", "9" * 30])).map("".join))
 def test_any_input_parses_or_raises_value_error(text: str) -> None:

@@ -318,6 +318,8 @@ async def test_incomplete_stream_closes_the_clients_connection(tmp_path: Path) -
         writer.close()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 async def test_slow_client_gets_a_large_response_completely(tmp_path: Path) -> None:
     total = 12 << 20
     piece = bytes(1 << 16)

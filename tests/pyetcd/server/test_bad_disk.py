@@ -6,6 +6,8 @@ from raft.sim import MILLISECOND, SECOND
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put, read
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("hangs", [False, True])
 @pytest.mark.parametrize("leads", [False, True])
 def test_bad_disk_delays_only_the_first_write(leads: bool, hangs: bool) -> None:

@@ -77,6 +77,8 @@ def test_command_survives_a_round_trip(command: Command) -> None:
     assert type(decoded.command) is type(command)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(st.binary(), st.binary())
 def test_keys_and_values_can_be_any_bytes(key: bytes, value: bytes) -> None:
     command = Set(

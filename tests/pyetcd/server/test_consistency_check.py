@@ -101,11 +101,15 @@ def test_digest_covers_every_kind_of_entry():
     assert len(digests) == 3
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_digest_covers_both_ends_of_long_values():
     values = ["a" * 9_000, "b" + "a" * 8_999, "a" * 8_999 + "b", "a" * 9_001]
     assert len({Digests().fill(value=value) for value in values}) == len(values)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_restored_member_reports_the_next_whole_block():
     one, other, third = Digests(), Digests(), Digests()
     one.fill(META.index)
@@ -119,6 +123,8 @@ def test_restored_member_reports_the_next_whole_block():
     assert other.reports == third.reports == one.reports[1:]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_sole_member_computes_no_digests():
     """Once another one has joined, it reports the next whole block."""
     alone, other = Digests(), Digests()

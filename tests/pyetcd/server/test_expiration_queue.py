@@ -1,5 +1,6 @@
 """The queue of expirations."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -27,6 +28,8 @@ def test_refreshing_a_key_does_not_grow_the_queue_without_bound():
     queue.check()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(deadline=None, max_examples=60)
 @given(st.lists(st.tuples(st.sampled_from("abcdef"), st.none() | st.integers(0, 5)), max_size=150))
 def test_queue_agrees_with_a_sorted_dictionary(changes):

@@ -66,6 +66,8 @@ def test_leader_keeps_what_a_responsive_follower_lacks():
     assert log_bytes(leader) < 1.1 * KEPT_BYTES
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_leader_keeps_the_log_for_a_silent_follower_that_has_its_snapshot():
     cluster = SimulatedCluster(3)
     leader, behind = cluster.leader, cluster.followers[0]
@@ -115,6 +117,8 @@ def test_log_of_a_large_state_leaves_memory_for_a_restart(monkeypatch, limit, is
     assert (server.node.core.snapshot_index > 0) == is_saved
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("restarts", [True, False])
 def test_old_keys_are_dropped_before_a_snapshot_install_unless_clients_can_read_them(restarts):
     cluster = SimulatedCluster(3, load=Load(snapshot_count=5), catch_up_entries=0)

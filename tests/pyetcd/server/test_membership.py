@@ -301,6 +301,8 @@ def test_invalid_cluster_is_refused(value: object, problem: str) -> None:
         Membership.decode(value)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(max_examples=100, deadline=None)
 @given(st.lists(st.tuples(st.sampled_from("alpru"), st.integers(1, 4), st.integers(1, 4))))
 def test_changes_keep_the_invariants(changes: list[tuple[str, int, int]]) -> None:

@@ -140,6 +140,8 @@ def test_queued_write_is_not_proposed_after_its_client_has_disconnected():
     assert (queue(cluster.leader), server.pending.count) == (["waits"], 0)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_proposals_that_the_leader_refuses_are_retried():
     """The leader refuses proposals while its log holds too many uncommitted bytes."""
     cluster = SimulatedCluster(max_uncommitted_bytes=2_000, max_append_bytes=1_000)
@@ -150,6 +152,8 @@ def test_proposals_that_the_leader_refuses_are_retried():
     assert len(queue(member)) == 20
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("is_stopped", [False, True])
 def test_confirmed_read_does_not_time_out(monkeypatch: pytest.MonkeyPatch, is_stopped: bool):
     """One client can ask for lists that take longer than the request timeout together."""
@@ -209,6 +213,8 @@ def test_late_rejection_does_not_repeat_a_proposal():
     assert queue(member) == ["job"]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_proposal_that_a_snapshot_may_contain_is_not_repeated():
     """The client learns that the outcome is unknown."""
     cluster = SimulatedCluster(load=Load(snapshot_count=5), catch_up_entries=0)
@@ -318,6 +324,8 @@ def test_requests_wait_for_quorum_again_after_a_long_outage():
         cluster.run(2)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_member_that_reaches_a_quorum_but_not_the_leader_says_so():
     cluster = SimulatedCluster()
     leader, member = cluster.leader, cluster.followers[0]

@@ -121,6 +121,8 @@ def test_clients_are_cut_off_when_a_snapshot_replaces_their_nodes(cluster):
     assert [wire.transport.aborted for wire in wires] == [True, True, False]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_removed_directories_are_freed_during_a_listing(cluster):
     stall(cluster, LISTING)
     store = cluster.leader.state.store

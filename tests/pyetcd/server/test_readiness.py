@@ -45,6 +45,7 @@ def restart_behind(cluster: SimulatedCluster) -> SimulatedMember:
     return cluster.member(member.process.server_id)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by_snapshot", [False, True])
 def test_restarted_member_serves_once_it_has_caught_up(by_snapshot: bool):
     load = Load(snapshot_count=5 if by_snapshot else 1_000)
@@ -158,6 +159,7 @@ def test_each_loss_of_the_quorum_is_logged_soon(caplog: pytest.LogCaptureFixture
         cluster.run(2)
 
 
+@pytest.mark.slow
 def test_member_at_a_new_address_is_told_how_to_update_its_peer_url(
     monkeypatch: pytest.MonkeyPatch,
 ):
@@ -173,6 +175,7 @@ def test_member_at_a_new_address_is_told_how_to_update_its_peer_url(
     assert f"pyetcdctl member update {own:x} --peer-urls=URL" in member.server.start_problem
 
 
+@pytest.mark.slow
 def test_initial_member_with_a_different_token_reports_why_peers_reject_it():
     cluster = SimulatedCluster()
     member = restart_behind(cluster)
@@ -189,6 +192,7 @@ def test_initial_member_with_a_different_token_reports_why_peers_reject_it():
     )
 
 
+@pytest.mark.slow
 def test_lagging_member_does_not_blame_its_flags_for_a_replaced_member(
     caplog: pytest.LogCaptureFixture,
 ):
@@ -200,6 +204,7 @@ def test_lagging_member_does_not_blame_its_flags_for_a_replaced_member(
     assert "-initial-cluster" not in caplog.text
 
 
+@pytest.mark.slow
 def test_rejection_by_a_replaced_member_does_not_delay_readiness():
     cluster = SimulatedCluster()
     member = restart_behind(cluster)
@@ -224,6 +229,7 @@ def test_refusal_is_forgotten_once_the_member_accepts_a_connection():
         assert "it is waiting for a quorum" in member.server.start_problem
 
 
+@pytest.mark.slow
 def test_health_service_tells_whether_a_member_has_caught_up():
     """Not whether it knows a leader. Otherwise, probes would restart all members without one."""
     cluster = SimulatedCluster()

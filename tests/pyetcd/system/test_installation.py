@@ -100,6 +100,8 @@ def test_v2_methods_on_the_v3_client_point_to_the_v2_client() -> None:
     assert all(hasattr(v2.Client(), name) for name in blocking._V2_NAMES)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_missing_standard_library_module_is_reported(tmp_path: Path) -> None:
     """Python is built without some modules if their libraries are not installed."""
     (tmp_path / "_ssl.py").write_text(

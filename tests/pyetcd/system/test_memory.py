@@ -54,6 +54,8 @@ def test_only_request_sized_buffers_stay_in_the_heap_and_only_under_a_high_limit
     assert (int(output) > 20_000_000) == is_returned
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
 def test_free_top_of_the_heap_is_returned_under_a_low_limit():
     program = HOLES.replace("del buffers[::2]", "del buffers")

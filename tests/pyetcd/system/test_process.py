@@ -115,6 +115,8 @@ def test_missing_service_manager_causes_a_warning(
     assert [record.levelno for record in caplog.records] == [logging.WARNING]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has /proc")
 def test_process_has_the_name_of_its_command(tmp_path: Path) -> None:
     """`pgrep -f ^etcd`, `pidof etcd` and `start-stop-daemon --name etcd` look for it."""

@@ -264,6 +264,8 @@ def test_tls_server_requires_trusting_its_ca() -> None:
             urllib.request.urlopen(version)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_server_requires_a_login_until_it_is_reset(etcd: Server) -> None:
     etcd.enable_auth("secret")
     etcd.client.put("k", "v")

@@ -31,6 +31,7 @@ def opened(member):
         yield (json.loads(line[6:]) for line in lines if line.startswith(b"data: "))
 
 
+@pytest.mark.slow
 def test_page_sees_election_with_its_votes(etcd_cluster):
     leader, winner = etcd_cluster.leader, etcd_cluster.followers[0]
     with opened(winner) as events:
@@ -65,6 +66,7 @@ def test_page_sees_no_election_from_before_it_was_opened():
     assert b'"steps":[]' in later.sent
 
 
+@pytest.mark.slow
 def test_bug_in_the_web_ui_stops_no_member(etcd_cluster, monkeypatch):
     monkeypatch.setattr(Live, "on_leadership", lambda *_: 1 / 0)
     winner = etcd_cluster.followers[0]
@@ -85,6 +87,7 @@ def test_page_sees_reads_and_watches(etcd):
             assert event["reads"] <= reads
 
 
+@pytest.mark.slow
 def test_page_sees_messages_and_writes(etcd_cluster):
     follower = etcd_cluster.followers[0]
     # The follower answers when it has applied all earlier writes.

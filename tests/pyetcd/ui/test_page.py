@@ -40,6 +40,8 @@ def test_browsers_are_redirected_to_the_web_ui(etcd):
     assert get(etcd.url, Accept="*/*")[0] == 404
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_each_file_has_its_content_type_and_nosniff(etcd):
     types = {".js": "text/javascript", ".css": "text/css", ".html": "text/html"}
     for path in filter(Path.is_file, STATIC.rglob("*")):

@@ -232,6 +232,8 @@ def test_writes_to_other_keys_or_one_hot_key_do_not_cut_off_a_response(name, req
     assert call.ended == "OK"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_readers_that_pin_many_revisions_are_cut_off_but_a_bystander_is_not():
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)
@@ -419,6 +421,8 @@ def test_stalled_reader_within_the_pin_budget_survives_a_full_history():
     assert store.pinned_size > store.history_size
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_stalled_downloads_are_cut_off_before_writes_fail():
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)
@@ -475,6 +479,8 @@ def test_stalled_listing_of_long_keys_can_be_cut_off(name, request_):
     assert call.ended == (UNAVAILABLE, "the client reads too slowly")
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_client_is_not_cut_off_for_history_that_an_older_reader_keeps():
     cluster = SimulatedCluster(1)
     client = start(cluster, QUOTA)
@@ -663,6 +669,8 @@ def test_constant_writes_cause_few_compactions():
     assert 20 < len(compacted) < 30
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_revision_based_retention_causes_few_compactions():
     cluster = SimulatedCluster(1)
     client = start(cluster, history_revisions=100)

@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass, field
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -56,6 +57,8 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(max_examples=100, deadline=None)
 @given(STEPS)
 def test_read_is_confirmed_as_soon_as_a_quorum_acknowledges_a_later_heartbeat(

@@ -57,6 +57,8 @@ def test_learner_does_not_count_for_commits() -> None:
     assert leader.core.log.commit_index == 3
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_learner_is_promoted_once_it_has_caught_up() -> None:
     """As a voter, it could delay commits until then."""
     leader = make_followed_leader((1, 2))

@@ -140,6 +140,8 @@ CALLS = st.lists(
 )
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(max_examples=80, deadline=None)
 @given(CALLS)
 def test_invariants_hold_for_any_sequence_of_responses(calls: list[tuple[str, int, int]]) -> None:
@@ -189,6 +191,8 @@ LEADER_TERMS = st.lists(st.sampled_from([5, 7, 9]), max_size=12).map(sorted)
 FOLLOWER_TERMS = st.lists(st.sampled_from([4, 6, 8]), max_size=12).map(sorted)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(max_examples=80, deadline=None)
 @given(shared=SHARED_TERMS, leader=LEADER_TERMS, follower=FOLLOWER_TERMS)
 def test_search_for_the_last_match_needs_one_probe_for_each_term(

@@ -116,6 +116,8 @@ async def test_leader_compares_the_states_after_many_commands(
             await cluster.stop(server_id)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_leader_compares_states_ten_seconds_after_a_command() -> None:
     class DoubledSeven(Counter):

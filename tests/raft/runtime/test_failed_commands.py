@@ -114,6 +114,8 @@ async def test_only_server_on_which_a_command_succeeds_stops() -> None:
         assert await cluster.servers[2].propose(b"1") == 2
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_fixed_program_keeps_the_outcome_of_old_commands() -> None:
     makers = {"now": BadDivider}

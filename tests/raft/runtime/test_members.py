@@ -57,6 +57,8 @@ async def test_call_before_the_state_arrives_waits_for_it() -> None:
         assert await result == 41
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_adding_a_mistyped_url_leaves_the_cluster_unchanged() -> None:
     async with Cluster(Counter) as cluster:
@@ -287,6 +289,8 @@ async def test_servers_that_have_moved_are_found_again() -> None:
         assert await cluster.servers[1].propose(b"1") == 3
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_non_voter_has_the_state_but_does_not_count_toward_quorum() -> None:
     async with Cluster(Counter) as cluster:

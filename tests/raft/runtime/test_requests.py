@@ -120,6 +120,8 @@ class Pair(Slow):
         self.total = last
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_snapshot_is_consistent_after_an_earlier_one_ran_out_of_space() -> None:
     async with Cluster(Pair, servers=1) as cluster:
@@ -220,6 +222,8 @@ async def test_leadership_is_reported_and_transferred() -> None:
         assert leader.server_id in leaders
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 @pytest.mark.parametrize("cause", ["another transfer", "an election"])
 async def test_a_transfer_fails_if_a_different_server_becomes_the_leader(cause: str) -> None:
@@ -257,6 +261,8 @@ async def test_status_shows_the_progress_of_each_server() -> None:
         assert leader.status().snapshot_index == status.last_index
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_jobs_can_expire_by_cluster_time() -> None:
     class Times(Counter):

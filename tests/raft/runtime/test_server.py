@@ -111,6 +111,8 @@ async def test_snapshot_is_saved_by_policy_and_restored(
         assert await cluster.servers[1].propose(b"1") == count + 1
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.asyncio
 async def test_server_joins_with_snapshot_and_is_removed(tmp_path: Path) -> None:
     async with running(tmp_path, 1, 2) as cluster:

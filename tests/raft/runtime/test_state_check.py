@@ -163,6 +163,7 @@ def serialized(capture: Callable[[list[int], int], bytes]) -> Callable[[], Any]:
     return Members
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "capture",
     [
@@ -240,6 +241,7 @@ async def test_removing_the_diverged_server_resolves_the_incident(
         await stop_all(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "programs",
     [
@@ -264,6 +266,7 @@ async def test_divergence_stops_no_server_unless_the_faulty_one_is_clear(program
         await stop_all(cluster)
 
 
+@pytest.mark.slow
 @virtual_time
 async def test_digest_function_overrides_differences_in_capture(
     caplog: pytest.LogCaptureFixture,
@@ -302,6 +305,7 @@ async def test_digest_function_alone_stops_no_server(
         await stop_all(cluster)
 
 
+@pytest.mark.slow
 @virtual_time
 async def test_digest_function_can_be_added_one_server_at_a_time(
     caplog: pytest.LogCaptureFixture,

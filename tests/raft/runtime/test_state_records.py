@@ -213,6 +213,8 @@ def test_order_of_a_set_stops_no_server(capture: Callable[[list[str], int], list
             assert verdict(chunks, others) == EQUAL
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_order_within_a_chunk_is_not_a_divergence() -> None:
     """Each chunk is a set with values of several types."""
     chunks = [as_json(record) for record in ([1, "a"], [2, "b"], ["c", 3])]

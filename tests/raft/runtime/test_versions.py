@@ -36,6 +36,8 @@ async def until_version(server: Server[Any], version: int) -> None:
             await asyncio.sleep(0.01)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_new_version_takes_effect_at_the_same_command_on_all_servers() -> None:
     async with Cluster(Factor, snapshot_entries=7) as cluster:
@@ -102,6 +104,8 @@ async def test_new_server_of_a_lower_version_does_not_become_a_voter() -> None:
         assert await cluster.servers[2].propose(b"1") == 4
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_initial_members_need_the_same_version() -> None:
     async with Cluster(Factor, 0) as cluster:
@@ -160,6 +164,8 @@ def versions_of(cluster: Cluster[Any]) -> set[int]:
     return {server._find_run().state.version for server in cluster.servers.values()}
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("is_down", [False, True])
 @virtual_time
 async def test_failed_command_does_not_lock_out_release_1_0(is_down: bool) -> None:

@@ -48,6 +48,7 @@ def test_regression_seeds_pass(world: str) -> None:
     assert outcome.verdict is Verdict.PASSED, outcome.problem
 
 
+@pytest.mark.slow
 def test_run_without_faults_responds_to_every_request() -> None:
     outcome = simulate(Options(1, **SHORT))
     assert outcome.verdict is Verdict.PASSED, outcome.problem

@@ -198,6 +198,8 @@ def test_create_fails_if_an_etcd_database_exists(tmp_path: Path) -> None:
 # -------------------------------------------------------------------------------------- the lock
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_directory_of_running_process_is_refused(storage: DiskStorage, tmp_path: Path) -> None:
     program = (
         "import sys, pathlib\n"

@@ -178,6 +178,8 @@ def test_damaged_record_is_reported_with_file_and_offset(tmp_path: Path) -> None
     assert str(caught.value) == expected
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_truncated_file_is_refused(tmp_path: Path) -> None:
     path, _ = written(tmp_path, 30, 700, 30)
     good = path.read_bytes()

@@ -229,6 +229,8 @@ def narrow(monkeypatch: pytest.MonkeyPatch) -> set[tuple[int, int]]:
     return links
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_link_that_drops_large_packets_is_relayed_in_a_quiet_cluster(narrow) -> None:
     _, everyone = members()

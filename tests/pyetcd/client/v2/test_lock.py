@@ -155,6 +155,8 @@ async def test_holder_notices_a_deletion_within_a_second(held_seconds, comes_bac
         assert not lock.held
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual
 async def test_only_a_limited_number_of_locks_watch_their_keys() -> None:
     cluster = FakeCluster()

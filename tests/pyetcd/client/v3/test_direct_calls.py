@@ -15,6 +15,8 @@ from tests.cluster.processes import wait_for
 from tests.pyetcd.client.v3.interruption import interrupted
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_threads_get_their_own_responses(etcd: Server) -> None:
     def work(number: int) -> bool:
         key = f"k/{number}"

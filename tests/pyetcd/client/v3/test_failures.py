@@ -175,6 +175,8 @@ async def test_http_error_reason_is_reported(etcd_factory: Callable[..., Server]
             assert caught.value.status == 421
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 async def test_oversized_request_is_reported(etcd: Server) -> None:
     async with AsyncClient(etcd.url) as client:
         with pytest.raises(Refused, match="Too Large"):

@@ -8,6 +8,8 @@ from pyetcd.client import Client, Delete, Put
 from pyetcd.testing import Server
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_history_has_times_and_users(etcd: Server) -> None:
     first = etcd.client.put("f/a", "1")
     etcd.client.put("f/b", "1")

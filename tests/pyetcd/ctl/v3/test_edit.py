@@ -60,6 +60,8 @@ def test_lines_appended_after_a_removed_final_newline_conflict() -> None:
     assert merge(base, "x\nb\nc\n", shorter) == ("x\nb\nc", True)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_edit_shows_the_diff_and_writes_the_value(etcd: Server, edit: Edit) -> None:
     etcd.client.put("k", "one\ntwo")
     code, out = edit("file.write_text(text.replace('two', 'three'))")
@@ -67,6 +69,8 @@ def test_edit_shows_the_diff_and_writes_the_value(etcd: Server, edit: Edit) -> N
     assert "-two\n+three\n" in out
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize(("code", "typed"), [("pass", ""), ("file.write_text('x')", "n\n")])
 def test_edit_writes_nothing_without_a_change_or_confirmation(
     etcd: Server, edit: Edit, tmp_path: Path, code: str, typed: str
@@ -77,11 +81,15 @@ def test_edit_writes_nothing_without_a_change_or_confirmation(
     assert not [*(tmp_path / "editing").iterdir()]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_edit_creates_a_missing_key(etcd: Server, edit: Edit) -> None:
     code, out = edit("file.write_text('new\\n')")
     assert (code, value(etcd), "k is a new key" in out) == (0, b"new", True)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_edit_preserves_the_lease_and_single_line_json(etcd: Server, edit: Edit) -> None:
     with etcd.client.lease(60) as lease:
         etcd.client.put("k", '{"a": 1.50, "b": [1, 2]}', lease=lease)

@@ -82,6 +82,8 @@ async def test_unknown_command_suggests_similar_v3_commands(ctl: Ctl) -> None:
     assert "Did you mean this?\n\tput\n\tget\n\n" in outcome.err
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 async def test_extra_commands_do_not_break_etcdctl_abbreviations(ctl: Ctl) -> None:
     names = [
         "alarm",

@@ -21,6 +21,8 @@ def test_table_is_aligned_for_wide_and_combining_characters(
     ]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize(
     ("columns", "expected"),
     [

@@ -46,6 +46,7 @@ def finish_second(cluster: BackedUpCluster) -> int:
     return second
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(4))
 def test_every_second_is_restored_exactly(seed: int) -> None:
     random = Random(seed)

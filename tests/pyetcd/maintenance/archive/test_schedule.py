@@ -60,6 +60,7 @@ def test_changes_continue_across_leader_changes_and_restarts() -> None:
         assert len(cluster.storage.backups) == 1
 
 
+@pytest.mark.slow
 def test_follower_takes_over_while_the_leaders_storage_hangs() -> None:
     with BackedUpCluster() as cluster:
         cluster.write(2)
@@ -129,6 +130,7 @@ def test_each_failed_upload_is_aborted(step: str) -> None:
         assert_all_restorable(cluster)
 
 
+@pytest.mark.slow
 def test_long_outage_keeps_memory_bounded_and_ends_with_a_full_backup(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -223,6 +225,7 @@ def test_cluster_that_restarts_empty_leaves_the_good_backups_alone(
         assert contents == [old.content(), new.content()]
 
 
+@pytest.mark.slow
 def test_cluster_whose_keys_are_only_in_its_changes_is_not_treated_as_empty() -> None:
     with BackedUpCluster(1, interval=10**9) as old:
         old.write(3)

@@ -25,6 +25,8 @@ def client_with_many_keys() -> Client:
     return client
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_large_listing_is_sent_over_several_iterations():
     client = client_with_many_keys()
     wire = client.begin("GET", "/d")

@@ -470,6 +470,8 @@ def test_stream_that_stalls_on_a_long_event_is_dropped():
     assert client.store.watcher_count == 0
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_stalled_stream_buffers_few_long_events():
     client = Client()
     wire = client.begin("GET", "/?wait=true&recursive=true&stream=true")

@@ -114,6 +114,8 @@ def test_incomplete_snapshot_is_refused():
             Store.restore([data[:length]])
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(deadline=None, max_examples=70)
 @given(st.data())
 def test_damaged_snapshot_is_refused_or_usable(data):

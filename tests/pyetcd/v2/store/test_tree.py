@@ -67,6 +67,8 @@ def test_node_order_is_the_same_on_all_members():
     tree.check()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_removing_many_directories_is_faster_than_creating_them():
     """It would take a hundred times as long if each of them cost a look at all others."""
 

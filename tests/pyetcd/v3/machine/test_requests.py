@@ -133,6 +133,8 @@ def test_nested_transactions_share_one_limit() -> None:
         check_txn(TxnRequest(success=operations), max_operations=128)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_deeply_nested_changes_are_checked_quickly() -> None:
     """Each key is looked at once, and not at every level."""
 

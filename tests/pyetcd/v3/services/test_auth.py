@@ -427,6 +427,8 @@ def test_watch_responses_stay_in_order_although_rejections_take_longer():
         assert call.held_bytes == before
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_member_without_leader_never_returns_permission_denied():
     world = secured(servers=3)
     client = Client(world.cluster, world.cluster.followers[0])
@@ -499,6 +501,8 @@ def test_watch_continues_on_a_member_that_learns_late_that_auth_is_enabled():
     assert len(changed.events) == 1
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_watch_fails_if_member_cannot_learn_whether_auth_is_enabled():
     world = secured(3)
     assert world.client.ask("Auth.AuthDisable", AuthDisableRequest(), token=world.root).header
@@ -628,6 +632,8 @@ def test_waiter_needs_permission_when_it_acquires_the_lock(method, message, name
         assert behind.ended == "OK"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("is_retry_early", [False, True])
 def test_retry_of_a_refused_waiter_is_the_only_holder(is_retry_early):
     world = secured(3)

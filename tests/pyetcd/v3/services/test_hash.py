@@ -17,6 +17,8 @@ def hash_at(client: Client, revision: int) -> int:
     return digest
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_hash_of_a_revision_is_stable_across_members_and_over_time():
     cluster = SimulatedCluster(3)
     clients = [Client(cluster, member) for member in cluster.running()]

@@ -49,6 +49,8 @@ def test_write_response_has_its_revision_and_term():
     assert header.raft_term == cluster.leader.server.term
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_linearizable_read_on_follower_sees_acknowledged_write():
     cluster = SimulatedCluster(3)
     follower = Client(cluster, cluster.followers[0])
@@ -187,6 +189,8 @@ def test_writing_transaction_that_examines_too_many_old_versions_is_refused():
     assert [result.response_range.kvs[0].mod_revision for result in response.responses] == [2, 2]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize(
     ("options", "found"),
     [
@@ -209,6 +213,8 @@ def test_transaction_can_repeatedly_read_a_few_keys_of_a_large_range(
     assert client.store.reader_count == 0
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_call_finishes_if_its_client_disconnects_while_a_transaction_is_measured():
     """Connections count the calls that their clients have left, until they end."""
     cluster = SimulatedCluster(1)
@@ -394,6 +400,7 @@ def test_proposed_write_times_out_with_an_error_that_no_client_retries():
     assert call.ended == (UNAVAILABLE, f"{TIMED_OUT[1]}, possibly due to connection lost")
 
 
+@pytest.mark.slow
 @pytest.mark.sources_only("changes constants")
 def test_write_that_reached_no_leader_times_out_with_an_error_that_clients_retry(monkeypatch):
     cluster = SimulatedCluster(3)

@@ -120,6 +120,8 @@ def test_thousands_of_watches_resume_on_one_stream():
     assert events == [(1, 5), (1, 6), (2000, 4), (1999, 7)]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_change_reaches_thousands_of_watches_in_several_steps():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
@@ -144,6 +146,8 @@ def test_change_reaches_thousands_of_watches_in_several_steps():
     assert set(map(tuple, received.values())) == {(2, 3, 4)}
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_lagging_watches_are_notified_in_steps_and_miss_nothing():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
@@ -186,6 +190,8 @@ def test_watches_send_a_revision_that_exceeds_the_budget_one_at_a_time():
     assert budget.used == 3 * CONNECTION_BYTES
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_compaction_waits_for_watches_that_the_member_notifies_late():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
@@ -413,6 +419,8 @@ def test_canceled_watch_leaves_no_reference_cycle():
     assert not any(isinstance(thing, OneWatch) for thing in gc.get_objects())
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_stream_that_requires_a_leader_is_closed_without_one():
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.followers[0])
@@ -448,6 +456,8 @@ def test_only_consecutive_seconds_without_a_leader_close_a_stream(monkeypatch):
         assert call.ended == NO_LEADER
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("buffered_bytes", [0, WINDOW_BYTES + 1])
 def test_watch_receives_each_change_after_a_very_large_deletion(buffered_bytes):
     """Also if its client is slow, or if the history is compacted meanwhile."""

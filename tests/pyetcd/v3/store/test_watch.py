@@ -143,6 +143,8 @@ def test_change_finds_the_watchers_of_its_prefixes() -> None:
     store.check()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_range_watchers_do_not_slow_down_changes_of_other_keys() -> None:
     """Not even after they have ended, because a dictionary keeps the places of removed items."""
 

@@ -77,6 +77,8 @@ def call_of(name: str) -> bytes:
     return b"\x83\x86" + path + field(b"content-type", b"application/grpc")
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_many_concurrent_calls_all_get_responses(channel: grpc.Channel) -> None:
     put = callable_of(channel, "KV.Put")
     calls = [put.future(PutRequest(b"%d" % i, b"v" * i), timeout=20) for i in range(1000)]
@@ -168,6 +170,8 @@ def test_stream_closes_after_the_client_has_closed_its_side(channel: grpc.Channe
     assert [response.ID for response in responses] == list(range(10))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_compressed_requests_are_limited_after_decompression(channel: grpc.Channel) -> None:
     put = callable_of(channel, "KV.Put")
     put(PutRequest(b"k", b"v" * 1_000_000), timeout=20, compression=grpc.Compression.Gzip)
@@ -434,6 +438,8 @@ def test_messages_do_not_depend_on_fragmentation(ids: list[int], data: st.DataOb
     assert received == ids
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(deadline=None)
 @given(st.sampled_from(["KV.Put", "Watch.Watch"]), st.integers(0, 11), st.binary(max_size=3))
 def test_damaged_message_closes_only_its_stream(name: str, position: int, damage: bytes) -> None:

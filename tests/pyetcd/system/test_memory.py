@@ -58,6 +58,14 @@ def test_only_request_sized_buffers_stay_in_the_heap_and_only_under_a_high_limit
 @pytest.mark.every_build
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
 def test_free_top_of_the_heap_is_returned_under_a_low_limit():
-    program = HOLES.replace("del buffers[::2]", "del buffers")
-    command = [sys.executable, "-c", program, str(128 << 20), "200000"]
-    assert int(subprocess.check_output(command, timeout=60)) > 6_000_000
+    # A measurement while the buffers exist would allocate above them, and so pin the top.
+    program = """
+from pyetcd.system import memory
+
+memory.keep_large_buffers(128 << 20)
+before = memory.anonymous_memory()
+buffers = [b"x" * 200_000 for _ in range(60)]
+del buffers
+print(memory.anonymous_memory() - before)
+"""
+    assert int(subprocess.check_output([sys.executable, "-c", program], timeout=60)) < 6_000_000

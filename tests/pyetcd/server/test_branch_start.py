@@ -10,6 +10,7 @@ import pytest
 import raft
 from pyetcd.maintenance.archive.catalog import Catalog
 from pyetcd.maintenance.archive.directory import Directory
+from pyetcd.server.commands import StartBranch
 from pyetcd.server.revision_floor import REVISIONS_PER_SECOND, SKIPPED_REVISIONS, floor_at
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v3.errors import V3Error
@@ -379,3 +380,63 @@ async def test_member_serves_only_after_a_snapshot_has_compacted_the_branch_entr
             full.setattr(raft.Node, "save_snapshot", lambda _, given_up: given_up())
             await restore(site)
             assert_at_floor(site)
+
+
+@pytest.mark.slow
+@virtual
+async def test_own_revision_bounds_a_forced_member_with_a_slow_clock_and_no_backups(
+    tmp_path: Path,
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await begin(site)
+        await restore(site)
+        seen = await write(site)
+        await site.machines[0].kill()
+        shutil.rmtree(site.location)
+        site.step_clocks(-HOUR)
+        await site.start("--force-new-cluster")
+        assert min(await write(site)) > max(seen) + SKIPPED_REVISIONS // 2
+
+
+@pytest.mark.slow
+@virtual
+async def test_duplicate_start_branch_command_changes_nothing(tmp_path: Path) -> None:
+    """A leader proposes the command again if its first proposal times out."""
+    async with BackedUpSite(tmp_path, 1) as site:
+        await begin(site)
+        await restore(site)
+        revision, index = await write(site)
+        await site.propose(StartBranch(site.leader.server.wall_clock(), 2, 0))
+        assert await write(site) == (revision + 1, index + 1)
+
+
+@pytest.mark.slow
+@virtual
+async def test_late_member_receives_a_snapshot_instead_of_the_branch_entry(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        await begin(site)
+        await site.lose_all_disks()
+        site.restore()
+        await site.start(only=site.machines[:2])
+        late = site.machines[2]
+        await site.start(only=[late])
+        assert late.state.revision == site.leader.state.revision
+        assert not late.server.applier.branch_index
+
+
+@pytest.mark.slow
+@virtual
+async def test_automatic_restore_exceeds_a_replaced_branch_that_is_ahead_of_the_clock(
+    tmp_path: Path,
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        file = await begin(site)
+        await restore(site, f"--bump-revision={10**14}", "--mark-compacted", source=file)
+        revision, _ = await write(site)
+        await site.back_up()
+        flags = "--bump-revision=500", "--mark-compacted", "--initial-cluster-token=second"
+        await restore(site, *flags, source=file)
+        await site.back_up()
+        await site.lose_all_disks()
+        await site.start("--initial-cluster-state=auto", "--if-backups-exist=restore")
+        assert site.leader.state.revision > revision

@@ -13,7 +13,7 @@ import pytest
 from pyetcd.maintenance.archive import replaced
 from pyetcd.maintenance.archive.best_copy import list_locations
 from pyetcd.maintenance.archive.branches import Branches
-from pyetcd.maintenance.archive.catalog import Listing
+from pyetcd.maintenance.archive.catalog import Listing, Name
 from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.archive.replaced import plan_deletions
 from pyetcd.v3.messages.rpc import PutRequest
@@ -161,3 +161,29 @@ def test_future_dated_branch_is_kept_until_the_current_one_has_a_later_backup(
     assert (len(plan.postponed), len(plan.deletions)) == (
         (1, 0) if current_time == HOUR else (0, 1)
     )
+
+
+def test_backup_that_a_forced_cluster_saves_during_a_prune_is_kept(location: Path) -> None:
+    (branches,) = list_locations([Directory(location)])
+    newest = max(branches.listing.names)
+    saved = Name.create(newest.time + HOUR, newest.cluster_id, "m")
+    shutil.copy(location / newest.file, location / saved.file)
+    changes = shutil.copytree(location / newest.folder, location / saved.folder)
+    expected = set(changes.iterdir())
+    for deletion in plan_deletions(branches, [], math.inf).deletions:
+        deletion.run(branches.location)
+    assert len(files_in(location)) == 3
+    assert set(changes.iterdir()) == expected
+
+
+def test_changes_of_a_forced_cluster_are_kept_if_its_dates_overlap_the_replaced_branch(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    old = [recorded(backup(HOUR)), recorded(backup(3 * HOUR))]  # Its clock was ahead.
+    current = [recorded(backup(hour * HOUR), old[-1], parent=1, generation=1) for hour in (2, 4)]
+    for saved in (*old, *current):
+        (tmp_path / saved.name.folder).mkdir(parents=True)
+    monkeypatch.setattr(replaced, "_restorable_history", lambda _: current)
+    branches = Branches(Directory(tmp_path), Listing([old, current], {}))
+    (deletion,) = plan_deletions(branches, [], math.inf).deletions
+    assert deletion.folders == [saved.name.folder for saved in old]

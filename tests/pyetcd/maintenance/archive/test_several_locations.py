@@ -224,6 +224,15 @@ def test_other_machines_need_only_the_location_that_was_used(times: dict[str, in
 
 
 @pytest.mark.usefixtures("times")
+def test_same_as_rejects_another_cluster_at_the_same_log_entry() -> None:
+    first = ctl("snapshot", "restore", "current", CLUSTER, "--name=a")
+    _, *arguments = shlex.split(first.err.splitlines()[-1])
+    second = ctl(*arguments, "--initial-cluster-token=other")
+    assert "but --same-as expects cluster" in second.err
+    assert not Path("b.etcd").exists()
+
+
+@pytest.mark.usefixtures("times")
 def test_start_advice_asks_for_the_backup_flags() -> None:
     assert "including --backup-dir" in restore("current")[0].err
 

@@ -14,7 +14,7 @@ from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.new_cluster import ASK_SECONDS
 from pyetcd.bootstrap.remote import Network, running_clusters
 from pyetcd.server import commands
-from pyetcd.server.ancestry import FORCED, Ancestry, find_ancestry
+from pyetcd.server.ancestry import FORCED, find_ancestry
 from pyetcd.server.apply import decode_head
 from pyetcd.server.membership import Membership
 
@@ -27,10 +27,13 @@ async def force_new_cluster(
     identity: Identity,
     network: Network,
     hooks: Hooks,
+    *,
+    is_repeated: bool,
 ) -> None:
     """Remove the other members and start a new branch, in the log and in `recovered`.
 
-    Raises BootstrapError if another member is running, or if the log lacks this member.
+    `is_repeated` says that the previous start had the flag too. Raises BootstrapError if another
+    member is running, or if the log lacks this member.
     """
     alone = stand_alone(recovered, identity.member_id)
     if alone is not None:
@@ -46,7 +49,7 @@ async def force_new_cluster(
     backups = await _compare(hooks.backups, Survivor(identity.cluster_id, ancestry, last.index))
     if backups.advice:
         log.error("--force-new-cluster: %s", backups.advice)
-    elif alone is None and _was_forced(recovered, ancestry):
+    elif alone is None and is_repeated:
         # Do not cancel every watch and drop the history again just because the flag was left on.
         log.warning("ignoring --force-new-cluster, which has already taken effect; remove the flag")
         return
@@ -68,19 +71,6 @@ async def _compare(backups: Backups | None, survivor: Survivor) -> Comparison:
         except BootstrapError as error:
             log.warning("cannot tell whether the backups are ahead of this member: %s", error)
     return Comparison()
-
-
-def _was_forced(recovered: raft.Recovered, ancestry: Ancestry | None) -> bool:
-    """Return whether the current branch began with `--force-new-cluster`."""
-    for data in filter(None, map(_command_data, recovered.entries)):
-        if commands.decode(data).request_id == FORCED:
-            return True
-    return ancestry is not None and ancestry.is_forced
-
-
-def _command_data(entry: raft.Entry) -> bytes:
-    """Return an entry's command. A leader's no-op and the last step of a replacement have none."""
-    return raft.decode_change(entry.data).context if entry.kind == raft.CONFIG else entry.data
 
 
 def stand_alone(recovered: raft.Recovered, member_id: int) -> raft.Write | None:
@@ -122,7 +112,8 @@ async def require_stopped(
     """
     urls = {member.id: member.peer_urls for member in snapshot.in_order()}
     for entry in recovered.entries:
-        if data := _command_data(entry):
+        data = raft.decode_change(entry.data).context if entry.kind == raft.CONFIG else entry.data
+        if data:  # A leader's no-op and the last step of a replacement carry no command.
             match commands.decode(data).command:
                 case (
                     commands.AddMember() | commands.AddLearner() | commands.UpdateMember() as change

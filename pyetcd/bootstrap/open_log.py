@@ -7,6 +7,7 @@ from typing import Final
 
 import raft
 from pyetcd.bootstrap.force_new_cluster import force_new_cluster
+from pyetcd.bootstrap.forced_marker import record_start, was_forced
 from pyetcd.bootstrap.founding import Hooks
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.new_id import forget_id
@@ -89,7 +90,10 @@ async def open_log(
         locking = hooks.locking_commands if hooks and is_locked else ()
         recovered = _begin_log(disk, identity, locking)
     if config.force_new_cluster and way.start is Start.RESTART:
-        await force_new_cluster(disk, recovered, identity, network, hooks or Hooks())
+        await force_new_cluster(
+            disk, recovered, identity, network, hooks or Hooks(), is_repeated=was_forced(config)
+        )
+    record_start(config)
     return way, disk, recovered
 
 

@@ -39,6 +39,9 @@ DEFAULT_NAME: Final = "default"
 DEFAULT_URLS: Final = "http://localhost:2380,http://localhost:7001"
 CLIENT_PORT: Final = 2379
 # The restore cannot add --backup-dir itself, because a staging copy must not share its source's.
+PROVISIONAL_REVISION: Final = (
+    "the revision is provisional: at its first start, the cluster moves above all earlier revisions"
+)
 USUAL_FLAGS: Final = (
     "add your usual flags or environment file to each start command, including --backup-dir, TLS"
     " and quotas: without --backup-dir, the restored cluster saves no backups"
@@ -135,6 +138,8 @@ def restore(
         )
     click.echo(f"{_describe(summary, found.source)}; {_start_advice(targets, urls_map)}")
     click.echo(USUAL_FLAGS, err=True)
+    if not bump_revision:
+        click.echo(PROVISIONAL_REVISION, err=True)
     if name and expected is None and len(urls_map) > 1:
         flags = [*found.flags, "--same-as", str(outcome), "--initial-cluster", initial_cluster]
         flags += ["--initial-cluster-token", initial_cluster_token]

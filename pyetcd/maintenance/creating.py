@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from pyetcd.bootstrap.data_dir import SET_ASIDE, UNFINISHED
+from pyetcd.bootstrap.forced_marker import NAME as FORCED_MARKER
 from pyetcd.bootstrap.new_id import NAME as NEW_MEMBER_ID
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.server import revision_floor
@@ -26,7 +27,7 @@ SKIPPED_REVISIONS: Final = revision_floor.SKIPPED_REVISIONS
 # Subdirectories that are ignored when looking for member data. They include lost+found, which
 # exists if the data directory is a mount point and which only root can read.
 _OF_NO_MEMBER: Final = (UNFINISHED, SET_ASIDE, "lost+found")
-_FILES_WITHOUT_DATA: Final = (NEW_MEMBER_ID, "LOCK")
+_FILES_WITHOUT_DATA: Final = (NEW_MEMBER_ID, FORCED_MARKER, "LOCK")
 _BATCH_ENTRIES: Final[StepSize] = 1000
 
 

@@ -36,10 +36,6 @@ class Ancestry(NamedTuple):
     known_revision: int = 0
 
     @property
-    def is_forced(self) -> bool:
-        return self.revision == 0
-
-    @property
     def fork(self) -> tuple[int, int, int, int]:
         """The state at which the branch began. Repeated restores of one backup share it."""
         return self.cluster_id, self.raft_index, self.term, self.revision

@@ -332,7 +332,8 @@ class Applier:
     def _record_force(self, term: int) -> None:
         """Record a run of --force-new-cluster, once. Its entries all share one new term."""
         if self.ancestry is None or self.ancestry.term != term:
-            self.ancestry = Ancestry(self.cluster.id, self.raft_index - 1, term, 0)
+            known = self.revision_to_exceed
+            self.ancestry = Ancestry(self.cluster.id, self.raft_index - 1, term, 0, 0, known)
 
     def _record_use(self, command: Command) -> None:
         """Record the first use of a command version.
@@ -402,12 +403,14 @@ class Applier:
         revision, current = floor_at(clock), max(state.revision for state in self.states)
         if forced_term:
             self._record_force(forced_term)
-            known = max(known, current)
+            known = max(known, self.revision_to_exceed or current)
         elif not self._is_unused():
             return
         # The floor may be below `current`, which includes the unused margin of a restore.
         if revision <= known:
-            revision = max(current, known + SKIPPED_REVISIONS)
+            # The lost members of a forced cluster may have continued from `current`.
+            used = max(known, current) if forced_term else known
+            revision = max(current, used + SKIPPED_REVISIONS)
             log.warning(
                 "revision %d is ahead of the clock, which is or was wrong; skipping only the"
                 " revisions that this cluster's data and backups show",
@@ -577,7 +580,7 @@ def _check_branch(command: Any) -> None:
     # `--force-new-cluster` writes its entry directly, so a proposal is never forced.
     is_in_range = 0 <= command.clock < 2**63 and 0 < command.known_revision <= MAX_FLOOR
     if command.forced_term or not is_in_range:
-        raise BadCommand(f"{command} does not follow a restore")
+        raise BadCommand(f"{command} has an invalid clock, revision or term")
 
 
 _COMMANDS: Final = declare(

@@ -43,23 +43,27 @@ class BranchStart:
         again = partial(server.call_later, _POLL_SECONDS, partial(self._advance, deadline, done))
         known = min(server.applier.revision_to_exceed, MAX_FLOOR)
         if not known and not server.is_saving_branch_start:
-            server.hold_readiness("")
-            done()
+            self._continue(done)
             return
         server.hold_readiness("it is raising the revision above those of the lost cluster")
-        releases = {peer: server.transport.introduction(peer) for peer in server.transport.peer_ids}
-        older = [peer for peer, text in releases.items() if text and STARTS_BRANCHES not in text]
+        releases = [server.transport.introduction(peer) for peer in server.transport.peer_ids]
         if not known or not server.is_leader:
             again()
-        elif older:
-            log.warning(
-                "member %x runs an older release, so the restored cluster only skips the revisions"
-                " that its backups show; to be safe, upgrade it and restore again",
-                older[0],
-            )
-            server.hold_readiness("")
-            done()
-        elif all(releases.values()) or self._clock() >= deadline:
+        elif any(text and STARTS_BRANCHES not in text for text in releases):
+            self._continue(done)
+        elif all(releases) or self._clock() >= deadline:
             server.propose(StartBranch(server.wall_clock(), known, 0), lambda _: again())
         else:
             again()
+
+    def _continue(self, done: Callable[[], None]) -> None:
+        server, ancestry = self._server, self._server.applier.ancestry
+        own = server.cluster.members.get(server.member_id)
+        is_first_start = own is not None and not own.command_version
+        if is_first_start and ancestry and ancestry.known_revision and not ancestry.first_revision:
+            log.warning(
+                "a member runs an older release, so the restored cluster only skips the revisions"
+                " that its backups show; to be safe, upgrade all members and restore again"
+            )
+        server.hold_readiness("")
+        done()

@@ -151,7 +151,7 @@ class StartBranch(NamedTuple):
 
     # The proposer's Unix time in nanoseconds, which sets the floor; see `revision_floor.py`
     clock: int
-    # The highest revision or v2 index that the backups show
+    # The highest revision that the backups show, or the restored v2 index if that is higher
     known_revision: int
     # The term in which `--force-new-cluster` wrote the entry, or 0 after a restore
     forced_term: int

@@ -62,6 +62,7 @@ def plan_deletions(branches: Branches, named: list[str], now: float) -> Plan:
         if history is not current
     }
     replaced = [history for history in histories if successors.get(history[0].history_id)]
+    named = [_surviving_file(branches, file) for file in named]
     for file in named:
         if not any(_holds(history, [file]) for history in replaced):
             raise BackupError(f"{file} is not a backup of a replaced branch in {branches.location}")
@@ -91,6 +92,20 @@ def _restorable_history(branches: Branches) -> History:
     except BackupError as error:
         raise BackupError(f"nothing is deleted, because a restore would fail: {error}") from None
     return next(history for history in branches.listing.histories if restored.backup in history)
+
+
+def _surviving_file(branches: Branches, file: str) -> str:
+    """Return `file`, or the newest backup of its branch if an interrupted run has deleted it."""
+    name = Name.of_file(file)
+    if name is None or name in branches.listing.names:
+        return file
+    owners = [
+        history
+        for history in branches.listing.histories
+        if history[0].name.cluster_id == name.cluster_id
+        and began_at(history) <= name.time <= _last_time(history)
+    ]
+    return owners[0][-1].name.file if len(owners) == 1 else file
 
 
 def _holds(history: History, files: Container[str]) -> bool:
@@ -179,7 +194,8 @@ def _own_names(
 ) -> set[Name]:
     """Return the names of a history's full backups, including those that are unreadable or gone.
 
-    Forced branches share a cluster ID, so only their time tells whose such remains are.
+    Forced branches share a cluster ID, so only their time tells whose such remains are. An
+    unreadable backup after the last readable one is kept, because it may be a branch of its own.
     """
     cluster_id, began = history[0].name.cluster_id, began_at(history)
     siblings = [
@@ -187,12 +203,13 @@ def _own_names(
         for other in branches.listing.histories
         if other is not history and other[0].name.cluster_id == cluster_id
     ]
+    unreadable = branches.listing.unreadable
     later = [time for time in map(began_at, [*siblings, current]) if time >= began]
     last = max(_last_time(history), min(later, default=0) - 1)
     return {backup.name for backup in history} | {
         name
         for name in names
         if name.cluster_id == cluster_id
-        and began <= name.time <= last
+        and began <= name.time <= (_last_time(history) if name in unreadable else last)
         and not any(began_at(other) <= name.time <= _last_time(other) for other in siblings)
     }

@@ -354,7 +354,7 @@ async def test_leader_does_not_propose_the_revision_jump_alongside_an_older_rele
         monkeypatch.setattr("pyetcd.member.introduce", lambda _: "1.3.0")
         await restore(site, source=file)
         assert site.leader.state.revision == SKIPPED_REVISIONS + 2
-        assert "runs an older release" in caplog.text
+        assert caplog.text.count("runs an older release") == 3
 
 
 @pytest.mark.slow
@@ -440,3 +440,39 @@ async def test_automatic_restore_exceeds_a_replaced_branch_that_is_ahead_of_the_
         await site.lose_all_disks()
         await site.start("--initial-cluster-state=auto", "--if-backups-exist=restore")
         assert site.leader.state.revision > revision
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_copy", [True, False])
+@virtual
+async def test_second_force_starts_a_branch_unless_the_flag_was_just_left_on(
+    tmp_path: Path, is_copy: bool
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await begin(site)
+        (machine,) = site.machines
+        await machine.kill()
+        site.flags = []  # No backups reveal the lost writes.
+        await site.start("--force-new-cluster")
+        old_disk = await machine.save_disk()
+        await site.start()
+        seen = await write(site)
+        await (machine.mount(old_disk) if is_copy else machine.kill())
+        await asyncio.sleep(1)
+        await site.start("--force-new-cluster")
+        assert_lost(site, seen)
+
+
+@pytest.mark.slow
+@virtual
+async def test_forcing_a_restored_directory_that_never_ran_starts_at_the_floor(
+    tmp_path: Path,
+) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        await begin(site)
+        await restore(site)
+        await site.back_up()
+        await site.lose_all_disks()
+        site.restore()  # The directories are now ahead of the floor.
+        await site.start("--force-new-cluster", only=site.machines[:1])
+        assert_at_floor(site)

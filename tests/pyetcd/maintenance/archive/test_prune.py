@@ -187,3 +187,32 @@ def test_changes_of_a_forced_cluster_are_kept_if_its_dates_overlap_the_replaced_
     branches = Branches(Directory(tmp_path), Listing([old, current], {}))
     (deletion,) = plan_deletions(branches, [], math.inf).deletions
     assert deletion.folders == [saved.name.folder for saved in old]
+
+
+def test_interrupted_deletion_of_a_named_branch_can_be_repeated(location: Path) -> None:
+    before = sorted(files_in(location))
+    (location / f"{before[0]}.db").unlink()
+    assert ctl("snapshot", "prune", location, "--yes", "--branch", f"{before[0]}.db").status == 0
+    assert sorted(files_in(location)) == before[2:]
+
+
+def test_unreadable_forced_branch_is_not_deleted_with_its_predecessor(tmp_path: Path) -> None:
+    @virtual
+    async def run() -> None:
+        async with BackedUpSite(tmp_path, 1) as site:
+            await site.start()
+            await write(site, b"first")
+            await site.machines[0].kill()
+            site.step_clocks(60)
+            await site.start("--force-new-cluster")
+            await write(site, b"forced")
+            site.step_clocks(60)
+            await restore(site)
+            await write(site, b"restored")
+
+    run()
+    location = tmp_path / "backups"
+    first, forced, current = sorted(files_in(location))
+    (location / f"{forced}.db").write_bytes(b"unreadable")
+    assert ctl("snapshot", "prune", location, "--yes", "--branch", f"{first}.db").status == 0
+    assert sorted(files_in(location)) == [forced, current]

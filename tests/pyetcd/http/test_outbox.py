@@ -75,6 +75,16 @@ def test_held_memory_is_charged_until_it_is_released_once(is_ending: bool) -> No
     assert budget.used == CONNECTION_BYTES
 
 
+def test_reset_releases_the_messages_deferred_behind_a_large_response() -> None:
+    outbox = Recorded()
+    budget = outbox.account.budget
+    outbox.begin_large()
+    outbox.write_data(bytes(1000))
+    assert budget.unsent == 1000
+    outbox.reset()
+    assert (budget.used, budget.unsent) == (CONNECTION_BYTES, 0)
+
+
 def test_connection_backlog_does_not_block_other_streams() -> None:
     stalled = Recorded()
     stalled.write_large(bytes(50 << 20))

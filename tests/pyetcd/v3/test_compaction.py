@@ -159,6 +159,20 @@ def test_member_with_less_memory_than_the_leader_compacts():
     assert follower.v3_state.store.history_size < QUOTA * 3 // 2
 
 
+def test_failed_compaction_is_retried():
+    cluster = SimulatedCluster(3)
+    client = start(cluster)
+    follower = cluster.followers[0]
+    assert not rewrite(client, 40)
+    cluster.isolate(follower)
+    set_quota(follower, QUOTA)
+    cluster.run(15)
+    assert follower.v3_state.store.history_size > QUOTA * 3 // 2
+    cluster.heal()
+    cluster.run(3 * CHECK_SECONDS)
+    assert follower.v3_state.store.history_size < QUOTA * 3 // 2
+
+
 @pytest.mark.slow
 def test_writes_wait_for_a_snapshot_and_fail_only_at_their_deadline(caplog):
     cluster = SimulatedCluster(1)

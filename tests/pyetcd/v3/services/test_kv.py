@@ -13,6 +13,7 @@ from pyetcd.v3.errors import (
     TIMED_OUT,
     TOO_LARGE_RANGES,
     UNAVAILABLE,
+    V3Error,
 )
 from pyetcd.v3.messages import Parts
 from pyetcd.v3.messages.cluster import MemberListRequest
@@ -211,6 +212,16 @@ def test_transaction_can_repeatedly_read_a_few_keys_of_a_large_range(
     response = client.ask("KV.Txn", TxnRequest(success=success))
     assert [len(result.response_range.kvs) for result in response.responses] == [found] * 5
     assert client.store.reader_count == 0
+
+
+def test_transaction_that_reads_too_much_releases_its_pin_before_the_error_is_freed():
+    cluster = SimulatedCluster(1)
+    store = Client(cluster, cluster.leader).store
+    for number in range(300):
+        store.put(PutRequest(b"%d" % number, bytes(10_000)))
+    with pytest.raises(V3Error) as raised:
+        list(store.check_ranges([RangeRequest(b"0", b"a")] * 100, at_once=False))
+    assert ((raised.value.code, raised.value.message), store.reader_count) == (TOO_LARGE_RANGES, 0)
 
 
 @pytest.mark.slow

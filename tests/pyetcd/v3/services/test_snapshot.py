@@ -58,6 +58,13 @@ def test_snapshot_without_quorum_has_the_members_local_state() -> None:
     assert finished(cluster, call).range(RangeRequest(b"a")).count == 1
 
 
+def test_completed_snapshot_releases_its_pins() -> None:
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    finished(cluster, client.begin("Maintenance.Snapshot", SnapshotRequest()))
+    assert (client.store.reader_count, cluster.leader.state.store.pins.active) == (0, {})
+
+
 def test_snapshot_waits_for_a_member_that_is_replacing_its_keys() -> None:
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.leader)

@@ -505,6 +505,30 @@ def test_watch_reserves_memory_only_while_its_client_reads():
     assert len(revisions(call)) == 2 * HISTORY_LIMIT
 
 
+@pytest.mark.parametrize("closes_stream", [False, True])
+def test_cancelled_watch_leaves_the_queue_for_memory(closes_stream):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    for number in range(2 * HISTORY_LIMIT):
+        client.store.put(PutRequest(b"k%03d" % number))
+    client.store.delete_range(DeleteRangeRequest(b"k", b"l"))
+    call, requests = client.open("Watch.Watch")
+    budget = call.account.budget
+    budget.limit, budget.collectors = WINDOW_BYTES, 1
+    create(requests, b"k", range_end=b"l", start_revision=client.store.revision)
+    cluster.run(0.1)
+    assert budget.queue
+    if closes_stream:
+        requests.on_cancel()
+    else:
+        requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(0)))
+    cluster.run(0.1)
+    assert not budget.queue
+    budget.collectors = 0
+    cluster.run(0.1)
+    assert (budget.collectors, budget.unsent, client.store.reader_count) == (0, 0, 0)
+
+
 def test_large_previous_values_are_sent_in_steps():
     cluster = SimulatedCluster(1)
     keys = [b"a%d" % number for number in range(5)]

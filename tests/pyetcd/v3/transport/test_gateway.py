@@ -9,6 +9,7 @@ import pytest
 
 from pyetcd.http import Router
 from pyetcd.scheduler import SLICE_SECONDS, Scheduler
+from pyetcd.server.readers import Pin
 from pyetcd.v3.errors import CANCELED, INVALID_ARGUMENT, LEASE_NOT_FOUND, OK, UNAVAILABLE, V3Error
 from pyetcd.v3.messages import Encoded, Message, Parts
 from pyetcd.v3.messages.kv import KeyValue
@@ -300,6 +301,21 @@ def test_call_fails_after_the_client_timeout(wire, service, timers, header, seco
     service.call.answer(RangeResponse())
     service.call.fail(V3Error(*LEASE_NOT_FOUND))
     assert wire.response()
+
+
+@pytest.mark.parametrize("is_stream", [False, True])
+def test_response_after_the_client_timeout_releases_its_pins(wire, service, timers, is_stream):
+    path = "/v3/watch" if is_stream else "/v3/kv/range"
+    wire.send(request("POST", path, headers=["Grpc-Timeout: 1S"]))
+    timers.run()
+    released: list[Pin] = []
+    response, pin = Parts("kvs", lambda: [RangeResponse()]), Pin(released.append, 0)
+    response.pins = [pin]
+    if is_stream:
+        service.call.send_large(response, lambda: None)
+    else:
+        service.call.answer(response)
+    assert released == [pin]
 
 
 def test_watch_is_cancelled_after_the_client_timeout(wire, service, timers):

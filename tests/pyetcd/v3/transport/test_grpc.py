@@ -23,7 +23,7 @@ from pyetcd.http.budget import CONNECTION_BYTES
 from pyetcd.http.outbox import FOREVER, MAX_BACKLOG_BYTES, UNREAD_SECONDS
 from pyetcd.scheduler import SLICE_SECONDS, Scheduler
 from pyetcd.testing.certificates import Authority
-from pyetcd.v3.errors import CANCELED, OK, OUT_OF_RANGE
+from pyetcd.v3.errors import CANCELED, OK, OUT_OF_RANGE, V3Error
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.health import HealthCheckRequest
 from pyetcd.v3.messages.kv import Event, KeyValue
@@ -293,6 +293,15 @@ def test_cancelled_stream_drops_the_messages_that_are_waiting() -> None:
     connection.receive(f.frame(f.RST_STREAM, 0, f.number(1), f.number(8)))
     timers.run()
     assert (services.watches, connection.connections.budget.used) == ([], CONNECTION_BYTES)
+
+
+def test_stream_that_its_method_fails_releases_the_messages_that_are_waiting() -> None:
+    timers = Timers()
+    connection, call = open_watch(timers)
+    connection.receive(f.frame(f.DATA, 0, f.number(1), prefixed(WatchRequest()) * 5))
+    call.fail(V3Error(OUT_OF_RANGE, "failed"))
+    timers.run()
+    assert connection.connections.budget.used == CONNECTION_BYTES
 
 
 def test_compressed_messages_of_a_stream_are_unpacked_in_separate_time_slices() -> None:

@@ -270,7 +270,7 @@ class Account:
         """Whether the client must read some responses before it is sent more."""
         return self._buffered_bytes > 0 and self.budget.is_exhausted
 
-    def can_spare(self, size: int) -> bool:
+    def admit_for_host(self, size: int) -> bool:
         """Return whether work that needs `size` bytes may start, and log a refusal if not.
 
         Unlike `admit`, this limits a whole host. Otherwise, a host could start an expensive request

@@ -291,10 +291,10 @@ class Http2Connection:
     def _end_iteration(self) -> None:
         """Flush the output, and schedule another iteration if work remains."""
         streams = self._streams
-        if self._pong and (streams.has_output or not self._can_hold_pong()):
+        if self._pong and (streams.has_output or not self._delay_pong()):
             self._send_pong()
         streams.write()
-        # Reset the counters, so that `_may_start` gives the answer for the next iteration.
+        # Reset the counters, so that `_may_start` applies to the next iteration.
         self._started = streams.read_bytes = 0
         can_read = self._has_deferred and not self._is_held_up()
         if can_read:
@@ -307,8 +307,8 @@ class Http2Connection:
         if self._is_draining and not streams.open and not self._ignores_input:
             self._close()
 
-    def _can_hold_pong(self) -> bool:
-        """Return whether the PING acknowledgement may be delayed, and start its timer if so."""
+    def _delay_pong(self) -> bool:
+        """Start a timer for the PING acknowledgement. Return False if it must be sent now."""
         call_later = self._shared.call_later
         if call_later is None or not self._streams.open:
             return False

@@ -38,7 +38,7 @@ from pyetcd.http.uploads import Upload, Uploads
 from pyetcd.step_size import StepSize
 from raft.transport.addresses import address_text, host_of
 
-# How much a client may send on a new stream, and so the most that a queued upload holds. The window
+# How much a client may send on a new stream, and so what a queued upload holds per wait. The window
 # is first replenished when half of it is used, by which time a large request has asked for a slot.
 STREAM_WINDOW: Final = 2 * LARGE_BYTES
 # The number of queued frames sent per write before other connections are served

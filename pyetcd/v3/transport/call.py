@@ -115,6 +115,6 @@ def charge(call: Call, size: int) -> None:
 
 def charge_work(call: Call, size: int) -> None:
     """Charge for costly work such as a search, refusing sooner than `charge` if memory is low."""
-    if not call.account.can_spare(size):
+    if not call.account.admit_for_host(size):
         raise V3Error(*TOO_MANY_REQUESTS)
     charge(call, size)

@@ -59,11 +59,11 @@ def test_last_eighth_is_denied_to_whichever_host_currently_holds_the_most() -> N
     first.charge(4 * MB)
     second.charge(3 * MB)
     assert first.admit_for_host(MB)
-    assert (first.admit_for_host(2 * MB), second.can_spare(2 * MB)) == (False, True)
+    assert (first.admit_for_host(2 * MB), second.admit_for_host(2 * MB)) == (False, True)
     first.charge(-2 * MB)
     second.charge(2 * MB)
     budget.tick()
-    assert (first.admit_for_host(2 * MB), second.can_spare(2 * MB)) == (True, False)
+    assert (first.admit_for_host(2 * MB), second.admit_for_host(2 * MB)) == (True, False)
 
 
 def test_closed_account_is_no_longer_charged() -> None:

@@ -109,6 +109,7 @@ class ConnectionBudget:
         self.queue: set[object] = set()
         # The number of refused requests, failed responses and closed connections, by cause
         self.refusals: dict[str, int] = {OVER_SHARE: 0, DISCONNECTED: 0, TOO_SLOW: 0}
+        self._log = ThrottledLog(log, self.clock)
         # The accounts that have had a request refused since the last tick
         self.refused: set[Account] = set()
         self._largest_host: str | None = None
@@ -231,7 +232,9 @@ class ConnectionBudget:
 
     def _disconnect(self, account: "Account", reason: str) -> None:
         self.refusals[DISCONNECTED] += 1
-        account.warn("disconnected client %s, which %s: %s", reason, account.describe())
+        # Throttle across connections, because thousands can be closed at once.
+        text = "disconnected client %s, which %s: %s"
+        self._log.warning(text, account.address, reason, account.describe())
         account.disconnect()
 
 

@@ -48,7 +48,7 @@ def test_greedy_host_with_many_connections_evicts_only_its_own(caplog) -> None:
         assert budget.used <= budget.limit
     assert not other.is_aborted
     assert Client(budget, "10.0.0.3:1").account.admit(90_000)
-    assert "disconnected client 10.0.0.1:" in caplog.text
+    assert caplog.text.count("disconnected client 10.0.0.1:") == 1
     assert budget.refusals["connection_closed"] == 302 - len(budget.accounts)
     assert budget.used == sum(account.used for account in budget.accounts)
 

@@ -273,13 +273,17 @@ class Account:
         """Whether the client must read some responses before it is sent more."""
         return self._buffered_bytes > 0 and self.budget.is_exhausted
 
-    def admit_for_host(self, size: int) -> bool:
-        """Return whether work that needs `size` bytes may start, and log a refusal if not.
+    def admit_for_host(self, size: int, *, needs: int | None = None) -> bool:
+        """Return whether a request of `size` bytes may start, and log a refusal if not.
+
+        `needs` is how much of the budget must be spare, if that differs from `size`.
 
         Unlike `admit`, this limits a whole host. Otherwise, a host could start an expensive request
         on each of many connections, until rule 3 forced those connections to close.
         """
-        if size <= self.budget.spare or self.host != self.budget.largest_host():
+        if (
+            size if needs is None else needs
+        ) <= self.budget.spare or self.host != self.budget.largest_host():
             return True
         self.refuse(size)
         return False

@@ -97,7 +97,7 @@ class Upload:
         elif received > self._asks_after:
             if not uploads.queue and uploads.has_room(self.size):
                 self.take_slot()
-            elif not account.admit_for_host(uploads.missing):
+            elif not account.admit_for_host(self.size, needs=uploads.missing):
                 # Queued requests have used up the budget. This also stops a queued stream that
                 # keeps sending, with window from an expired slot or against the protocol.
                 return False

@@ -53,6 +53,12 @@ def test_greedy_host_with_many_connections_evicts_only_its_own(caplog) -> None:
     assert budget.used == sum(account.used for account in budget.accounts)
 
 
+def test_refusal_names_the_size_of_the_request_rather_than_that_of_the_queue(caplog) -> None:
+    account = Client(ConnectionBudget(10 * MB)).account
+    assert not account.admit_for_host(500_000, needs=20 * MB)
+    assert "for 500000 more bytes" in caplog.text
+
+
 def test_last_eighth_is_denied_to_whichever_host_currently_holds_the_most() -> None:
     budget = ConnectionBudget(10 * MB)
     first, second = (Client(budget, f"10.0.0.{host}:1").account for host in (1, 2))

@@ -6,8 +6,10 @@ Import this module lazily: it loads `pyetcd.maintenance`, which would slow `--he
 import logging
 import math
 import os
+import re
+import shlex
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -16,12 +18,13 @@ import click
 
 from pyetcd.ctl.long_work import progress, text_of
 from pyetcd.ctl.v3.connection import bad_arguments
-from pyetcd.maintenance.archive.best_copy import list_locations, read_best
+from pyetcd.maintenance.archive.best_copy import list_locations, read_best, read_same
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Name, list_files
 from pyetcd.maintenance.archive.latecomer import find_awaiting
 from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.archive.replay import Goal
+from pyetcd.maintenance.archive.wrong_path import reject_parent, require_empty
 from pyetcd.maintenance.backup import digest_of, new_identities, skip_past
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.etcd.files import Data
@@ -88,6 +91,16 @@ def parse_sources(command: str, texts: Sequence[str]) -> list[Path | S3Url]:
     return list(unique.values())
 
 
+def require_quoted_time(at: str, texts: Sequence[str]) -> None:
+    """Raise Failed if the shell has split the value of `--at`, leaving its end among `texts`."""
+    words = [text for text in texts if "/" not in text and not os.path.lexists(text)]
+    if at and any(re.fullmatch(r"(?i)ago|[-+]?\d\d?:\d\d\S*", word) for word in words):
+        raise bad_arguments(
+            f'unexpected argument "{words[0]}" after --at {at}',
+            f"put a time with spaces in quotes: --at {shlex.quote(' '.join([at, *words]))}",
+        )
+
+
 def _is_one_backup(source: Path | S3Url) -> bool:
     """Return whether an argument names a file or a data directory."""
     if isinstance(source, S3Url):
@@ -125,8 +138,13 @@ def local_path(source: Path | S3Url, name: str = "") -> Iterator[Path]:
             raise BackupError(str(error).replace(str(path), f"{source}/{name}")) from None
 
 
-def read_source(sources: Sequence[Path | S3Url], at: str, goal: Goal) -> Found:
-    """Read the data to restore. Raises Failed, BackupError or OSError."""
+def read_source(
+    sources: Sequence[Path | S3Url], at: str, goal: Goal, is_expected: Callable[[str], bool]
+) -> Found:
+    """Read the data to restore. Raises Failed, BackupError or OSError.
+
+    When repeating another member's restore, `is_expected` recognizes the salt of its data.
+    """
     source, *others = sources
     if is_file(source):
         if at or goal.start:
@@ -137,7 +155,9 @@ def read_source(sources: Sequence[Path | S3Url], at: str, goal: Goal) -> Found:
             )
     elif others or at or goal.start or isinstance(source, S3Url) or full_backups(source):
         with progress("reading") as reading:
-            return _read_locations(sources, at, goal._replace(progress=reading))
+            return _read_locations(sources, at, goal._replace(progress=reading), is_expected)
+    elif source.is_dir() and not _is_one_backup(source):
+        reject_parent(open_location(source))
     with local_path(source) as path, progress("reading", path) as reading:
         data = read(path, skip_hash_check=goal.skip_hash_check, progress=reading)
         return _with_evidence(source, Found(source, data, digest_of(path), 0, 0, 0))
@@ -192,7 +212,9 @@ def _split(file: Path | S3Url) -> tuple[Path | S3Url, str]:
     return S3Url(file.bucket, prefix), name
 
 
-def _read_locations(sources: Sequence[Path | S3Url], at: str, goal: Goal) -> Found:
+def _read_locations(
+    sources: Sequence[Path | S3Url], at: str, goal: Goal, is_expected: Callable[[str], bool]
+) -> Found:
     """Read the state as of `at`, and print which backup it is based on.
 
     Raises Failed if `at` is invalid, and BackupError or OSError if the state cannot be read.
@@ -204,7 +226,9 @@ def _read_locations(sources: Sequence[Path | S3Url], at: str, goal: Goal) -> Fou
         raise bad_arguments(f"--at: {error}") from None
     listed = [branches for source in sources for branches in _list(source, len(sources) > 1)]
     # Without --at, set no cutoff; otherwise a slow local clock would hide the newest backups.
-    restored = read_best(listed, goal._replace(moment=moment if at else math.inf))
+    goal = goal._replace(moment=moment if at else math.inf)
+    is_repeated = goal.last_index is not None
+    restored = read_same(listed, goal, is_expected) if is_repeated else read_best(listed, goal)
     name, later = restored.backup.name, restored.next_backup
     age = _duration(moment - name.time)
     text = f"restoring {restored.location}/{name.file}, which was saved {age}"
@@ -217,7 +241,7 @@ def _read_locations(sources: Sequence[Path | S3Url], at: str, goal: Goal) -> Fou
         f" {restored.entries}",
         err=True,
     )
-    if len(sources) == 1 and goal.last_index is None:
+    if len(sources) == 1 and not is_repeated:
         click.echo(PASS_ALL_LOCATIONS, err=True)
     for problem in restored.problems:
         log.error("%s", problem)
@@ -237,13 +261,25 @@ def _read_locations(sources: Sequence[Path | S3Url], at: str, goal: Goal) -> Fou
 def _list(source: Path | S3Url, is_one_of_several: bool) -> list[Branches]:
     try:
         listed = list_locations([open_location(source)])
+        if not listed[0].listing.names:
+            check_without_backups(source, is_one_of_several)
     except OSError as error:
         if not is_one_of_several:
             raise
         raise BackupError(describe_unreadable(source, error)) from error
-    if is_one_of_several and not listed[0].listing.names:
-        log.warning("skipping %s, which has no backups", source)
     return listed
+
+
+def check_without_backups(source: Path | S3Url, is_one_of_several: bool) -> None:
+    """Raise BackupError if a location without backups looks like a wrong path. May raise OSError.
+
+    Skipping such a path could select an abandoned branch from one of the other locations.
+    """
+    if is_one_of_several:
+        require_empty(open_location(source))
+        log.warning("skipping %s, which has no backups", source)
+    else:
+        reject_parent(open_location(source))
 
 
 def describe_unreadable(source: Path | S3Url, error: Exception) -> str:

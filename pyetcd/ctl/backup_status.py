@@ -4,7 +4,6 @@ Import this module lazily: it loads `pyetcd.maintenance`, which would slow `--he
 """
 
 import errno
-import logging
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
@@ -12,6 +11,7 @@ from typing import NamedTuple
 
 from pyetcd.ctl.archive import (
     PASS_ALL_LOCATIONS,
+    check_without_backups,
     describe_unreadable,
     full_backups,
     is_file,
@@ -25,8 +25,6 @@ from pyetcd.maintenance.archive.verification import Verified, rehearse_restore, 
 from pyetcd.maintenance.errors import Archived, BackupError
 from pyetcd.maintenance.status import Status, read_status
 from pyetcd.parsers.backup_location import S3Url
-
-log = logging.getLogger("pyetcd.maintenance")
 
 
 class _Unread(NamedTuple):
@@ -120,8 +118,12 @@ class Inspection:
                 unread.damaged[name] = text_of(error)
         if names:
             self._locations[source] = unread
-        elif self._is_several:
-            log.warning("skipping %s, which has no backups", source)
+            return found
+        try:
+            check_without_backups(source, self._is_several)
+        except BackupError as error:
+            self._has_unreadable = True
+            self.problems.append(str(error))
         return found
 
 

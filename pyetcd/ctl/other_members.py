@@ -8,13 +8,18 @@ import re
 import shlex
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from pyetcd.ctl.v3.connection import bad_arguments, failure
 from pyetcd.parsers.backup_location import S3Url
 
 if TYPE_CHECKING:
     from pyetcd.maintenance.creating import Target
+
+COPY_THE_SOURCE: Final = (
+    "copy the backup location or file that the first member's restore chose to this machine, and"
+    " pass that copy with the printed flags"
+)
 
 
 class Outcome(NamedTuple):
@@ -47,7 +52,7 @@ class Outcome(NamedTuple):
                 f"this restore gives cluster {self.cluster_id:x} at log entry {self.last_index},"
                 f" but --same-as expects cluster {expected.cluster_id:x} at log entry"
                 f" {expected.last_index}",
-                hint="use the same flags as for the first member, and a copy of the same backups",
+                hint=COPY_THE_SOURCE,
             )
 
 
@@ -56,7 +61,7 @@ def advise_others(
 ) -> str:
     """Return a heading, and one command for each member except `own`."""
     place = str(source.absolute() if isinstance(source, Path) else source)
-    lines = ["restore the other members from the same backups, adjusting only the paths:"]
+    lines = [f"restore the other members from {place} or a copy of it, adjusting only the paths:"]
     for name in names:
         if name != own.name:
             words = ["pyetcdctl", "snapshot", "restore", place, *flags, "--name", name]

@@ -62,5 +62,7 @@ def prune(text: str, branch: tuple[str, ...], yes: bool) -> None:
 
 
 def _describe(history: "History") -> str:
+    from pyetcd.maintenance.archive.overview import describe_origin
+
     first, last = history[0].name, history[-1].name
-    return f"cluster {first.cluster_id:x}, {first.file} to {last.file}"
+    return f"cluster {first.cluster_id:x}{describe_origin(history)}, {first.file} to {last.file}"

@@ -6,7 +6,8 @@
 import re
 import shlex
 import socket
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from itertools import chain, count
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -15,7 +16,7 @@ import click
 
 from pyetcd.ctl.grammar import GoCommand, past_time, raw_arguments, string, switch
 from pyetcd.ctl.long_work import Notes, progress, text_of
-from pyetcd.ctl.other_members import Outcome, advise_others
+from pyetcd.ctl.other_members import COPY_THE_SOURCE, Outcome, advise_others
 from pyetcd.ctl.v3.connection import bad_arguments, failure
 from pyetcd.ctl.v3.output import counted
 from pyetcd.parsers.backup_location import S3Url
@@ -38,13 +39,14 @@ if TYPE_CHECKING:
 DEFAULT_NAME: Final = "default"
 DEFAULT_URLS: Final = "http://localhost:2380,http://localhost:7001"
 CLIENT_PORT: Final = 2379
-# The restore cannot add --backup-dir itself, because a staging copy must not share its source's.
 PROVISIONAL_REVISION: Final = (
     "the revision is provisional: at its first start, the cluster moves above all earlier revisions"
 )
+# The restore cannot add --backup-dir itself, because a staging copy must not share its source's.
 USUAL_FLAGS: Final = (
-    "add your usual flags or environment file to each start command, including --backup-dir, TLS"
-    " and quotas: without --backup-dir, the restored cluster saves no backups"
+    "add your usual flags or environment file to each start command, including TLS and quotas;"
+    " a cluster that replaces the original needs its --backup-dir to keep saving backups, but a"
+    " staging copy must not share it"
 )
 
 
@@ -61,7 +63,7 @@ USUAL_FLAGS: Final = (
     help="token of the new cluster; choose a new one",
 )
 @switch("--skip-hash-check", text="accept a copy of etcd's member/snap/db, which has no hash")
-@string("--bump-revision", text="amount to add to the revision (default: one billion)")
+@string("--bump-revision", text="amount to add to the revision, instead of the jump")
 @switch("--mark-compacted", text="compact earlier revisions; required with --bump-revision")
 @string("--initial-memory-map-size", text="ignored; accepted for compatibility")
 @past_time("--at", text="restore the state at this time, from a --backup-dir")
@@ -89,13 +91,15 @@ def restore(
     The backup can be a snapshot file or a data directory from pyetcd, etcd 2 or etcd 3. It can also
     be a --backup-dir (a directory or s3://bucket/prefix), which is restored up to its last change.
     If the members have separate locations, pass them all, and the most recent one is used.
-    The new cluster has the backup's keys, TTLs and users, but new IDs and higher revisions.
+    The new cluster has the backup's keys, TTLs and users, but new IDs. At its first start, its
+    revision jumps above all earlier ones, to a value derived from the clock.
     """
-    from pyetcd.ctl.archive import later_revisions, parse_sources, read_source
+    from pyetcd.ctl.archive import later_revisions, parse_sources, read_source, require_quoted_time
     from pyetcd.maintenance.archive.replay import Goal
     from pyetcd.maintenance.backup import check_targets, create_members, new_identities, skip_past
     from pyetcd.maintenance.errors import BackupError
 
+    require_quoted_time(at, args)
     sources = parse_sources("restore", args)
     step = _skipped_revisions(bump_revision, mark_compacted)
     expected = Outcome.parse(same_as) if same_as else None
@@ -107,12 +111,22 @@ def restore(
     if initial_advertise_peer_urls or len(urls_map) == 1:
         name = name or (DEFAULT_NAME if DEFAULT_NAME in urls_map else next(iter(urls_map)))
     targets = _targets(urls_map, name, data_dir, wal_dir)
+
+    def is_expected(salt: str) -> bool:
+        if expected is None:
+            return True
+        _, salt = skip_past(expected.later_revisions, salt, step)
+        identities = new_identities(urls_map, initial_cluster_token, salt)
+        return identities[targets[0].name].cluster_id == expected.cluster_id
+
     try:
         if len(sources) == 1 and isinstance(sources[0], Path):
-            sources[0].stat()  # Report a missing backup before any other error.
+            with _reading_for(expected):
+                sources[0].stat()  # Report a missing backup before any other error.
         check_targets(targets, urls_map)
         with Notes() as seen:
-            found = read_source(sources, at, goal)
+            with _reading_for(expected):
+                found = read_source(sources, at, goal, is_expected)
             if expected is None:
                 later = later_revisions(found, name, urls_map, initial_cluster_token, step)
                 known = found.known_revision
@@ -149,6 +163,19 @@ def restore(
     if name and data_dir:
         _link_former_place(targets[0])
     seen.check()
+
+
+@contextmanager
+def _reading_for(expected: Outcome | None) -> Iterator[None]:
+    """Say which backups to copy if another member's restore cannot be repeated from these."""
+    from pyetcd.maintenance.errors import BackupError
+
+    try:
+        yield
+    except (BackupError, OSError) as error:
+        if expected is None:
+            raise
+        raise failure(text_of(error), hint=COPY_THE_SOURCE) from error
 
 
 def _skipped_revisions(bump: str, mark_compacted: bool) -> int:

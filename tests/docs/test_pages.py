@@ -279,15 +279,24 @@ def test_systemd_recovery_procedures_restore_the_data(reader: Reader) -> None:
 
     def run(commands: str, name: str) -> None:
         commands = commands.replace("/etc/pyetcd.env", f"./{name}.env")
-        commands = re.sub("/var/lib/pyetcd|/backup", ".", commands)
+        commands = commands.replace("/var/lib/pyetcd", ".").replace("/backup", "copies")
         reader.read(f"```sh\n{commands.replace('runuser -u pyetcd -- ', '')}```\n", alone=True)
 
     def start(name: str) -> str:
         return f"```sh\n# In terminal {name}:\nenv $(cat {name}.env) pyetcd\n```\n"
 
-    reader.read(CLUSTER + "```sh\npyetcdctl snapshot save monday.snapshot\n```\n", alone=True)
-    reader.read(f"```sh\npyetcdctl del message\n```\n{stop}")
     names = ("infra0", "infra1", "infra2")
+    settings, first_start = CLUSTER.split("\nStart each member")
+    separate = "".join(
+        f"mkdir -p backup/{name}; echo ETCD_BACKUP_DIR=backup/{name} >> {name}.env\n"
+        for name in names
+    )
+    reader.read(f"{settings}```sh\n{separate}```\n{first_start}", alone=True)
+    reader.read(
+        "```sh\nuntil grep -rq hello backup --exclude='*.unfinished'; do sleep 0.2; done\n```\n"
+    )
+    # Only one location is certain to have the key, so the machines' own would not suffice.
+    reader.read(f"{stop}```sh\ncp -r backup copies\n```\n")
     for name in names:
         run(restore, name)
     reader.read("".join(map(start, names)) + check + stop, alone=True)

@@ -4,12 +4,14 @@ That is the location whose copy of the current branch reaches furthest. A listin
 damage, so the copies are tried in turn until none of the others can do better.
 """
 
-from collections.abc import Iterable, Sequence
+import math
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from pyetcd.bootstrap.branch_choice import Branch, Copy
 from pyetcd.maintenance.archive.branches import Branches
-from pyetcd.maintenance.archive.catalog import Catalog, History, last_index
+from pyetcd.maintenance.archive.catalog import Catalog, History, Name, last_index
 from pyetcd.maintenance.archive.changes import list_changes
 from pyetcd.maintenance.archive.choice import backups_until
 from pyetcd.maintenance.archive.location import Location
@@ -64,6 +66,35 @@ def read_best(listed: Sequence[Branches], goal: Goal) -> Restored:
         later_revisions=max(branches.revisions_after(*state) for branches in listed),
         known_revision=max(branches.highest_revision() for branches in listed),
     )
+
+
+def read_same(
+    listed: Sequence[Branches], goal: Goal, is_expected: Callable[[str], bool]
+) -> Restored:
+    """Repeat another member's restore, from its backup or from any other that leads to its state.
+
+    `is_expected` recognizes that state's salt. If no backup leads there, return the last attempt,
+    for the caller to reject. Raises BackupError or OSError.
+    """
+    named = Name.of_file(goal.start)
+    attempts = [(listed, goal)]
+    for branches in listed:
+        for history in reversed(branches.listing.histories):
+            if named is None or named.cluster_id == history[0].name.cluster_id:
+                files = [
+                    backup.name.file
+                    for backup in history
+                    if backup.summary.position.index <= (goal.last_index or 0)
+                ]
+                # The log entry alone determines the state, whenever this member saved its backup.
+                if files and goal.start not in files:
+                    attempts.append(([branches], goal._replace(start=files[-1], moment=math.inf)))
+    for attempt in attempts[:-1]:
+        with suppress(BackupError):
+            if is_expected((restored := read_best(*attempt)).salt):
+                return restored
+            del restored  # Free the memory before loading the next copy.
+    return read_best(*attempts[-1])
 
 
 def _choose_branch(survey: Survey, goal: Goal) -> Branch:

@@ -57,7 +57,7 @@ def backups_until(branches: Branches, history: History, moment: float, start: st
     owner = f" of cluster {history[0].name.cluster_id:x}" if is_one_of_several else ""
     raise BackupError(
         f"the oldest backup{owner} in {branches.location} is from {oldest}, "
-        "after the requested time"
+        f"after the requested time, {show_moment(moment)}"
     )
 
 

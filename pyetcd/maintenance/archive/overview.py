@@ -24,7 +24,7 @@ def describe_branches(verified: Verified, survey: Survey) -> Iterator[str]:
         periods = verified.periods[history[0].history_id]
         if len(copies) == 1 and not periods:
             return
-        yield f"cluster {copy.cluster_id:x} ({_role(locations, branch)}){_origin(history)}"
+        yield f"cluster {copy.cluster_id:x} ({_role(locations, branch)}){describe_origin(history)}"
         yield f"  full backups: {history[0].name.file} to {copy.file}"
         yield f"  last log entry: {copy.end.raft_index}"
         for period in periods:
@@ -34,7 +34,7 @@ def describe_branches(verified: Verified, survey: Survey) -> Iterator[str]:
             yield line
 
 
-def _origin(history: History) -> str:
+def describe_origin(history: History) -> str:
     """Return a clause that says how a history began, or "" for the first one in its location."""
     ancestry, beginning = ancestry_of(history), beginning_of(history)
     if ancestry is None:

@@ -1,12 +1,16 @@
 """Compares the backups with the log of a member that is about to force a new cluster."""
 
 import shlex
+from typing import Final
 
 from pyetcd.bootstrap import Comparison, Survivor
 from pyetcd.maintenance.archive.branches import Branches, ancestry_of
 from pyetcd.maintenance.archive.catalog import Catalog, History
 from pyetcd.maintenance.archive.choice import current_histories
 from pyetcd.maintenance.archive.location import Location
+
+# An invalid value, because a restore without the flag would create a member named "default"
+_PLACEHOLDER: Final = "NAME=PEER_URL,..."
 
 
 def compare_with_log(location: Location, survivor: Survivor) -> Comparison:
@@ -20,10 +24,11 @@ def compare_with_log(location: Location, survivor: Survivor) -> Comparison:
             continue
         if lead := _describe_lead(branches, history, survivor):
             command = ["pyetcdctl", "snapshot", "restore", str(location)]
+            command += ["--from", history[-1].name.file, "--initial-cluster", _PLACEHOLDER]
             advice = (
                 f"this member is behind its own backups, which hold {lead}; to keep those writes,"
-                " stop it and restore the backups instead, with your --initial-cluster:"
-                f" {shlex.join([*command, '--from', history[-1].name.file])}"
+                " and drop any made since forcing, stop it, move its data directory away, and"
+                f" restore the backups with your members filled in: {shlex.join(command)}"
             )
     return Comparison(branches.highest_revision(), advice)
 

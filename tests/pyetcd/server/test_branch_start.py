@@ -1,6 +1,8 @@
 """A restored or forced cluster never issues a revision that an earlier branch has used."""
 
 import asyncio
+import re
+import shlex
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -22,6 +24,7 @@ from tests.pyetcd.maintenance.archive.machines import (
     YEAR,
     BackedUpSite,
     content_of,
+    ctl,
     without_threads,
 )
 from tests.virtual_time import virtual
@@ -211,6 +214,11 @@ async def test_forced_survivor_skips_the_revisions_that_it_missed(
         assert ("cannot tell whether the backups" in caplog.text) == (backups == "lost")
         if backups == "ahead":
             assert f"snapshot restore {site.location} --from {newest.name}" in caplog.text
+            assert "drop any made since forcing, stop it, move its data directory" in caplog.text
+            command = re.findall("pyetcdctl (snapshot restore .*)", caplog.text)[-1]
+            pasted = ctl(*shlex.split(command), "--data-dir", tmp_path / "pasted")
+            assert pasted.status == 128
+            assert "--initial-cluster" in pasted.err
             await site.back_up()
             await restore(site, "--from", newest.name)
             assert b"key" in content_of(site.leader.state)

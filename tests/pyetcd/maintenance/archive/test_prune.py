@@ -78,6 +78,15 @@ def files_in(location: Path) -> set[str]:
     return {path.stem for path in (*location.glob("*.db"), *location.glob("changes/*"))}
 
 
+def test_preview_tells_a_forced_branch_from_its_parent(location: Path) -> None:
+    current, first, parent = sorted(
+        ctl("snapshot", "prune", location).out.splitlines(),
+        key=lambda line: (line.startswith("would"), "restored from" in line),
+    )
+    assert ", forced with --force-new-cluster after log entry" in current
+    assert f"cluster {current.split()[2]} restored from cluster {first.split()[3][:-1]}" in parent
+
+
 def test_prune_deletes_only_superseded_branches_and_only_on_request(location: Path) -> None:
     before = sorted(files_in(location))
     preview = ctl("snapshot", "prune", location)

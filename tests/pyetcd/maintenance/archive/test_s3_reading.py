@@ -230,3 +230,17 @@ def test_directory_bucket_is_listed_like_any_other(
     bucket = open_location(S3Url("fast--use1-az4--x-s3", "p"))
     assert list(bucket.files(after="a")) == list("bcd")
     assert bucket.folders("f") == list("abcd")
+
+
+def test_prefix_above_the_backups_is_not_skipped_as_empty(
+    store: StandIn, saved: Storage, tmp_path: Path
+) -> None:
+    prefixes = ("old", "site/new")
+    store.objects = {
+        f"{prefix}/{name}": data for prefix in prefixes for name, data in saved.content.items()
+    }
+    for command in (["status"], ["restore", "--data-dir", str(tmp_path / "new")]):
+        failed = ctl("snapshot", *command, "s3://bucket/old", "s3://bucket/site")
+        assert failed.status == 1
+        assert "pass s3://bucket/site/new instead" in failed.err
+        assert ctl("snapshot", *command, "s3://bucket/old", "s3://bucket/empty").status == 0

@@ -12,9 +12,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from pyetcd.bootstrap.data_dir import UNFINISHED
 from pyetcd.ctl import archive
 from pyetcd.maintenance.etcd.files import ignore
 from pyetcd.maintenance.reading import read, read_member
+from pyetcd.parsers.moment import show_moment
 from pyetcd.v3.messages.rpc import PutRequest
 from raft import StorageConfig
 from tests.pyetcd.maintenance.archive.machines import (
@@ -170,6 +172,48 @@ def test_file_or_data_directory_is_not_skipped_like_an_empty_location() -> None:
         assert ctl("snapshot", "restore", "abandoned", source).status == 128
 
 
+@pytest.mark.parametrize("others", [["abandoned"], []])
+@pytest.mark.usefixtures("times")
+def test_parent_of_a_location_is_rejected_and_its_subdirectory_named(others: list[str]) -> None:
+    Path("current").rename("my backup")
+    Path("m 1").mkdir()
+    shutil.move("my backup", "m 1")
+    outcome, keys = restore(*others, "m 1")
+    assert not keys
+    for failed in (outcome, ctl("snapshot", "status", *others, "m 1")):
+        assert failed.status == 1
+        assert "pass m 1/my backup instead" in failed.err
+    assert restore(*others, "m 1/my backup")[1] == CURRENT
+
+
+@pytest.mark.parametrize("entry", ["backups.tar", "var/backups/pyetcd/file"])
+@pytest.mark.usefixtures("times")
+def test_only_an_empty_location_is_skipped(entry: str) -> None:
+    Path("other/lost+found").mkdir(parents=True)
+    Path(f"other/1-2{UNFINISHED}").touch()
+    assert restore("current", "other")[1] == CURRENT
+    assert ctl("snapshot", "status", "current", "other").status == 0
+    Path("other", entry).parent.mkdir(parents=True, exist_ok=True)
+    Path("other", entry).touch()
+    for failed in (restore("current", "other")[0], ctl("snapshot", "status", "current", "other")):
+        assert failed.status == 1
+        assert f"other has no backups, but it is not empty ({Path(entry).parts[0]}" in failed.err
+
+
+@pytest.mark.parametrize("time", ["10m ago", "10 minutes ago", "2026-12-27 13:38:02"])
+@pytest.mark.usefixtures("times")
+def test_unquoted_time_is_explained(time: str) -> None:
+    outcome, _ = restore("current", "--at", *time.split())
+    assert outcome.status == 128
+    assert f"in quotes: --at '{time}'" in outcome.err
+
+
+def test_time_before_the_oldest_backup_is_shown_as_resolved(times: dict[str, int]) -> None:
+    moment = times["good"] - 86_400
+    outcome, _ = restore("current", f"--at=@{moment}")
+    assert f"after the requested time, {show_moment(moment)}" in outcome.err
+
+
 @pytest.mark.usefixtures("times")
 def test_status_evaluates_each_branch_across_all_locations() -> None:
     alone = ctl("snapshot", "status", "abandoned")
@@ -223,6 +267,23 @@ def test_other_machines_need_only_the_location_that_was_used(times: dict[str, in
     assert ctl("snapshot", "restore", "abandoned", "--same-as=1-2").status == 128
 
 
+@pytest.mark.parametrize("step", ["accident", "restored", None])
+def test_printed_command_accepts_any_location_with_the_same_state(
+    times: dict[str, int], step: str | None
+) -> None:
+    flags = [f"--at=@{times[step]}"] if step else []
+    first = ctl("snapshot", "restore", "current", CLUSTER, "--name=a", *flags)
+    _, _, _, _, *flags = shlex.split(first.err.splitlines()[-1])
+    assert not Path("twin", flags[flags.index("--from") + 1]).exists()
+    for outdated in ("early", "unmounted"):
+        failed = ctl("snapshot", "restore", outdated, *flags)
+        assert failed.status == 1
+        assert "copy the backup location or file that the first member's" in failed.err
+    assert ctl("snapshot", "restore", "twin", *flags).status == 0
+    a, b = (read_member(StorageConfig(Path(f"{name}.etcd")), ignore) for name in "ab")
+    assert (a[2].ancestry, content_of(a[4])) == (b[2].ancestry, content_of(b[4]))
+
+
 @pytest.mark.usefixtures("times")
 def test_same_as_rejects_another_cluster_at_the_same_log_entry() -> None:
     first = ctl("snapshot", "restore", "current", CLUSTER, "--name=a")
@@ -232,9 +293,42 @@ def test_same_as_rejects_another_cluster_at_the_same_log_entry() -> None:
     assert not Path("b.etcd").exists()
 
 
+@virtual
+async def test_same_as_tells_a_forced_branch_from_its_parent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The branches share their cluster ID, and both reach the log entry."""
+    monkeypatch.chdir(tmp_path)
+    locations = [tmp_path / name for name in ("one", "two", "three")]
+    async with BackedUpSite(tmp_path, 3) as site:
+        for location in locations:
+            location.mkdir()
+        await start(site, locations)
+        await write(site, b"good")
+        await site.machines[0].kill()
+        await asyncio.sleep(8)
+        await write(site, *[b"parent"] * 20)
+        for machine in site.machines[1:]:
+            await machine.wipe()
+        await start(site, locations[1:2], "--force-new-cluster")
+        await write(site, *[b"forced"] * 30)
+    first = ctl("snapshot", "restore", "three", CLUSTER, "--name=a")
+    _, _, _, _, *flags = shlex.split(first.err.splitlines()[-1])
+    assert ctl("snapshot", "restore", "two", *flags).status == 0
+    assert set(content_of(read(Path("b.etcd"))[2])) == {b"good", b"parent"}
+
+
+def test_help_describes_the_revision_jump() -> None:
+    text = " ".join(ctl("snapshot", "restore", "--help").out.split())
+    assert "revision jumps above all earlier ones" in text
+    assert "billion" not in text
+
+
 @pytest.mark.usefixtures("times")
 def test_start_advice_asks_for_the_backup_flags() -> None:
-    assert "including --backup-dir" in restore("current")[0].err
+    advice = restore("current")[0].err
+    assert "replaces the original needs its --backup-dir" in advice
+    assert "staging copy must not share it" in advice
 
 
 @pytest.mark.usefixtures("times")

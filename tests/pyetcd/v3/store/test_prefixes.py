@@ -1,7 +1,9 @@
 import gc
 import random
 
-from pyetcd.v3.store.prefixes import Prefixes
+import pytest
+
+from pyetcd.v3.store.prefixes import Prefixes, _Node
 
 
 def test_lookup_matches_a_brute_force_search_of_all_prefixes() -> None:
@@ -50,14 +52,14 @@ def test_long_prefixes_need_no_copies() -> None:
     assert len(prefixes.find_all([b"x" * 10_005, b"y"])) == 251
 
 
+@pytest.mark.usefixtures("collector_off")
 def test_tree_leaves_no_reference_cycle() -> None:
-    gc.collect()
-    gc.disable()
-    try:
-        prefixes = Prefixes()
-        for prefix in (b"ab", b"ac", b"abc", b""):
-            prefixes.add(prefix)
-        del prefixes
-        assert gc.collect() == 0
-    finally:
-        gc.enable()
+    def count_nodes() -> int:
+        return sum(type(found) is _Node for found in gc.get_objects())
+
+    prefixes = Prefixes()
+    for prefix in (b"ab", b"ac", b"abc", b""):
+        prefixes.add(prefix)
+    assert count_nodes() == 5
+    del prefixes
+    assert count_nodes() == 0

@@ -35,6 +35,7 @@ DOCUMENTED = {
     ),
     '{"health": "true"}': '{"health":"true","reason":""}',
     '"etcdserver":"3.6.13","etcdcluster":"3.6.0"}': '"etcdserver":"3.…","etcdcluster":"3.…}',
+    '"etcdserver":"3.6.14","etcdcluster":"3.6.0",': '"etcdserver":"3.…","etcdcluster":"3.…",',
 }
 
 

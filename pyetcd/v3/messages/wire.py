@@ -44,12 +44,10 @@ def varint(number: int) -> bytes:
             return SHORT[number]
         if number < 1 << 28:
             return _LOW_BITS[number & 0x3FFF] + SHORT[number >> 14]
-    data = _LONG.get(number)
-    if data is None:
-        if len(_LONG) == _MAX_LONG:
-            _LONG.clear()
-        data = _LONG[number] = _long_varint(number & UINT64_MASK)
-    return data
+        if number < 1 << 53:
+            # The revisions of a restored cluster are too many to cache, but share their high bits.
+            return _LOW_BITS[number & 0x3FFF] + _cached_varint(number >> 14)
+    return _cached_varint(number)
 
 
 def varint_size(number: int) -> int:
@@ -74,6 +72,15 @@ def add_bytes(parts: list[bytes], tag: bytes, data: bytes) -> int:
     parts.append(head)
     parts.append(data)
     return len(tag) + len(head) + size
+
+
+def _cached_varint(number: int) -> bytes:
+    data = _LONG.get(number)
+    if data is None:
+        if len(_LONG) == _MAX_LONG:
+            _LONG.clear()
+        data = _LONG[number] = _long_varint(number & UINT64_MASK)
+    return data
 
 
 def _long_varint(number: int) -> bytes:

@@ -4,6 +4,7 @@ Libraries need more time for a request than the servers. So these clients encode
 and look only at what they need of an answer: whether it has ended, and its status.
 """
 
+import ssl
 import struct
 import time
 from collections.abc import Iterator, Sequence
@@ -94,8 +95,8 @@ class Connection(Client):
     # Whether `on_data` is called; that needs time.
     reads_data = False
 
-    def __init__(self, address: Address) -> None:
-        super().__init__(address)
+    def __init__(self, address: Address, tls: ssl.SSLContext | None = None) -> None:
+        super().__init__(address, tls)
         self.socket.sendall(GREETING)
         self._rest = b""
         self._unconfirmed = 0
@@ -166,8 +167,10 @@ class Calls(Connection):
         headers: Sequence[tuple[bytes, bytes]],
         messages: Iterator[bytes],
         streams: int = 1,
+        *,
+        tls: ssl.SSLContext | None = None,
     ) -> None:
-        super().__init__(address)
+        super().__init__(address, tls)
         self._headers = cycle(headers)
         self._messages = messages
         self._streams = streams
@@ -230,8 +233,14 @@ class Streams(Connection):
 
     reads_data = True
 
-    def __init__(self, address: Address, path: str, streams: Sequence[bytes]) -> None:
-        super().__init__(address)
+    def __init__(
+        self,
+        address: Address,
+        path: str,
+        streams: Sequence[bytes],
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
+        super().__init__(address, tls)
         parts = []
         for number, (messages, (head, block)) in enumerate(
             zip(streams, headers(path), strict=False)
@@ -296,9 +305,16 @@ class Watches(Streams):
     At first, it is done when all watches exist.
     """
 
-    def __init__(self, address: Address, request: WatchCreateRequest, watches: int) -> None:
+    def __init__(
+        self,
+        address: Address,
+        request: WatchCreateRequest,
+        watches: int,
+        *,
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
         message = framed(WatchRequest(create_request=request))
-        super().__init__(address, "/etcdserverpb.Watch/Watch", [message * watches])
+        super().__init__(address, "/etcdserverpb.Watch/Watch", [message * watches], tls)
         self._watches = watches
         self._created = 0
         self._expected = 0

@@ -7,6 +7,7 @@ everything that has arrived, and sends all following requests at once.
 import math
 import select
 import socket
+import ssl
 import time
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -25,7 +26,7 @@ class Refused(Exception):
 class Client:
     """One connection."""
 
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: Address, tls: ssl.SSLContext | None = None) -> None:
         self.answers = 0
         self.received_bytes = 0
         # The seconds that each request took; empty for a client that only receives events
@@ -35,6 +36,9 @@ class Client:
         self.end = math.inf
         self.socket = socket.create_connection(address, PATIENCE_SECONDS)
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if tls is not None:
+            # Each read returns a whole TLS record, so no data waits where epoll cannot see it.
+            self.socket = tls.wrap_socket(self.socket, server_hostname=address[0])
 
     @property
     def longest_seconds(self) -> float:

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from statistics import median
 from typing import Final, NamedTuple
 
-DECIMALS: Final = {"/s": 0, " s": 2, " ms": 0, " MB": 0}
+DECIMALS: Final = {"/s": 0, " s": 2, " ms": 0, " MB": 0, " µs": 0}
 
 
 class Sizes(NamedTuple):
@@ -21,6 +21,9 @@ class Sizes(NamedTuple):
     writes: int = 200
     # Of the large data
     megabytes: int = 200
+    # The keys of the Kubernetes-shaped load, and how often they are listed
+    pods: int = 2_000
+    lists: int = 25
 
 
 class Figure(NamedTuple):

@@ -9,8 +9,9 @@ import pytest
 
 from pyetcd.http import frames
 from pyetcd.testing import Server
+from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import PutRequest
-from scripts.bench import http1, http2, large, v2, v3
+from scripts.bench import http1, http2, kubernetes, large, v2, v3
 from scripts.bench.__main__ import QUICK
 from scripts.bench.load import Refused, run
 from scripts.bench.members import address
@@ -27,6 +28,7 @@ from scripts.bench.workloads import check, percentiles, some_keys, write_once
         (v3.WORKLOADS, "LeaseKeepAlive"),
         (v3.WORKLOADS, "loading {loaded:,} keys"),
         (v3.WORKLOADS, "longest request while {revisions:,} revisions are compacted"),
+        ([kubernetes.WORKLOAD], "Kubernetes: update, 32 writers"),
         ([large.WORKLOAD], "large data: loading {megabytes:,} MB"),
         (v2.WORKLOADS, "80 % GET, 20 % PUT, 64 connections"),
         (v2.WORKLOADS, "events to {watches:,} streams"),
@@ -92,6 +94,22 @@ def test_missing_write_is_detected(member):
     check(v3.API, cluster, {})
     with pytest.raises(Refused, match="infra0 has lost 1 acknowledged writes"):
         check(v3.API, cluster, {b"bench/000001": b"v"})
+
+
+@pytest.mark.parametrize(
+    "listed", [[], [KeyValue(b"a", 2, 3, 2, b"old")], [KeyValue(b"a", 2, 2, 1, b"new")]]
+)
+def test_kubernetes_load_detects_a_missing_or_outdated_key(listed):
+    pods = {b"a": KeyValue(mod_revision=3, value=b"new")}
+    kubernetes.check(pods, [KeyValue(b"a", 2, 3, 2, b"new")])
+    with pytest.raises(Refused, match="lost 1 acknowledged writes"):
+        kubernetes.check(pods, listed)
+
+
+def test_kubernetes_load_aborts_if_a_comparison_fails(member):
+    pods = {b"a": KeyValue(mod_revision=7)}
+    with pytest.raises(Refused, match="the comparison has failed"):
+        run([kubernetes.Writer(address(member), [b"a"], pods, 1, None)])
 
 
 def test_each_write_has_a_distinct_value(member):

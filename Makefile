@@ -215,10 +215,9 @@ mutants: $(TOOLS)
 	$(BIN)/python -m tests.mutants
 	$(BIN)/python -m tests.raft.lab.mutation
 
-# Runs mutmut on the modules that decide safety, and prints the mutants that their tests miss.
+# Changes the sources in small ways, and prints the changes that the tests miss. See tests/faults.md.
 mutation-test: $(TOOLS)
-	$(BIN)/python $(PIP) --editable '.[mutation]'
-	$(BIN)/python -m tests.mutants.modules $(ARGS)
+	$(BIN)/python -m tests.mutants.modules $(or $(ARGS),raft pyetcd --sample 200)
 
 # Measures the installed wheel, and draws build/scaling.png. `make bench ETCD=/path/to/etcd` also
 # measures a real etcd. See docs/performance.md.

@@ -9,7 +9,7 @@ from http.client import HTTPConnection
 
 import pytest
 
-from pyetcd.client import Delete, Put, Refused, Unavailable
+from pyetcd.client import Delete, Put, Refused, Txn, Unavailable
 from pyetcd.testing import Server
 from pyetcd.testing.faults import Faults
 from tests.cluster.processes import wait_for
@@ -60,6 +60,10 @@ def test_only_the_next_write_of_a_key_is_disturbed(etcd: Server) -> None:
     assert etcd.client.get("b") is None
     with pytest.raises(Refused):
         etcd.client.txn([], [Put("a", ""), Delete("b")])
+    for write in (Put("b", ""), Txn([], [Put("b", "")])):
+        etcd.disturb_next_write("refused", key="b")
+        with pytest.raises(Refused):
+            etcd.client.txn([], [write])
     etcd.client.put("b", "")
     etcd.disturb_next_write("refused")
     etcd.end_faults()

@@ -249,14 +249,26 @@ def test_reset_heals_links_and_discards_stalled_data(etcd: Server) -> None:
     assert "kvs" not in call(link.url, "kv/range", key="aw==")
 
 
-def test_link_refuses_connections_while_its_server_is_down(etcd: Server) -> None:
+@pytest.mark.parametrize("stop", [Server.kill, Server.stop])
+def test_link_refuses_connections_while_its_server_is_down(
+    etcd: Server, stop: Callable[[Server], None]
+) -> None:
     """Otherwise a client could not know that its write was not applied, and would not retry."""
     with Client(etcd.link().url) as client:
-        etcd.kill()
+        stop(etcd)
         with pytest.raises(Unavailable, match="refused"):
             client.put("k", "v")
         etcd.start()
         client.put("k", "v")
+
+
+def test_link_is_closed_with_its_server() -> None:
+    with Server() as etcd:
+        link = etcd.link()
+    assert not link.is_connected
+    with pytest.raises(RuntimeError, match="is closed; create another one"):
+        link.heal()
+    link.close()
 
 
 @pytest.mark.slow

@@ -39,7 +39,9 @@ def test_server_starts_and_stops_in_a_coroutine() -> None:
     async def use() -> KeyValue | None:
         async with Server() as etcd, AsyncClient(etcd.url) as client:
             await client.put("k", "v")
-            return await client.get("k")
+            found = await client.get("k")
+        assert not etcd.is_running
+        return found
 
     assert asyncio.run(use()).value == b"v"
 

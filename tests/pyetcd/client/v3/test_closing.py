@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from pyetcd.client import AsyncClient, Client, ClientError
+from pyetcd.client.v3.lease import _kept
 from pyetcd.testing import Server
 from tests.raft.transport.members import until
 
@@ -49,3 +50,11 @@ async def test_close_fails_a_watch_in_another_task_with_the_reason(etcd: Server)
         await client.close()
         with pytest.raises(ClientError, match="the client is closed"):
             await waiting
+
+
+def test_blocking_client_does_not_retain_finished_calls_or_leases(etcd: Server) -> None:
+    with Client(etcd.url) as client:
+        with client.lease() as lease:
+            pass
+        assert lease not in _kept
+        assert not client._calls

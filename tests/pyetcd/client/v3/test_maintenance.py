@@ -11,6 +11,7 @@ import pytest
 
 from pyetcd.client import Alarm, AsyncClient, Client, Refused, Unavailable
 from pyetcd.client.endpoints import Ranked
+from pyetcd.client.v3 import snapshot
 from pyetcd.client.v3.wire import encoded
 from pyetcd.testing import Cluster, Server
 from tests.cluster.processes import wait_for
@@ -82,6 +83,19 @@ async def save(path: Path, *messages: dict[str, Any]) -> int:
 async def test_checksum_may_be_split_across_messages(tmp_path: Path, split: int) -> None:
     await save(tmp_path / "db", blob(SNAPSHOT[:split]), blob(SNAPSHOT[split:]))
     assert (tmp_path / "db").read_bytes() == SNAPSHOT
+
+
+@pytest.mark.asyncio
+async def test_snapshot_is_synced_before_its_rename_and_its_directory_afterwards(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path, synced = tmp_path / "db", []
+    for name in ("flush_file", "flush_directory"):
+        monkeypatch.setattr(
+            snapshot, name, lambda _, name=name: synced.append((name, path.exists()))
+        )
+    await save(path, blob(SNAPSHOT))
+    assert synced == [("flush_file", False), ("flush_directory", True)]
 
 
 @pytest.mark.asyncio

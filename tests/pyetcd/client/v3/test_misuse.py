@@ -4,7 +4,7 @@ import asyncio
 import os
 import pickle
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any
 
 import pytest
@@ -20,6 +20,10 @@ Use = Callable[[Any], Any]
 
 
 def generator(argument: object) -> Iterator[object]:
+    yield argument
+
+
+async def async_generator(argument: object) -> AsyncIterator[object]:
     yield argument
 
 
@@ -269,8 +273,9 @@ async def test_callback_that_the_asyncio_client_cannot_run_is_refused(etcd: Serv
     async with AsyncClient(etcd.url) as client:
         with pytest.raises(TypeError, match="needs a coroutine function"):
             await client.stm(lambda stm: stm.put("k", "v"))
-        with pytest.raises(TypeError, match="on_change is a generator"):
-            await client.mapping("", on_change=generator)
+        for callback in (generator, async_generator):
+            with pytest.raises(TypeError, match="on_change is a generator"):
+                await client.mapping("", on_change=callback)
         assert await client.get("k") is None
 
 

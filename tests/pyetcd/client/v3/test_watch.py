@@ -7,13 +7,16 @@ from typing import Any
 import pytest
 
 from pyetcd.client.endpoints import Endpoints
+from pyetcd.client.errors import Closed, Refused
 from pyetcd.client.lines import Lines
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.watch import Compacted, EventStream
+from pyetcd.client.v3.watch_connection import WatchConnection
 from pyetcd.client.v3.wire import encoded
 from tests.virtual_time import virtual
 
 CREATED = {"header": {"revision": "4"}, "created": True}
+DENIED = {"canceled": True, "cancel_reason": "permission denied"}
 
 
 class ScriptedGateway(GatewayClient):
@@ -23,6 +26,7 @@ class ScriptedGateway(GatewayClient):
         super().__init__(Endpoints("localhost"))
         self.messages = [*messages]
         self.revision = revision
+        self.connections = self.open_streams = 0
 
     async def open(self, *_: object, **__: object) -> Lines:
         async def read() -> bytes:
@@ -31,7 +35,12 @@ class ScriptedGateway(GatewayClient):
             message = self.messages.pop(0)
             return b"" if message is None else json.dumps({"result": message}).encode() + b"\n"
 
-        return Lines(read, lambda: None, "")
+        def close() -> None:
+            self.open_streams -= 1
+
+        self.connections += 1
+        self.open_streams += 1
+        return Lines(read, close, "")
 
     async def call(self, *_: object, **__: object) -> dict[str, Any]:
         return {"header": {"revision": str(self.revision)}}
@@ -82,8 +91,86 @@ async def test_watch_never_resumes_after_the_cluster_has_lost_its_history() -> N
         for _ in range(2):
             with pytest.raises(Compacted):
                 await anext(stream)
+            assert gateway.open_streams == 0
             # The restored cluster reuses the revisions.
             gateway.messages = [CREATED | progress(10), put("b", 10)]
+
+
+@virtual
+async def test_lagging_member_is_not_mistaken_for_lost_history() -> None:
+    gateway = ScriptedGateway(CREATED, put("a", 9), None, CREATED, put("b", 10), revision=9)
+    async with EventStream(gateway, {}, 5) as stream:
+        assert [(await anext(stream)).kv.key for _ in range(2)] == ["a", "b"]
+
+
+@virtual
+async def test_progress_does_not_wake_a_caller_that_waits_for_events() -> None:
+    gateway = ScriptedGateway(CREATED, progress(5))
+    async with EventStream(gateway, {}, 5) as stream:
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(anext(stream), 1)
+
+
+@virtual
+async def test_exiting_the_context_stops_the_watch_and_wakes_its_reader() -> None:
+    async def read_all() -> None:
+        async for _ in stream:
+            pass
+
+    gateway = ScriptedGateway(CREATED, put("a", 5))
+    async with EventStream(gateway, {}, 5) as stream:
+        reader = asyncio.create_task(read_all())
+        await asyncio.sleep(1)
+    with pytest.raises(Closed, match="`with` block exited"):
+        await asyncio.wait_for(reader, 1)
+    assert (gateway.open_streams, gateway.background.feeds) == (0, set())
+
+
+@virtual
+async def test_watch_that_is_cancelled_while_it_starts_closes_its_connection() -> None:
+    gateway = ScriptedGateway()
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(EventStream(gateway, {}, 0).__aenter__(), 1)
+    assert gateway.open_streams == 0
+
+
+@virtual
+async def test_each_rejection_of_a_running_watch_gets_one_login() -> None:
+    class Authenticated(ScriptedGateway):
+        has_user = True
+        logins = 0
+
+        async def log_in(self, old_token: str) -> None:
+            self.logins += 1
+
+    gateway = Authenticated(DENIED, CREATED, put("a", 5), DENIED, CREATED, put("b", 6), revision=9)
+    gateway.messages += [DENIED, DENIED, DENIED, CREATED, put("c", 7)]
+    async with asyncio.timeout(4), EventStream(gateway, {}, 5) as stream:
+        assert [(await anext(stream)).kv.key for _ in range(2)] == ["a", "b"]
+        with pytest.raises(Refused, match="permission denied"):
+            await anext(stream)
+        assert gateway.logins == 3
+        assert (await anext(stream)).kv.key == "c"
+        assert (gateway.connections, gateway.open_streams) == (6, 1)
+
+
+@virtual
+async def test_rejection_is_final_for_a_client_without_a_user() -> None:
+    async with EventStream(ScriptedGateway(DENIED), {}, 5, wait_seconds=1) as stream:
+        with pytest.raises(Refused, match="permission denied"):
+            await anext(stream)
+
+
+@virtual
+async def test_silence_is_measured_from_the_last_message(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pyetcd.system.real_time.monotonic", asyncio.get_running_loop().time)
+    connection = WatchConnection(ScriptedGateway(CREATED, progress(5)), {})
+    await connection.open()
+    await asyncio.sleep(100)
+    await connection.next()
+    connection.close()
+    await asyncio.sleep(3)
+    assert connection.silent_seconds == pytest.approx(3)
 
 
 @pytest.mark.parametrize("is_eager", [False, True])

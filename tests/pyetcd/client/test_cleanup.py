@@ -31,6 +31,23 @@ async def test_retries_slow_down_during_an_outage_and_succeed_after_it(
     assert len(times) <= attempts
 
 
+@pytest.mark.parametrize(("maybe_done", "attempts"), [(False, [False]), (True, [False, True])])
+@virtual
+async def test_caller_waits_for_one_immediate_retry_if_the_outcome_is_unknown(maybe_done, attempts):
+    now, retries = asyncio.get_running_loop().time, []
+    started_at = now()
+
+    async def request(is_retry: bool) -> None:
+        retries.append(is_retry)
+        assert len(retries) < 10, "retried without a delay"
+        raise Unavailable((), maybe_done=maybe_done)
+
+    cleanup = Cleanups().start(lambda cleanup: cleanup.send(request), 5)
+    await cleanup.wait()
+    assert (retries, now()) == (attempts, started_at)
+    cleanup.task.cancel()
+
+
 @virtual
 async def test_refusal_is_reported_and_not_retried():
     refusal, failures = Refused(403), []

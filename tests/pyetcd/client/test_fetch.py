@@ -132,6 +132,12 @@ async def test_password_follows_redirects_only_on_the_same_server(servers: Serve
     assert [LOGIN in request for request in servers.requests] == [True, True, False]
 
 
+@pytest.mark.parametrize(("login", "encoded"), [("u", "dTo="), (":p", "OnA=")])
+async def test_user_or_password_alone_is_sent(servers: Servers, login: str, encoded: str) -> None:
+    await put((await servers.serve(OK)).replace("//", f"//{login}@"))
+    assert f"Authorization: Basic {encoded}\r\n" in servers.requests[0]
+
+
 async def test_password_does_not_follow_a_redirect_to_plain_http(servers: Servers) -> None:
     url = await servers.serve(redirect(307, "http://127.0.0.1:$PORT/"), scheme="https")
     await put(with_login(url), proxy=await servers.tunnel("http"), tls=servers.trusting)
@@ -141,8 +147,9 @@ async def test_password_does_not_follow_a_redirect_to_plain_http(servers: Server
 async def test_redirect_loops_and_non_http_targets_are_rejected(servers: Servers) -> None:
     with pytest.raises(FetchError, match="too many redirects"):
         await put(await servers.serve(*[redirect(307, "/")] * 11))
-    with pytest.raises(FetchError, match="file:///a is not an http or https URL"):
-        await put(await servers.serve(redirect(307, "file:///a")))
+    for target in ("file:///a", "ftp://127.0.0.1:$PORT/a", "https:///a"):
+        with pytest.raises(FetchError, match="/a is not an http or https URL"):
+            await put(await servers.serve(redirect(307, target), OK))
     assert await put(await servers.serve(redirect(307, ""))) == (307, b"")
 
 

@@ -14,6 +14,7 @@ from pyetcd.client.http import BadAnswer, Connection
 from pyetcd.client.transport import Address, split_url
 from tests.cluster.processes import wait_for
 from tests.pyetcd.client.scripted import Scripted
+from tests.raft.transport.members import until
 
 OK = b"HTTP/1.1 200 OK\r\n"
 SIZED = OK + b"Content-Length: 7\r\n\r\nab\r\ncde"
@@ -107,6 +108,29 @@ def test_header_decides_whether_the_connection_is_reused(fields: bytes, is_reuse
     assert connection.is_usable() == is_reused
 
 
+def test_connection_to_an_http_1_0_server_is_not_reused() -> None:
+    connection = started([SIZED.replace(b"HTTP/1.1", b"HTTP/1.0")])
+    assert complete(connection.read_all()) == b"ab\r\ncde"
+    assert not connection.is_usable()
+
+
+def test_repeated_content_length_is_accepted_if_the_values_agree() -> None:
+    connection = started([SIZED.replace(OK, OK + b"Content-Length: 7\r\n")])
+    assert complete(connection.read_all()) == b"ab\r\ncde"
+
+
+@pytest.mark.parametrize(
+    ("method", "body", "has_length"), [("GET", b"", False), ("GET", b"x", True), ("PUT", b"", True)]
+)
+def test_content_length_is_sent_unless_a_get_has_no_body(
+    method: str, body: bytes, has_length: bool
+) -> None:
+    """Some proxies reject a PUT or POST without it, with 411 Length Required."""
+    connection = Connection(Scripted([SIZED]), "host")
+    complete(connection.request(method, "/", {}, body))
+    assert (b"Content-Length: %d\r\n" % len(body) in connection.stream.sent) == has_length
+
+
 def test_close_option_of_an_interim_response_is_remembered() -> None:
     connection = started([b"HTTP/1.1 100 Continue\r\nConnection: close\r\n\r\n", SIZED])
     complete(connection.read_all())
@@ -152,5 +176,18 @@ async def test_close_is_noticed_even_if_the_event_loop_was_blocked() -> None:
         assert stream.is_idle()
         accepted.close()
         wait_for(lambda: not stream.is_idle(), 10, "the close")
+        stream.close()
+        await asyncio.sleep(0)
+
+
+@pytest.mark.asyncio
+async def test_stream_that_has_buffered_unsolicited_data_is_not_idle() -> None:
+    """The next request would mistake the data, such as a proxy's 408, for its response."""
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        stream = await open_stream(Address(*server.getsockname(), False, ""), None, Resolver())
+        with server.accept()[0] as accepted:
+            accepted.sendall(b"x")
+            await until(lambda: stream._pieces)
+            assert not stream.is_idle()
         stream.close()
         await asyncio.sleep(0)

@@ -14,11 +14,13 @@ PAGE = b"<html>\r\n<head><title>Error</title></head>\r\n</html>"
     ("status", "body", "kinds", "text"),
     [
         (413, PAGE, (Refused, NotEtcd), "^HTTP 413 .* Too Large: a proxy"),
+        (400, PAGE, (Refused, NotEtcd), "^HTTP 400 Bad Request: a proxy"),
         (401, b"", (Refused, NotEtcd), "^HTTP 401 Unauthorized: a proxy"),
         (499, PAGE, (Refused, NotEtcd), "^HTTP 499: a proxy"),
         (403, b"RBAC: access denied\r\n", (Refused,), r"^RBAC: access denied \(HTTP 403\)$"),
         (404, PAGE, (NotEtcd,), r"cluster endpoint. \(HTTP 404 Not Found\)$"),
         (502, PAGE, (Unavailable,), r"server error \[502\]"),
+        (504, b"", (Unavailable,), r"server error \[504\]"),
         (503, PAGE, (Unavailable,), r"server error \[503\]"),
         (503, b"no healthy upstream", (Unavailable,), r"no healthy upstream \(HTTP 503\)"),
     ],

@@ -211,3 +211,29 @@ async def test_renewal_that_an_outage_only_delayed_counts_as_a_recovery(monkeypa
     renewal = members.keep()
     await asyncio.sleep(2 * TTL)
     assert renewal.seconds_left
+
+
+@virtual
+async def test_retries_continue_for_one_lease_after_another_has_been_lost(monkeypatch):
+    members = Members(monkeypatch, 1, lambda _, seconds: seconds > TTL + 2, hangs=False)
+    first = members.keep()
+    await asyncio.sleep(5)
+    second = members.keep()
+    await asyncio.sleep(TTL + 1)
+    assert not first.seconds_left
+    assert second.seconds_left
+
+
+@virtual
+async def test_lease_whose_renewal_always_fails_does_not_starve_the_others(monkeypatch):
+    async def fail(url, timeout_seconds):
+        raise Unavailable(())
+
+    members = Members(monkeypatch, 1, lambda _, seconds: seconds > TTL / 2, hangs=False)
+    renew, members.renew = members.renew, fail
+    members.keep()
+    await asyncio.sleep(0.1)
+    members.renew = renew
+    healthy = members.keep()
+    await asyncio.sleep(TTL / 2 + 2)
+    assert healthy.seconds_left > TTL / 2

@@ -36,6 +36,11 @@ def test_password_and_plain_endpoint_are_refused_together_with_tls(create: Creat
 
 
 @CLIENTS
+def test_false_instead_of_a_context_disables_tls(create: Create) -> None:
+    assert create("h:1", tls=False)._endpoints.urls == ("http://h:1",)
+
+
+@CLIENTS
 @pytest.mark.parametrize("url", ["http://b:1", "unix:///run/etcd"])
 def test_unused_tls_context_causes_a_warning(create: Create, url: str) -> None:
     text = "does not use TLS, but TLS settings were given"

@@ -138,6 +138,14 @@ async def test_write_that_a_member_did_not_start_fails_over(status: int, reason:
         assert len(refusing.asked) == 1
 
 
+async def test_successful_write_is_not_retried_if_its_value_looks_like_an_error() -> None:
+    value = "etcdserver: no leader"
+    async with FakeMember() as one, FakeMember() as two, client_of(one.url, two.url) as client:
+        one.tell(event(value=value))
+        assert (await client.set("/a", value)).node.value == value
+        assert (len(one.asked), two.asked) == (1, [])
+
+
 async def test_write_is_not_retried_after_5xx() -> None:
     async with (
         FakeMember() as bad,
@@ -182,6 +190,14 @@ async def test_new_password_does_not_follow_a_redirect_to_another_server() -> No
         with pytest.raises(Unavailable, match="refused to send a password"):
             await client.auth.add_user("a", "hush")
         assert not two.asked
+
+
+async def test_new_password_follows_a_redirect_to_an_endpoint() -> None:
+    async with FakeMember() as member, client_of(member.url) as client:
+        member.tell(status=307, Location="/moved")
+        member.tell({"user": "a"}, status=201)
+        await client.auth.add_user("a", "hush")
+        assert "hush" in member.asked[1].body
 
 
 @pytest.mark.parametrize("location", ["", "ftp://h/"])

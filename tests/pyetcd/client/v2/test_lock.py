@@ -66,6 +66,18 @@ async def test_lock_has_one_holder_at_a_time_in_order() -> None:
 
 
 @virtual
+async def test_lock_is_not_held_before_or_while_it_waits() -> None:
+    cluster = FakeCluster()
+    cluster.put("/_locks/l/holder")
+    lock = Lock(cluster.client(), "l")
+    assert not lock.held
+    waiting = asyncio.create_task(lock.acquire())
+    await asyncio.sleep(1)
+    assert not lock.held
+    await cancel(waiting)
+
+
+@virtual
 async def test_briefly_held_lock_takes_three_requests() -> None:
     cluster = FakeCluster()
     async with Lock(cluster.client(), "l"):
@@ -213,6 +225,20 @@ async def test_waiter_raises_if_its_key_is_deleted(comes_back: bool) -> None:
     await last
     assert third.held
     await third.release()
+
+
+@virtual
+@pytest.mark.parametrize("comes_back", [False, True])
+async def test_lock_is_not_acquired_if_the_queue_no_longer_has_its_key(comes_back: bool) -> None:
+    async def delete_before_the_first_read(call: str) -> None:
+        if cluster.calls == ["put", "get"]:
+            replace_key(cluster, *cluster.nodes, comes_back)
+            cluster.put("/_locks/l/successor")
+
+    cluster = FakeCluster()
+    cluster.before = delete_before_the_first_read
+    with pytest.raises(LockLost):
+        await Lock(cluster.client(), "l").acquire()
 
 
 @virtual

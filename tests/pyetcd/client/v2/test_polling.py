@@ -2,6 +2,7 @@
 
 import asyncio
 import gc
+import weakref
 from collections.abc import AsyncIterator, Callable
 from contextlib import aclosing
 from typing import Any
@@ -150,6 +151,35 @@ async def test_closing_the_client_stops_the_iterator_with_an_error(follow: Follo
     assert (cluster.polls, len(asyncio.all_tasks())) == ([], 1)
     with pytest.raises(Closed):
         await anext(items)
+
+
+@virtual
+async def test_watch_continues_when_its_closed_client_is_used_again() -> None:
+    cluster = FakeCluster()
+    async with cluster.client() as client:
+        watcher = watch(client)
+        await poll(watcher, 1)
+    with pytest.raises(Closed):
+        await anext(watcher)
+    async with client:
+        await poll(watcher, 1)
+        for value in "abc":
+            cluster.put("/_elections/e/1", value)
+        await asyncio.sleep(1)
+        # All events have been read ahead, so they arrive without a wait.
+        assert await poll(watcher, 0.05) == ["a", "b", "c"]
+
+
+@virtual
+async def test_client_does_not_retain_finished_long_polls() -> None:
+    cluster = FakeCluster()
+    watcher = watch(cluster.client())
+    assert await poll(watcher, 1) == []
+    tasks = weakref.WeakSet(asyncio.all_tasks() - {asyncio.current_task()})
+    assert tasks
+    cluster.put("/_elections/e/1", "a")
+    assert await poll(watcher, 1) == ["a"]
+    assert not any(task.done() for task in tasks)
 
 
 @virtual

@@ -217,6 +217,37 @@ def test_each_kind_of_response_leaves_capacity_for_the_next_during_congestion() 
         crowd.reset()
 
 
+def test_reservation_is_charged_and_released_only_once() -> None:
+    stream = stream_with(ConnectionBudget(), 0)
+    budget, reservation = stream.account.budget, Reservation(stream.account, MB, stream)
+    assert (reservation.acquire(), reservation.acquire()) == (True, True)
+    reservation.release()
+    reservation.release()
+    assert (budget.used, budget.collectors) == (CONNECTION_BYTES, 0)
+
+
+def test_huge_reservation_waits_only_for_collectors_and_only_while_its_stream_is_open() -> None:
+    budget = ConnectionBudget(10 * MB)
+    plain, first, second = (stream_with(budget, 0) for _ in range(3))
+    finished = Reservation(plain.account, 0, plain)
+    assert finished.acquire()
+    finished.release()
+    assert Reservation(plain.account, 0, plain).acquire()
+    assert Reservation(first.account, 50 * MB, first).acquire()
+    waiting = Reservation(second.account, 50 * MB, second)
+    assert not waiting.acquire()
+    second.reset()
+    assert (waiting.acquire(), waiting.is_acquired) == (True, False)
+
+
+def test_responses_are_not_delayed_if_only_requests_use_the_reserve() -> None:
+    budget = ConnectionBudget(10 * MB)
+    Client(budget).account.charge(9 * MB)
+    stream = stream_with(budget, 1)
+    assert not stream.account.must_read_first
+    assert Reservation(stream.account, 0, stream).acquire()
+
+
 def test_buffers_that_a_reservation_covers_are_charged_once() -> None:
     stream = stream_with(ConnectionBudget(), 0)
     reservation = Reservation(stream.account, 0, stream)

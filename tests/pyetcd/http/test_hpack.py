@@ -118,6 +118,16 @@ def test_every_index_of_a_full_table_is_read_and_the_next_one_is_an_error() -> N
             decoder.decode(block)
 
 
+def test_full_table_evicts_its_oldest_field() -> None:
+    decoder, oldest = Decoder(), b"\xff\x3e"  # index 189, the 128th of the dynamic table
+    # A field counts 32 bytes plus its contents, so the table holds 128 empty ones.
+    decoder.decode(b"\x40\x00\x00" * 128)
+    assert decoder.decode(oldest) == {b"": b""}
+    decoder.decode(b"\x40\x01a\x00")
+    with pytest.raises(HeaderError, match="invalid header table index 189"):
+        decoder.decode(oldest)
+
+
 def test_first_of_two_fields_with_the_same_name_wins() -> None:
     block = hpack.Encoder().encode([(b"token", b"first"), (b"a", b"b"), (b"token", b"second")])
     assert Decoder().decode(block) == {b"token": b"first", b"a": b"b"}

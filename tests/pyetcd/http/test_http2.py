@@ -17,6 +17,7 @@ from pyetcd.http import frames as f
 from pyetcd.http.budget import CONNECTION_BYTES, WINDOW_BYTES
 from pyetcd.http.flushes import FLUSHED_PER_ITERATION
 from tests.http2 import REQUEST, Frame, OneConnection, field, head
+from tests.pyetcd.http import recorded
 from tests.pyetcd.http.echo import TRAILERS, Application
 
 FIELDS = [(":method", "POST"), (":scheme", "http"), (":path", "/"), (":authority", "x")]
@@ -372,9 +373,21 @@ def test_malformed_request_resets_only_its_stream(fields: bytes) -> None:
     assert [int.from_bytes(stream.id) for stream in server.app.started] == [5]
 
 
-def test_trailers_with_a_path_reset_the_stream() -> None:
+def test_trailers_after_the_end_of_a_request_do_not_start_it_again() -> None:
     server = connected()
-    server.receive(head(1, end=False) + head(1, b"\x84"))
+    server.receive(head(1, LATER) + head(1, field(b"a", b"b")))
+    assert [frame.stream for frame in server.frames() if frame.kind == f.RST_STREAM] == [1]
+    assert len(server.app.started) == 1
+
+
+@pytest.mark.parametrize(
+    "trailers",
+    [head(1, b"\x84"), head(1, field(b"a", b"b"), end=False)],
+    ids=["with a path", "without END_STREAM"],
+)
+def test_malformed_trailers_reset_the_stream(trailers: bytes) -> None:
+    server = connected()
+    server.receive(head(1, end=False) + trailers)
     assert [frame.stream for frame in server.frames() if frame.kind == f.RST_STREAM] == [1]
     assert not server.app.started
 
@@ -530,3 +543,30 @@ def test_flooded_connections_share_the_limit_on_input_per_iteration() -> None:
         server.turn()
     assert [len(stream.body) for stream in first.app.opened] == [300_000] * 10
     assert not first.connections.busy
+
+
+def test_lost_connection_gives_up_its_share_of_the_input_limit() -> None:
+    server = connected()
+    flood = f.frame(f.DATA, 0, f.number(1), bytes(1000)) * 900
+    server.connection.data_received(head(1, LATER, end=False) + flood)
+    server.callbacks.pop(0)()
+    assert server.connections.busy
+    server.connection.connection_lost(None)
+    server.turn()
+    assert not server.connections.busy
+
+
+def test_request_waits_while_unread_responses_exhaust_the_budget() -> None:
+    server = connected()
+    budget = server.connections.budget
+    budget.resize(1 << 20)
+    server.receive(f.frame(f.SETTINGS, 0, f.CONNECTION, b"\x00\x04" + f.number(0)))  # no window
+    server.receive(head(1, end=False) + f.frame(f.DATA, f.END_STREAM, f.number(1), b"unread"))
+    other = recorded.Recorded(recorded.Client(budget).account)
+    other.write_large(bytes(budget.spare + 1))
+    server.receive(head(3))
+    assert len(server.app.started) == 1
+    other.reset()
+    server.connection.check_timeout()
+    server.turn()
+    assert len(server.app.started) == 2

@@ -6,6 +6,8 @@ import pytest
 
 from pyetcd.http import TEXT_PLAIN, Request
 from pyetcd.http import frames as f
+from pyetcd.http.budget import CONNECTION_BYTES
+from pyetcd.http.response import TOO_MANY_REQUESTS
 from tests.http2 import OneConnection, field, head
 
 GET = b"\x82\x86\x84" + field(b":authority", b"host:1")
@@ -130,3 +132,11 @@ def test_content_length_mismatch_resets_the_stream() -> None:
     assert server.requests == []
     (reset,) = [frame for frame in server.frames() if frame.kind == f.RST_STREAM]
     assert reset.payload == f.number(f.PROTOCOL_ERROR)
+
+
+def test_body_that_exceeds_the_connection_budget_is_refused() -> None:
+    server = Server()
+    server.connections.budget.resize(CONNECTION_BYTES + 50_000)
+    server.receive(head(1, POST, end=False) + data(bytes(16_000), end=False) * 3 + data(b""))
+    assert server.requests == []
+    assert TOO_MANY_REQUESTS in server.take()

@@ -98,6 +98,21 @@ def test_requests_of_a_stalled_client_wait() -> None:
     assert later.paths == [b"/0", b"/1", b"/2"]
 
 
+def test_requests_wait_if_the_socket_fills_up_again_before_they_resume() -> None:
+    callbacks: list[Callable[[], None]] = []
+    later = Later()
+    wire = Wire(later)
+    wire.listener._shared.call_soon = callbacks.append
+    wire.protocol.pause_writing()
+    wire.send(request())
+    for is_full_again in True, False:
+        wire.protocol.resume_writing()
+        if is_full_again:
+            wire.protocol.pause_writing()
+        callbacks.pop()()
+        assert len(later.requests) == (0 if is_full_again else 1)
+
+
 def test_stalled_client_is_dropped() -> None:
     wire = Wire(answer_with(200, b"x" * 100_000))
     wire.transport.blocked = True
@@ -186,6 +201,12 @@ def test_half_closed_connection_does_not_wait_for_events_forever() -> None:
     assert gone == ["watch"]
 
 
+def test_half_closed_connection_gets_the_full_timeout_however_old_its_request_is() -> None:
+    wire = Wire(Later(), Limits(half_open_seconds=5)).send(request("PUT")).pass_seconds(5)
+    assert not wire.send_eof().pass_seconds(5).lost
+    assert wire.pass_seconds(1).lost
+
+
 def test_half_closed_tls_connection_is_closed() -> None:
     later = Later()
     assert Wire(later, tls=True).send(request()).send_eof().lost
@@ -221,6 +242,13 @@ def test_shutdown_waits_for_the_body_of_a_request() -> None:
     assert wire.settle().lost
     assert b"Connection: close" in wire.sent
     assert len(later.requests) == 1
+
+
+def test_shutdown_does_not_wait_for_an_incomplete_request_behind_a_stream() -> None:
+    streaming = Streaming()
+    wire = Wire(streaming).send(request() + request("PUT", body=b"body")[:-1])
+    wire.protocol.shut_down()
+    assert (streaming.gone, wire.response().framing) == ([0], "chunked")
 
 
 def test_shutdown_completes_only_started_requests() -> None:
@@ -324,6 +352,17 @@ def test_short_chunks_are_read_over_several_iterations() -> None:
     assert later.requests[0].body == b"abcdef" * 10_000
     later.requests[0].respond(200, b"", b"")
     assert [received.method for received in later.requests] == [b"PUT", b"GET"]
+    assert wire.transport.reading
+
+
+def test_reading_resumes_after_the_deferred_part_of_an_incomplete_body() -> None:
+    callbacks: list[Callable[[], None]] = []
+    wire = Wire(Later())
+    wire.listener._shared.call_soon = callbacks.append
+    wire.send(request("PUT", headers=["Transfer-Encoding: chunked"]) + b"1\r\na\r\n" * 3000)
+    assert not wire.transport.reading
+    while callbacks:
+        callbacks.pop()()
     assert wire.transport.reading
 
 

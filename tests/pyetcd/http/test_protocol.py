@@ -329,6 +329,11 @@ def test_body_limit_applies_per_request() -> None:
     assert [response.status for response in wire.responses()] == [200] * 3
 
 
+def test_malformed_trailer_is_refused() -> None:
+    head = request("PUT", headers=["Transfer-Encoding: chunked"])
+    assert refused(head + b"0\r\nGET /next HTTP/1.1\r\n\r\n")[0] == 400
+
+
 def test_endless_trailers_are_refused() -> None:
     head = request("PUT", headers=["Transfer-Encoding: chunked"])
     trailers = [b"T: %b\r\n" % (b"x" * 4000)] * 20

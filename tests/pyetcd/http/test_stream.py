@@ -201,6 +201,42 @@ def test_stream_continues_after_back_pressure() -> None:
     assert wire.response().body == b"x" * 100_000 + b"end"
 
 
+def test_large_message_to_a_stalled_client_is_queued_in_order() -> None:
+    streaming = Streaming()
+    wire = Wire(streaming).send(request())
+    (stream,) = streaming.streams
+    wire.transport.blocked = True
+    framed = chunk(bytes(100_000) + b"end")
+    stream.begin_large()
+    stream.begin_message(len(framed))
+    stream.write_pieces([framed[:10], framed[10:-10]])
+    stream.write_pieces([framed[-10:]])
+    stream.end_large()
+    stream.finish()
+    wire.transport.blocked = False
+    wire.transport.take(200_000)
+    assert wire.response().chunks == [bytes(100_000) + b"end"]
+
+
+@pytest.mark.parametrize("is_partial", [False, True])
+def test_slow_client_gets_the_error_text_only_between_messages(is_partial: bool) -> None:
+    streaming = Streaming()
+    wire = Wire(streaming).send(request())
+    (stream,) = streaming.streams
+    stream.too_slow_text = b"too slow"
+    framed = chunk(b"message")
+    stream.begin_large()
+    stream.begin_message(len(framed))
+    stream.write_pieces([framed[:5] if is_partial else framed])
+    stream.give_up("is slow")
+    if is_partial:
+        assert wire.transport.aborted
+        assert wire.sent.endswith(framed[:5])
+    else:
+        assert not wire.transport.aborted
+        assert wire.response().chunks == [b"message", b"too slow"]
+
+
 def test_stream_after_disconnect_is_closed() -> None:
     later = Later()
     wire = Wire(later).send(request())

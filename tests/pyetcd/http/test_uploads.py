@@ -4,9 +4,10 @@ import pytest
 
 from pyetcd.http import Limits, chunk
 from pyetcd.http import frames as f
-from pyetcd.http.budget import DEFAULT_BUDGET_BYTES, LARGE_BYTES, STALLED_SECONDS
+from pyetcd.http.budget import DEFAULT_BUDGET_BYTES, LARGE_BYTES, STALLED_SECONDS, ConnectionBudget
 from pyetcd.http.protocol import Connections
 from pyetcd.http.streams import STREAM_WINDOW
+from pyetcd.http.uploads import Upload, Uploads
 from pyetcd.scheduler import Scheduler
 from pyetcd.v3.messages.message import prefixed
 from pyetcd.v3.messages.rpc import PutRequest, PutResponse
@@ -14,6 +15,7 @@ from pyetcd.v3.transport.grpc import GrpcServer
 from tests.http import Wire, request
 from tests.http2 import REQUEST, OneConnection, field, head
 from tests.pyetcd.http.handlers import Later
+from tests.pyetcd.http.recorded import Client
 from tests.pyetcd.v3.fake_services import Timers
 
 BUDGET = 12 << 20
@@ -328,3 +330,46 @@ def test_connection_with_many_queued_streams_does_not_starve_another() -> None:
         server.calls.pop(0).answer(PutResponse())
     server.read()
     assert other.sent == {1: len(other.rest)}
+
+
+def begin_upload(uploads: Uploads, size: int) -> Upload:
+    """Return a request on a new connection that has just asked for a slot."""
+    upload = Upload(uploads, Client(uploads.budget).account, size, lambda: None)
+    assert upload.receive(READ_BYTES)
+    return upload
+
+
+def test_one_request_gets_a_slot_even_if_it_exceeds_the_allowance() -> None:
+    uploads = Uploads(ConnectionBudget(BUDGET))
+    Client(uploads.budget).account.charge(BUDGET - len(BODY))
+    assert not begin_upload(uploads, len(BODY)).is_queued
+
+
+def test_smaller_upload_waits_behind_a_queued_one_until_memory_is_freed() -> None:
+    uploads = Uploads(ConnectionBudget(BUDGET))
+    other = Client(uploads.budget).account
+    other.charge(BUDGET // 2)
+    started = [begin_upload(uploads, size) for size in (1_000_000, 1_000_000, 200_000)]
+    assert [upload.is_queued for upload in started] == [False, True, True]
+    other.close()
+    uploads.tick()
+    assert list(uploads.slots) == started
+
+
+def test_slot_reserves_only_the_bytes_that_can_still_arrive() -> None:
+    uploads = Uploads(ConnectionBudget(BUDGET))
+    shorter, cancelled = (begin_upload(uploads, len(BODY)) for _ in range(2))
+    cancelled.end()
+    shorter.receive(len(BODY) - 1000)
+    assert uploads.missing == 1000
+    shorter.complete()
+    assert uploads.missing == 0
+
+
+def test_expired_upload_asks_for_a_slot_again_only_after_substantial_progress() -> None:
+    uploads = Uploads(ConnectionBudget(BUDGET))
+    upload = begin_upload(uploads, len(BODY))
+    upload.withdraw()
+    for received, has_slot in (LARGE_BYTES, False), (LARGE_BYTES + 1, True):
+        upload.receive(READ_BYTES + received)
+        assert (upload in uploads.slots) == has_slot

@@ -6,7 +6,7 @@ import raft
 from pyetcd.maintenance.reading import NoObserver
 from pyetcd.server.ancestry import FORCED, Ancestry, capture_ancestry, take_ancestry
 from pyetcd.server.apply import Applier
-from pyetcd.server.commands import RemoveMember, config_change
+from pyetcd.server.commands import COMMAND_VERSION, RemoveMember, config_change
 from pyetcd.server.membership import Membership
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
@@ -37,6 +37,30 @@ def test_each_forced_cluster_records_the_last_entry_before_it() -> None:
         records.append(applier.ancestry)
     first, second = Ancestry(applier.cluster.id, 10, 4, 0), Ancestry(applier.cluster.id, 12, 6, 0)
     assert records == [RESTORED, first, first, second]
+
+
+@pytest.mark.parametrize(
+    ("other", "is_same"),
+    [
+        (RESTORED, True),
+        (RESTORED._replace(first_revision=100), True),
+        (RESTORED._replace(first_revision=101), False),
+        (RESTORED._replace(raft_index=8), False),
+        (None, False),
+    ],
+)
+def test_records_match_unless_their_forks_or_first_revisions_differ(other, is_same) -> None:
+    assert RESTORED._replace(first_revision=100).matches(other) == is_same
+
+
+def test_revisions_need_raising_only_until_they_are_raised_or_a_member_has_started() -> None:
+    restored = RESTORED._replace(known_revision=9)
+    assert new_applier(None).revision_to_exceed == 0
+    assert new_applier(restored._replace(first_revision=100)).revision_to_exceed == 0
+    applier = new_applier(restored)
+    assert applier.revision_to_exceed == 9
+    applier.cluster.publish(min(applier.cluster.members), "a", ("http://a:2",), COMMAND_VERSION)
+    assert applier.revision_to_exceed == 0
 
 
 def test_truncated_record_is_an_error() -> None:

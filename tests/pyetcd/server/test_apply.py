@@ -21,6 +21,7 @@ from pyetcd.server.commands import (
     Publish,
     RemoveMember,
     SetVersion,
+    StartBranch,
     Sync,
     UpdateMember,
     config_change,
@@ -34,6 +35,7 @@ from pyetcd.server.membership import (
     Membership,
     PeerUrlExists,
 )
+from pyetcd.server.revision_floor import MAX_FLOOR
 from pyetcd.server.waiters import PermissionsChanged
 from pyetcd.v2.commands import (
     CompareAndSwap,
@@ -175,6 +177,12 @@ def test_unknown_command_stops_the_member():
     [
         (NORMAL, b"?", "invalid command"),
         (NORMAL, encode(1, RemoveMember(FIRST.id)), "outside of a Raft configuration change"),
+        (NORMAL, encode(1, UpdateMember(0, ("http://a:1",))), "invalid member ID 0"),
+        (NORMAL, encode(1, StartBranch(-1, 1, 0)), "invalid clock, revision or term"),
+        (NORMAL, encode(1, StartBranch(2**63, 1, 0)), "invalid clock, revision or term"),
+        (NORMAL, encode(1, StartBranch(NOW, 0, 0)), "invalid clock, revision or term"),
+        (NORMAL, encode(1, StartBranch(NOW, MAX_FLOOR + 1, 0)), "invalid clock, revision or term"),
+        (NORMAL, encode(1, StartBranch(NOW, 1, 1)), "invalid clock, revision or term"),
         (CONFIG, b"?", "invalid configuration change"),
         (CONFIG, encode_change(ConfigChange(())), "invalid command"),
         (
@@ -196,7 +204,8 @@ def test_proposal_that_members_could_not_apply_is_refused(kind: int, data: bytes
 
 def test_valid_proposals_are_accepted():
     applier = World().applier
-    applier.check_proposal(NORMAL, encode(1, PUT))
+    for command in (PUT, StartBranch(0, MAX_FLOOR, 0), UpdateMember(1, ("http://a:1",))):
+        applier.check_proposal(NORMAL, encode(1, command))
     for change in (RemoveMember(5), AddMember(5, "", ("http://a:1",))):
         applier.check_proposal(CONFIG, encode_change(config_change(1, change)))
 

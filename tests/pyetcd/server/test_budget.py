@@ -315,6 +315,8 @@ def test_concurrent_writes_do_not_overshoot_the_history_budget():
 def test_readers_are_cut_off_immediately_only_while_a_write_exceeds_the_slack():
     state = SimpleNamespace(size=0, history_size=0, pinned_size=0)
     limits = budget.StateBudget(1 << 30, [state], clock=lambda: 0.0)
+    limits.waiting.append(limits.history_allowance + limits.slack + 1)
+    assert limits.pressure_seconds() == -1, "the history is not what delays this write"
     state.history_size = limits.history_allowance + 1
     limits.update()
     for size, seconds in (limits.slack, math.inf), (limits.slack - 1, 0):
@@ -338,6 +340,43 @@ def test_pacing_stops_when_the_excess_is_gone_and_restarts_with_the_next():
         state.history_size = limits.history_allowance
         limits.update()
         assert (limits.can_start(1000), limits.pressure_seconds()) == (True, -1)
+
+
+def test_budget_is_measured_periodically_even_without_writes():
+    cluster = SimulatedCluster(1)
+    limits, calls = cluster.leader.server.budget, []
+    limits.periodic.append(lambda: calls.append("check"))
+    limits.listeners.append(lambda: calls.append("update"))
+    cluster.run(2 * budget.CHECK_SECONDS)
+    assert calls == ["check", "update"] * 2
+
+
+def test_compaction_gives_readers_the_full_pacing_time_again():
+    now = 0.0
+    state = SimpleNamespace(size=0, history_size=0, pinned_size=0)
+    limits = budget.StateBudget(1 << 30, [state], clock=lambda: now)
+    state.history_size = limits.history_allowance + 1
+    limits.waiting.append(1000)
+    limits.update()
+    now += 1
+    limits.restart_pacing()
+    assert limits.pressure_seconds() == 0
+
+
+def test_paced_writes_in_flight_stay_within_the_quota_and_the_slack():
+    now = 0.0
+    state = SimpleNamespace(size=0, history_size=0, pinned_size=0)
+    limits = budget.StateBudget(1 << 30, [state], clock=lambda: now)
+    limits.voter_count = 3
+    # The free quota and the free slack, each of which is shared by the three voters
+    for quota, slack in (3000, 1_000_000), (1_000_000, 3001):
+        state.size = limits.quota - quota
+        limits.update()
+        state.history_size = limits.history_allowance + limits.slack - slack
+        limits.update()
+        now += budget.PACING_SECONDS
+        for limits.in_flight, can_start in (1000, True), (1001, False):
+            assert limits.can_start(1) == can_start
 
 
 def test_write_that_fills_the_quota_exactly_is_accepted():

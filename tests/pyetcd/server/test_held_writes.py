@@ -1,13 +1,24 @@
 """Writes wait for space in order, until they fit, time out or lose their client."""
 
 import re
+from types import SimpleNamespace
 
 from pyetcd.errors import EtcdError
 from pyetcd.server import budget
+from pyetcd.server.held_writes import HeldWrites
+from pyetcd.server.proposals import SWEEP_SECONDS
 from pyetcd.v2 import commands as v2
 from pyetcd.v3.errors import TOO_MANY_REQUESTS, UNAVAILABLE
-from pyetcd.v3.messages.rpc import Compare, CompareTarget, PutRequest, RequestOp, TxnRequest
-from tests.pyetcd.server.cluster import SimulatedCluster, put
+from pyetcd.v3.messages.rpc import (
+    Compare,
+    CompareTarget,
+    DeleteRangeRequest,
+    PutRequest,
+    RequestOp,
+    TxnRequest,
+)
+from tests.pyetcd.server.applied import waiter
+from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.v3.services.clients import Client, RecordedCall, flood, set_quota
 
 LONG = "x" * 5000
@@ -59,6 +70,16 @@ def test_v2_writes_also_wait_for_space():
     ] * 3
 
 
+def test_deletions_and_internal_writes_do_not_wait_for_space():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=40_000)
+    client.member.server.budget.in_flight += 50_000
+    deletion = client.begin("KV.DeleteRange", DeleteRangeRequest(b"a"))
+    internal = propose(client.member, put("/a"))
+    cluster.run(0.1)
+    assert (deletion.ended, len(internal)) == ("OK", 1)
+
+
 def test_waiting_v2_writes_are_limited_by_the_connection_budget(monkeypatch):
     monkeypatch.setattr(RecordedCall, "budget_bytes", 3 * len(LONG) // 2)
     cluster = SimulatedCluster(1)
@@ -82,6 +103,31 @@ def test_waiting_write_is_dropped_when_its_client_disconnects():
     assert client.store.key_count == 1
 
 
+def test_small_write_overtakes_a_large_one_that_keeps_waiting():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=40_000)
+    limits = client.member.server.budget
+    limits.in_flight += 50_000
+    large = client.begin("KV.Put", PutRequest(b"large", bytes(30_000)))
+    small = client.begin("KV.Put", PutRequest(b"small"))
+    limits.in_flight -= 30_000
+    cluster.run(2 * SWEEP_SECONDS)
+    assert (large.ended, small.ended) == (None, "OK")
+    limits.in_flight -= 20_000
+    cluster.run(2 * SWEEP_SECONDS)
+    assert large.ended == "OK"
+
+
+def test_write_of_a_disconnected_client_leaves_a_queue_that_does_not_move():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=40_000)
+    limits = client.member.server.budget
+    limits.in_flight += 50_000
+    flood(client, [b"a", b"b"])[-1].cancel()
+    cluster.run(2 * SWEEP_SECONDS)
+    assert len(limits.waiting) == 1
+
+
 def test_waiting_writes_get_a_response_when_the_member_stops():
     cluster = SimulatedCluster(1)
     calls = flood(Client(cluster, cluster.leader, quota_bytes=40_000), [b"a"] * 10)
@@ -99,3 +145,22 @@ def test_waiting_writes_time_out_with_their_cause(caplog):
     assert (call.ended, client.store.key_count) == (TOO_MANY_REQUESTS, 0)
     assert limits.refused_writes["writes_in_flight"] == 1
     assert re.search("from 127.0.0.1:1, .+ 50000 bytes of writes in flight", caplog.text)
+
+
+def test_full_history_paces_writes_and_extends_the_deadline_of_those_that_waited():
+    now, started, refused = 0.0, [], []
+    state = SimpleNamespace(size=0, history_size=0, pinned_size=0)
+    limits = budget.StateBudget(1 << 30, [state], clock=lambda: now)
+    state.history_size = limits.history_allowance + 1
+    limits.update()
+    held = HeldWrites(limits, started.append, lambda write, _: refused.append(write))
+    first, second = writes = [waiter(lambda _: None) for _ in range(2)]
+    deadline = first.last_sweep
+    for write in writes:
+        write.reserved = limits.slack // 3
+        held.add(write, RecordedCall(PutRequest, {}))
+    now += budget.PACING_SECONDS / 2
+    held.sweep(deadline - 1)
+    assert (started, refused, first.last_sweep) == ([first], [], deadline + 1)
+    held.sweep(deadline)
+    assert (refused, limits.refused_writes["history"]) == ([second], 1)

@@ -5,6 +5,7 @@ import pytest
 from pyetcd.server import snapshots
 from pyetcd.server.budget import UNLIMITED
 from pyetcd.sim import Load
+from pyetcd.sim.loop import ProcessLoop
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
@@ -40,6 +41,23 @@ def test_follower_that_needs_evicted_entries_gets_a_new_snapshot():
     cluster.restart()
     cluster.run(2)
     assert cluster.member(absent).v3_state.store.key_count == 20
+
+
+def test_one_timer_polls_for_followers_only_while_entries_are_evicted(monkeypatch):
+    timers, call_later = [], ProcessLoop.call_later
+
+    def record(loop, seconds, callback, *args, **kwargs):
+        if isinstance(getattr(callback, "__self__", None), snapshots.MemberSnapshots):
+            timers.append(seconds)
+        return call_later(loop, seconds, callback, *args, **kwargs)
+
+    monkeypatch.setattr(ProcessLoop, "call_later", record)
+    cluster = SimulatedCluster(1)
+    for count, polls in (1, 0), (10, 4):
+        write(cluster, count)
+        timers.clear()
+        cluster.run(4 * snapshots.POLL_SECONDS)
+        assert timers.count(snapshots.POLL_SECONDS) == polls
 
 
 def test_log_is_evicted_in_batches():

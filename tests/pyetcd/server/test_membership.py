@@ -326,3 +326,17 @@ def test_changes_keep_the_invariants(changes: list[tuple[str, int, int]]) -> Non
             assert one.encode() == before
         one.check()
         assert sum(each.is_learner for each in one.in_order()) <= 1
+
+
+def test_duplicate_learner_is_reported_as_a_conflict_rather_than_as_one_too_many() -> None:
+    members = cluster(member(1))
+    members.add_learner(2, member(2).peer_urls, 1)
+    with pytest.raises(PeerUrlExists):
+        members.add_learner(3, member(2).peer_urls, 1)
+
+
+def test_used_feature_raises_the_command_version_of_the_cluster() -> None:
+    members = cluster(member(1))
+    version = members.command_version + 1
+    members.record_use(UsedFeature(version, "Set", 5))
+    assert members.command_version == version

@@ -157,6 +157,21 @@ def test_connection_budget_shrinks_when_the_data_needs_the_memory():
         assert container.mebibytes == (168, 42, connections)
 
 
+def test_connection_budget_shrinks_during_a_burst_of_writes_without_waiting_for_the_timer(
+    monkeypatch,
+):
+    monkeypatch.setattr(memory_guard, "MEASURED_BYTES", 1000)
+    cluster = SimulatedCluster(1)
+    container = Container(cluster.leader, 256 * MIB)
+    container.other_bytes = 24 * MIB
+    cluster.run(budget.CHECK_SECONDS)
+    before = container.connections.limit
+    container.other_bytes = 112 * MIB
+    container.budget.periodic.clear()
+    Client(cluster, cluster.leader).ask("KV.Put", PutRequest(b"a", bytes(2000)))
+    assert container.connections.limit < before
+
+
 @pytest.fixture
 def tiny(monkeypatch: pytest.MonkeyPatch) -> int:
     """Return a memory limit with a ceiling of 150 kB, all of which is for data."""

@@ -148,6 +148,19 @@ def test_log_names_the_missing_members_while_there_is_no_quorum(
     assert "cannot accept writes" not in caplog.text
 
 
+def test_member_without_quorum_does_not_blame_a_reachable_peer():
+    cluster = SimulatedCluster(4, start_seconds=0)
+    member, reachable, *stopped = cluster.running()
+    for other in stopped:
+        cluster.kill(other)
+    cluster.run(PATIENCE_SECONDS + 0.1)
+    named = [
+        f"{other.process.server_id:x} (" in member.server.start_problem
+        for other in (reachable, *stopped)
+    ]
+    assert named == [False, True, True]
+
+
 def test_each_loss_of_the_quorum_is_logged_soon(caplog: pytest.LogCaptureFixture):
     cluster = SimulatedCluster(2)
     other = cluster.running()[1].process.server_id

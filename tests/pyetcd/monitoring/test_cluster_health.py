@@ -8,6 +8,7 @@ import pytest
 from pyetcd.bootstrap.remote import Answer, Unreachable
 from pyetcd.monitoring.cluster_health import ClusterHealth, observe_peer
 from pyetcd.monitoring.report import Report
+from pyetcd.monitoring.shared_rounds import PAUSE_SECONDS
 from tests.http import Wire, request
 from tests.pyetcd.fake_server import FIRST, SECOND, THIRD, FakeServer
 from tests.virtual_time import virtual
@@ -26,6 +27,21 @@ async def test_each_burst_gets_a_new_round_even_after_one_has_failed(
         await asyncio.sleep(1)
         results += [None if wire.crashes else wire.response().body for wire in wires]
     assert results == [b"first", b"first", None, None, b"third", b"third"]
+
+
+@virtual
+async def test_steady_requests_cause_few_rounds_and_none_after_a_stop(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    rounds = AsyncMock(return_value=b"")
+    monkeypatch.setattr(ClusterHealth, "_page", rounds)
+    health = ClusterHealth(Mock(), Mock(), Mock())
+    for _ in range(15):
+        Wire(health.verdict).send(request())
+        await asyncio.sleep(PAUSE_SECONDS / 10)
+    health.stop()
+    await asyncio.sleep(2 * PAUSE_SECONDS)
+    assert rounds.call_count == 2
 
 
 REPORT = Answer(200, "", Report(SECOND.id).encode())
@@ -57,6 +73,16 @@ async def test_relay_shares_one_direct_request_and_recovers_from_a_failed_one() 
         assert [wire.response().status for wire in wires] == [status] * 3
     assert wires[0].response().body == REPORT.body
     assert [call.args for call in get.call_args_list] == [(f"{SECOND.peer_urls[0]}/report",)] * 2
+
+
+@virtual
+async def test_stopped_relay_sends_no_more_requests() -> None:
+    get = AsyncMock(return_value=REPORT)
+    health = ClusterHealth(server_with_relay(), Mock(), get)
+    Wire(health.report).send(request("GET", "/report?member=b"))
+    health.stop()
+    await asyncio.sleep(1)
+    get.assert_not_called()
 
 
 @pytest.mark.parametrize("query", ["member=d", "member=a", "member=", "member=http://elsewhere"])

@@ -135,6 +135,55 @@ def test_expired_certificate_is_critical():
     assert found.issues[0].text == "The certificate ca.pem of m3 expired 3 days ago."
 
 
+def test_critical_issue_decides_the_status_even_after_a_warning():
+    observed = members(certificate="ca.pem", certificate_expiry=NOW - DAY)
+    observed[0].report.disk_seconds = 0.5
+    assert (verdict(observed).status, checks(observed)) == (
+        "critical",
+        ["certificate", "slow_disk"],
+    )
+
+
+def test_full_disk_of_a_learner_is_not_blamed_for_stopped_writes():
+    *voters, learner = members(4, down=[2, 3], full=[4])
+    issues = verdict([*voters, learner._replace(is_learner=True)]).issues
+    assert [issue.severity for issue in issues if issue.check == "disk_full"] == ["warning"]
+
+
+def test_leader_without_a_report_is_up_if_a_follower_reaches_it():
+    leader, *others = members()
+    assert verdict([*others, leader._replace(report=None)]).failure_tolerance == 1
+
+
+@pytest.mark.parametrize(
+    ("changes", "tolerance"),
+    [({"report": None, "is_outdated": True}, 1), ({"is_connected": False}, 0)],
+)
+def test_without_the_leaders_report_a_member_is_up_if_it_responds_and_is_connected(
+    changes, tolerance
+):
+    leader, own, last = members()
+    observed = [own, leader._replace(report=None, is_outdated=True), last._replace(**changes)]
+    assert verdict(observed).failure_tolerance == tolerance
+
+
+def test_member_that_has_lost_the_leader_is_not_writable_although_the_others_are():
+    leader, other, own = members(leader=1, responsive=[2, 3])
+    assert not verdict([own, leader, other]).writable
+
+
+@pytest.mark.parametrize(
+    ("size", "is_learner", "blocks_elections"),
+    [(3, False, True), (3, True, False), (1, False, False)],
+)
+def test_slow_disk_warning_mentions_elections_only_if_the_member_votes_in_them(
+    size, is_learner, blocks_elections
+):
+    *others, last = members(size, disk_seconds=2.2, election_seconds=1.0)
+    (issue,) = verdict([*others, last._replace(is_learner=is_learner)]).issues
+    assert ("too long to elect" in issue.text) == blocks_elections
+
+
 def test_down_learner_needs_attention_but_does_not_lower_the_tolerance():
     observed = [*members(), Observed(4, "", is_learner=True)]
     assert checks(observed) == ["member_down"]
@@ -212,6 +261,11 @@ def test_skew_is_blamed_on_the_outlier_clock_even_if_that_member_evaluates():
     (issue,) = verdict([own, *(other._replace(clock_ahead=(30, 30.1)) for other in others)]).issues
     assert issue.text.startswith("The clock of m1 is 30 s behind")
     assert checks([own, *(other._replace(clock_ahead=(-0.1, 5)) for other in others)]) == []
+
+
+@pytest.mark.parametrize("link", [1, [1], [1, "x"], [1, 2, 3]])
+def test_report_with_a_malformed_relayed_link_is_refused(link):
+    assert Report.decode(json.dumps({"relayed": [link]}).encode()) is None
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from pyetcd.system import files
-from pyetcd.system.files import create_private, flush_directory, flush_file
+from pyetcd.system.files import create_private, descriptor_of, flush_directory, flush_file
 
 F_FULLFSYNC = 51
 ROOT = Path(__file__).parents[3]
@@ -67,6 +67,20 @@ def test_failed_flush_is_not_masked_by_a_second_flush(
     with pytest.raises(OSError, match="Input/output error"):
         flush_directory(tmp_path)
     assert flushes == []
+
+
+def test_flushing_a_directory_closes_its_descriptor(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    descriptors: list[int] = []
+    monkeypatch.setattr(files, "_flush", descriptors.append)
+    flush_directory(tmp_path)
+    with pytest.raises(OSError, match="Bad file descriptor"):
+        os.fstat(descriptors[0])
+
+
+def test_file_with_a_numeric_name_is_not_mistaken_for_a_descriptor(tmp_path: Path) -> None:
+    assert descriptor_of(tmp_path / "1") is None
 
 
 def test_only_the_modules_that_handle_macos_call_fsync() -> None:

@@ -17,6 +17,7 @@ from pyetcd.maintenance.creating import SKIPPED_REVISIONS, Target
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.reading import NoObserver
 from pyetcd.maintenance.status import Status, read_status
+from pyetcd.server.ancestry import Ancestry
 from pyetcd.server.apply import Applier
 from pyetcd.server.membership import Membership, member_id
 from pyetcd.v2.state import V2State
@@ -88,6 +89,7 @@ def test_backup_has_the_last_entry_and_new_ids(data_dir: Path, tmp_path: Path) -
     assert list(applier.cluster.members) == [identity.member_id]
     assert recovered.hard_state == HardState(1, 0, 2)
     assert value(applier) == ("value", 60)
+    assert applier.ancestry == Ancestry(IDENTITY.cluster_id, 2, 1, 1)
     assert backup(data_dir, tmp_path / "other").member_id != identity.member_id
 
 
@@ -114,6 +116,7 @@ def test_restored_members_form_the_same_new_cluster(file: Path, tmp_path: Path) 
         assert recovered.snapshot is not None
         assert recovered.snapshot.configuration.voters == tuple(m.id for m in x.members)
         assert value(applier) == ("value", 60)
+        assert applier.ancestry == Ancestry(0, 2, 1, 1, known_revision=1)
         # Clients may have seen later ones in the old cluster.
         assert applier.states[0].store.index == 1 + SKIPPED_REVISIONS
         assert applier.states[1].store.revision == 1 + SKIPPED_REVISIONS

@@ -152,6 +152,13 @@ def test_etcd_3_requests_are_applied(tmp_path: Path) -> None:
     assert "secret" not in str(refusal.value)
 
 
+def test_request_that_etcd_cannot_have_accepted_is_refused(tmp_path: Path) -> None:
+    write_database(tmp_path, Store(), raft_index=0)
+    write_log(tmp_path, entries(LoggedRequest(put=PutRequest(b"", b"no key").encode())))
+    with pytest.raises(ValueError, match="invalid PutRequest"):
+        read_data_dir(tmp_path)
+
+
 def test_requests_without_permission_are_skipped(tmp_path: Path) -> None:
     """etcd checks the permission again when it executes a request of its log."""
     hashed = b64encode(b"$2a$").decode()

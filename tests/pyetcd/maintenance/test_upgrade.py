@@ -60,6 +60,14 @@ def test_conversion_continues_after_a_crash_at_each_step(
     assert not needs_conversion(old)
 
 
+def test_conversion_keeps_the_lock_files_that_it_holds(old: StorageConfig, tmp_path: Path) -> None:
+    with lock_storage(old, any_format=True):
+        locks = {path: path.stat().st_ino for path in tmp_path.rglob("LOCK")}
+    convert_old_files(old)
+    assert locks
+    assert {path: path.stat().st_ino for path in locks} == locks
+
+
 def test_directory_in_use_is_not_converted(old: StorageConfig) -> None:
     with lock_storage(old, any_format=True), pytest.raises(DirectoryInUse):
         convert_old_files(old)

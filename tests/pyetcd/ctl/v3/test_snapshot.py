@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.bootstrap.data_dir import UNFINISHED
 from pyetcd.config import parse
 from pyetcd.ctl.main import run
 from pyetcd.maintenance.backup import summarize
@@ -81,6 +82,23 @@ def test_save_does_not_replace_a_pipe_or_a_directory(
     assert pipe.is_fifo()
     assert link.is_symlink()
     assert len([*tmp_path.iterdir()]) == 2
+
+
+def test_save_replaces_an_earlier_file(etcd: Server, tmp_path: Path) -> None:
+    file = tmp_path / "file"
+    file.write_text("earlier")
+    assert run(["--endpoints", etcd.url, "snapshot", "save", str(file)]) == 0
+    assert run(["snapshot", "status", str(file)]) == 0
+
+
+def test_failed_save_names_the_requested_file(
+    etcd: Server, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    file = tmp_path / "missing" / "file"
+    assert run(["--endpoints", etcd.url, "snapshot", "save", str(file)]) == 5
+    error = capsys.readouterr().err
+    assert str(file) in error
+    assert UNFINISHED not in error
 
 
 def restore(*args: object) -> int:

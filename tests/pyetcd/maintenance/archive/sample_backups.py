@@ -11,6 +11,11 @@ def backup(time: int, keys: int = 100, *, cluster: int = 1, revision: int = 9, u
     return Backup(Name.create(time, cluster, "m"), 1, summary)
 
 
+def changed(base: Backup, **fields: object) -> Backup:
+    """Return a backup with other values in its summary."""
+    return base._replace(summary=base.summary._replace(**fields))
+
+
 def recorded(base: Backup, *seen: Backup, parent: int | None = None, generation: int = 0) -> Backup:
     """Return the first backup of a history that began when the location held `seen`."""
     ends = tuple(

@@ -4,7 +4,7 @@ import asyncio
 import errno
 import math
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, Self
@@ -26,7 +26,8 @@ from tests.pyetcd.server.cluster import SimulatedCluster, propose
 class Storage:
     """A `Location` in memory."""
 
-    def __init__(self) -> None:
+    def __init__(self, name: str = "memory") -> None:
+        self._name = name
         self.content: dict[str, bytes] = {}
         self.is_down = False
         self.uploads = 0
@@ -34,7 +35,12 @@ class Storage:
         self.room_for_backups = math.inf
 
     def __str__(self) -> str:
-        return "memory"
+        return self._name
+
+    def copy(self, name: str, without: Container[str] = ()) -> "Storage":
+        copy = Storage(name)
+        copy.content = {file: data for file, data in self.content.items() if file not in without}
+        return copy
 
     def files(self, folder: str = "", after: str = "") -> dict[str, int]:
         self.check()
@@ -90,6 +96,12 @@ class Storage:
 
     def restore(self, moment: float = math.inf, start: str = "") -> Restored:
         return read_archive(self, moment, start=start)
+
+
+def flip(storage: Storage, name: str) -> None:
+    """Damage a file in a way that only its checksum reveals."""
+    data = storage.content[name]
+    storage.content[name] = data[:-1] + bytes([data[-1] ^ 1])
 
 
 class _Upload:

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.bootstrap import BootstrapError, NewestBackup
+from pyetcd.bootstrap import BootstrapError, NewestBackup, Survivor
 from pyetcd.config import parse
 from pyetcd.maintenance.archive.catalog import Catalog
 from pyetcd.maintenance.auto_restore import AutoRestore
@@ -36,3 +36,17 @@ def test_missing_directory_is_not_treated_as_empty(tmp_path: Path) -> None:
     config = parse([*flags, f"--backup-dir={tmp_path / 'unmounted'}"], {})
     with pytest.raises(BootstrapError, match="unmounted"):
         asyncio.run(AutoRestore(config, config.backups).find_newest())
+
+
+def test_failed_comparison_gives_the_reason(tmp_path: Path) -> None:
+    config = parse([f"--backup-dir={tmp_path / 'unmounted'}"], {})
+    with pytest.raises(BootstrapError, match="No such file"):
+        asyncio.run(AutoRestore(config, config.backups).compare(Survivor(1, None, 1)))
+
+
+def test_copy_is_empty_only_until_a_key_is_shipped() -> None:
+    with BackedUpCluster(1) as cluster:
+        for is_empty in (True, False):
+            (copy,) = find_newest(Catalog(cluster.storage)).copies
+            assert copy.is_empty == is_empty
+            cluster.write(1.4)

@@ -105,7 +105,7 @@ async def test_restore_does_not_replace_an_unrelated_cluster(tmp_path: Path) -> 
 @pytest.mark.parametrize("is_restored_again", [False, True])
 @virtual
 async def test_old_copy_of_a_restored_disk_replaces_nothing(
-    tmp_path: Path, is_restored_again: bool
+    tmp_path: Path, is_restored_again: bool, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with BackedUpSite(tmp_path, 1) as site:
         await site.start()
@@ -125,6 +125,7 @@ async def test_old_copy_of_a_restored_disk_replaces_nothing(
         await site.machines[0].mount(copy)
         await site.start()
         await write(site, b"stale")
+        assert "it has lost data" in caplog.text
         assert "has backups of several clusters" in restored_keys(site.location)
 
 
@@ -181,7 +182,7 @@ async def test_automatic_restore_skips_at_least_as_many_revisions_as_the_command
 
 @virtual
 async def test_cluster_forced_at_the_index_of_a_full_backup_starts_a_branch(
-    tmp_path: Path,
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with BackedUpSite(tmp_path, 3) as site:
         await site.start()
@@ -200,6 +201,7 @@ async def test_cluster_forced_at_the_index_of_a_full_backup_starts_a_branch(
                 await machine.wipe()
         await site.start("--force-new-cluster", only=[survivor])
         await write(site, b"forced")
+        assert "it has lost data" not in caplog.text
         assert restored_keys(site.location) == {b"common", b"forced"}
         assert restored_keys(site.location, "--from", newest.name.file) == {b"common", b"lost"}
         assert len(Catalog(Directory(site.location)).read().histories) == 2

@@ -1,5 +1,6 @@
 """Point-in-time restores return exactly what the cluster had, or say what is missing."""
 
+import errno
 import math
 from collections.abc import Iterator
 from random import Random
@@ -15,7 +16,12 @@ from pyetcd.server.commands import Command
 from pyetcd.v3.machine import commands
 from pyetcd.v3.messages.maintenance import AlarmType
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
-from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage, restored_content
+from tests.pyetcd.maintenance.archive.simulated import (
+    BackedUpCluster,
+    Storage,
+    flip,
+    restored_content,
+)
 from tests.pyetcd.server.cluster import propose, put
 
 
@@ -94,6 +100,18 @@ def test_write_right_after_a_clock_step_is_not_timestamped_before_it() -> None:
         assert (restored_content(restored), restored.problems) == (before, [])
 
 
+def test_write_right_after_a_clock_step_is_restored_at_its_own_second() -> None:
+    with BackedUpCluster(1, interval=10**9) as cluster:
+        cluster.write(1)
+        finish_second(cluster)
+        cluster.run(0.1)
+        cluster.leader.clock.jump(3600 * 10**9)
+        cluster.write(0.2)
+        second = finish_second(cluster)
+        cluster.run(2)
+        assert restored_content(cluster.storage.restore(second)) == cluster.content()
+
+
 @pytest.mark.parametrize("seconds", [0.4, 6], ids=["shipped later", "shipped by the wrong clock"])
 def test_restore_says_when_a_wrong_clock_may_have_cut_it_short(seconds: float) -> None:
     with BackedUpCluster(1, interval=10**9, changes=5) as cluster:
@@ -161,11 +179,6 @@ def cluster() -> Iterator[BackedUpCluster]:
         yield cluster
 
 
-def flip(storage: Storage, name: str) -> None:
-    data = storage.content[name]
-    storage.content[name] = data[:-1] + bytes([data[-1] ^ 1])
-
-
 def truncate(storage: Storage, name: str) -> None:
     storage.content[name] = storage.content[name][:20]
 
@@ -225,3 +238,18 @@ def test_failing_storage_is_not_mistaken_for_a_gap(cluster: BackedUpCluster) -> 
     cluster.storage.read = failing
     with pytest.raises(OSError, match="down"):
         cluster.storage.restore()
+
+
+def test_change_file_that_cannot_be_accessed_fails_the_verification(
+    cluster: BackedUpCluster,
+) -> None:
+    storage = cluster.storage
+    read, denied = storage.read, storage.changes[-1]
+
+    def denying(name: str, offset: int, size: int) -> bytes:
+        if name == denied:
+            raise PermissionError(errno.EACCES, "Permission denied")
+        return read(name, offset, size)
+
+    storage.read = denying
+    assert verify_changes(storage)[1] == [f"memory/{denied}: Permission denied"]

@@ -10,10 +10,16 @@ from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Listing
 from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_name
 from pyetcd.maintenance.archive.choice import Ambiguous, choose, current_histories
-from pyetcd.maintenance.archive.retention import describe_retention, most_scheduled, prune, retained
+from pyetcd.maintenance.archive.retention import (
+    describe_retention,
+    kept_changes,
+    most_scheduled,
+    prune,
+    retained,
+)
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 from raft import NORMAL, Entry
-from tests.pyetcd.maintenance.archive.sample_backups import backup, recorded
+from tests.pyetcd.maintenance.archive.sample_backups import backup, changed, recorded
 from tests.pyetcd.maintenance.archive.simulated import Storage
 
 HOUR, DAY = 3600, 86_400
@@ -106,6 +112,19 @@ def test_clock_that_jumps_ahead_expires_at_most_one_backup_of_each_kind() -> Non
 def test_clock_that_is_behind_expires_none_of_the_backups_before_it() -> None:
     behind = [backup(MONDAY - 999 * DAY + hour * HOUR) for hour in range(50)]
     assert set(survivors(hourly(9))) <= set(survivors(hourly(9) + behind))
+
+
+@pytest.mark.parametrize(
+    ("shipped", "kept"),
+    [
+        ([(10, 20), (20, 30)], ((10, 30),)),
+        ([(10, 15), (20, 30)], ((10, 15), (20, 30))),
+        ([(0, 10), (25, 40)], ((25, 30),)),
+    ],
+)
+def test_kept_changes_are_merged_only_where_they_touch(shipped: list, kept: tuple) -> None:
+    history = [changed(backup(index), position=Position(index, 1)) for index in (10, 20, 30)]
+    assert kept_changes(history, shipped, DEFAULTS, math.inf) == kept
 
 
 def test_prune_deletes_only_files_of_its_own_history() -> None:

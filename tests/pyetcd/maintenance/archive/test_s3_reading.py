@@ -163,6 +163,30 @@ def test_number_of_attempts_depends_on_the_error_and_the_settings(
     assert len(store.requests) == requests
 
 
+def test_number_of_attempts_can_be_set_in_the_configuration_file(
+    store: StandIn, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    (tmp_path / "config").write_text("[default]\nmax_attempts = 3\n")
+    monkeypatch.setenv("AWS_CONFIG_FILE", str(tmp_path / "config"))
+    store.disturb = lambda *_: error(503, "SlowDown")
+    with pytest.raises(OSError, match="SlowDown"):
+        open_location(URL).files()
+    assert len(store.requests) == 3
+
+
+@pytest.mark.parametrize("failure", [error(503, "SlowDown"), None], ids=["error", "partial body"])
+def test_endpoint_is_waited_for_once_it_has_sent_anything(
+    store: StandIn, monkeypatch: pytest.MonkeyPatch, failure: Response | None
+) -> None:
+    def disturb(_: Request, response: Response) -> Response:
+        failures = [failure or response._replace(cut_at=70_000), Response(0), Response(0)]
+        return [*failures, response][len(store.requests) - 1]
+
+    monkeypatch.setattr(f"{S3}_retries._UNREACHABLE_SECONDS", 0)
+    store.disturb = disturb
+    assert download(open_location(URL)) == DATA
+
+
 @pytest.mark.usefixtures("store")
 def test_invalid_number_of_attempts_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("AWS_MAX_ATTEMPTS", "0")

@@ -215,6 +215,7 @@ def test_cluster_that_restarts_empty_leaves_the_good_backups_alone(
         new.run(6)
         assert caplog.text.count("it has lost data or was bootstrapped again") == 1
         assert restored_content(new.storage.restore()) == old.content()
+        assert "which the cluster saved after it was bootstrapped without data" in caplog.text
         new.write(10)  # until its revision is higher
         new.run(2)
         assert good.items() <= new.storage.content.items()
@@ -277,12 +278,13 @@ def test_lowering_the_retention_limit_frees_space_on_a_full_disk() -> None:
         assert cluster.metric(cluster.leader, FULL) > restarted_at
 
 
-def test_disabled_continuous_backup_ships_nothing() -> None:
+def test_disabled_continuous_backup_ships_nothing(caplog: pytest.LogCaptureFixture) -> None:
     with BackedUpCluster(1, interval=2, changes=0) as cluster:
         cluster.write(5)
         assert_all_restorable(cluster)
         assert cluster.storage.changes == []
         assert cluster.storage.restore(cluster.now - 4).problems == []
+        assert "past the end of the backups" not in caplog.text
 
 
 def test_failed_full_backups_are_retried_less_often_while_changes_continue() -> None:
@@ -365,3 +367,11 @@ def test_changes_are_shipped_as_soon_as_a_full_backup_is_saved() -> None:
             cluster.write(0.2)
         cluster.run(1)
         assert cluster.metric(cluster.leader, COVERED) >= before
+
+
+def test_idle_cluster_does_not_poll_the_location() -> None:
+    """An object store charges for each listing."""
+    with BackedUpCluster(1, interval=10**9, changes=0) as cluster:
+        cluster.storage.files = Mock(wraps=cluster.storage.files)
+        cluster.run(10)
+        assert cluster.storage.files.call_count == 0

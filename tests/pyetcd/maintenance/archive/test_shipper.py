@@ -1,8 +1,8 @@
-"""What a member reports about the changes that are shipped."""
+"""Which changes a member ships, and what it reports about them."""
 
 import pytest
 
-from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster
+from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, restored_content
 
 COVERED = "changes_last_success_timestamp_seconds"
 
@@ -25,3 +25,27 @@ def test_follower_reports_only_writes_that_were_shipped() -> None:
             worker.seconds = 0.01
             cluster.write(3)
             assert cluster.metric(follower, COVERED) > began_at
+
+
+def test_deleted_change_files_are_shipped_again() -> None:
+    with BackedUpCluster(1, interval=10**9) as cluster:
+        cluster.write(2)
+        for name in cluster.storage.changes:
+            cluster.storage.delete(name)
+        cluster.write(0.2)
+        cluster.run(2)
+        restored = cluster.storage.restore()
+        assert (restored_content(restored), restored.problems) == (cluster.content(), [])
+
+
+def test_changes_are_shipped_to_a_full_backup_while_it_is_being_uploaded() -> None:
+    """The buffer may have dropped them by the time that the upload ends."""
+    with BackedUpCluster(1, interval=5) as cluster:
+        saved = cluster.storage.backups
+        cluster.workers[cluster.leader][0].seconds = 1
+        while not cluster.leader.v3_state.store.reader_count:
+            cluster.run(0.1)
+        cluster.write(1.4)
+        assert cluster.storage.backups == saved
+        (*_, newest) = cluster.storage.folders("changes")
+        assert newest > saved[-1].name.stem

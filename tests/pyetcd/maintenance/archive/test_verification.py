@@ -49,6 +49,20 @@ def test_lost_changes_between_two_full_backups_are_reported(position: int, lost:
     assert verify_changes(storage)[1] == []
 
 
+def test_loss_of_the_last_entry_before_a_full_backup_is_reported() -> None:
+    with BackedUpCluster(1, interval=10) as cluster:
+        for _ in range(2):
+            cluster.write(0.2)
+            cluster.run(2)
+        while len(cluster.storage.backups) < 2:
+            cluster.run(0.5)
+    storage = cluster.storage
+    storage.delete(changes_of(storage, 0)[-1])
+    index = storage.backups[1].summary.position.index
+    (problem,) = verify_changes(storage)[1]
+    assert problem.startswith(f"entries {index} to {index} are missing")
+
+
 def test_expired_changes_after_a_protected_backup_are_not_reported() -> None:
     with BackedUpCluster(1, interval=4, max_files=2) as cluster:
         cluster.write(5)

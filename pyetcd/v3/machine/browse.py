@@ -22,7 +22,7 @@ from pyetcd.v3.messages.browse import (
 )
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.store.keys import Keys, end_of_prefix
-from pyetcd.v3.store.version import Version
+from pyetcd.v3.store.version import Version, without_value
 
 # The maximum number of children in a response
 PAGE_CHILDREN: Final[StepSize] = 200
@@ -241,13 +241,3 @@ def history(keys: Keys, key: bytes, compact_revision: int) -> list[KeyValue]:
         found.append(without_value(version))
         version = version.previous
     return found
-
-
-def without_value(version: Version) -> KeyValue:
-    return KeyValue(
-        version.key,
-        version.create_revision,
-        version.mod_revision,
-        version.version,
-        lease=version.lease,
-    )

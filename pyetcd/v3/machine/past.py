@@ -8,7 +8,6 @@ from itertools import islice
 from typing import Final
 
 from pyetcd.step_size import StepSize
-from pyetcd.v3.machine.browse import without_value
 from pyetcd.v3.machine.commands import Revert, Undo
 from pyetcd.v3.machine.permissions import KeyRanges
 from pyetcd.v3.machine.revision_times import RevisionTimes
@@ -24,7 +23,7 @@ from pyetcd.v3.messages.history import (
 from pyetcd.v3.messages.kv import EventType
 from pyetcd.v3.store import Store
 from pyetcd.v3.store.keys import is_between
-from pyetcd.v3.store.version import Version
+from pyetcd.v3.store.version import Version, without_value
 
 # The number of changes or keys per step (about 1 ms of work)
 STEP: Final[StepSize] = 2000

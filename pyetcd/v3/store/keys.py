@@ -110,10 +110,11 @@ class Keys:
         self, key: bytes, range_end: bytes, limit: int, kept: Kept | None = None
     ) -> list[bytes]:
         """Return up to `limit` keys from the start of a range, including deleted keys."""
-        both = [_irange(keys, key, range_end) for keys in (self._present, self._deleted)]
-        names = [name for keys in both for name in islice(keys, limit)]
+        names = [*islice(_irange(self._present, key, range_end), limit)]
+        present_count = len(names)
+        names += islice(_irange(self._deleted, key, range_end), limit)
         if kept is None or not kept.size:
-            return sorted(names)[:limit]
+            return names if len(names) == present_count else sorted(names)[:limit]
         names += islice(kept.names(key, range_end), limit)
         # `kept.names` can repeat a key. Truncate before deduplicating, or the page could extend
         # past the last kept name fetched above and miss the kept names that follow.

@@ -11,7 +11,7 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, SortOrder, SortTarget
 from pyetcd.v3.store.keys import PAGE_KEYS, Keys, is_between
-from pyetcd.v3.store.version import Version
+from pyetcd.v3.store.version import Version, without_value
 
 _SORT_KEYS: Final = {
     int(SortTarget.KEY): attrgetter("key"),
@@ -70,17 +70,7 @@ def visible(request: RangeRequest, versions: list[Version]) -> list[KeyValue]:
     """Return the key-value pairs for a response, omitting the values if `keys_only` is set."""
     if not request.keys_only:
         return [*versions]
-    return [
-        KeyValue(
-            version.key,
-            version.create_revision,
-            version.mod_revision,
-            version.version,
-            b"",
-            version.lease,
-        )
-        for version in versions
-    ]
+    return [without_value(version) for version in versions]
 
 
 def is_plain(request: RangeRequest) -> bool:

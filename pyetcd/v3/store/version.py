@@ -3,7 +3,7 @@
 from typing import Final
 
 from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.wire import SHORT, SHORT_LIMIT, add_number, varint, varint_size
+from pyetcd.v3.messages.wire import SHORT, SHORT_LIMIT, add_bytes, add_number, varint, varint_size
 
 # The memory used by a version apart from its key and value, including its share of the indexes
 OVERHEAD_BYTES: Final = 200
@@ -36,29 +36,29 @@ class Version(KeyValue):
         """Encode exactly like `KeyValue`, but faster, for the hot path of range responses."""
         key, value = self.key, self.value
         key_size, value_size = len(key), len(value)
-        if not value or key_size + value_size >= SHORT_LIMIT:
+        if not self.version or key_size + value_size >= SHORT_LIMIT:
             return KeyValue.write(self, parts)
-        # Having a value rules out a tombstone, so every field is set, except possibly the lease.
-        fields = [
-            b"\x0a", SHORT[key_size], key,
-            b"\x10", varint(self.create_revision),
-            b"\x18", varint(self.mod_revision),
-            b"\x20", varint(self.version),
-            b"\x2a", SHORT[value_size],
-        ]  # fmt: skip
-        head = b"".join(fields)
+        # Except in a tombstone, only the value and the lease can be missing.
+        head = b"\x0a%b%b\x10%b\x18%b\x20%b" % (
+            SHORT[key_size],
+            key,
+            varint(self.create_revision),
+            varint(self.mod_revision),
+            varint(self.version),
+        )
         parts.append(head)
-        parts.append(value)
-        size = len(head) + value_size
+        size = len(head) + add_bytes(parts, b"\x2a", value) if value_size else len(head)
         return size + add_number(parts, b"\x30", self.lease) if self.lease else size
 
     def encoded_size(self) -> int:
-        key_size, value_size = len(self.key), len(self.value)
-        if not value_size:
+        if not self.version:
             return KeyValue.write(self, [])
-        size = 5 + varint_size(key_size) + key_size + varint_size(value_size) + value_size
+        key_size, value_size = len(self.key), len(self.value)
+        size = 4 + varint_size(key_size) + key_size + varint_size(self.version)
         size += varint_size(self.create_revision) + varint_size(self.mod_revision)
-        return size + varint_size(self.version) + (1 + varint_size(self.lease) if self.lease else 0)
+        if value_size:
+            size += 1 + varint_size(value_size) + value_size
+        return size + 1 + varint_size(self.lease) if self.lease else size
 
     @property
     def is_deletion(self) -> bool:
@@ -89,3 +89,15 @@ class Version(KeyValue):
         while version is not None and version.mod_revision > revision:
             version = version.previous
         return None if version is None or version.is_deletion else version
+
+
+def without_value(version: Version) -> Version:
+    """Return a copy that lacks the value and the previous versions."""
+    return Version(
+        version.key,
+        version.create_revision,
+        version.mod_revision,
+        version.version,
+        b"",
+        version.lease,
+    )

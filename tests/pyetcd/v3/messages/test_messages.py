@@ -31,7 +31,7 @@ from pyetcd.v3.messages.rpc import (
     WatchResponse,
 )
 from pyetcd.v3.messages.wire import MAX_DEPTH, MAX_PACKED
-from pyetcd.v3.store.version import Version
+from pyetcd.v3.store.version import Version, without_value
 from scripts.v3_messages import read_definitions
 from tests.cpu_time import assert_below, least_seconds, seconds_of
 
@@ -195,12 +195,19 @@ def test_integers_of_all_lengths_are_encoded_as_in_google_protobuf(bits):
         assert KeyValue.decode(data).mod_revision == number
 
 
-@pytest.mark.parametrize("size", [0, 1, 127, 128, 2**13 - 1, 2**14])
+@pytest.mark.parametrize("size", [0, 1, 127, 128, 2**13 - 1, 2**14 - 1, 2**14])
 @pytest.mark.parametrize("lease", [0, 7, -1])
 def test_version_is_encoded_like_a_key_value(size, lease):
     for number in (1, 2**7 - 1, 2**14 - 1, 2**21 - 1, 2**28 - 1, 2**62):
         fields = b"k" * (size + 1), number, number + 1, number + 2, b"v" * size, lease
-        assert Event(kv=Version(*fields)).encode() == Event(kv=KeyValue(*fields)).encode()
+        tombstone = fields[0], 0, number
+        for version, kv in (
+            (Version(*fields), KeyValue(*fields)),
+            (without_value(Version(*fields)), KeyValue(*fields[:4], lease=lease)),
+            (Version(*tombstone), KeyValue(*tombstone)),
+        ):
+            assert Event(kv=version).encode() == Event(kv=kv).encode()
+            assert version.encoded_size() == len(kv.encode())
 
 
 @pytest.mark.parametrize("text", ["/+8A\n", "/+8\r\nA\r\n", "_-8A", "/+8A"])

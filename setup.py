@@ -123,6 +123,7 @@ COMPILED = {
         "pyetcd/v3/store/reading.py",
         "pyetcd/v3/store/store.py",
         "pyetcd/v3/machine/requests.py",
+        "pyetcd/v3/machine/revision_times.py",
         "pyetcd/v3/machine/state.py",
         "pyetcd/v3/services/quota.py",
         "pyetcd/v3/services/guard.py",

@@ -189,7 +189,7 @@ def decode_hard_state(row: object) -> HardState:
 def pack(value: object) -> bytes:
     """Encode integers, strings, None, entries, and tuples or lists of these as msgpack."""
     # Use a new packer each time, because the event loop and disk thread encode concurrently.
-    packed: bytes = msgpack.packb(value, default=_entry_row)
+    packed: bytes = msgpack.Packer(default=_entry_row).pack(value)
     return packed
 
 

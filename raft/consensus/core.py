@@ -251,9 +251,10 @@ class Core:
         state.write_ticks = ticks
         # Only another write can show that a disk has recovered. But one that is always this slow
         # is left alone, because real writes would queue behind the probes.
-        is_hung = ticks > state.config.ticks_in(OVERDUE_SECONDS)
-        if state.disk_stalled and (is_hung or not self._was_stalled):
-            state.is_probe_wanted = True
+        if state.disk_stalled:
+            is_hung = ticks > state.config.ticks_in(OVERDUE_SECONDS)
+            if is_hung or not self._was_stalled:
+                state.is_probe_wanted = True
         self._was_stalled = state.disk_stalled
         self._writing, self._is_probing = None, False
         self._writing_ticks = self._idle_ticks = 0

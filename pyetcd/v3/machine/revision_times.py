@@ -235,7 +235,7 @@ class RevisionTimes:
                 self._writers.earlier = [(int(start), int(place)) for start, place in writers]
             case ["times", [*clocks], [*users]]:
                 self._set_clocks([_decode_clock(clock) for clock in clocks])
-                self._users = [user if user is None else str(user) for user in users]
+                self._users = [_decode_user(user) for user in users]
                 self._places = {user: place for place, user in enumerate(self._users)}
                 if any(place >= len(users) for _, place in self._writers.earlier):
                     raise ValueError("the user of a revision is missing")
@@ -262,3 +262,7 @@ def _decode_clock(value: object) -> Clock:
             return Clock(revision, offset, earliest)
         case _:
             raise ValueError("malformed clock record")
+
+
+def _decode_user(value: object) -> str | None:
+    return None if value is None else str(value)

@@ -115,6 +115,8 @@ def secure_member(command: list[str]) -> Iterator[tuple[Cluster, ssl.SSLContext]
         cluster.start()
         tls = tls_context(ca_file=authority.path, cert_file=cert, key_file=key)
         tls.set_alpn_protocols(["h2"])
+        # Go's clients offer this key exchange. OpenSSL's choice depends on the machine's settings.
+        tls.set_ecdh_curve("X25519")
         yield cluster, tls
 
 

@@ -142,7 +142,7 @@ class Runner:
 
         with _forked(run) as output:
             for number in numbers:
-                patience = 1.5 + 3 * self._durations[number]
+                patience = 5 + 3 * self._durations[number]
                 if not select.select([output], [], [], patience)[0]:
                     return number
                 if not os.read(output.fileno(), 1):

@@ -588,6 +588,22 @@ def test_etcd_0_4_address_flags_become_urls() -> None:
     assert config.listen_peer_urls == ("http://0.0.0.0:2",)
 
 
+def test_etcd_0_4_advertised_address_does_not_widen_explicit_listen_urls() -> None:
+    config = parse(["-peer-addr=1.2.3.4:7001", "-listen-peer-urls=http://1.2.3.4:7001"], {})
+    assert config.listen_peer_urls == ("http://1.2.3.4:7001",)
+
+
+@pytest.mark.parametrize(("cost", "used"), [(3, 10), (4, 4), (31, 31), (32, 10)])
+def test_bcrypt_cost_is_used_if_bcrypt_supports_it(cost: int, used: int) -> None:
+    assert parse([f"--bcrypt-cost={cost}"], {}).bcrypt_cost == used
+
+
+@pytest.mark.parametrize(("text", "revisions"), [("0", 0), ("010", 10)])
+def test_number_of_retained_revisions_is_decimal(text: str, revisions: int) -> None:
+    config = parse(["--auto-compaction-mode=revision", f"--auto-compaction-retention={text}"], {})
+    assert config.history_revisions == revisions
+
+
 def test_empty_etcd_0_4_address_flags_change_nothing() -> None:
     empty = parse(["-addr=", "-bind-addr=", "-peer-addr=", "-peer-bind-addr="], {})
     assert dataclasses.replace(empty, explicit=frozenset()) == parse([], {})

@@ -202,3 +202,11 @@ def test_unknown_setting_causes_a_warning(file: Path) -> None:
         f"{file}: ignored unknown setting nmae; did you mean name?",
         f"{file}: ignored unknown setting old; see pyetcd --help for the names",
     ]
+
+
+def test_only_a_duration_without_a_unit_is_taken_as_nanoseconds(tmp_path: Path) -> None:
+    path = tmp_path / "etcd.yaml"
+    path.write_text("quota-backend-bytes: 8589934592\nwatch-progress-notify-interval: 10m\n")
+    settings = read([f"--config-file={path}"], {})
+    assert settings.number("quota-backend-bytes") == 8 << 30
+    assert settings.seconds("watch-progress-notify-interval") == 600

@@ -46,6 +46,15 @@ def test_scheme_of_endpoints_follows_the_certificates() -> None:
 
 
 @pytest.mark.parametrize(
+    ("flags", "scheme"),
+    [("", "http"), ("--auto-tls", "https"), ("--cert-file=c --key-file=k", "https")],
+)
+def test_grpc_proxy_serves_tls_if_it_has_a_certificate(flags: str, scheme: str) -> None:
+    config = parse_grpc_proxy(["start", *flags.split()])
+    assert config.listen == f"{scheme}://127.0.0.1:23790"
+
+
+@pytest.mark.parametrize(
     ("words", "error"),
     [
         ("", "use pyetcd grpc-proxy start"),

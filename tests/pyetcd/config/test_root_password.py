@@ -50,6 +50,22 @@ def test_unusable_file_fails_only_when_read_and_is_never_quoted(
     assert "secret" not in str(raised.value)
 
 
+def test_password_file_is_read_only_once(tmp_path: Path) -> None:
+    """It may be a pipe."""
+    path = tmp_path / "file"
+    path.write_text("secret")
+    password = parse([FLAG, str(path)], {}).root_password
+    assert password is not None
+    password.read()
+    path.unlink()
+    assert password.read() == b"secret"
+
+
+def test_password_that_is_overridden_causes_a_warning() -> None:
+    notes = parse([f"{FLAG}=file"], {"ETCD_ROOT_PASSWORD": "secret"}).notes
+    assert f"ETCD_ROOT_PASSWORD has no effect together with {FLAG} file" in repr(notes)
+
+
 def test_files_take_precedence_and_empty_variables_are_ignored(tmp_path: Path) -> None:
     own, bitnami = tmp_path / "own", tmp_path / "bitnami"
     own.write_text("own")
@@ -74,6 +90,9 @@ def test_configuration_file_never_drops_the_password(tmp_path: Path) -> None:
         read([f"--config-file={path}", f"{FLAG}=file"])
     with pytest.raises(ConfigError, match="would be open"):
         read([f"--config-file={path}"], ETCD_INITIAL_ROOT_PASSWORD_FILE="file")
+    (tmp_path / "own").write_text("own")
+    path.write_text(f"initial-root-password-file: {tmp_path / 'own'}\n")
+    assert read([f"--config-file={path}", f"{FLAG}=file"]) == b"own"
 
 
 @pytest.mark.parametrize("value", ["", '""', "null"])

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.bootstrap import BootstrapError
+from pyetcd.proxy import cluster_file
 from pyetcd.proxy.cluster_file import ClusterFile
 
 URLS = ("http://a:1", "http://b:1")
@@ -21,6 +22,16 @@ def test_cluster_file_is_private_and_in_etcds_format(tmp_path: Path) -> None:
     assert [path.name for path in file.path.parent.iterdir()] == ["cluster"]
     assert file.path.stat().st_mode & 0o777 == 0o600
     assert file.path.parent.stat().st_mode & 0o777 == 0o700
+
+
+def test_cluster_file_is_flushed_before_it_replaces_the_earlier_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file, during_flush = ClusterFile(tmp_path), []
+    file.write(URLS)
+    monkeypatch.setattr(cluster_file, "flush_file", lambda _: during_flush.append(file.read()))
+    file.write(("http://x:1",))
+    assert during_flush == [URLS]
 
 
 @pytest.mark.parametrize(

@@ -105,6 +105,21 @@ async def test_failed_endpoint_is_unavailable_for_a_while(
     assert caplog.messages == [*failure, f"marked endpoint {A} available", *failure]
 
 
+async def test_failed_endpoint_stays_unavailable_when_the_members_change(tmp_path: Path) -> None:
+    stage = Stage(tmp_path, PEER_A)
+    stage.endpoints.update([A])
+    stage.endpoints.failed(stage.endpoints.available()[0], "refused")
+    stage.endpoints.update([A, B])
+    assert stage.urls() == [B]
+
+
+async def test_known_peers_are_kept_if_no_reported_peer_url_is_valid(tmp_path: Path) -> None:
+    stage = Stage(tmp_path, PEER_A)
+    stage.network.serve(Membership(9, {1: Member(1, "a", ("http://a..b:1",), (A,))}), PEER_A)
+    await stage.endpoints.refresh()
+    assert (stage.endpoints.peer_urls, stage.file.read()) == ((PEER_A,), None)
+
+
 async def test_invalid_urls_of_members_are_ignored(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:

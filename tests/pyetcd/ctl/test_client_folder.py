@@ -1,5 +1,6 @@
 """pyetcdctl connects without flags through a client folder, but only through a trusted one."""
 
+import os
 import shutil
 from pathlib import Path
 
@@ -49,6 +50,8 @@ def test_folder_supplies_what_the_flags_omit(folder: Path, endpoints: str) -> No
         Settings(discovery_srv="example.com"),
         Settings(cacert="other.pem"),
         Settings(cert="other.pem", key="other-key.pem"),
+        Settings(cert="other.pem"),
+        Settings(key="other-key.pem"),
         Settings(insecure_skip_tls_verify=True),
     ],
 )
@@ -76,6 +79,12 @@ def test_planted_files_are_ignored_until_the_user_opts_in(
     assert complete(given).key == str(copy / KEY)
 
 
+def test_planted_pipe_does_not_block_the_command(folder: Path) -> None:
+    (folder / CA).unlink()
+    os.mkfifo(folder / CA)
+    assert with_client_folder(Settings(), lambda _: None) == Settings()
+
+
 def test_folder_cannot_mark_itself_as_trusted(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -96,12 +105,16 @@ def test_system_wide_folder_applies_in_any_other_directory(
     assert complete(Settings()).key == str(folder / KEY)
 
 
-def test_unreadable_system_wide_key_suggests_sudo(
+def test_only_an_unreadable_system_wide_key_suggests_sudo(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     shutil.copytree(folder, client_folder.SYSTEM_FOLDER)
     monkeypatch.chdir(folder.parent)
+    with pytest.raises(BadSetting, match=CA):  # The file is read, but holds no certificate.
+        complete(Settings()).create_tls_context()
     monkeypatch.setattr("os.access", lambda *_: False)  # The tests may run as root.
+    with pytest.raises(BadSetting, match=r"other\.pem"):
+        Settings(cacert="other.pem").create_tls_context()
     with pytest.raises(BadSetting, match="use sudo, or pass --endpoints"):
         complete(Settings()).create_tls_context()
 

@@ -128,3 +128,22 @@ async def test_import_reports_why_it_failed(
         outcome = await ctl("import", "--snap", str(snapshot))
         assert outcome.code == 1
         assert "failed to copy key: " in outcome.err
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("flag", ["--dry-run", "--diff", "--prefix=a", "--strip-prefix=a"])
+async def test_snapshot_import_refuses_flags_that_it_would_ignore(
+    server: FakeMember,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
+    flag: str,
+) -> None:
+    monkeypatch.delenv("ETCDCTL_API")
+    snapshot = tmp_path / "snapshot.ss"
+    snapshot.write_bytes(plain(STORE))
+    ctl = Ctl(capsys, server.url)
+    assert (await ctl("import", "--snap", str(snapshot), flag)).code == 128
+    assert not server.asked
+    await ctl("import", "--snap", str(snapshot))
+    assert server.asked

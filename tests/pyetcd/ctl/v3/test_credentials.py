@@ -49,6 +49,28 @@ async def test_mirror_withholds_the_token_if_only_some_endpoints_belong_to_the_s
         assert not has_secret(other)
 
 
+@pytest.mark.parametrize(
+    ("login", "token"),
+    [([], "source"), (["--dest-auth-jwt-token=own"], "own"), (["--dest-user=ann:pw"], None)],
+)
+async def test_mirror_within_a_cluster_shares_the_token_unless_the_destination_has_a_login(
+    server: FakeMember, ctl: Ctl, login: list[str], token: str | None
+) -> None:
+    server.always("POST", "/v3/kv/range", {"header": {"cluster_id": "1", "revision": "1"}})
+    flags = ["--once", "--prefix=a/", "--dest-prefix=b/", *login]
+    await ctl("--auth-jwt-token=source", "mirror", *flags, server.url)
+    assert {asked.headers.get("Authorization") for asked in server.asked} == {"source", token}
+
+
+async def test_lookup_in_the_v2_api_does_not_send_the_v3_token(
+    server: FakeMember, ctl: Ctl
+) -> None:
+    server.always("POST", "/v3/kv/range", {"header": {"revision": "1"}})
+    await ctl("--auth-jwt-token=hush", "get", "a")
+    assert server.targets[-1] == "GET /v2/keys/a"
+    assert "Authorization" not in server.asked[-1].headers
+
+
 @pytest.mark.parametrize("command", ["--user=root:hush get a", "user add a:hush"])
 async def test_password_does_not_follow_a_redirect_to_another_server(
     server: FakeMember, ctl: Ctl, command: str

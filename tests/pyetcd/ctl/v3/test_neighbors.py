@@ -79,6 +79,24 @@ def test_revert_prompts_on_a_terminal(
     assert f"{NAMED}\nRevert these too?" in errors
 
 
+@pytest.mark.parametrize(
+    ("redirected", "flags"), [("stdin", ""), ("stderr", ""), ("", "--dry-run")]
+)
+def test_revert_does_not_prompt_in_a_script_or_a_dry_run(
+    ctl, monkeypatch, redirected: str, flags: str
+) -> None:
+    type_on_terminal(monkeypatch, "")
+    if redirected:
+        monkeypatch.setattr(getattr(sys, redirected), "isatty", lambda: False)
+    code, _, errors = ctl(f"revert --prefix /app --to START {flags}")
+    assert (code, "Revert these too?" in errors) == (0, False)
+
+
+def test_revert_of_a_single_key_has_no_neighbors(ctl) -> None:
+    code, _, errors = ctl("revert /app --to START")
+    assert (code, errors) == (0, "")
+
+
 def test_revert_does_not_prompt_if_the_prefix_is_not_a_folder(
     etcd: Server, ctl, monkeypatch
 ) -> None:

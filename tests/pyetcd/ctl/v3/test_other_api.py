@@ -33,6 +33,7 @@ def ctl(etcd: Server, capsys: pytest.CaptureFixture[str]) -> Ctl:
 
 
 def test_missing_v3_key_points_to_a_matching_v2_key(ctl: Ctl) -> None:
+    assert ctl('get "" --prefix') == (0, "", "")
     assert ctl("set app/color blue") == (0, "blue\n", "")
     path = "/app/color"
     get, rm = (f"ETCDCTL_API=2 pyetcdctl {command} {path}" for command in ("get", "rm"))

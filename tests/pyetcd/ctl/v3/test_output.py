@@ -1,4 +1,4 @@
-"""How commands print tables."""
+"""How commands print tables and quote keys."""
 
 import os
 import subprocess
@@ -7,7 +7,11 @@ import termios
 
 import pytest
 
-from pyetcd.ctl.v3.output import show_table
+from pyetcd.ctl.v3.output import quoted, show_table
+
+
+def test_bytes_that_are_not_valid_utf_8_are_quoted_as_in_go() -> None:
+    assert quoted(b"\x80\xff") == r'"\x80\xff"'
 
 
 def test_table_is_aligned_for_wide_and_combining_characters(

@@ -151,12 +151,16 @@ def test_lock_reports_the_signal_that_killed_its_program(
     assert "Error: signal: killed" in error
 
 
-@pytest.mark.parametrize("command", [["lock", "job", "true"], ["elect", "job", "me"]])
-def test_lock_that_is_not_released_is_reported(
+@pytest.mark.parametrize(
+    ("command", "code"),
+    [("lock job true", 1), ("elect job me", 1), ("lock job -- sh -c 'exit 3'", 3)],
+)
+def test_lock_that_is_not_released_is_reported_unless_its_program_has_failed(
     etcd: Server,
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
-    command: list[str],
+    command: str,
+    code: int,
 ) -> None:
     def refuse(path: str, fields: Any) -> None:
         if path == "lease/revoke" or "request_delete_range" in str(fields):
@@ -173,8 +177,37 @@ def test_lock_that_is_not_released_is_reported(
 
     monkeypatch.setattr(GatewayClient, "call", filtered)
     monkeypatch.setattr("pyetcd.ctl.v3.lock._wait_for_signal", end)
-    assert run(["--endpoints", etcd.url, *command]) == 1
-    assert "job was not released; it expires within 60 s" in capsys.readouterr().err
+    assert run(["--endpoints", etcd.url, *shlex.split(command)]) == code
+    is_reported = "job was not released; it expires within 60 s" in capsys.readouterr().err
+    assert is_reported == (code == 1)
+
+
+def test_lock_without_a_program_prints_its_key_and_is_held_until_a_signal(
+    etcd: Server, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async def wait_for_signal(_lock: object) -> None:
+        held.extend(kv.key for kv in etcd.client.get_prefix("job/").kvs)
+
+    held: list[str] = []
+    monkeypatch.setattr("pyetcd.ctl.v3.lock._wait_for_signal", wait_for_signal)
+    assert run(["--endpoints", etcd.url, "lock", "job"]) == 0
+    assert (len(held), capsys.readouterr().out.split()[:1]) == (1, held)
+    assert etcd.client.count_prefix("job/") == 0
+
+
+def test_undelete_sees_the_changes_on_both_sides_of_a_compaction(
+    etcd: Server, capsys: pytest.CaptureFixture[str]
+) -> None:
+    ctl = ["--endpoints", etcd.url]
+    assert run([*ctl, "undelete", "a"]) == 1
+    assert run([*ctl, "compaction", str(etcd.client.put("a", "1"))]) == 0
+    etcd.client.put("b", "2")
+    for key in "ab":
+        assert run([*ctl, "undelete", key]) == 1
+        assert f"{key} exists" in capsys.readouterr().err
+    etcd.client.delete("a")
+    assert run([*ctl, "undelete", "a"]) == 0
+    assert etcd.client.get_value("a") == b"1"
 
 
 def test_undelete_restores_the_key_of_an_expired_lease_only_on_request(

@@ -180,6 +180,25 @@ def test_plaintext_client_port_is_not_suggested_for_tls_members(
     )
 
 
+def test_printed_command_restores_the_next_member_with_the_same_flags(
+    saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    Path("without hash").write_bytes(saved.read_bytes()[:-32])
+    flags = ["--name=a", "--data-dir=a.etcd", "--wal-dir=wal-a", f"--initial-cluster={CLUSTER}"]
+    flags += ["--initial-cluster-token=t", "--bump-revision=100", "--mark-compacted"]
+    assert restore("without hash", *flags, "--skip-hash-check") == 0
+    assert run(shlex.split(capsys.readouterr().err.splitlines()[-1])[1:]) == 0
+    assert "at revision 105" in capsys.readouterr().out
+    assert {"b.etcd", "wal-b"} <= {path.name for path in tmp_path.iterdir()}
+
+
+@pytest.mark.parametrize("command", ["restore", "status"])
+def test_source_is_required(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["snapshot", command]) == 128
+    assert f"snapshot {command} requires exactly one argument" in capsys.readouterr().err
+
+
 def test_several_members_can_be_restored_side_by_side(saved: Path, tmp_path: Path) -> None:
     assert restore(saved, "--data-dir", tmp_path, "--initial-cluster", CLUSTER) == 0
     assert sorted(path.name for path in tmp_path.iterdir()) == ["a.etcd", "b.etcd"]
@@ -377,11 +396,28 @@ def test_restore_suggests_the_backup_before_a_damaged_one(
     assert restore(directory, "--data-dir", directory / "chosen", "--from", first) == 0
 
 
-def test_restoring_a_file_needs_no_time(
-    saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+@pytest.mark.parametrize(
+    ("flag", "value"), [("--at", "10m"), ("--from", "20251224T010000Z-1-infra0.db")]
+)
+def test_choice_of_a_backup_is_never_ignored(
+    saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str], flag: str, value: str
 ) -> None:
-    assert restore(saved, "--data-dir", tmp_path / "new", "--at", "10m") != 0
-    assert capsys.readouterr().err.endswith("is a file\nomit --at\n")
+    """Neither a file nor a data directory offers a choice."""
+    old, new = tmp_path / "old", tmp_path / "new"
+    assert restore(saved, "--data-dir", new, flag, value) != 0
+    assert capsys.readouterr().err.endswith(f"is a file\nomit {flag}\n")
+    assert restore(saved, "--data-dir", old) == 0
+    assert restore(old, "--data-dir", new, flag, value) != 0
+    assert not new.exists()
+
+
+def test_empty_location_does_not_hide_the_backups_of_the_next_one(directory: Path) -> None:
+    empty, full = directory / "1", directory / "2"
+    empty.mkdir()
+    full.mkdir()
+    for backup in [*directory.glob("*.db")]:
+        backup.rename(full / backup.name)
+    assert restore(empty, full, "--data-dir", directory / "new") == 0
 
 
 def test_status_checks_all_backups_of_a_directory(

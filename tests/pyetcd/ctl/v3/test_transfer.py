@@ -18,8 +18,7 @@ from pyetcd.client.errors import Refused, Unavailable
 from pyetcd.ctl.main import run
 from pyetcd.ctl.v3 import copies
 from pyetcd.ctl.v3.connection import ClusterClient
-from pyetcd.testing import Server
-from pyetcd.testing.gateway import enable_auth
+from pyetcd.testing import Server, gateway
 
 # Runs a command line -> exit code, output
 Ctl: TypeAlias = Callable[..., tuple[int, str]]
@@ -287,6 +286,10 @@ def test_new_export_is_private_and_has_the_requested_format(etcd, ctl, tmp_path:
         ("/app/a /apple/b", "mv --prefix /app /old", None),
         ("/app /apple", "mv --prefix /app /old", None),
         ("/a/b/b/x /a/b/a /a/b/z", "mv --prefix /a/b/ /a/ --overwrite", None),
+        ("/a/b/b/x /a/b/x", "mv --prefix /a/b/ /a/ --overwrite", None),
+        ("/a/b/b/a /a/b/a", "mv --prefix /a/b/ /a/ --overwrite", None),
+        ("/a/b/b/x /a/b/x", "cp --prefix /a/b/ /a/ --overwrite", "/a/b/b/x /a/b/x /a/x"),
+        ("/a", "cp /a /a --overwrite", None),
         ("/app/a /apple/b", "mv --prefix /app /old --literal", "/old/a /oldle/b"),
         ("/app/a /apple/b", "mv --prefix /app/ /old", "/apple/b /old/a"),
         ("/app /app/a", "mv --prefix /app /old", "/old /old/a"),
@@ -342,7 +345,7 @@ def test_restricted_user_changes_all_or_nothing_and_can_undo(capfd, tmp_path: Pa
         def ctl(*args: str, user: str = "ann:pw") -> int:
             return run(["--endpoints", server.url, f"--user={user}", *args])
 
-        enable_auth(server.url, "pw")
+        gateway.enable_auth(server.url, "pw")
         grants = [f"role grant-permission r readwrite {prefix} --prefix" for prefix in ("a/", "b/")]
         for line in ("user add ann:pw", "role add r", "user grant-role ann r", *grants):
             assert ctl(*line.split(), user="root:pw") == 0
@@ -363,12 +366,16 @@ def test_restricted_user_changes_all_or_nothing_and_can_undo(capfd, tmp_path: Pa
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("user", "commands"), [("ann", 3), ("root", 1)])
-def test_undo_stays_within_the_permissions(capfd, tmp_path: Path, user: str, commands: int) -> None:
+@pytest.mark.parametrize(
+    ("user", "has_token", "commands"), [("ann", False, 3), ("ann", True, 3), ("root", False, 1)]
+)
+def test_undo_stays_within_the_permissions(
+    capfd, tmp_path: Path, user: str, has_token: bool, commands: int
+) -> None:
     file = tmp_path / "keys.yaml"
     file.write_text("app: {one: {a: 1, b: 2}, other: {a: 3, b: 4}}\nflag: 5\n")
     with Server() as server:
-        enable_auth(server.url, "pw")
+        gateway.enable_auth(server.url, "pw")
         with Client(server.url, username="root", password="pw") as root:
             root.user_add("ann", "pw")
             root.role_add("r")
@@ -376,10 +383,14 @@ def test_undo_stays_within_the_permissions(capfd, tmp_path: Path, user: str, com
             root.role_grant_permission("r", "read", "", prefix=True)
             for name in ("app/one/", "app/other/", "flag"):
                 root.role_grant_permission("r", "readwrite", name, prefix=name.endswith("/"))
-            assert run(["--endpoints", server.url, f"--user={user}:pw", "import", str(file)]) == 0
+            token = gateway.call(server.url, "auth/authenticate", name=user, password="pw")["token"]
+            secret = f"--auth-jwt-token={token}" if has_token else "--password=pw"
+            login = [secret] if has_token else [f"--user={user}", secret]
+            assert run(["--endpoints", server.url, *login, "import", str(file)]) == 0
             undo = capfd.readouterr().err.splitlines()[-1].removeprefix("to undo this: ")
+            assert token not in undo
             for command in undo.split(" && "):
-                assert run([*shlex.split(command)[1:], "--password=pw"]) == 0
+                assert run([*shlex.split(command)[1:], secret]) == 0
             assert (values(root), undo.count("revert")) == ({}, commands)
 
 

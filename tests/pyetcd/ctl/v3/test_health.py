@@ -1,0 +1,78 @@
+"""The commands `health` and `endpoint health`, against members with prepared responses."""
+
+import json
+from typing import Any
+
+import pytest
+
+from tests.pyetcd.client.v2.fake_member import FakeMember
+from tests.pyetcd.ctl.commands import Ctl
+
+pytestmark = pytest.mark.asyncio
+
+HEALTHY = {"status": "healthy", "failure_tolerance": 1, "writable": True, "issues": []}
+AT_RISK = HEALTHY | {"status": "warning", "failure_tolerance": 0}
+ISOLATED = HEALTHY | {
+    "status": "critical",
+    "failure_tolerance": -1,
+    "issues": [{"check": "no_quorum"}],
+}
+RELEASE_1_2 = {"status": "healthy", "failure_tolerance": 1, "issues": []}
+
+
+@pytest.fixture
+def ctl(server: FakeMember, capsys: pytest.CaptureFixture[str]) -> Ctl:
+    return Ctl(capsys, server.url)
+
+
+@pytest.mark.parametrize(
+    ("own", "other_id", "code"),
+    [(HEALTHY, "b", 0), (ISOLATED, "b", 1), (RELEASE_1_2, "b", 1), (ISOLATED, "c", 2)],
+    ids=["credible", "isolated", "earlier release", "URL of another cluster"],
+)
+async def test_other_members_are_consulted_only_if_the_verdict_is_doubtful(
+    server: FakeMember, ctl: Ctl, own: dict[str, Any], other_id: str, code: int
+) -> None:
+    async with FakeMember() as other:
+        unstarted = {"id": 0xD}
+        server.always("GET", "/members", [unstarted, {"id": 0xB, "clientURLs": [other.url]}])
+        server.always("GET", "/health/cluster", own)
+        other.always("GET", "/health/cluster", AT_RISK | {"member_id": other_id})
+        assert (await ctl("health", "-w", "json")).code == code
+
+
+async def test_most_pessimistic_verdict_with_a_quorum_wins(server: FakeMember, ctl: Ctl) -> None:
+    async with FakeMember() as other:
+        server.always("GET", "/health/cluster", HEALTHY)
+        other.always("GET", "/health/cluster", AT_RISK)
+        ctl.endpoint += f",{other.url}"
+        assert (await ctl("health", "-w", "json")).code == 1
+
+
+async def test_health_is_unknown_if_the_server_has_no_report(server: FakeMember, ctl: Ctl) -> None:
+    server.always("GET", "/health/cluster", 1)
+    outcome = await ctl("health")
+    assert outcome.code == 3
+    assert f"{server.url} serves no health report" in outcome.err
+
+
+@pytest.mark.parametrize(
+    ("response", "status", "error"),
+    [
+        ({"alarms": [{"alarm": "NOSPACE"}]}, 200, "Active Alarm(s): NOSPACE "),
+        ({"code": 3, "message": "broken"}, 400, "broken"),
+    ],
+)
+async def test_endpoint_with_an_alarm_or_an_error_is_unhealthy_in_every_format(
+    server: FakeMember, ctl: Ctl, response: dict[str, Any], status: int, error: str
+) -> None:
+    server.always("POST", "/v3/kv/range", {"header": {}})
+    server.always("POST", "/v3/maintenance/alarm", {"header": {}} | response, status=status)
+    outcome = await ctl("endpoint", "health")
+    assert outcome.code == 1
+    assert f"{server.url} is unhealthy: failed to commit proposal: {error}" in outcome.err
+    (report,) = json.loads((await ctl("endpoint", "health", "-w", "json")).out)
+    assert (report["endpoint"], report["health"], report["error"]) == (server.url, False, error)
+    for output in ("table", "fields"):
+        shown = (await ctl("endpoint", "health", "-w", output)).out
+        assert all(text in shown for text in (server.url, "false", error))

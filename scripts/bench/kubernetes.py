@@ -115,8 +115,8 @@ def secure_member(command: list[str]) -> Iterator[tuple[Cluster, ssl.SSLContext]
         cluster.start()
         tls = tls_context(ca_file=authority.path, cert_file=cert, key_file=key)
         tls.set_alpn_protocols(["h2"])
-        # Go's clients offer this key exchange. OpenSSL's choice depends on the machine's settings.
-        tls.set_ecdh_curve("X25519")
+        # Otherwise, the machine's settings choose the key exchange, whose cost varies tenfold.
+        tls.set_ecdh_curve("prime256v1")
         yield cluster, tls
 
 

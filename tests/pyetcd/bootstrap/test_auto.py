@@ -404,6 +404,14 @@ async def test_member_that_cannot_reach_the_leader_names_its_url(tmp_path: Path)
 
 
 @virtual_time
+async def test_leader_is_asked_even_if_it_has_sent_no_member_list(tmp_path: Path) -> None:
+    world = World()
+    world.serve(RUNNING, B)
+    world.replies = {B: ["later: 3 leads"], C: ["accepted"]}
+    assert (await asyncio.wait_for(start(world, tmp_path), 5)).start is Start.JOIN
+
+
+@virtual_time
 async def test_member_discovers_its_cluster_from_a_dialer_not_listed_in_its_flags(
     tmp_path: Path,
 ) -> None:

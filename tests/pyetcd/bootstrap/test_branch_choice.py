@@ -44,6 +44,7 @@ OLD = copy("old", 1, 100, 200)
     [
         pytest.param(copy("new", 1, 100, 203), ["new"], id="longer copy"),
         pytest.param(restored("new", 2, 300), ["new"], id="restored"),
+        pytest.param(restored("new", 2, 200), ["new"], id="restored in the same second"),
         pytest.param(restored("new", 1, 300), ["new"], id="forced"),
         pytest.param(restored("new", 2, 300, first_revision=0), ["new"], id="restored by 1.3"),
         pytest.param(
@@ -57,10 +58,45 @@ OLD = copy("old", 1, 100, 200)
         pytest.param(copy("new", 2, 300, 310, is_empty=True), ["old"], id="empty"),
         pytest.param(copy("new", 1, 300, 900, is_empty=True), ["old"], id="empty, same ID"),
         pytest.param(copy("new", 2, 150, 310, is_empty=True), ["old", "new"], id="empty stranger"),
+        pytest.param(copy("new", 2, 200, 310, is_empty=True), ["old"], id="empty, same second"),
     ],
 )
 def test_current_branch_is_chosen_among_unrelated_locations(other: Copy, expected: object) -> None:
     assert current(OLD, other) == expected
+
+
+@pytest.mark.parametrize(
+    ("fields", "is_same"),
+    [
+        pytest.param({"newest": Mark(50, 50, 145), "revision": 9}, True, id="later full backup"),
+        pytest.param({"newest": Mark(6, 6, 100)}, True, id="next entry in the same second"),
+        pytest.param({"newest": Mark(5, 5, 101)}, True, id="same entry, saved later"),
+        pytest.param({"end": Mark(55, 55, 205)}, True, id="changes of a lagging member"),
+        pytest.param({"revision": 9}, False, id="same entry, different revision"),
+        pytest.param({"newest": Mark(5, 6, 100)}, False, id="same entry, different cluster time"),
+        pytest.param({"location": "old"}, False, id="separate histories in one location"),
+    ],
+)
+def test_copies_are_one_branch_unless_they_contradict_each_other(
+    fields: dict[str, Any], is_same: bool
+) -> None:
+    other = copy("other", 1, 100, 150)._replace(**fields)
+    assert current(OLD, other) == (["old"] if is_same else ["old", other.location])
+
+
+def test_empty_cluster_with_the_same_id_is_a_false_start_even_without_a_recorded_order() -> None:
+    empty = copy("old", 1, 150, 160, is_empty=True)
+    assert Locations([OLD, empty]).false_starts() == [[empty]]
+
+
+def test_empty_cluster_is_not_a_false_start_of_another_empty_one() -> None:
+    empty = copy("new", 2, 300, 310, is_empty=True)
+    assert current(OLD._replace(is_empty=True), empty) == ["old", "new"]
+
+
+def test_branches_that_appear_to_replace_each_other_both_remain_current() -> None:
+    other = restored("old", 2, 300, replaces=(OLD.file,))
+    assert current(OLD._replace(replaces=(other.file,)), other) == ["old", "old"]
 
 
 def test_member_with_a_wrong_clock_holds_a_copy_of_the_same_branch() -> None:
@@ -93,6 +129,22 @@ def test_repeated_restore_with_the_same_id_is_a_later_branch() -> None:
     assert current(restored("a", 2, 300, end=Mark(90, 90, 390)), restored("b", 2, 400)) == ["b"]
 
 
+@pytest.mark.parametrize(
+    ("cluster", "fork_index", "expected"),
+    [
+        pytest.param(2, 4, ["a", "b"], id="old disk"),
+        pytest.param(3, 4, ["b"], id="same backup, restored as another cluster"),
+        pytest.param(2, 3, ["b"], id="another backup"),
+    ],
+)
+def test_branch_of_release_1_3_is_replaced_by_a_restore_but_not_by_its_old_disk(
+    cluster: int, fork_index: int, expected: list[str]
+) -> None:
+    earlier = restored("a", 2, 300, ancestry=Ancestry(1, 4, 2, 1), end=Mark(90, 90, 390))
+    later = restored("b", cluster, 400, ancestry=Ancestry(1, fork_index, 2, 1))
+    assert current(earlier, later) == expected
+
+
 def test_ancestor_never_replaces_a_branch_of_release_1_3_whose_clock_was_behind() -> None:
     parent = restored("a", 2, 300, first_revision=0)
     assert current(parent, restored("b", 3, 100, parent=2, first_revision=0)) == ["b", "a"]
@@ -104,6 +156,13 @@ def test_recorded_order_overrides_a_wrong_clock_unless_the_old_cluster_kept_runn
     assert current(copy("old", 1, 100, 250), seen, new) == ["new", "old"]
     idle = OLD._replace(newest=OLD.end._replace(saved_at=900), end=OLD.end._replace(saved_at=900))
     assert current(idle, seen, new) == ["new", "old"]
+
+
+@pytest.mark.parametrize("newest", [OLD.end, Mark(50, 50, 900)], ids=["at the end", "clock ahead"])
+def test_recorded_order_extends_to_a_copy_that_reaches_no_further(newest: Mark) -> None:
+    seen = OLD._replace(location="new", offsets=(7,))
+    new = restored("new", 2, 50, replaces=(OLD.file,))
+    assert current(OLD._replace(newest=newest, offsets=(7,)), seen, new) == ["new"]
 
 
 def test_clocks_do_not_overrule_a_location_that_saw_both_branches_run() -> None:

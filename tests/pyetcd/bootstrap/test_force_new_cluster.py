@@ -124,8 +124,10 @@ async def test_running_member_of_the_cluster_is_found() -> None:
     fake = FakeNetwork()
     await require_stopped(recovered, cluster, 1, fake.network())
     assert sorted(fake.asked) == ["http://b/members", "http://new/members"]
-    fake.serve(Membership(8, {2: cluster.members[2]}), "http://b")
-    await require_stopped(recovered, cluster, 1, fake.network())
+    # An unrelated cluster, and a new one with the same IDs in which this member has never run
+    for stranger in (own._replace(id=9), own._replace(client_urls=())):
+        fake.serve(Membership(8, {stranger.id: stranger, 2: cluster.members[2]}), "http://b")
+        await require_stopped(recovered, cluster, 1, fake.network())
     fake.serve(cluster, "http://new")
     with pytest.raises(BootstrapError, match="another member of the cluster is running"):
         await require_stopped(recovered, cluster, 1, fake.network())

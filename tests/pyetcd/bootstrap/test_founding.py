@@ -8,6 +8,7 @@ from random import Random
 import pytest
 
 from pyetcd.bootstrap import BootstrapError, Hooks, Identity, NewestBackup, Plan, Start, plan
+from pyetcd.bootstrap.branch_choice import Copy, Mark
 from pyetcd.bootstrap.founding import BACKUP_SECONDS, QUIET_SECONDS, Founding
 from pyetcd.bootstrap.remote import Answer, Finding, look
 from pyetcd.bootstrap.without_data import Waiting
@@ -16,7 +17,7 @@ from pyetcd.parsers.urls import parse_urls_map
 from pyetcd.server.membership import Membership, cluster_id
 from raft.testing import virtual_time
 from tests.pyetcd.bootstrap.network import FakeNetwork
-from tests.pyetcd.bootstrap.world import FLAGS_ID, PEERS, A, B, World
+from tests.pyetcd.bootstrap.world import FLAGS_ID, PEERS, A, B, C, World
 
 FLAGS = Membership.initial(parse_urls_map("a=http://1.0.0.1:1,b=http://1.0.0.2:1"), "token")
 
@@ -123,6 +124,42 @@ async def test_unreadable_backups_prevent_an_empty_cluster() -> None:
 
 
 @virtual_time
+async def test_damaged_backup_of_another_member_prevents_an_empty_cluster() -> None:
+    pair = Pair(FakeBackups())
+    pair.other.backup = NewestBackup("/a/2020.db", history="")
+    assert "has the backup /a/2020.db" in str(await pair.run(10))
+
+
+@virtual_time
+async def test_member_withdraws_its_claim_on_seeing_backups_of_several_clusters() -> None:
+    pair = Pair(FakeBackups())
+    pair.other.is_creating = True
+    await pair.run(10)
+    assert pair.own.is_creating
+    mark = Mark(5, 5, 100)
+    copies = tuple(
+        Copy("", f"{cluster}.db", 1, (), cluster, None, 100, *[mark] * 3, (), (), False, (), ())
+        for cluster in (1, 2)
+    )
+    pair.other.backup = NewestBackup("/a/2.db", "history", 5, copies)
+    assert "backups of several clusters: 1.db on" in str(await pair.run(1))
+    assert not pair.own.is_creating
+
+
+@pytest.mark.parametrize(
+    ("name", "value"),
+    [("has_unusable_data", True), ("obstacle", "is busy"), ("backup", NewestBackup("1.db"))],
+)
+def test_member_that_must_not_start_empty_is_hidden_from_release_1_1(
+    name: str, value: object
+) -> None:
+    waiting = Waiting(FLAGS.in_order()[0], FLAGS.id)
+    assert b'"member"' in waiting.page()
+    setattr(waiting, name, value)
+    assert b'"member"' not in waiting.page()
+
+
+@virtual_time
 async def test_location_with_the_most_recent_changes_is_restored() -> None:
     backups = FakeBackups("/b/2021.db")
     pair = Pair(backups, "restore")
@@ -179,6 +216,7 @@ async def test_new_member_waits_on_request_while_there_may_be_backups(
     await asyncio.sleep(10 * BACKUP_SECONDS)
     assert not task.done()
     assert "b/1.db" in world.waiting.reason
+    assert "--if-backups-exist=ignore" in world.waiting.reason
     assert world.waiting.reason in caplog.text
     # Members with `auto` must not bootstrap a cluster with it.
     assert world.waiting.describe().obstacle
@@ -212,8 +250,11 @@ async def test_backups_of_a_running_cluster_do_not_block_a_late_initial_member(
         for member in cluster.in_order()
         if member.name != "a"
     }
-    world.serve(Membership(cluster.id, cluster.members | others), B)
-    assert (await asyncio.wait_for(task, BACKUP_SECONDS + 1)).start is Start.NEW
+    for informed, lagging in ((B, C), (C, B)):
+        world.serve(Membership(cluster.id, cluster.members | others), informed)
+        world.serve(cluster, lagging)
+        for waiting in (task, start_new(world, backups, tmp_path, WAIT)):
+            assert (await asyncio.wait_for(waiting, BACKUP_SECONDS + 1)).start is Start.NEW
     has_run = {member.id: member._replace(client_urls=(A,)) for member in cluster.in_order()}
     world.serve(Membership(cluster.id, has_run), B)
     with pytest.raises(BootstrapError, match="already been bootstrapped"):

@@ -94,7 +94,8 @@ async def test_remnant_of_a_lost_cluster_does_not_prevent_a_new_one() -> None:
     """Its members then see a cluster ID mismatch, and their start scripts let them join again."""
     started = Member(1, "a", (A,), ("http://1.0.0.1:2",))
     fake = FakeNetwork()
-    lost = Membership(0xFEED, {**RUNNING.members, 1: started})
+    never_started = Member(2, "", (B,))
+    lost = Membership(0xFEED, {**RUNNING.members, 1: started, 2: never_started})
     fake.serve(lost, C)
     assert (await plan_of(FLAGS, fake)).start is Start.NEW
     fake.serve(lost, B, C)

@@ -75,6 +75,21 @@ def test_interrupted_move_leaves_no_usable_log(
         metadata(storage)
 
 
+def test_move_is_durable(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    storage = raft.StorageConfig(tmp_path, segment_bytes=4096)
+    create(storage, b"old")
+    flushed: dict[Path, set[Path]] = {}
+    monkeypatch.setattr(
+        "pyetcd.bootstrap.set_aside.flush_directory",
+        lambda directory: flushed.update({directory: set(directory.iterdir())}),
+    )
+    set_aside(storage)
+    (moved,) = tmp_path.rglob("*.wal")
+    for directory in (storage.wal_path, *moved.parents):
+        if directory.is_relative_to(tmp_path):
+            assert flushed[directory] == set(directory.iterdir())
+
+
 def test_repair_needs_space_for_a_new_copy(tmp_path: Path) -> None:
     require_space(raft.StorageConfig(tmp_path, segment_bytes=4096))
     with pytest.raises(BootstrapError, match=r"deleting earlier copies in .*/set-aside"):

@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from pyetcd.bootstrap.identity import Identity
-from pyetcd.bootstrap.succession import find_rival
+from pyetcd.bootstrap.succession import find_rival, is_superseded
 from pyetcd.bootstrap.succession_watch import SuccessionWatch
 from pyetcd.config import parse
 from pyetcd.server.membership import Member, Membership
@@ -59,3 +59,15 @@ async def test_rival_that_was_too_small_is_checked_again() -> None:
         await asyncio.sleep(10)
         assert bool(failures) == is_stopped
     assert "expects its member a here" in str(failures[0])
+
+
+@pytest.mark.parametrize(("cluster_id", "expected"), [(100, True), (200, False)])
+@virtual_time
+async def test_removed_member_is_superseded_only_within_its_own_cluster(
+    cluster_id: int, expected: bool
+) -> None:
+    """A superseded member gives up its log, which an unrelated cluster must not cause."""
+    ours, network = cluster_on(100, "abc"), FakeNetwork()
+    network.serve(Membership(cluster_id, cluster_on(200, "abc").members), "http://b:2380")
+    config = parse(["--name=a", "--data-dir=memory:"], {})
+    assert await is_superseded(ours.members[100], ours, config, network.network()) == expected

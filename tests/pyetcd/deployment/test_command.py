@@ -1,6 +1,7 @@
 """`pyetcd init` writes usable, private files, and overwrites nothing by surprise."""
 
 import logging
+import os
 import shlex
 import shutil
 import ssl
@@ -17,7 +18,7 @@ import pyetcd.deployment
 from pyetcd.config import parse
 from pyetcd.ctl import client_folder
 from pyetcd.deployment import authority
-from pyetcd.deployment.command import main
+from pyetcd.deployment.command import USAGE, main
 
 MEMBERS = ("node1=10.0.0.1", "node2=db2.example.com", "node3=fd00::3")
 CLUSTER = Path("cluster")
@@ -91,6 +92,7 @@ def test_certificates_pass_strict_verification_only_for_their_purpose(member: st
     name, host = member.split("=")
     server, peer, client = (CLUSTER / name / pair for pair in ("server", "peer", "client"))
     handshake(server, host, client, ADMIN / "ca.pem")
+    handshake(peer, host, peer, CLUSTER / name / "peer-ca.pem")
     handshake(peer, host, peer, ADMIN / "peer-ca.pem")
     for wrong in (
         (server, "10.0.0.9", client, ADMIN / "ca.pem"),
@@ -108,6 +110,20 @@ def test_files_are_private_and_ca_keys_stay_with_the_administrator() -> None:
     for key in (ADMIN / "ca-key.pem", ADMIN / "peer-ca-key.pem"):
         assert [path for path, text in contents().items() if key.read_bytes() in text] == [key]
     assert not (CLUSTER / "clients" / "app" / "root-password").exists()
+
+
+def test_install_script_is_executable() -> None:
+    init(*MEMBERS)
+    assert (CLUSTER / "node1/install.sh").stat().st_mode & 0o100
+
+
+def test_ca_key_is_durable(monkeypatch: pytest.MonkeyPatch) -> None:
+    flushed: set[int] = set()
+    monkeypatch.setattr(
+        "pyetcd.system.files._flush", lambda file: flushed.add(os.fstat(file).st_ino)
+    )
+    init("a=10.0.0.1")
+    assert {path.stat().st_ino for path in (ADMIN, ADMIN / "ca-key.pem")} <= flushed
 
 
 @pytest.mark.parametrize("name", ["node1", "node2", "node3"])
@@ -156,9 +172,12 @@ def test_hosts_are_normalized(typed: str, advertised: str, listening: str) -> No
         ("a=010.0.0.1", "invalid host"),
         ("a=10.0.1", "invalid host"),
         ("a=$(id)", "invalid host"),
+        ("a=\N{KELVIN SIGN}afka", "invalid host"),
         ("a=10.0.0.1:2380", "without a scheme or port"),
         ("a=https://db", "without a scheme or port"),
         ("a=0.0.0.0", "not the address of a machine"),
+        ("a=224.0.0.1", "not the address of a machine"),
+        ("a=fe80::1", "only one link"),
         ("a=fd00::1%$(id)", "only one link"),
         ("a=10.0.0.1 A=10.0.0.2", "already a member a"),
         ("a=fd00::1 b=[fd00:0::1]", "needs its own machine"),
@@ -176,6 +195,31 @@ def test_hosts_are_normalized(typed: str, advertised: str, listening: str) -> No
 )
 def test_invalid_input_writes_nothing(refusal: Refusal, typed: str, error: str) -> None:
     assert error in refusal(*typed.split())
+
+
+def test_usage_is_an_error_only_without_arguments(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main([]) == 2
+    assert capsys.readouterr() == ("", f"{USAGE}\n")
+    assert main([*MEMBERS, "--help"]) == 0
+    assert capsys.readouterr() == (f"{USAGE}\n", "")
+    assert contents() == {}
+
+
+def test_unusable_directory_is_named_in_the_error(refusal: Refusal) -> None:
+    CLUSTER.touch()
+    assert refusal(*MEMBERS).startswith("pyetcd: cannot use cluster")
+
+
+def test_existing_empty_directory_is_accepted() -> None:
+    CLUSTER.mkdir()
+    init(*MEMBERS)
+
+
+def test_edited_member_list_is_validated(refusal: Refusal) -> None:
+    init(*MEMBERS)
+    shared = ADMIN / "shared.env"
+    shared.write_text(shared.read_text().replace("db2.example.com", "10.0.0.1"))
+    assert "needs its own machine" in refusal("renew")
 
 
 def test_existing_cluster_member_or_client_is_not_overwritten(refusal: Refusal) -> None:
@@ -302,6 +346,30 @@ def test_printed_commands_quote_paths(capsys: pytest.CaptureFixture[str]) -> Non
     commands = [shlex.split(line) for line in lines if line.startswith("  ")]
     assert ["scp", "-r", f"{directory}/a", f"{directory}/pyetcd.tar.gz", "10.0.0.1:"] in commands
     assert ["cd", f"{directory}/admin"] in commands
+
+
+@pytest.mark.parametrize(("directory", "printed"), [("-x", "./-x"), ("a:b", "./a:b"), ("x", "x")])
+def test_printed_paths_cannot_be_mistaken_for_flags_or_remote_paths(
+    capsys: pytest.CaptureFixture[str], directory: str, printed: str
+) -> None:
+    init("a=10.0.0.1", f"--dir={directory}")
+    assert f"scp -r {printed}/a " in capsys.readouterr().out
+
+
+def test_absolute_path_with_a_colon_is_printed_unchanged(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    directory = Path("a:b").resolve()
+    init("a=10.0.0.1", f"--dir={directory}")
+    assert f"scp -r {directory}/a " in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("count", "warns"), [(1, True), (3, False), (4, True)])
+def test_cluster_size_with_poor_fault_tolerance_is_pointed_out(
+    capsys: pytest.CaptureFixture[str], count: int, warns: bool
+) -> None:
+    init(*(f"node{number}=10.0.0.{number}" for number in range(1, count + 1)))
+    assert ("Failures tolerated" in capsys.readouterr().out) == warns
 
 
 @pytest.mark.skipif(not shutil.which("git"), reason="needs git")

@@ -15,9 +15,14 @@ from pyetcd import bootstrap
 from pyetcd.client import AsyncClient, Unavailable
 from pyetcd.config import parse
 from pyetcd.http import ListenError
-from pyetcd.member import Member
-from pyetcd.server.commands import COMMAND_VERSION
+from pyetcd.initial_root import LOCKED, locking_commands
+from pyetcd.member import Member, _has_client_data
+from pyetcd.server.commands import COMMAND_VERSION, Command
+from pyetcd.v2 import commands as v2_commands
+from pyetcd.v2.state import V2State
 from pyetcd.v2.store import Event
+from pyetcd.v3.machine import commands as v3_commands
+from pyetcd.v3.machine.state import V3State
 from raft import CONFIG, NORMAL, DiskStorage, Envelope, StorageConfig
 from raft.codec import encode_envelopes
 from raft.messages import Propose
@@ -362,6 +367,22 @@ async def test_failed_start_closes_all_ports(tmp_path: Path):
 
 
 @in_loop
+async def test_member_without_data_responds_to_probes_and_cleans_up_when_cancelled(tmp_path: Path):
+    world = World(tmp_path, 2, "--initial-cluster-state=auto")
+    starting = asyncio.create_task(world.start())
+    await world.until(lambda: not is_free(world.peer_ports[0]))
+    assert await world.ask("GET", "/livez") == (200, b"ok\n")
+    assert (await world.ask("GET", "/metrics"))[1].endswith(b"\netcd_server_has_leader 0\n")
+    status, body = await world.ask("GET", "/health")
+    assert (status, json.loads(body)["health"]) == (503, "false")
+    starting.cancel()
+    await asyncio.wait([starting])
+    assert is_free(world.client_ports[0])
+    assert is_free(world.peer_ports[0])
+    await world.until(lambda: asyncio.all_tasks() == {asyncio.current_task()})
+
+
+@in_loop
 async def test_data_directory_in_use_is_refused(tmp_path: Path):
     world = World(tmp_path)
     member = await world.start()
@@ -421,6 +442,8 @@ async def test_metrics_port_serves_only_metrics_and_health(tmp_path: Path):
         for path in ("/metrics", "/health", "/v2/keys", "/config/local/log")
     ]
     assert statuses == [200, 200, 404, 404]
+    _, page = await world.ask("GET", "/metrics", number=1)
+    assert b'pyetcd_server_refusals_total{cause="slow_reader"} 0' in page
     await member.stop()
 
 
@@ -432,3 +455,25 @@ async def test_member_without_v2_api_still_serves_pyetcdctl(tmp_path: Path):
     statuses = [(await world.ask("GET", path))[0] for path in paths]
     assert statuses == [404, 404, 200, 200]
     await member.stop()
+
+
+@pytest.mark.parametrize("initial", [(), locking_commands()], ids=["open", "with initial root"])
+@pytest.mark.parametrize(
+    "command",
+    [
+        pytest.param(v3_commands.AddUser("app", LOCKED), id="v3 user"),
+        pytest.param(v3_commands.AddRole("app"), id="v3 role"),
+        pytest.param(v2_commands.CreateUser("app", LOCKED, None, may_exist=False), id="v2 user"),
+        pytest.param(v2_commands.CreateRole("app", ((), ()), None, None), id="v2 role"),
+    ],
+)
+def test_users_and_roles_count_as_client_data_unless_they_are_the_initial_ones(
+    initial: tuple[Command, ...], command: Command
+):
+    """A member without client data discards its log when it finds an earlier cluster."""
+    v2, v3 = V2State(), V3State()
+    for changes, expected in ((initial, False), ([command], True)):
+        for change in changes:
+            state = v2 if type(change).__module__ == v2_commands.__name__ else v3
+            state.execute(change, 0, "root")
+        assert _has_client_data(v2, v3) == expected

@@ -1,6 +1,7 @@
 """Passwords are hashed as in etcd, in threads that clients share."""
 
 import asyncio
+import threading
 from functools import partial
 
 from pyetcd.authentication.passwords import ROUNDS, Bcrypt
@@ -85,3 +86,21 @@ def test_checks_are_scheduled_fairly_by_address_and_user():
 def test_cancelled_check_is_skipped():
     asked = [("first", "a", "u"), ("cancelled", "a", "u"), ("last", "a", "u")]
     assert asyncio.run(order_of(asked, cancelled=1)) == ["first", "last"]
+
+
+def test_closing_finishes_the_running_check_and_stops_the_thread():
+    passwords, before = Bcrypt(threads=1), set(threading.enumerate())
+
+    async def run() -> set[threading.Thread]:
+        running, waiting = (asyncio.get_running_loop().create_future() for _ in range(2))
+        for result in (running, waiting):
+            passwords.check(b"p", "no hash", ("", ""), result.set_result)
+        started = set(threading.enumerate()) - before
+        passwords.close()
+        await asyncio.wait_for(running, 20)
+        assert not waiting.done()
+        return {thread for thread in started if thread.name.startswith("bcrypt")}
+
+    (thread,) = asyncio.run(run())
+    thread.join(20)
+    assert not thread.is_alive()

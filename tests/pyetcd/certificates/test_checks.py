@@ -1,8 +1,17 @@
-"""Tests of the names in certificates; `test_tls.py` tests them in handshakes."""
+"""Tests of certificate names and rejection logging; `test_tls.py` tests them in handshakes."""
+
+import ssl
+from types import SimpleNamespace
 
 import pytest
 
-from pyetcd.certificates.checks import common_name_in, is_valid_for
+from pyetcd.certificates.checks import (
+    REPEAT_SECONDS,
+    CheckedContext,
+    Checks,
+    common_name_in,
+    is_valid_for,
+)
 
 CERTIFICATE = {
     "subjectAltName": (
@@ -42,3 +51,18 @@ def test_last_common_name_is_used() -> None:
 )
 def test_host_is_compared_with_alternative_names(host: str, expected: bool) -> None:
     assert is_valid_for(CERTIFICATE, host) is expected
+
+
+def test_repeated_rejection_is_logged_once_per_interval(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    context = CheckedContext(ssl.PROTOCOL_TLS_SERVER, Checks(), "client")
+    error = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, "bad certificate")
+    clock = SimpleNamespace()
+    monkeypatch.setattr("pyetcd.certificates.checks.time", clock)
+    counts = []
+    for now in (0, REPEAT_SECONDS - 1, REPEAT_SECONDS + 1):
+        clock.monotonic = lambda now=now: now
+        context.log_refusal(error, "10.0.0.1:5")
+        counts.append(len(caplog.records))
+    assert counts == [1, 1, 2]

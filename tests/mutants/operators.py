@@ -27,7 +27,12 @@ class Mutant:
 
     def compile(self) -> CodeType:
         """Compile the changed file."""
-        changed = copy.deepcopy(self.module, memo={id(self.original): self.replacement})
+        replacement = self.replacement
+        if isinstance(self.original, ast.stmt):
+            # Dead code keeps the function's closure, without which its code cannot be swapped.
+            skipped = ast.If(ast.Constant(False), [self.original], [])
+            replacement = ast.fix_missing_locations(ast.copy_location(skipped, self.original))
+        changed = copy.deepcopy(self.module, memo={id(self.original): replacement})
         return compile(changed, self.path, "exec", dont_inherit=True)
 
 

@@ -151,7 +151,7 @@ class Runner:
 
     def _install(self, code: CodeType) -> None:
         for function in self._functions.get(_identity(code), ()):
-            with suppress(ValueError):  # The mutant no longer needs a variable of a closure.
+            with suppress(ValueError):  # A closure that lost a variable is created anew.
                 function.__code__ = code
         for constant in code.co_consts:
             if isinstance(constant, CodeType):

@@ -23,15 +23,26 @@ class log:
 
 def unused(size):
     return size > 1
+
+
+class Stack(list):
+    def push(self, item):
+        super().append(item)
 """
 TESTS = """\
-from example import admit
+from example import Stack, admit
 
 
 def test_admit():
     assert admit([], 1, 2)
     assert not admit([], 3, 2)
     assert not admit([1], 1, 2)
+
+
+def test_push():
+    stack = Stack()
+    stack.push(1)
+    assert stack == [1]
 
 
 def test_that_always_fails():
@@ -46,6 +57,7 @@ def test_each_mutant_makes_one_change():
         "example.py:2: size <= limit  ->  size < limit",
         "example.py:5: waiting.append(size)  ->  pass",
         "example.py:14: size > 1  ->  size >= 1",
+        "example.py:19: super().append(item)  ->  pass",
     ]
 
 
@@ -59,4 +71,4 @@ def test_command_prints_the_mutants_that_the_tests_miss(tmp_path, monkeypatch):
     output = subprocess.check_output(command, cwd=tmp_path, text=True)
     assert "survived: example.py:2: size <= limit  ->  size < limit\n" in output
     assert "not run: example.py:14:" in output
-    assert output.endswith("2 caught, 2 survived, 1 not run\n")
+    assert output.endswith("3 caught, 2 survived, 1 not run\n")

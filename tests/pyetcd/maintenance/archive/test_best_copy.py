@@ -7,6 +7,7 @@ import pytest
 from pyetcd.maintenance.archive.best_copy import list_locations, read_best, read_same
 from pyetcd.maintenance.archive.catalog import Name
 from pyetcd.maintenance.archive.replay import Goal, Restored
+from pyetcd.maintenance.archive.survey import describe_copy
 from pyetcd.maintenance.errors import BackupError
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage, flip
 
@@ -100,6 +101,34 @@ def test_intact_copy_is_reported_only_if_a_damaged_one_reached_further(
     assert ["changes in a are damaged" in text for text in restored.problems] == [True] * is_behind
 
 
+def test_copy_with_a_gap_loses_to_one_that_is_intact_up_to_the_same_entry(saved: Storage) -> None:
+    gapped, behind = (
+        saved.copy("a", without=saved.changes[-2:-1]),
+        saved.copy("b", without=saved.changes[-2:]),
+    )
+    restored = restore(gapped, behind)
+    assert str(restored.location) == "b"
+    assert "later changes in a are damaged" in restored.problems[0]
+
+
+def test_damaged_backup_that_is_readable_elsewhere_is_not_reported(saved: Storage) -> None:
+    name = saved.backups[-1].name
+    intact = saved.copy("a", without=changes_of(saved, name))
+    other = saved.copy("b", without=saved.content)
+    other.content[name.file] = b"damaged"
+    flip(intact, name.file)
+    assert restore(intact, other).problems == []
+
+
+def test_empty_cluster_in_another_location_is_ignored_with_a_warning(
+    saved: Storage, caplog
+) -> None:
+    with BackedUpCluster(1, storage=Storage("b"), seed=2) as empty:
+        empty.run(1.5)
+    assert str(restore(saved.copy("a"), empty.storage).location) == "a"
+    assert f"ignoring b/{empty.storage.backups[-1].name.file}" in caplog.text
+
+
 @pytest.mark.parametrize(
     ("is_own", "saved_at", "goal", "is_reported"),
     [
@@ -141,3 +170,13 @@ def test_restore_is_repeated_from_another_backup_at_the_same_log_entry(saved: St
     assert index_of(expected) == last_index
     listed = list_locations([saved.copy("b", without=[first.name.file])])
     assert read_same(listed, goal, expected.salt.__eq__).salt == expected.salt
+    # A location that begins after that entry cannot help.
+    late = list_locations([saved.copy("c", without=[first.name.file])])
+    with pytest.raises(BackupError, match="no readable backup named"):
+        read_same(late, goal._replace(last_index=last_index - 1), lambda _: True)
+
+
+def test_full_backup_records_the_clock_offset_that_identifies_its_branch(saved: Storage) -> None:
+    (branches,) = list_locations([saved.copy("a", without=saved.changes)])
+    copy = describe_copy(branches, saved.backups)
+    assert copy.offsets == (saved.restore().data[2].revision_times.offset,)

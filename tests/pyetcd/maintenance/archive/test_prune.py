@@ -154,7 +154,8 @@ def test_branch_is_kept_while_it_proves_that_another_is_superseded(
     current = [recorded(backup(5 * HOUR, cluster=5), root, link, cousin, parent, parent=4)]
     branches = Branches(Storage(), Listing([[root], [link], [cousin], [parent], current], {}))
     monkeypatch.setattr(replaced, "_restorable_history", lambda _: current)
-    assert not plan_deletions(branches, [link.name.file], math.inf).deletions
+    plan = plan_deletions(branches, [link.name.file], math.inf)
+    assert (plan.deletions, [history for history, _ in plan.postponed]) == ([], [[link]])
     order = [deletion.history for deletion in plan_deletions(branches, [], math.inf).deletions]
     assert order == [[root], [cousin], [link], [parent]]
 

@@ -10,13 +10,15 @@ from pyetcd.maintenance.archive import latecomer, survivor
 from pyetcd.maintenance.archive.ambiguity import AmbiguityCheck
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Listing
-from pyetcd.maintenance.archive.changes import Position, file_name
+from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_name
 from pyetcd.maintenance.archive.choice import current_histories
 from pyetcd.maintenance.archive.full_backup import UNREADABLE, End
 from pyetcd.maintenance.archive.overview import describe_origin
 from pyetcd.maintenance.archive.recent_entries import RecentEntries
 from pyetcd.maintenance.archive.survey import describe_copy
+from pyetcd.server import commands
 from pyetcd.server.ancestry import Ancestry
+from pyetcd.v3.machine.commands import SetClock
 from raft import NORMAL, Entry
 from tests.pyetcd.maintenance.archive.sample_backups import backup, changed, recorded
 from tests.pyetcd.maintenance.archive.simulated import Storage
@@ -97,6 +99,15 @@ def test_each_shipped_entry_that_a_state_lacks_counts_as_a_revision(
 def test_copy_names_its_parent_even_if_the_location_never_held_it() -> None:
     new = recorded(backup(100, cluster=2), parent=1)
     assert describe_copy(branches_of(new), [new]).predecessors == (1,)
+
+
+def test_clock_offset_is_read_from_the_changes_if_the_full_backup_precedes_it() -> None:
+    saved = changed(backup(100), has_changes=True)
+    entries = [Entry(2, 1, NORMAL, commands.encode(1, SetClock(1000, 0)), 30)]
+    branches = branches_of(saved)
+    content = b"".join(encode(Changes(Position(1, 1), 101.0, entries)))
+    branches.location.content[f"{saved.name.folder}/{file_name(entries)}"] = content
+    assert describe_copy(branches, [saved]).offsets == (970,)
 
 
 def test_origin_mentions_other_backups_only_if_there_were_any() -> None:

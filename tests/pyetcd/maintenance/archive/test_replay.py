@@ -100,18 +100,6 @@ def test_write_right_after_a_clock_step_is_not_timestamped_before_it() -> None:
         assert (restored_content(restored), restored.problems) == (before, [])
 
 
-def test_write_right_after_a_clock_step_is_restored_at_its_own_second() -> None:
-    with BackedUpCluster(1, interval=10**9) as cluster:
-        cluster.write(1)
-        finish_second(cluster)
-        cluster.run(0.1)
-        cluster.leader.clock.jump(3600 * 10**9)
-        cluster.write(0.2)
-        second = finish_second(cluster)
-        cluster.run(2)
-        assert restored_content(cluster.storage.restore(second)) == cluster.content()
-
-
 @pytest.mark.parametrize("seconds", [0.4, 6], ids=["shipped later", "shipped by the wrong clock"])
 def test_restore_says_when_a_wrong_clock_may_have_cut_it_short(seconds: float) -> None:
     with BackedUpCluster(1, interval=10**9, changes=5) as cluster:

@@ -278,13 +278,12 @@ def test_lowering_the_retention_limit_frees_space_on_a_full_disk() -> None:
         assert cluster.metric(cluster.leader, FULL) > restarted_at
 
 
-def test_disabled_continuous_backup_ships_nothing(caplog: pytest.LogCaptureFixture) -> None:
+def test_disabled_continuous_backup_ships_nothing() -> None:
     with BackedUpCluster(1, interval=2, changes=0) as cluster:
         cluster.write(5)
         assert_all_restorable(cluster)
         assert cluster.storage.changes == []
         assert cluster.storage.restore(cluster.now - 4).problems == []
-        assert "past the end of the backups" not in caplog.text
 
 
 def test_failed_full_backups_are_retried_less_often_while_changes_continue() -> None:

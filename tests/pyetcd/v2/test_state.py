@@ -3,7 +3,7 @@
 import pytest
 
 from pyetcd.errors import CompareFailed
-from pyetcd.server.commands import Command
+from pyetcd.server.commands import BadCommand, Command, check_command
 from pyetcd.v2.commands import (
     CompareAndDelete,
     CompareAndSwap,
@@ -79,6 +79,13 @@ def test_refusal_is_a_result():
     for command in (CompareAndSwap("/k", "", "x", 0, None, False), CompareAndDelete("/k", "", 9)):
         assert isinstance(state.execute(command, NOW), CompareFailed)
     assert isinstance(state.execute(DeleteUser("nobody"), NOW), AuthError)
+
+
+@pytest.mark.parametrize("path", ["", "a", "/a/", "/a//b"])
+def test_command_with_an_unclean_path_is_refused(path: str):
+    check_command(Delete("/", True, True))
+    with pytest.raises(BadCommand, match="is not a valid key path"):
+        check_command(Delete(path, True, True))
 
 
 @pytest.mark.parametrize("wrong_seconds", [-1_400_000_000, 0, 10**9])

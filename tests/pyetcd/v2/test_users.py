@@ -145,6 +145,12 @@ def test_roles_are_granted_and_revoked():
     assert world.run(UpdateUser("a", "new", (), ("b", "c"))).subject == User("a", "new", ())
 
 
+def test_update_may_omit_the_roles_to_grant_or_revoke():
+    world = World(CreateUser("joe", "hash", ("old",), False))
+    assert world.run(UpdateUser("joe", "", ("new",), None)).subject.roles == ("new", "old")
+    assert world.run(UpdateUser("joe", "", None, ("old",))).subject.roles == ("new",)
+
+
 @pytest.mark.parametrize(
     ("command", "status", "text"),
     [

@@ -196,6 +196,7 @@ def with_event(*fields: object) -> bytes:
         with_event("set", False, NOW, ["/k", "x", 1, 1], None),
         with_event("set", False, NOW, ["/k", 7, 1, 1, None], None),
         with_event("set", False, NOW, ["/k", "x", 1, 1, [2**63, 0]], None),
+        with_event("set", False, NOW, ["/k", "x", 1, 1, [0, 2**63]], None),
     ],
 )
 def test_invalid_records_are_refused(data):

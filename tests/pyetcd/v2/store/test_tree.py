@@ -129,3 +129,15 @@ def test_freeing_removed_nodes_leaves_lent_directories_intact(count):
         tree.free_removed()
     assert not tree._removed
     assert len(lent["/d/a"]) == len(lent["/d/b"]) == count
+
+
+@pytest.mark.parametrize("is_in_path", [False, True])
+def test_one_wide_character_makes_its_whole_string_count_four_times(is_in_path: bool):
+    def node_with(text: str) -> KeyNode:
+        return KeyNode(f"/{text}", "", 1, 1, None) if is_in_path else KeyNode("/", text, 1, 1, None)
+
+    plain, wide = node_with("e" * 1000), node_with("é" + "e" * 999)
+    assert plain.size - node_with("").size == 1000
+    assert wide.size - plain.size == pytest.approx(3000, abs=3)
+    # Python stores Latin-1 text in one byte per character.
+    assert wide.overcounted_size == pytest.approx(3000, abs=100)

@@ -3,6 +3,7 @@
 import pytest
 
 from pyetcd.v3.errors import CORRUPT, INVALID_ARGUMENT, NO_SPACE, TIMED_OUT
+from pyetcd.v3.messages.auth_service import AuthRoleAddRequest
 from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
 from pyetcd.v3.messages.maintenance import (
     AlarmAction,
@@ -21,7 +22,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.services.quota import CHECK_SECONDS
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
-from tests.pyetcd.v3.services.clients import Client
+from tests.pyetcd.v3.services.clients import Client, set_quota
 
 PUT = RequestOp(request_put=PutRequest(b"b", bytes(1000)))
 DELETE = RequestOp(request_delete_range=DeleteRangeRequest(b"b"))
@@ -76,6 +77,23 @@ def test_alarm_stays_until_space_has_been_available_for_a_whole_period():
         assert alarms(client) == []
 
 
+@pytest.mark.parametrize("is_memory_limit", [True, False])
+def test_only_a_member_above_its_memory_limit_keeps_the_alarm_active(is_memory_limit, caplog):
+    """The leader has enough space, so it would clear an alarm that nobody renews."""
+    cluster = SimulatedCluster(3)
+    client, follower = Client(cluster, cluster.leader), cluster.followers[0]
+    if is_memory_limit:
+        follower.server.budget.limit_to(2000, 1 << 20)
+    else:
+        set_quota(follower, 2000)
+    assert client.ask("KV.Put", PutRequest(b"a", bytes(3000))).header
+    cluster.run(3 * CHECK_SECONDS)
+    active = [(follower.server.member_id, AlarmType.NOSPACE)]
+    assert alarms(client) == (active if is_memory_limit else [])
+    assert "deactivated" not in caplog.text
+    assert caplog.text.count("needs the NOSPACE alarm") == is_memory_limit
+
+
 def test_negative_quota_disables_the_limit():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, quota_bytes=-1)
@@ -102,6 +120,7 @@ def test_nospace_alarm_rejects_only_requests_that_need_space():
     assert client.ask("Lease.LeaseGrant", LeaseGrantRequest(60)) == NO_SPACE
     assert client.ask("KV.Txn", TxnRequest(success=[DELETE])).succeeded
     assert client.ask("KV.Compact", CompactionRequest(3)).header
+    assert client.ask("Auth.RoleAdd", AuthRoleAddRequest("operator")).header
 
 
 def test_corrupt_cluster_refuses_all_writes():
@@ -153,6 +172,15 @@ def test_listing_alarms_on_a_hung_disk_times_out():
     cluster = SimulatedCluster(1, probe_disk=True)
     client = Client(cluster, cluster.leader)
     cluster.leader.process.storage.hangs = True
+    cluster.run(5)
+    assert client.ask("Maintenance.Alarm", AlarmRequest()) == TIMED_OUT
+
+
+def test_listing_alarms_reveals_a_hung_disk_on_an_idle_member():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    cluster.leader.process.storage.hangs = True
+    client.ask("Maintenance.Alarm", AlarmRequest())
     cluster.run(5)
     assert client.ask("Maintenance.Alarm", AlarmRequest()) == TIMED_OUT
 

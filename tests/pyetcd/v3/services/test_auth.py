@@ -18,7 +18,7 @@ from pyetcd.v3.errors import (
     USER_NAME_EMPTY,
     USER_WITHOUT_PASSWORD,
 )
-from pyetcd.v3.machine.commands import RevokePermission
+from pyetcd.v3.machine.commands import RevokeLease, RevokePermission
 from pyetcd.v3.messages.auth import Permission, Type, UserAddOptions
 from pyetcd.v3.messages.auth_service import (
     AuthDisableRequest,
@@ -60,7 +60,7 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
 )
 from tests.pyetcd.server.applied import change_auth
-from tests.pyetcd.server.cluster import SimulatedCluster
+from tests.pyetcd.server.cluster import SimulatedCluster, propose
 from tests.pyetcd.v3.services.clients import Client, RecordedCall, cut_off
 from tests.pyetcd.v3.services.secured import REVOCATION, Secured, authenticate, secured
 
@@ -577,6 +577,16 @@ def test_permission_for_lease_covers_keys_that_a_lagging_member_does_not_know():
     world.cluster.run(1)
     assert [call.ended for call in calls] == [PERMISSION_REFUSED] * 3
     assert ask("Lease.LeaseRevoke", LeaseRevokeRequest(7), token=world.root).header
+
+
+def test_lease_revocation_respects_a_key_that_is_attached_just_before_it():
+    world = secured()
+    assert world.client.ask("Lease.LeaseGrant", LeaseGrantRequest(60, 7), token=world.alice).header
+    world.client.begin("KV.Put", PutRequest(b"secret", lease=7), token=world.root)
+    results = propose(world.client.member, RevokeLease(7, "alice"))
+    world.cluster.run(0.1)
+    assert [(error.code, error.message) for error in results] == [PERMISSION_REFUSED]
+    assert world.client.store.keys.get(b"secret")
 
 
 def test_lock_needs_permission_for_its_keys():

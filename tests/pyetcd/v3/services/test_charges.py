@@ -50,6 +50,8 @@ def client() -> Client:
         ("History.Changes", ChangesRequest(b"k", b"l"), STEPS),
         ("History.Compare", CompareRequest(b"k", b"l", from_revision=1), STEPS),
         ("History.Revert", RevertRequest(b"k", b"l", revision=1, dry_run=True), STEPS),
+        # The search for renames also examines the other keys of these revisions.
+        ("History.Revert", RevertRequest(b"k0", only=[*range(2, 302)], dry_run=True), STEPS + 5000),
     ],
 )
 def test_request_is_refused_above_the_budget(client, monkeypatch, name, request_, budget):

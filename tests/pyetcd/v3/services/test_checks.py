@@ -81,3 +81,13 @@ def test_waiting_messages_count_towards_the_budget_and_are_delivered_in_order(me
     server.timers.run()
     assert received.held_bytes == 0
     assert received == [*[message] * count, later, "end"]
+
+
+@pytest.mark.sources_only("replaces the server of a member")
+def test_stream_that_ends_without_a_message_is_closed_once_the_member_is_ready():
+    server, received = StartingServer(), Call()
+    checked_stream(server, METHODS["Watch.Watch"], Receiver)(received).on_end()
+    server.is_ready = True
+    server.start(None)
+    server.timers.run()
+    assert received == ["end"]

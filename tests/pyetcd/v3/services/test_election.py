@@ -16,6 +16,7 @@ from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
 from pyetcd.v3.services.election import NO_ELECTED_LEADER, NOT_LEADER
 from pyetcd.v3.store.keys import PAGE_KEYS
+from pyetcd.v3.store.ranges import PAGE_BYTES
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
 
@@ -60,6 +61,20 @@ def test_observer_receives_each_value_of_each_leader():
     assert values(canceled) == []
 
 
+def test_new_observer_on_a_lagging_member_sees_no_former_leader():
+    cluster = SimulatedCluster(3)
+    client, follower = Client(cluster, cluster.leader), Client(cluster, cluster.followers[0])
+    former = campaign(client, 0, b"former")
+    cluster.run(0.1)
+    cluster.block(client.member, follower.member)
+    client.ask("Election.Resign", ResignRequest(former))
+    campaign(client, 0, b"current")
+    observer = follower.begin("Election.Observe", LeaderRequest(b"e"))
+    cluster.heal()
+    cluster.run(1)
+    assert values(observer) == [b"current"]
+
+
 def test_thousands_of_observers_are_notified_over_several_iterations():
     cluster, client = start()
     leader = campaign(client, 1, b"one")
@@ -89,6 +104,14 @@ def test_second_campaign_of_leader_changes_its_value():
     assert campaign(client, 1, b"two") == first
     response = client.ask("Election.Leader", LeaderRequest(b"e"))
     assert (response.kv.key, response.kv.value) == (first.key, b"two")
+
+
+def test_large_value_of_a_leader_is_returned_and_leaves_no_pin():
+    _, client = start()
+    value = bytes(2 * PAGE_BYTES)
+    assert campaign(client, 1, value) == campaign(client, 1, value)
+    assert client.ask("Election.Leader", LeaderRequest(b"e")).kv.value == value
+    assert client.store.reader_count == 0
 
 
 @pytest.mark.slow

@@ -367,12 +367,27 @@ def test_revert_to_a_compacted_revision_changes_nothing():
     assert contents(client) == {"a": "2"}
 
 
+def test_revert_that_changes_nothing_is_not_in_the_log():
+    client = start(a="1")
+    index = client.member.server.raft_index
+    assert ask(client, RevertRequest(*FOLDER, revision=2)).header
+    assert client.member.server.raft_index == index
+
+
+def test_finished_requests_do_not_keep_the_history_pinned():
+    client = start(a="1")
+    for request in ChangesRequest(*FOLDER), CompareRequest(*FOLDER), RevertRequest(*FOLDER, 1):
+        assert ask(client, request).header
+        assert client.store.reader_count == 0
+
+
 def test_revert_of_too_many_keys_reports_the_count(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(history, "MAX_REVERTED", 2)
     client = start(a="1", b="1", c="1")
     _, text = ask(client, RevertRequest(*FOLDER, revision=1))
     assert "3 keys would change: revert its subfolders" in text
     assert len(contents(client)) == 3
+    assert ask(client, RevertRequest(*FOLDER, revision=2)).deleted == 2
 
 
 def test_all_members_revert_in_the_same_way():
@@ -429,6 +444,34 @@ def test_undo_of_a_rename_does_not_overwrite_the_only_copy_of_a_value():
     assert contents(client) == {"a": "default", "x": "1"}
 
 
+def test_undo_keeps_the_only_copy_of_a_value_that_several_old_names_had():
+    client = start(a="1", b="1")
+    merged = rename(client, a="x")
+    deleted = client.ask("KV.DeleteRange", DeleteRangeRequest(b"f/b")).header.revision
+    for key in "ab":
+        put(client, key, "default")
+    ask(client, RevertRequest(*FOLDER, only=[merged, deleted]))
+    assert contents(client) == {"a": "default", "b": "default", "x": "1"}
+
+
+def test_undo_of_a_rename_skips_a_new_name_that_has_changed_since():
+    client = start(a="1", b="2")
+    moved = rename(client, a="x", b="y")
+    put(client, "a", "default")
+    put(client, "x", "edited")
+    assert not kept(ask(client, RevertRequest(*FOLDER, only=[moved])))
+    assert contents(client) == {"a": "default", "b": "2", "x": "edited"}
+
+
+def test_copy_of_an_overwritten_value_is_not_a_rename():
+    client = start(a="1")
+    put(client, "backup", "1")
+    put(client, "a", "2")
+    put(client, "a", "3")
+    ask(client, RevertRequest(*FOLDER, only=[3, 4]))
+    assert contents(client) == {"a": "3"}
+
+
 def test_undo_is_complete_if_the_old_name_has_the_value_again():
     client = start(a="1")
     moved = rename(client, a="x")
@@ -475,6 +518,16 @@ def test_revert_keeps_the_new_name_if_a_program_has_leased_the_old_one():
     assert contents(client) == {"a": "busy", "b": "2", "x": "1"}
 
 
+def test_revert_deletes_a_new_name_that_no_longer_has_the_renamed_value():
+    client = start(a="1")
+    before = client.store.revision
+    rename(client, a="x")
+    put(client, "x", "unwanted")
+    put(client, "a", "busy", client.ask("Lease.LeaseGrant", LeaseGrantRequest(60)).ID)
+    ask(client, RevertRequest(*FOLDER, before))
+    assert contents(client) == {"a": "busy"}
+
+
 def test_revert_finds_the_rename_of_a_key_that_was_deleted_again_later():
     client = start(a="1")
     before = client.store.revision
@@ -482,6 +535,18 @@ def test_revert_finds_the_rename_of_a_key_that_was_deleted_again_later():
     put(client, "a", "2")
     rename(client, a="y")
     put(client, "a", "busy", client.ask("Lease.LeaseGrant", LeaseGrantRequest(60)).ID)
+    assert kept(ask(client, RevertRequest(*FOLDER, before))) == {"x": "a"}
+
+
+def test_revert_ignores_deletions_before_its_revision_when_it_looks_for_renames():
+    client = start(a="old")
+    client.ask("KV.DeleteRange", DeleteRangeRequest(b"f/a"))
+    put(client, "a", "1")
+    before = client.store.revision
+    rename(client, a="x")
+    lease = client.ask("Lease.LeaseGrant", LeaseGrantRequest(60)).ID
+    for key in "a", "new":
+        put(client, key, "busy", lease)
     assert kept(ask(client, RevertRequest(*FOLDER, before))) == {"x": "a"}
 
 

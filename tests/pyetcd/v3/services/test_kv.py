@@ -73,6 +73,9 @@ def test_member_without_quorum_serves_only_serializable_reads():
     range_a = RequestOp(request_range=RangeRequest(b"a", serializable=True))
     assert client.ask("KV.Range", RangeRequest(b"a", serializable=True)).count == 1
     assert client.ask("KV.Txn", TxnRequest(success=[range_a])).succeeded
+    linearizable = RequestOp(request_range=RangeRequest(b"a"))
+    for other in linearizable, RequestOp(request_txn=TxnRequest(success=[linearizable])):
+        assert client.ask("KV.Txn", TxnRequest(success=[range_a], failure=[other])) == refusal
     # A transaction that only compares must not compare stale data.
     assert client.ask("KV.Txn", TxnRequest([Compare(key=b"a", version=1)])) == refusal
 
@@ -101,6 +104,8 @@ def test_write_above_the_limits_is_refused():
     client = Client(cluster, cluster.leader, max_request_bytes=1000, max_txn_operations=2)
     assert client.ask("KV.Put", PutRequest(b"a", bytes(990))).header
     assert client.ask("KV.Put", PutRequest(b"a", bytes(1000))) == REQUEST_TOO_LARGE
+    puts = [RequestOp(request_put=PutRequest(key, bytes(600))) for key in (b"a", b"b")]
+    assert client.ask("KV.Txn", TxnRequest(success=puts)) == REQUEST_TOO_LARGE
     delete = RequestOp(request_delete_range=DeleteRangeRequest(b"a"))
     code, _ = client.ask("KV.Txn", TxnRequest(success=[delete] * 3))
     assert code == INVALID_ARGUMENT

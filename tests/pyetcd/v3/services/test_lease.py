@@ -85,3 +85,16 @@ def test_time_to_live_counts_down():
     cluster.run(7)
     response = client.ask("Lease.LeaseTimeToLive", LeaseTimeToLiveRequest(-7))
     assert (response.TTL, response.grantedTTL) == (-1, 0)
+
+
+def test_holders_of_revoked_leases_are_forgotten():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    service = client.open("Lease.LeaseKeepAlive")[1]._service
+    for lease_id in range(1, 3000):
+        client.store.grant_lease(lease_id, 60, now=0)
+        service.note_holder(lease_id, "alice", "127.0.0.1:1")
+        if lease_id > 1:
+            client.store.revoke_lease(lease_id)
+    assert 1 in service.holders
+    assert len(service.holders) < 1500

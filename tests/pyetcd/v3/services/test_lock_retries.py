@@ -172,6 +172,17 @@ def test_waiter_that_gives_up_after_a_retry_leaves_the_queue(begin):
     assert keys(client) == [b"l/1"]
 
 
+def test_waiter_can_give_up_just_after_its_key_was_deleted(begin):
+    cluster, client = start()
+    lock(cluster, client, 1)
+    waiter = begin(client, 2)
+    cluster.run(0.1)
+    client.store.revoke_lease(2)
+    waiter.cancel()
+    cluster.run(0.1)
+    assert keys(client) == [b"l/1"]
+
+
 @pytest.mark.slow
 @pytest.mark.every_build
 def test_withdrawal_is_retried_until_the_member_reaches_a_leader(begin):

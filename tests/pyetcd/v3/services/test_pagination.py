@@ -71,6 +71,13 @@ def test_long_keys_are_split_like_large_values() -> None:
     assert max(sizes) < 2 * LARGE
 
 
+def test_message_with_many_short_fields_is_sent_in_bounded_pieces() -> None:
+    response = RangeResponse(kvs=[KeyValue(b"k", value=bytes(PIECE_BYTES // 10))] * COUNT)
+    pieces = [*binary_pieces(response)]
+    assert b"".join(pieces) == response.encode()
+    assert PIECE_BYTES // 2 < max(map(len, pieces)) <= PIECE_BYTES
+
+
 NUMBERS = st.builds(lambda bits, less: (1 << bits) - less, st.integers(1, 62), st.integers(0, 1))
 SIZES = st.sampled_from([0, 1, 100, 127, 128, 16_370, 16_383, 16_384, 40_000, 1 << 21])
 VERSIONS = st.builds(

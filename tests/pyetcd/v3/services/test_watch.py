@@ -22,7 +22,7 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
 )
 from pyetcd.v3.services.leader_check import MAX_MISSES
-from pyetcd.v3.services.watch import STOPPED_PER_STEP, STREAM_BYTES, WATCH_BYTES
+from pyetcd.v3.services.watch import DUPLICATE_ID, STOPPED_PER_STEP, STREAM_BYTES, WATCH_BYTES
 from pyetcd.v3.services.watch_delivery import HISTORY_LIMIT, WATCHES_PER_STEP, OneWatch
 from pyetcd.v3.store.ranges import PAGE_BYTES
 from pyetcd.v3.store.watchers import AT_ONCE_BYTES, CHANGE_BYTES, LISTED_BYTES, WATCHER_BYTES
@@ -62,10 +62,15 @@ def test_client_that_stalls_within_a_large_revision_is_cut_off_by_a_compaction(m
     monkeypatch.setattr(store, "watch", read_and_stall)
     create(requests, range_end=b"b", start_revision=store.revision)
     cluster.run(0.1)
+    store.compact(store.revision)
     store.put(PutRequest(b"other"))
     cluster.run(2)
-    assert call.ended is None
-    store.compact(store.revision)
+    assert call.ended is None, "its own revision is still readable"
+    with monkeypatch.context() as patch:
+        patch.setattr(type(call), "is_stalled", False)
+        store.compact(store.revision)
+        cluster.run(1)
+    assert call.ended is None, "a client that makes progress may finish"
     cluster.run(1)
     assert call.ended == (UNAVAILABLE, "the client reads too slowly")
 
@@ -185,6 +190,7 @@ def test_watches_send_a_revision_that_exceeds_the_budget_one_at_a_time():
         cluster.run(1)
         ((response, done),) = held
         assert len(response.whole().events) == 4 * HISTORY_LIMIT
+        assert response.is_reserved, "the transport would wait for the same memory again"
         del response, held[0]
         done()
     assert budget.used == 3 * CONNECTION_BYTES
@@ -349,6 +355,19 @@ def test_progress_of_two_hundred_watches_is_sent_in_one_step():
     assert len(call.take()) == 1
 
 
+def test_watch_that_is_cancelled_between_two_steps_gets_no_progress_notification():
+    cluster = SimulatedCluster(1)
+    call, requests = Client(cluster, cluster.leader).open("Watch.Watch")
+    for _ in range(202):
+        create(requests, progress_notify=True)
+    steps = requests._notify([*requests._watches])
+    next(steps)
+    requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(200)))
+    call.take()
+    finish(steps)
+    assert [message.watch_id for message in call.take()] == [201]
+
+
 def test_idle_watch_is_notified_of_progress():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader, watch_progress_seconds=10)
@@ -390,6 +409,29 @@ def test_progress_is_not_reported_for_future_watch():
     assert not call.messages
     put(cluster, 2)
     assert revisions(call) == [3]
+
+
+def test_progress_is_reported_again_once_a_future_watch_is_cancelled():
+    cluster = SimulatedCluster(1)
+    put(cluster)
+    call, requests = Client(cluster, cluster.leader).open("Watch.Watch")
+    for start_revision in 2, 100:
+        create(requests, start_revision=start_revision)
+    cluster.run(0.1)
+    requests.on_message(WatchRequest(progress_request=WatchProgressRequest()))
+    requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(1)))
+    call.take()
+    requests.on_message(WatchRequest(progress_request=WatchProgressRequest()))
+    assert [(message.watch_id, message.header.revision) for message in call.take()] == [(-1, 2)]
+
+
+def test_client_can_choose_a_watch_id_that_is_not_in_use():
+    cluster = SimulatedCluster(1)
+    call, requests = Client(cluster, cluster.leader).open("Watch.Watch")
+    for watch_id in 7, 8, 7:
+        create(requests, watch_id=watch_id)
+    responses = [(message.watch_id, message.cancel_reason) for message in call.take()]
+    assert responses == [(7, ""), (8, ""), (-1, DUPLICATE_ID)]
 
 
 def test_canceled_watch_receives_no_event():
@@ -551,6 +593,48 @@ def test_large_previous_values_are_sent_in_steps():
     assert max(sizes) < 2 * PAGE_BYTES
 
 
+def test_fragments_are_as_large_as_the_limit_allows_and_never_empty():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, max_request_bytes=1000)
+    call, requests = client.open("Watch.Watch")
+    create(requests, range_end=b"b", fragment=True)
+    call.take()
+    # As in etcd, the limit is 512 KiB above that on requests.
+    sizes = {b"a1": 600_000, b"a2": 200_000, b"a3": 200_000, b"a4": 200_000}
+    puts = [RequestOp(request_put=PutRequest(key, bytes(size))) for key, size in sizes.items()]
+    client.store.txn(TxnRequest(success=puts))
+    cluster.run(0.1)
+    fragments = [(len(message.events), message.fragment) for message in call.take()]
+    assert fragments == [(1, True), (2, True), (1, False)]
+
+
+@pytest.mark.parametrize("fits", [True, False])
+def test_large_event_counts_towards_the_budget_until_it_is_sent(fits):
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    call, requests = client.open("Watch.Watch")
+    create(requests)
+    held_bytes = call.held_bytes
+    if not fits:
+        call.budget_bytes = held_bytes
+    client.store.put(PutRequest(b"a", bytes(2 * PAGE_BYTES)))
+    cluster.run(0.1)
+    assert call.held_bytes == held_bytes
+    assert (revisions(call), call.is_closed) == (([2], False) if fits else ([], True))
+
+
+def test_watch_releases_the_memory_for_a_large_revision_that_has_no_events_for_it():
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader)
+    for number in range(HISTORY_LIMIT + 1):
+        client.store.put(PutRequest(b"k%d" % number))
+    client.store.delete_range(DeleteRangeRequest(b"k", b"l"))
+    call, requests = client.open("Watch.Watch")
+    create(requests, range_end=b"b", start_revision=client.store.revision)
+    cluster.run(0.1)
+    assert call.account.budget.used == CONNECTION_BYTES
+
+
 def test_bug_in_sending_an_event_closes_only_that_stream():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)
@@ -609,6 +693,23 @@ def test_requests_that_waited_for_a_permission_check_are_released_from_the_budge
     cluster.run(0.1)
     assert [response.canceled for response in call.take()] == [False] * 3 + [True] * 3
     assert call.held_bytes == STREAM_BYTES
+
+
+def test_request_does_not_overtake_those_that_waited_for_a_permission_check():
+    cluster = SimulatedCluster(1)
+    call, requests = Client(cluster, cluster.leader).open("Watch.Watch", token="any")
+    responses = []
+
+    def cancel_second_watch(response):
+        responses.append((response.watch_id, response.canceled))
+        if len(responses) == 1:
+            requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(1)))
+
+    call.send = cancel_second_watch
+    for _ in range(2):
+        create(requests)
+    cluster.run(0.1)
+    assert responses == [(0, False), (1, False), (1, True)]
 
 
 def test_stalled_client_piles_up_no_cancelled_watches_and_holds_no_history():

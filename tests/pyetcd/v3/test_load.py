@@ -6,7 +6,14 @@ from types import SimpleNamespace
 import pytest
 
 from pyetcd.v3.load import MAX_NAME_LENGTH, WINDOW_SECONDS, Load
-from pyetcd.v3.messages.rpc import PutRequest
+from pyetcd.v3.messages.rpc import (
+    Compare,
+    DeleteRangeRequest,
+    PutRequest,
+    RangeRequest,
+    RequestOp,
+    TxnRequest,
+)
 from pyetcd.v3.services.top import prefix_of
 
 
@@ -62,6 +69,22 @@ def test_memory_is_bounded_for_any_keys_users_and_addresses():
     assert {(len(record.user), len(record.key) <= MAX_NAME_LENGTH) for record in second} == {
         (128, True)
     }
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [
+        RequestOp(request_range=RangeRequest(b"k")),
+        RequestOp(request_put=PutRequest(b"k")),
+        RequestOp(request_delete_range=DeleteRangeRequest(b"k")),
+        RequestOp(request_txn=TxnRequest([Compare(key=b"k")])),
+    ],
+)
+def test_transaction_is_attributed_to_its_first_key(operation):
+    load = Clocked()
+    call = SimpleNamespace(remote_address="client:1")
+    load.sampler.count(call, TxnRequest(success=[operation]), 10, True)
+    assert [source.key for source in load.seconds[-1]] == [b"k"]
 
 
 @pytest.mark.parametrize(

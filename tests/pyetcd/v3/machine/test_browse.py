@@ -217,3 +217,14 @@ def test_usage_names_the_largest_children_first() -> None:
     while usage.step(store.keys):
         pass
     assert [child.key for child in usage.response.largest] == [b"/large", b"/many/", b"/small"]
+
+
+def test_usage_omits_the_smallest_children_above_its_limit() -> None:
+    store = Store()
+    for size in range(browse.MAX_LARGEST + 1):
+        store.put(PutRequest(b"/%04d" % size, bytes(size)))
+    usage = browse.Usage(ALL_KEYS, b"")
+    while usage.step(store.keys):
+        pass
+    sizes = [int(child.key[1:]) for child in usage.response.largest]
+    assert sizes == list(range(browse.MAX_LARGEST, 0, -1))

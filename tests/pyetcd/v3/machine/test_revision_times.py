@@ -80,6 +80,17 @@ def test_revisions_before_the_clock_is_first_set_have_no_time():
     assert known.known_since(-1, 3) == (2, NOON // SECOND)
 
 
+def test_members_that_disagree_on_earlier_times_agree_once_the_clock_is_set():
+    snapshots = []
+    for now in SECOND, 3 * SECOND:
+        state = V3State()
+        write(state, now)
+        revision = write(state, 4 * SECOND)
+        state.revision_times.set_clock(5 * SECOND, NOON, revision, revision)
+        snapshots.append([*state.revision_times.capture()])
+    assert snapshots[0] == snapshots[1]
+
+
 def test_next_leader_timestamps_the_changes_since_its_election():
     """Cluster time stood still for an hour, and a client was faster than the clock."""
     state = dated()
@@ -213,6 +224,13 @@ def test_snapshot_of_members_without_a_clock_has_the_old_format():
 def test_damaged_times_are_refused(record: list[object]):
     with pytest.raises(ValueError, match=r"."):
         RevisionTimes().take(record)
+
+
+def test_unknown_user_of_a_revision_before_a_jump_is_refused():
+    times = RevisionTimes()
+    assert times.take(["times", [], [["earlier", [], [[1, 1]]]]])
+    with pytest.raises(ValueError, match="user of a revision is missing"):
+        times.take(["times", [], ["ann"]])
 
 
 def test_runs_forget_revisions_that_are_too_far_apart():
@@ -391,6 +409,6 @@ def test_times_and_authors_survive_a_jump_and_a_snapshot() -> None:
     finish(restored.restore_in_steps(state.capture()))()
     noon, origin_of = NOON // SECOND, restored.revision_times.origin_of
     assert (origin_of(old), origin_of(new)) == (Origin(noon + 5, "ann"), Origin(noon + 101, "bob"))
-    assert origin_of(jump).user == ""
+    assert origin_of(jump) == Origin(noon + 100, "")
     restored.execute(Compact(new), 8 * SECOND)
     assert origin_of(old) == Origin(noon + 5, "")

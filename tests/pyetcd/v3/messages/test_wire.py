@@ -17,3 +17,9 @@ def test_revisions_of_a_restored_cluster_do_not_flood_the_cache():
     for revision in range(6 << 40, (6 << 40) + 1_000):
         wire.varint(revision)
     assert len(wire._LONG) == 1
+
+
+def test_cache_is_bounded_for_any_number_of_lease_ids():
+    for lease_id in range(1 << 60, (1 << 60) + 5_000):
+        wire.varint(lease_id)
+    assert len(wire._LONG) < 2_500

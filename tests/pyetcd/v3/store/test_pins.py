@@ -127,6 +127,48 @@ def test_versions_are_kept_once_and_until_their_last_reader_finishes():
     assert store.pinned_size == 0
 
 
+def test_versions_are_dropped_when_their_reader_finishes():
+    store = filled(10)
+    pin = store.pin(b"k", b"l", store.revision)
+    rewrite(store, 10)
+    assert len([*pin.kept.names(b"k", b"l")]) == 10
+    pin.release()
+    free(store)
+    assert [*pin.kept.names(b"k", b"l")] == []
+
+
+def test_range_ignores_a_newer_key_that_is_kept_for_another_reader():
+    store = filled(300)
+    steps, expected = store.range_in_steps(ALL), store.range(ALL)
+    store.put(PutRequest(b"k100-new"))
+    store.pin(b"k", b"l", store.revision)
+    store.put(PutRequest(b"k100-new"))
+    rewrite(store, 300)
+    assert all(read_twice(steps, expected))
+
+
+def test_count_at_a_past_revision_ignores_keys_that_were_created_since():
+    store = filled(300)
+    past = RangeRequest(b"k", b"l", revision=store.revision)
+    for key in b"k-new", b"outside":
+        store.put(PutRequest(key))
+    response = next(filter(None, store.range_in_steps(past).responses()))
+    assert response.count == store.range(past).count == 300
+
+
+@pytest.mark.parametrize(
+    ("options", "collects"),
+    [
+        ({}, False),
+        ({"sort_target": SortTarget.VALUE}, True),
+        ({"sort_target": SortTarget.VALUE, "limit": 1}, False),
+    ],
+)
+def test_only_a_range_that_collects_many_keys_reserves_memory(options, collects):
+    steps = filled(300).range_in_steps(RangeRequest(b"k", b"l", **options))
+    assert (steps.collected_bytes > 0) == collects
+
+
 @pytest.mark.parametrize("chunks_read", [0, 1, 100])
 def test_capture_releases_its_pin_whenever_it_is_abandoned(chunks_read):
     store = filled()
@@ -145,12 +187,13 @@ def test_transaction_that_reads_too_much_leaves_no_pin():
     assert store.reader_count == 0
 
 
-def test_keys_after_the_limit_are_not_kept():
+@pytest.mark.parametrize("limit", [300, 2 * keys.PAGE_KEYS])
+def test_keys_after_the_limit_are_not_kept(limit):
     store = filled()
-    steps = store.range_in_steps(RangeRequest(b"k", b"l", limit=300))
+    steps = store.range_in_steps(RangeRequest(b"k", b"l", limit=limit))
     assert [*steps.responses()]
     rewrite(store)
-    assert store.pinned_size == 300 * VERSION_BYTES
+    assert store.pinned_size == limit * VERSION_BYTES
 
 
 def test_keys_that_are_sent_are_freed():
@@ -177,6 +220,17 @@ def test_readers_that_share_too_much_pinned_memory_are_interrupted_together():
     assert not asked
     store.pins.interrupt_largest(store.pinned_size - 1, 5.0)
     assert asked == {"first": 5.0, "second": 5.0}
+
+
+def test_only_the_largest_readers_that_cover_the_excess_are_blamed_for_the_delay():
+    store, asked = filled(6), {}
+    ranges = {"small": (b"k000", b"k001"), "medium": (b"k001", b"k003"), "large": (b"k003", b"l")}
+    for name, bounds in ranges.items():
+        pin = store.pin(*bounds, store.revision)
+        pin.interrupt = lambda _, seconds, name=name: asked.update({name: seconds})
+    rewrite(store, 6)
+    store.pins.interrupt_largest(VERSION_BYTES, 5.0)
+    assert asked == {"large": 5.0, "medium": 5.0, "small": 0.0}
 
 
 def test_pin_on_replaced_keys_is_interrupted():

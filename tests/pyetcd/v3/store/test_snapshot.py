@@ -118,6 +118,7 @@ COLUMNS = ([b"k"], [1], [1], [1], [b"v"], [0])
         ([b"\xc1"], "invalid msgpack"),
         (damaged(0, ["v2"]), "has no valid header"),
         (damaged(0, ["v3", 3003, 1, [[7, 60]]]), "malformed lease"),
+        ([msgpack.packb(["v3", 1, 1, [[7, 60, 1]] * 2])], "duplicate lease ID"),
         (damaged(0, ["v3", 3003, 1, []]), "unknown lease"),
         (damaged(0, ["v3", 9, 1, [[7, 60, 1]]]), "does not end at the store's revision"),
         (damaged(-1, ["other"]), "unexpected or malformed record"),

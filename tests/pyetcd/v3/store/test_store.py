@@ -8,6 +8,8 @@ import pytest
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages.rpc import (
     Compare,
+    CompareResult,
+    CompareTarget,
     DeleteRangeRequest,
     PutRequest,
     RangeRequest,
@@ -31,6 +33,22 @@ def test_nested_comparisons_see_the_state_before_the_transaction() -> None:
     put = RequestOp(request_put=PutRequest(b"a"))
     store.txn(TxnRequest(success=[put, RequestOp(request_txn=nested)]))
     assert [kv.key for kv in store.range(RangeRequest(b"a", b"\0")).kvs] == [b"a", b"new"]
+
+
+@pytest.mark.parametrize("target", CompareTarget)
+def test_comparison_without_an_operand_uses_zero_or_the_empty_value(target: CompareTarget) -> None:
+    store = Store()
+    store.grant_lease(7, 60, now=0)
+    store.put(PutRequest(b"a", b"value", lease=7))
+    assert store.txn(TxnRequest([Compare(CompareResult.GREATER, target, b"a")])).succeeded
+
+
+def test_value_comparison_uses_its_operand() -> None:
+    store = Store()
+    store.put(PutRequest(b"a", b"1"))
+    for value in b"", b"1", b"2":
+        compare = Compare(target=CompareTarget.VALUE, key=b"a", value=value)
+        assert store.txn(TxnRequest([compare])).succeeded == (value == b"1")
 
 
 def test_key_that_is_deleted_and_put_in_one_transaction_is_new() -> None:

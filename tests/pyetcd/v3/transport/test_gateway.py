@@ -457,6 +457,46 @@ def test_large_message_does_not_overtake_queued_ones(wire, service, timers):
     assert ids == list(range(1, 501))
 
 
+@pytest.mark.parametrize("has_large_message", [False, True])
+def test_queued_messages_count_as_backlog_and_memory_until_they_are_sent(
+    wire, service, timers, has_large_message
+):
+    wire.send(request("POST", "/v3/watch"))
+    call, budget = service.call, wire.listener.budget
+    call.send(WatchResponse())
+    used = budget.used
+    for _ in range(2):
+        call.send(Encoded(WatchResponse(cancel_reason="x" * (budget.window // 2)).encode()))
+    assert call.is_backlogged
+    assert budget.used > used + budget.window
+    if has_large_message:
+        call.send_large(WatchResponse(), lambda: None)
+    timers.run()
+    wire.settle()
+    assert not call.is_backlogged
+    assert budget.used <= used
+
+
+def test_stream_is_backlogged_while_its_client_does_not_read(wire, service, timers):
+    wire.send(request("POST", "/v3/watch"))
+    service.call.send(WatchResponse())
+    assert not service.call.is_stalled
+    wire.transport.blocked = True
+    for _ in range(3):
+        service.call.send(WatchResponse(cancel_reason="x" * wire.listener.budget.window))
+        timers.run()
+    assert service.call.is_backlogged
+
+
+def test_stream_continues_after_a_large_message(wire, service, timers, counts):
+    wire.send(request("POST", "/v3/watch"))
+    for _ in range(2):
+        service.call.send_large(WatchResponse(), lambda: None)
+        timers.run()
+        service.call.send(WatchResponse())
+    assert len(wire.settle().response().chunks) == counts["Watch.Watch"].sent == 4
+
+
 def test_nothing_is_sent_after_a_stream_error(wire, service, timers):
     wire.send(request("POST", "/v3/watch"))
     for _ in range(3):

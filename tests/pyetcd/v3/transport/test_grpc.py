@@ -7,7 +7,7 @@ import queue
 import ssl
 from collections.abc import Iterator
 from contextlib import closing
-from itertools import chain, count
+from itertools import chain, count, groupby
 from pathlib import Path
 from typing import Any
 
@@ -286,6 +286,14 @@ def test_client_at_its_limit_is_refused_only_if_it_overruns_the_window() -> None
     assert budget.used == CONNECTION_BYTES + budget.limit * 7 // 8
 
 
+@pytest.mark.parametrize("excess", [0, 1])
+def test_stream_message_above_the_size_limit_is_refused_by_its_prefix(excess: int) -> None:
+    connection, call = open_watch(Timers())
+    prefix = ((2 << 20) + excess).to_bytes(5, "big")
+    connection.receive(f.frame(f.DATA, 0, f.number(1), prefix))
+    assert call.is_closed == bool(excess)
+
+
 def test_cancelled_stream_drops_the_messages_that_are_waiting() -> None:
     timers, services = Timers(), FakeServices()
     connection = open_stream("Watch.Watch", timers, services)
@@ -512,6 +520,19 @@ def test_large_response_is_encoded_over_several_iterations() -> None:
     assert len(data) == 5 + int.from_bytes(data[:5], "big")
     response = RangeResponse.decode(data[5:])
     assert (response.count, [kv.key for kv in response.kvs]) == (3, [b"0", b"1", b"2"])
+
+
+def test_stream_of_large_messages_has_headers_once_and_then_trailers() -> None:
+    timers, services = Timers(), FakeServices()
+    parts = [RangeStreamResponse(RangeResponse(count=count)) for count in (1, 2)]
+    services.methods["KV.RangeStream"] = lambda _, call: call.answer(Parts("", lambda: parts))
+    connection = open_stream("KV.RangeStream", timers, services)
+    connection.receive(f.frame(f.DATA, f.END_STREAM, f.number(1), prefixed(RangeRequest(b"a"))))
+    timers.run()
+    connection.turn()
+    kinds = [frame.kind for frame in connection.frames() if frame.kind in (f.HEADERS, f.DATA)]
+    assert [kind for kind, _ in groupby(kinds)] == [f.HEADERS, f.DATA, f.HEADERS]
+    assert kinds.count(f.HEADERS) == 2
 
 
 def test_multi_part_stream_waits_for_a_slow_client() -> None:

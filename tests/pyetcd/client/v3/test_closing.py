@@ -1,14 +1,16 @@
 """A client that is closed while others wait for it."""
 
 import asyncio
-from collections.abc import Callable
-from threading import Thread
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from threading import Event, Thread
 from typing import Any
 
 import pytest
 
 from pyetcd.client import AsyncClient, Client, ClientError
 from pyetcd.client.v3.lease import _kept
+from pyetcd.client.v3.loop_call import Latch
 from pyetcd.testing import Server
 from tests.raft.transport.members import until
 
@@ -58,3 +60,43 @@ def test_blocking_client_does_not_retain_finished_calls_or_leases(etcd: Server) 
             pass
         assert lease not in _kept
         assert not client._calls
+
+
+@pytest.mark.asyncio
+async def test_observer_stops_when_its_context_exits(etcd: Server) -> None:
+    async with AsyncClient(etcd.url) as client:
+        async with client.observe("e", wait_seconds=5) as leaders:
+            assert await anext(leaders) is None
+        with pytest.raises(ClientError, match="`with` block exited"):
+            await anext(leaders)
+
+
+@pytest.mark.parametrize("is_context", [False, True])
+def test_interrupted_blocking_call_is_cancelled(
+    etcd: Server, monkeypatch: pytest.MonkeyPatch, is_context: bool
+) -> None:
+    started, cancelled = Event(), Event()
+
+    async def hang() -> None:
+        started.set()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            cancelled.set()
+
+    @asynccontextmanager
+    async def hang_on_entry() -> AsyncIterator[None]:
+        yield await hang()
+
+    def interrupt(_: Latch) -> None:
+        started.wait()
+        raise KeyboardInterrupt
+
+    with Client(etcd.url) as client:
+        with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):  # noqa: PT012
+            patch.setattr(Latch, "wait", interrupt)
+            if is_context:
+                client._hold(hang_on_entry()).__enter__()
+            else:
+                client._run(hang())
+        assert cancelled.wait(20)

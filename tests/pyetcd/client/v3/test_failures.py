@@ -106,6 +106,15 @@ async def test_rejected_watch_and_registration_report_the_reason(etcd: Server) -
                 raise AssertionError("registered")
 
 
+async def test_registration_does_not_poll_its_key_continuously(etcd: Server) -> None:
+    requests: list[str] = []
+    async with AsyncClient(etcd.url) as client:
+        client._endpoints._trace = requests.append
+        async with client.register("a", "1", ttl_seconds=1000):
+            await client.get("a")
+    assert not any("kv/txn" in request for request in requests)
+
+
 async def test_registration_with_a_value_of_the_wrong_type_is_refused(relay: Relay) -> None:
     async with relay.client() as client:
         with pytest.raises(TypeError):

@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import suppress
 from random import Random
 from socket import gethostname
+from typing import Any
 
 import pytest
 import pytest_asyncio
@@ -121,6 +122,87 @@ async def test_owner_learns_on_exit_that_the_lock_was_lost(client: AsyncClient, 
 
     with pytest.raises(LeaseLost):
         await hold()
+
+
+async def test_lock_is_not_acquired_if_its_key_is_refused(
+    etcd: Server, client: AsyncClient
+) -> None:
+    etcd.disturb_next_write("refused", key="l/", prefix=True)
+    with pytest.raises(Refused, match="too many requests"):
+        async with client.lock("l"):
+            raise AssertionError("entered without a key")
+
+
+async def test_lock_is_lost_if_its_ttl_passes_while_the_event_loop_is_blocked(
+    client: AsyncClient,
+) -> None:
+    with pytest.raises(LeaseLost):  # noqa: PT012
+        async with client.lock("l", ttl_seconds=1000) as lock:
+            lock.lease._renewal.stop()
+            assert not lock.is_held
+
+
+async def test_adopted_lease_is_no_longer_held_after_its_lock(client: AsyncClient) -> None:
+    async with client.lock("l", lease=await client.lease_grant(1000)) as lock:
+        assert lock.lease.is_held
+    assert not lock.lease.is_held
+
+
+async def test_waiter_does_not_poll_continuously(client: AsyncClient) -> None:
+    await client.put("l/holder", "")
+    requests: list[str] = []
+    client._endpoints._trace = requests.append
+    with pytest.raises(TimeoutError):
+        async with client.lock("l", ttl_seconds=1000, wait_seconds=0.05):
+            pass
+    # One transaction creates the key, and one reads the queue.
+    assert sum("kv/txn" in request for request in requests) <= 2
+
+
+async def test_waiter_whose_watch_is_refused_raises(
+    client: AsyncClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    refusals = [Refused(403)]
+
+    async def refuse(*_: object, **__: object) -> None:
+        raise refusals.pop() if refusals else AssertionError("retried")
+
+    await client.put("l/holder", "")
+    monkeypatch.setattr(client._gateway, "open", refuse)
+    with pytest.raises(Refused):
+        async with client.lock("l"):
+            pass
+
+
+async def test_deletion_of_a_cancelled_waiter_does_not_overtake_its_creation(
+    client: AsyncClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    call, is_delayed, proceed = client._gateway.call, asyncio.Event(), asyncio.Event()
+
+    async def delay_put(*args: Any, **options: Any) -> Any:
+        if "request_put" in str(args):
+            is_delayed.set()
+            await proceed.wait()
+            response = await call(*args, **options)
+            order.append("created")
+            return response
+        if "request_delete_range" in str(args):
+            order.append("deleting")
+        return await call(*args, **options)
+
+    async def acquire() -> None:
+        async with client.lock("l", lease=lease):
+            pass
+
+    order: list[str] = []
+    lease = await client.lease_grant(1000)
+    monkeypatch.setattr(client._gateway, "call", delay_put)
+    task = asyncio.create_task(acquire())
+    await is_delayed.wait()
+    task.cancel()
+    proceed.set()
+    await asyncio.wait([task])
+    assert order == ["created", "deleting"]
 
 
 async def test_decorated_function_owns_the_lock_during_each_call(

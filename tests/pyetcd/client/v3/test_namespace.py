@@ -115,6 +115,8 @@ def test_permissions_are_relative_and_clipped(any_client: Client, any_server: Se
             Permission("write", "k"),
             Permission("read", "x", "y"),
         )
+        any_client.role_grant_permission("r", "readwrite", "", prefix=True)
+        assert Permission("readwrite", "\0", "\0") in app.role_get("r")
     finally:
         any_client.role_delete("r")
 

@@ -76,7 +76,7 @@ def test_conflicting_write_retries_the_function(
         stm.put("copy", repr(seen[-1]))
 
     store(before)
-    client.stm(copy)
+    client.stm(copy, wait_seconds=60)
     assert seen == [before, after]
     assert client.get_value("copy") == repr(after).encode()
 

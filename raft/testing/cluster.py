@@ -110,7 +110,7 @@ class Cluster(Generic[A]):
         loop = asyncio.get_running_loop()
         if isinstance(loop, VirtualLoop):
             loop.thread_seconds = 5 * max(
-                computer.write_seconds for computer in self._computers.values()
+                (computer.write_seconds for computer in self._computers.values()), default=0
             )
 
     def url(self, server_id: int) -> str:

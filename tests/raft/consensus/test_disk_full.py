@@ -186,6 +186,15 @@ def test_leader_refuses_proposals_if_one_follower_is_full_and_another_has_stoppe
         leader.core.propose(b"a")
 
 
+def test_disk_that_has_space_again_is_not_blamed_for_a_later_outage() -> None:
+    leader = make_followed_leader(check_quorum=False)
+    leader.receive(2, AppendResponse(DISK_FULL))
+    leader.receive(2, HeartbeatResponse(0))
+    leader.do(lambda core: core.propose(b"a"))
+    leader.tick(30)
+    leader.core.propose(b"b")
+
+
 # ----------------------------------------------------------------------------- refused writes
 
 
@@ -283,3 +292,21 @@ def test_leader_steps_down_if_full_followers_cannot_write_its_no_op() -> None:
             leader.receive(follower, AppendResponse(DISK_FULL))
         leader.tick(1)
     assert leader.core.role == "follower"
+
+
+@pytest.mark.parametrize(
+    ("match_indexes", "full"),
+    [({2: 3, 3: 1, 4: 1, 5: 1}, (2, 4, 5)), ({2: 2, 3: 1, 4: 1}, (2, 3, 4))],
+    ids=["a full follower has the no-op", "no successor could win"],
+)
+def test_leader_with_full_followers_stays_unless_an_election_would_help(
+    match_indexes: dict[int, int], full: tuple[int, ...]
+) -> None:
+    leader = make_leader(voters=(1, 2, 3, 4, 5), terms=(1, 1))
+    for _ in range(20):
+        for follower, match_index in match_indexes.items():
+            leader.receive(follower, AppendResponse(match_index))
+        for follower in full:
+            leader.receive(follower, AppendResponse(DISK_FULL))
+        leader.tick(1)
+    assert leader.core.role == "leader"

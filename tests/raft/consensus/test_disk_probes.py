@@ -3,8 +3,8 @@
 import pytest
 
 from raft.lab.server import LabServer
-from raft.messages import Heartbeat, ProbeDisk
-from tests.raft.consensus.disks import OVERDUE_TICKS, STALL_TICKS, follow
+from raft.messages import Append, Heartbeat, ProbeDisk
+from tests.raft.consensus.disks import OVERDUE_TICKS, SECOND, STALL_TICKS, follow
 from tests.raft.consensus.server import make_server
 from tests.raft.consensus.timed_cluster import HUNG, TimedCluster
 
@@ -70,6 +70,23 @@ def test_busy_disk_is_not_probed() -> None:
     assert server.writing is None
 
 
+def test_full_disk_is_not_probed() -> None:
+    server = idle_follower()
+    server.core.report_disk_full(full=True)
+    probe(server)
+    assert (server.writing, server.core.awaits_disk) == (None, False)
+
+
+def test_unusually_long_write_is_awaited_until_the_disk_counts_as_stalled() -> None:
+    server = idle_follower()
+    server.receive(2, Append(1, 1, 1, [SECOND]))
+    awaits_disk = []
+    for ticks in (1, 1, STALL_TICKS):
+        server.tick(ticks)
+        awaits_disk.append(server.core.awaits_disk)
+    assert awaits_disk == [False, True, False]
+
+
 def test_probe_waits_for_a_leader_so_that_it_delays_no_vote() -> None:
     server = make_server()
     server.holds_writes = True
@@ -98,3 +115,14 @@ def test_disk_that_hung_is_probed_once_more_to_notice_its_recovery(ticks: int) -
     server.holds_writes = False
     server.finish_write()
     assert not follow(server, IDLE_TICKS).disk_stalled
+
+
+def test_disk_that_hangs_repeatedly_is_probed_until_it_recovers() -> None:
+    server = idle_follower()
+    probe(server)
+    for _ in range(2):
+        follow(server, OVERDUE_TICKS)
+        server.finish_write()
+        assert follow(server, IDLE_TICKS).disk_stalled
+    server.finish_write()
+    assert not follow(server, 1).disk_stalled

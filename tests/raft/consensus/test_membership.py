@@ -165,6 +165,14 @@ def test_new_leader_leaves_an_inherited_joint_configuration_once() -> None:
     assert server.core.log.last_index == 4
 
 
+def test_only_incoming_voter_of_a_joint_configuration_does_not_disrupt_its_leader() -> None:
+    server = make_server()
+    joint = Entry(2, 1, CONFIG, encode_change(make_change((REMOVE, 2), (REMOVE, 3))))
+    server.receive(2, Append(1, 1, 2, [joint]))
+    assert server.core.configuration == Configuration((1,), (1, 2, 3))
+    assert server.tick(1) == []
+
+
 def test_removed_leader_stays_until_another_server_is_elected() -> None:
     """It rejects proposals, does not count itself, and asks a successor (thesis 4.2.2)."""
     leader = make_followed_leader()

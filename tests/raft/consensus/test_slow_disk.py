@@ -4,6 +4,7 @@ import pytest
 
 from raft.lab.server import LabServer
 from raft.messages import (
+    DISK_FULL,
     Append,
     AppendReject,
     AppendResponse,
@@ -122,6 +123,10 @@ def test_server_that_cannot_campaign_notices_that_its_leader_is_gone() -> None:
     assert (server.core.leader, server.core.can_commit) == (2, False)
 
 
+def test_server_without_a_leader_cannot_commit() -> None:
+    assert not make_server().core.can_commit
+
+
 # ------------------------------------------------------------------------------------ leaders
 
 
@@ -146,6 +151,17 @@ def test_leader_resumes_after_the_last_entry_that_a_slow_follower_received() -> 
     propose(leader)
     leader.receive(2, Received(3))
     assert sent(leader.do(lambda core: core.report_unreachable(2))) == [Append(3, 2, 2, [])]
+
+
+def test_receipt_from_a_slow_follower_releases_the_entries_that_were_held_back() -> None:
+    leader = make_followed_leader(max_inflight_messages=1)
+    propose(leader)
+    assert propose(leader) == []
+    assert sent(leader.receive(2, Received(3))) == [Append(3, 2, 2, [leader.disk.entries[-1]])]
+
+
+def test_leader_ignores_a_receipt_from_an_unknown_server() -> None:
+    assert make_followed_leader().receive(9, Received(2)) == []
 
 
 def test_leader_ignores_the_receipt_of_entries_that_it_never_sent() -> None:
@@ -173,6 +189,23 @@ def test_leader_does_not_count_its_own_hung_disk() -> None:
     assert leader.core.can_commit
     lead(leader, 1, 2)
     assert not leader.core.can_commit
+
+
+@pytest.mark.parametrize("fault", ["own disk full", "disk full", "silent", "lagging"])
+def test_leader_with_one_stalled_follower_cannot_commit_after_another_fault(fault: str) -> None:
+    leader = make_followed_leader(check_quorum=False)
+    lead(leader, 1, 3)
+    assert leader.core.can_commit
+    if fault == "own disk full":
+        leader.core.report_disk_full(full=True)
+    elif fault == "disk full":
+        leader.receive(2, AppendResponse(DISK_FULL))
+    elif fault == "silent":
+        leader.tick(30)
+    else:
+        propose(leader)
+        lead(leader, OVERDUE_TICKS, 3)
+    assert (leader.core.role, leader.core.can_commit) == ("leader", False)
 
 
 def test_follower_that_responds_but_persists_nothing_counts_as_lagging() -> None:

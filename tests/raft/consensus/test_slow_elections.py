@@ -79,10 +79,17 @@ def test_voter_takes_part_in_no_other_election_until_its_vote_is_on_disk() -> No
     assert PreVote(1, 1) in sent(server.tick(ELECTION_TICKS))
 
 
-def test_vote_stays_unsaved_when_an_earlier_write_completes() -> None:
+@pytest.mark.parametrize(
+    ("candidate", "last_term", "term"),
+    [(2, 1, 2), (3, 1, 2), (2, 0, 3)],
+    ids=["another candidate", "same candidate", "same term without a vote"],
+)
+def test_vote_stays_unsaved_when_an_earlier_write_completes(
+    candidate: int, last_term: int, term: int
+) -> None:
     server = make_server()
     server.holds_writes = True
-    server.receive(2, Vote(1, 1, False), term=2)
+    server.receive(candidate, Vote(1, last_term, False), term=term)
     server.receive(3, Vote(1, 1, False), term=3)
     server.finish_write()
     assert server.receive(2, PreVote(1, 1), term=4) == []

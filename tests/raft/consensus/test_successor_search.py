@@ -6,7 +6,10 @@ import pytest
 
 from raft.consensus.state import MOVING, NO_ROOM
 from raft.errors import ProposalDropped
+from raft.messages import Heartbeat, Poll, PollResponse
+from tests.raft.consensus.disks import STALL_TICKS, sent
 from tests.raft.consensus.link_patterns import PROMISED_TICKS, Case, cases, check
+from tests.raft.consensus.server import make_server
 from tests.raft.consensus.timed_cluster import ELECTION_TICKS, HUNG, TimedCluster
 
 RELEASE_1_3 = 4
@@ -88,6 +91,28 @@ def test_slow_leader_hands_over_only_to_a_faster_quorum(other_ticks: int, leader
     assert cluster.leaders == [leader]
 
 
+def test_leader_hands_over_during_a_slow_write_before_its_disk_counts_as_stalled() -> None:
+    assert commits_in_time(stuck_leader(), STALL_TICKS - 1)
+
+
+def test_leader_whose_disk_is_fast_again_keeps_leading() -> None:
+    cluster = TimedCluster(3)
+    for write_ticks in (15, 0):
+        cluster.slow_down(1, write_ticks)
+        assert commits_in_time(cluster, 1)
+        cluster.run(4 * ELECTION_TICKS)
+    cluster.cut((1, 3))
+    cluster.run(4 * ELECTION_TICKS)
+    assert cluster.leaders == [1]
+
+
+def test_follower_that_cannot_campaign_still_responds_to_a_poll() -> None:
+    """Otherwise, a full leader would mistake it for an earlier release and hand over to it."""
+    server = make_server(voters=(2, 3))
+    server.receive(2, Heartbeat(1, 0))
+    assert sent(server.receive(2, Poll(7))) == [PollResponse(7, 0)]
+
+
 def test_full_leader_without_a_successor_commits_until_its_memory_limit() -> None:
     cluster = TimedCluster(3, max_append_bytes=1000, max_uncommitted_bytes=1000)
     leader = cluster.servers[1].core
@@ -114,6 +139,16 @@ def test_full_leader_hands_over_within_a_few_ticks(
     cluster.fill(1)
     assert commits_in_time(cluster, ticks)
     assert cluster.leaders != [1]
+
+
+def test_full_leader_does_not_override_a_requested_transfer() -> None:
+    cluster = TimedCluster(3)
+    leader = cluster.servers[1].core
+    cluster.cut((1, 3))
+    leader.transfer_leadership(3)
+    cluster.fill(1)
+    cluster.run(ELECTION_TICKS - 1)
+    assert (cluster.leaders, leader.status().transferee) == ([1], 3)
 
 
 @pytest.mark.parametrize("is_full", [False, True])

@@ -46,6 +46,12 @@ def test_hello_survives_a_round_trip() -> None:
     assert check(HELLO.encode()) == HELLO
 
 
+@pytest.mark.parametrize(("relay_to", "relayed_by"), [(3, 0), (0, 3)])
+def test_hello_carries_its_relay_route(relay_to: int, relayed_by: int) -> None:
+    hello = check(HELLO._replace(relay_to=relay_to, relayed_by=relayed_by).encode())
+    assert (hello.relay_to, hello.relayed_by) == (relay_to, relayed_by)
+
+
 @pytest.mark.parametrize(
     ("hello", "answer", "text"),
     [
@@ -93,6 +99,7 @@ def test_hello_from_an_unexpected_dialer_is_rejected(hello: Hello, answer: int, 
         changed(6, ["http://a:99999"]),
         changed(6, ["http://a:1\n"]),
         changed(7, ""),
+        HELLO._replace(relayed_by=-1).encode(),
     ],
 )
 def test_malformed_hello_is_refused(data: bytes) -> None:

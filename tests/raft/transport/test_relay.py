@@ -104,6 +104,7 @@ async def test_command_version_stays_known_while_the_direct_link_is_on_standby()
         network.cut([])
         await asyncio.sleep(3)
         assert (a.transport.relay_to(3), c.transport.command_version(1)) == (2, 7)
+        assert c.transport.relay_from(1) == 2
 
 
 @pytest.mark.slow
@@ -213,6 +214,46 @@ async def test_snapshot_uses_the_same_relay() -> None:
         assert len(tunnels(b)) == 2
 
 
+@virtual_time
+async def test_stopped_relay_closes_its_tunnels() -> None:
+    network, everyone = members()
+    a, b, _ = everyone
+    async with cluster(*everyone):
+        network.cut(BOTH_WAYS)
+        await asyncio.sleep(3)
+        assert a.transport.relay_to(3) == 2
+        await b.transport.stop()
+        await asyncio.sleep(0.1)
+        assert (tunnels(b), relays(everyone)) == ([], {})
+        assert (a.transport.hears(2), a.transport.hears(9)) == (False, False)
+
+
+@virtual_time
+async def test_distant_relay_is_dialed_only_once() -> None:
+    network, everyone = members()
+    a, b, _ = everyone
+    async with cluster(*everyone):
+        network.delay_seconds = (0.1, 0.1)
+        network.cut([(1, 3)])
+        most_tunnels = 0
+        for _ in range(40):
+            await asyncio.sleep(0.1)
+            most_tunnels = max(most_tunnels, len(tunnels(b)))
+        assert (most_tunnels, a.transport.relay_to(3)) == (1, 2)
+
+
+@virtual_time
+async def test_peer_that_is_removed_while_a_relay_is_dialed_leaves_no_tunnel() -> None:
+    network, everyone = members()
+    a, b, c = everyone
+    async with cluster(*everyone):
+        network.cut([(1, 3)])
+        await until(lambda: tunnels(b))
+        a.transport.mark_removed([3])
+        await asyncio.sleep(1)
+        assert (tunnels(b), c.transport.relay_from(1)) == ([], 0)
+
+
 @pytest.fixture
 def narrow(monkeypatch: pytest.MonkeyPatch) -> set[tuple[int, int]]:
     """The links on which a connection gets stuck at its first write above 9,000 bytes."""
@@ -292,6 +333,22 @@ async def test_relay_rejects_unknown_servers_other_clusters_and_removed_members(
         with pytest.raises(MemberRemoved):
             await ask_for_tunnel(network, b, 1, 3)
         assert tunnels(b) == []
+
+
+@virtual_time
+async def test_relay_opens_no_tunnel_to_a_url_that_an_unknown_server_advertised() -> None:
+    network, everyone = members()
+    a, b, unknown = everyone
+    async with cluster(*everyone, connect=False):
+        await unknown.transport.stop()
+        await unknown.restart()  # Now it knows its own URL.
+        a.add(b)
+        b.add(a)
+        unknown.add(b)
+        await asyncio.sleep(3)
+        assert b.transport.is_connected(3)
+        with pytest.raises(OSError, match="cannot reach server 3"):
+            await ask_for_tunnel(network, b, 1, 3)
 
 
 @pytest.mark.parametrize("informed", [2, 3], ids=["relay", "recipient"])
@@ -376,6 +433,22 @@ async def test_frames_are_not_resent_to_a_restarted_member() -> None:
         b.add(a)
         await asyncio.sleep(1)
         assert (b.commits, a.transport.is_connected(2)) == ([1], True)
+
+
+@virtual_time
+async def test_frames_are_not_resent_to_an_earlier_release(monkeypatch) -> None:
+    """It would reject them as malformed."""
+    network, (a, b) = members(2)
+    async with cluster(a, b):
+        await asyncio.sleep(1)
+        network.cut([(1, 2)])
+        await send_for(0.05, a, b, [])
+        await asyncio.sleep(6)
+        monkeypatch.setattr("raft.transport.handshake.NEWEST_VERSION", 4)
+        monkeypatch.setattr("raft.transport.peer.RELAY_VERSION", 6)
+        network.cut([])
+        await asyncio.sleep(3)
+        assert (b.commits, a.transport.is_connected(2)) == ([], True)
 
 
 @pytest.mark.parametrize(("seconds", "commits"), [(6, [1]), (30, [])])

@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from raft.transport.link import send_receipt
 from raft.transport.stream import FrameError, FrameReader, PeerStream
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.members import frame
@@ -149,6 +150,30 @@ def test_stream_sends_an_empty_frame_only_when_idle(run: Run) -> None:
         f.transport.buffered = 10
         f.stream.tick()
         assert f.transport.written == [bytes(4), frame(b"x")]
+
+    in_loop(run, body)
+
+
+def test_stream_sends_no_keepalive_on_a_closing_connection(run: Run) -> None:
+    def body() -> None:
+        f = Fixture()
+        f.connect()
+        f.transport.is_closed = True
+        f.stream.write_keepalives()
+        assert f.transport.written == []
+
+    in_loop(run, body)
+
+
+def test_receipts_are_not_buffered_for_a_peer_that_does_not_read(run: Run) -> None:
+    def body() -> None:
+        f = Fixture()
+        f.connect()
+        for buffered in (0, 1_000_000):
+            f.transport.buffered = buffered
+            f.stream.data_received(frame(b"a"))
+            send_receipt(f.stream, ())
+            assert len(f.transport.written) == 1
 
     in_loop(run, body)
 

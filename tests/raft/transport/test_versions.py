@@ -2,7 +2,7 @@
 
 import asyncio
 
-from raft.codec import decode_envelopes
+from raft.codec import NEWEST_VERSION, decode_envelopes
 from raft.transport.handshake import MAGIC, REJECTED
 from tests.raft.transport.conftest import Run
 from tests.raft.transport.members import (
@@ -113,5 +113,18 @@ def test_required_version_rejects_old_members_and_says_what_to_install(run: Run)
             await until(lambda: len(greetings) > 1)
             assert [greeting[1:3] for greeting in greetings[:2]] == [b"\x02\x05", b"\x03\x05"]
             assert a.transport.active_since(2) == since
+
+    run(scenario())
+
+
+def test_required_version_keeps_the_streams_that_use_exactly_that_version(run: Run) -> None:
+    async def scenario() -> None:
+        a, b = Member(1), Member(2)
+        async with cluster(a, b):
+            a.transport.require_version(NEWEST_VERSION)
+            a.transport.send([heartbeat(1, 2, 5)])
+            b.transport.send([heartbeat(2, 1, 6)])
+            await until(lambda: (a.commits, b.commits) == ([6], [5]))
+            assert (a.streams_lost, b.streams_lost) == ([], [])
 
     run(scenario())

@@ -1,0 +1,40 @@
+"""Unconfirmed frames are repeated on the next stream, and none is delivered twice."""
+
+from raft.transport.resend import Backlog, Tallies, Tally
+
+FRAMES = [b"first", b"second", b"third"]
+
+
+def open_stream(tallies: Tallies) -> Tally:
+    tally = Tally()
+    tallies.add(tally)
+    return tally
+
+
+def frames_to_resend(tally: Tally, confirmed: int) -> list[bytes]:
+    backlog = Backlog()
+    for frame in FRAMES:
+        backlog.add(frame)
+    backlog.confirm(tally.stream_id, confirmed)
+    return backlog.take()
+
+
+def test_only_unconfirmed_frames_are_resent() -> None:
+    """The last receipt is from a faulty peer, which confirms more frames than were sent."""
+    assert [len(frames_to_resend(Tally(), count)) for count in range(5)] == [3, 2, 1, 0, 0]
+
+
+def test_frame_is_delivered_once_whichever_stream_carries_it_first() -> None:
+    tallies = Tallies()
+    old, new = open_stream(tallies), open_stream(tallies)
+    assert tallies.accept(old, b"first") == b"first"
+    resent = frames_to_resend(old, confirmed=0)
+    assert [tallies.accept(new, frame) for frame in resent] == [b"", b"second", b"third"]
+    assert [tallies.accept(old, frame) for frame in FRAMES[1:]] == [b"", b""]
+
+
+def test_receiver_forgets_old_streams() -> None:
+    tallies = Tallies()
+    oldest, *_, previous, current = (open_stream(tallies) for _ in range(100))
+    assert tallies.accept(current, frames_to_resend(oldest, confirmed=0)[0]) == b""
+    assert tallies.accept(current, frames_to_resend(previous, confirmed=0)[0]) == b"first"

@@ -26,3 +26,4 @@ def test_write_latency_ignores_two_outliers_and_follows_three_writes() -> None:
         durations.add_write(seconds)
         seen.append(durations.write_seconds)
     assert seen == [0.0, 0.0, 1.0, 1.0, 1.0, 1.0, 1.0, 7.0, 7.0, 7.0, 1.0]
+    assert sum(durations.writes.counts) == len(seen)

@@ -76,6 +76,10 @@ def test_check_detects_each_broken_invariant(configuration: Configuration) -> No
         check(configuration)
 
 
+def test_smallest_and_largest_server_ids_are_valid() -> None:
+    check(Configuration(voters=(1, 2**64 - 1)))
+
+
 # ---------------------------------------------------------------------------------------- encoding
 
 

@@ -7,7 +7,11 @@ import pytest
 
 from raft import CorruptRecord, InvalidRequest, RaftError, Server
 from raft.objects import Counter, Objects
+from raft.storage.disk import DiskStorage, StorageConfig
+from raft.storage.filesystem import DiskFiles
 from raft.testing import Cluster, virtual_time
+from raft.types import Configuration, SnapshotMeta
+from tests.raft.storage.crash_files import UnflushedFiles
 
 
 async def save(path: Path, number: int) -> None:
@@ -86,3 +90,34 @@ async def test_failed_backup_leaves_no_file(tmp_path: Path) -> None:
         with pytest.raises(InvalidRequest, match="has no state yet: add it"):
             await waiting.save_snapshot(tmp_path / "backup")
         assert os.listdir(tmp_path) == ["directory"]
+
+
+@virtual_time
+async def test_backup_is_flushed_before_it_gets_its_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    path = tmp_path / "backup"
+    flushes = []
+
+    def flush(_: DiskFiles, descriptor: int) -> None:
+        flushes.append((os.fstat(descriptor).st_size, path.exists()))
+
+    async with Cluster(Objects, 1) as cluster:
+        monkeypatch.setattr(DiskFiles, "flush", flush)
+        await cluster.servers[1].save_snapshot(path)
+    assert (path.stat().st_size, False) in flushes
+
+
+@virtual_time
+async def test_snapshot_of_another_program_is_not_a_backup(tmp_path: Path) -> None:
+    storage = DiskStorage.create(StorageConfig(tmp_path, segment_bytes=8192), b"", UnflushedFiles())
+    writer = storage.begin_snapshot(SnapshotMeta(1, 1, Configuration(voters=(1,))))
+    writer.write(b"another format")
+    writer.commit()
+    storage.close()
+    (name,) = os.listdir(storage.snapshot_path)
+    async with Cluster(Objects, 0) as cluster:
+        with pytest.raises(InvalidRequest, match=r"is not a raft\.Server snapshot"):
+            await cluster.start(
+                1, founders={1: cluster.url(1)}, backup=storage.snapshot_path / name
+            )

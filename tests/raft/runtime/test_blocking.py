@@ -6,8 +6,9 @@ import subprocess
 import sys
 import threading
 from collections.abc import Awaitable
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -64,6 +65,25 @@ def test_failed_start_raises_its_error(tmp_path: Path) -> None:
         with pytest.raises(raft.DirectoryInUse):
             raft.BlockingServer(other).start()
         assert server.propose(b"1") == 1
+
+
+def test_interrupted_start_stops_the_server(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    interrupted, stopped = threading.Event(), threading.Event()
+
+    class Interrupted(Future[object]):
+        def result(self, timeout: float | None = None) -> object:
+            raise KeyboardInterrupt
+
+    server = make(tmp_path)
+    monkeypatch.setattr("raft.runtime.blocking.Future", Interrupted)
+    monkeypatch.setattr(raft.Server, "start", AsyncMock(side_effect=lambda: interrupted.wait(30)))
+    monkeypatch.setattr(raft.Server, "stop", AsyncMock(side_effect=stopped.set))
+    with pytest.raises(KeyboardInterrupt):
+        server.start()
+    interrupted.set()
+    assert stopped.wait(30)
 
 
 def test_event_loop_is_never_blocked(tmp_path: Path) -> None:

@@ -165,6 +165,18 @@ async def test_new_version_that_treats_old_commands_differently_is_reported(
 
 
 @virtual_time
+async def test_new_version_that_keeps_the_old_behaviour_is_not_reported(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    async with Cluster(Counter) as cluster:
+        await cluster.servers[1].propose(b"10")
+        await cluster.stop(1)
+        await cluster.start(1, version=2)
+        await asyncio.sleep(1)
+        assert "different results" not in caplog.text
+
+
+@virtual_time
 async def test_program_without_results_can_return_a_digest_of_its_state() -> None:
     class Silent(Counter):
         def apply(self, command: bytes) -> None:  # type: ignore[override]

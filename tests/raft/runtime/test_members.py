@@ -157,6 +157,17 @@ async def test_removed_server_stops_and_cannot_rejoin() -> None:
 
 
 @virtual_time
+async def test_removed_id_stays_unusable_after_a_restart_from_a_snapshot() -> None:
+    async with Cluster(Counter, 2) as cluster:
+        await cluster.servers[1].remove_server(2)
+        await cluster.servers[1].save_snapshot()
+        await cluster.stop(1)
+        server = await cluster.start(1)
+        with pytest.raises(InvalidRequest, match="its ID cannot be used again"):
+            await server.add_server(2, cluster.url(2))
+
+
+@virtual_time
 async def test_invalid_removals_are_rejected_immediately() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()

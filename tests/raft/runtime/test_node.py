@@ -8,7 +8,7 @@ import pytest
 
 from raft import ADD_VOTER, Change, ConfigChange, Envelope, Leadership, ProposalDropped, Stopped
 from raft.errors import NotLeader
-from raft.messages import Heartbeat, HeartbeatResponse, InstallSnapshot, PreVote, Propose
+from raft.messages import Heartbeat, HeartbeatResponse, InstallSnapshot, PreVote, ProbeDisk, Propose
 from raft.runtime.disk_threads import DiskThread
 from raft.storage.snapshots import read_snapshot
 from raft.testing import virtual_time
@@ -210,6 +210,16 @@ async def test_missed_ticks_are_skipped(tmp_path: Path):
     await world.stop()
 
 
+@in_loop
+async def test_disk_probe_request_reaches_the_other_servers(tmp_path: Path):
+    world = await World(tmp_path, voters=(1, 2), election_ticks=100_000).start()
+    world.node.receive([Envelope(2, 1, 1, Heartbeat(0, 0))])
+    await world.until(lambda: world.sent != [])
+    world.node.probe_disks()
+    await world.until(lambda: ProbeDisk() in [envelope.message for envelope in world.sent])
+    await world.stop()
+
+
 # ----------------------------------------------------------------------------------- snapshots
 
 
@@ -230,6 +240,7 @@ async def test_snapshot_is_saved_during_proposals(tmp_path: Path):
     await world.until(lambda: world.node.core.snapshot_index > 0)
     await world.until(lambda: len(world.machine.applied) == 100)
     assert sum(world.node.disk_durations.snapshots.counts) == 1
+    assert sum(world.node.disk_durations.writes.counts) > 0
     await world.stop()
     world = await World(tmp_path).start()
     assert world.machine.restored == early

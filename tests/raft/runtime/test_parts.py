@@ -35,6 +35,21 @@ def test_parts_survive_a_snapshot_and_duplicate_delivery() -> None:
         assert not state
 
 
+@virtual_time
+async def test_command_is_completed_after_a_restart_from_a_snapshot_between_its_parts() -> None:
+    first, last = entries(ONE[: PART_BYTES + 1], [0, 0])
+    async with Cluster(Counter, 1) as cluster:
+        await cluster.servers[1].propose(b"10")
+        cluster.servers[1]._find_run().node.propose(first.data)
+        await asyncio.sleep(1)
+        await cluster.servers[1].save_snapshot()
+        await cluster.stop(1)
+        server = await cluster.start(1)
+        await server.read_barrier()
+        server._find_run().node.propose(last.data)
+        assert await server.propose(b"0") == 11
+
+
 def test_parts_from_a_crashed_server_are_discarded() -> None:
     first, last = entries(ONE[: PART_BYTES + 1], [0, 61 * SECOND])
     parts = Parts()

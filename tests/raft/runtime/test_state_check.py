@@ -5,6 +5,7 @@ import itertools
 import json
 import logging
 import pickle
+import re
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
@@ -286,19 +287,20 @@ async def test_digest_function_overrides_differences_in_capture(
 
 
 @pytest.mark.parametrize(
-    ("programs", "stop_on_divergence"),
-    [([STATE, STATE, SWAPPED], False), ([STATE, SWAPPED, holding(b"[]")], True)],
+    ("programs", "stop_on_divergence", "blamed"),
+    [([STATE, STATE, SWAPPED], False, ["3"]), ([STATE, SWAPPED, holding(b"[]")], True, [])],
     ids=["not requested", "no majority"],
 )
 @virtual_time
 async def test_digest_function_alone_stops_no_server(
-    programs: Any, stop_on_divergence: bool
+    programs: Any, stop_on_divergence: bool, blamed: list[str], caplog: pytest.LogCaptureFixture
 ) -> None:
     each = iter(programs)
     options = EXACT | {"stop_on_divergence": stop_on_divergence}
     async with Cluster(lambda: next(each)(), **options) as cluster:
         await cluster.servers[1].propose(b"abc")
         await asyncio.sleep(12)
+        assert re.findall(r"server (\d) is the one whose state differs", caplog.text) == blamed
         for server in cluster.servers.values():
             assert server.status().states_differ
             await server.read_barrier()

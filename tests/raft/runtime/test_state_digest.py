@@ -63,10 +63,37 @@ def test_content_digest_does_not_depend_on_chunk_boundaries() -> None:
     assert digests(b"ann", b"bob").content != digests(b"ann", b"bod").content
 
 
+def test_data_after_a_compressed_stream_is_not_ignored() -> None:
+    first = zlib.compress(b"[1]")
+    assert digests(first + zlib.compress(b"[2]")).differs(digests(first + zlib.compress(b"[3]")))
+
+
+def test_truncated_compressed_streams_are_compared_as_bytes() -> None:
+    assert digests(zlib.compress(b"[1]", 1)[:2]).differs(digests(zlib.compress(b"[2]", 9)[:2]))
+
+
+def test_msgpack_that_ends_like_a_pickle_is_decoded() -> None:
+    first, second = msgpack.packb({"a": ".", "b": 1}), msgpack.packb({"b": 1, "a": "."})
+    assert digests(first)[:2] == digests(second)[:2]
+
+
 def test_digests_that_release_1_2_compares_are_unchanged() -> None:
     """The numbers were computed by that release."""
     chunks = b'{"a":[1,{"b":null}]}', b"\x80\x04\x8f(K\x01K\x02\x90.", b"\x92\x01\xa1a", b"12"
     assert digests(*chunks)[:3] == (172744743731049082, 148683302830811350, 296555373)
+
+
+def test_content_digest_is_stable_across_releases() -> None:
+    """Otherwise, a rolling upgrade would report a divergence. The chunks straddle each limit."""
+    chunks = [
+        *(as_json(["users", *range(count)]) for count in (7, 7, 8, 8)),
+        *(as_json(dict.fromkeys(range(count), 1)) for count in (100, 100, 101, 101)),
+        *(b" ".join(b"%c" % (97 + field) for field in range(count)) for count in (1, 8, 9)),
+        *(as_json({"nested": [number]}) for number in (1, 2)),
+        as_json({"a": {"b": {"c": {"d": {"e": [], "f": [1, 2]}}}}}),
+        as_json(["long", "x" * 64, "x" * 65, 2**63, 2**64]),
+    ]
+    assert digests(*chunks).content == 452484335779549820
 
 
 def test_hostile_chunks_run_no_code_and_are_digested_quickly(

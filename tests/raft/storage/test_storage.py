@@ -321,6 +321,7 @@ def test_create_removes_incomplete_snapshot(tmp_path: Path) -> None:
     storage = DiskStorage.create(config(tmp_path), b"")
     save(storage, meta(1, 1), [])
     storage.close()
+    assert not left.exists()
 
 
 def test_open_flushes_what_it_has_read(storage: DiskStorage, tmp_path: Path) -> None:

@@ -77,6 +77,19 @@ def test_probe_without_space_reports_a_full_disk(
     assert load(tmp_path).entries == entries(1, 1)
 
 
+def test_write_after_a_failed_probe_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    wal = create(tmp_path)
+    with monkeypatch.context() as patch:
+        patch.setattr(UnflushedFiles, "write_durably", Mock(side_effect=OSError(errno.EIO, "I/O")))
+        with pytest.raises(OSError, match="I/O"):
+            wal.write(Batch(None, [], NO_HARD_STATE))
+    with pytest.raises(AssertionError, match="after one that failed"):
+        wal.write(Batch(None, entries(1, 1), HardState(1, 1, 0)))
+    wal.close()
+
+
 # ------------------------------------------------------------------------------------ round trips
 
 BATCHES = st.lists(
@@ -122,6 +135,15 @@ def test_received_snapshot_replaces_entries(tmp_path: Path) -> None:
     image = load(tmp_path, 70)
     assert (image.base_index, image.base_term, image.marker) == (70, 2, (70, 2))
     assert image.entries == entries(71, 2, term=2)
+
+
+def test_snapshot_is_recorded_even_if_nothing_else_changes(tmp_path: Path) -> None:
+    wal, hard_state = create(tmp_path), HardState(2, 1, 0)
+    meta = SnapshotMeta(70, 2, Configuration(voters=(1, 2)))
+    wal.write(Batch(None, entries(1, 3), hard_state))
+    wal.write(Batch(meta, [], hard_state))
+    wal.close()
+    assert load(tmp_path).entries == []
 
 
 def test_large_record_gets_larger_segment(tmp_path: Path) -> None:

@@ -261,6 +261,7 @@ def test_compaction_keeps_exact_times_of_the_latest_old_revisions_only():
     assert (known.time_of(oldest - 1), known.age_of(oldest - 1, last * SECOND)) == (0, None)
 
 
+@pytest.mark.sources_only("lowers a constant, which compiled modules have inlined")
 def test_sampled_times_in_a_snapshot_of_release_1_1_are_dropped(monkeypatch: pytest.MonkeyPatch):
     state = dated()
     for second in range(1, 10):
@@ -272,6 +273,7 @@ def test_sampled_times_in_a_snapshot_of_release_1_1_are_dropped(monkeypatch: pyt
     assert times(copy) == [*[None] * 6, 7, 8, 9]
 
 
+@pytest.mark.sources_only("lowers a constant, which compiled modules have inlined")
 def test_compaction_drops_users_without_later_writes(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(revision_times, "_MAX_USERS", 10)
     state = dated()

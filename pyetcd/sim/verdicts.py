@@ -75,14 +75,18 @@ class VerdictCheck:
         # Fill disks first, because that requires writes, which the other faults could block.
         in_order = sorted(faults.items(), key=lambda item: item[1] != "full disk")
         faults = {victim: fault for victim, fault in in_order if self._inject(victim, fault)}
-        if self._world.options.mixed_versions:
+        is_mixed = self._world.options.mixed_versions
+        if is_mixed:
             # Old-protocol heartbeats omit the disk state, so write once to expose disk faults.
             self._writers()
         self._wait(_NOTICE_US)
         verdicts = self._verdicts()
         writers = self._writers(until=len(verdicts))
         for member, verdict in verdicts.items():
-            if verdict.writable != (member in writers):
+            # The old protocol cannot report entries that are only in memory, so the leader stops
+            # sending to a member with a hung disk once its window is full.
+            may_stall = is_mixed and faults.get(member) == "hung disk"
+            if verdict.writable != (member in writers) and not (verdict.writable and may_stall):
                 raise Unsafe(f"with {faults}, a write contradicts {member:x}'s {verdict}")
             if _sees_leader(verdict):
                 self._check_blame(verdict, faults)

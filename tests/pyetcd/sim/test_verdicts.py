@@ -10,6 +10,7 @@ from pyetcd.sim import Load
 from pyetcd.sim.application import Etcd
 from pyetcd.sim.verdicts import FAULTS, VerdictCheck
 from raft.consensus import core
+from raft.consensus.follower import Follower
 from raft.sim import SECOND, Options, Simulation, Unsafe
 
 pytestmark = pytest.mark.skipif(
@@ -17,7 +18,7 @@ pytestmark = pytest.mark.skipif(
 )
 
 
-def check(*faults: str, loses: int = 0, slow_us: int = 220_000, **options: bool) -> None:
+def check(*faults: str, loses: int = 0, slow_us: int = 220_000, **options: int) -> None:
     """Check a fault for each member, with the leader first, and then the loss of one of them."""
     settings = {"probe_disk": True, "mixed_versions": False, **options}
     usual = Options(1, len(faults), snapshot_entries=0, clients=0, segment_bytes=4096, **settings)
@@ -67,6 +68,19 @@ def test_leader_with_a_hung_disk_commits_for_followers_that_cannot_reach_each_ot
 @pytest.mark.slow
 def test_tolerance_holds_with_disks_that_are_slower_than_the_election_timeout() -> None:
     check("", "slow disk", "slow disk", slow_us=1_400_000)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("mixed_versions", [False, True])
+def test_check_accepts_a_hung_follower_with_a_full_window(mixed_versions: bool) -> None:
+    check("", "hung disk", "", mixed_versions=mixed_versions, max_inflight_messages=1)
+
+
+@pytest.mark.slow
+def test_check_finds_a_hung_follower_that_gets_no_more_entries(monkeypatch) -> None:
+    monkeypatch.setattr(Follower, "report_received", lambda _: None)
+    with pytest.raises(Unsafe, match="a write contradicts"):
+        check("", "hung disk", "", max_inflight_messages=1)
 
 
 @pytest.mark.slow

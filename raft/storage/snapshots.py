@@ -17,7 +17,6 @@ import os
 import re
 import struct
 from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from itertools import accumulate, count
 from pathlib import Path
 from typing import BinaryIO, Final
@@ -35,8 +34,6 @@ MAX_CHUNK_BYTES: Final = 64 * 1024 * 1024
 # How many bytes are written between flushes. One big flush at the end would delay log writes.
 _FLUSH_BYTES: Final = 1024 * 1024
 _TRANSFER_BYTES: Final = 256 * 1024
-# The frame size from which a checksum takes longer than handing it to another thread.
-_LARGE_FRAME_BYTES: Final = 256 * 1024
 _FRAME: Final = struct.Struct("<II")
 _LENGTH: Final = struct.Struct("<I")
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snap")
@@ -315,51 +312,29 @@ def _read_file(file: BinaryIO, path: str) -> tuple[SnapshotMeta, Iterator[bytes]
 
 
 def read_frames(file: BinaryIO, path: str, expected_magic: bytes) -> Iterator[bytes]:
-    """Verify and yield each frame, then close `file`. Raises CorruptRecord or OSError.
-
-    Checksums take a quarter of the time that loading a snapshot needs. A second thread therefore
-    computes that of a large frame while the caller decodes the frame before it.
-    """
-    with file, ThreadPoolExecutor(1, thread_name_prefix="checksum") as pool:
+    """Verify and yield each frame, then close `file`. Raises CorruptRecord or OSError."""
+    with file:
         if (magic := file.read(len(expected_magic))) != expected_magic:
             raise CorruptRecord(path, 0, f"the file {describe_format(magic, expected_magic)}")
         offset = len(magic)
         crc = 0
-        verified = b""
         while True:
-            try:
-                data, expected = _read_frame(file, path, offset)
-            except CorruptRecord:
-                if verified:
-                    yield verified
-                raise
-            is_large = len(data) >= _LARGE_FRAME_BYTES
-            computing = pool.submit(_frame_crc, crc, data) if is_large else None
-            if verified:
-                yield verified
-            crc = _frame_crc(crc, data) if computing is None else computing.result()
-            if crc != expected:
+            head = file.read(_FRAME.size)
+            if len(head) < _FRAME.size:
+                raise CorruptRecord(path, offset, "the file is truncated")
+            length, expected = _FRAME.unpack(head)
+            if length > MAX_CHUNK_BYTES:
+                raise CorruptRecord(path, offset, f"an oversized frame of {length} bytes")
+            data = file.read(length)
+            crc = _frame_crc(crc, data)
+            if len(data) < length or crc != expected:
                 raise CorruptRecord(path, offset, "a damaged frame")
-            offset += _FRAME.size + len(data)
-            if not data:
+            offset += _FRAME.size + length
+            if length == 0:
                 break
-            verified = data
+            yield data
         if file.read(1):
             raise CorruptRecord(path, offset, "unexpected data after the last frame")
-
-
-def _read_frame(file: BinaryIO, path: str, offset: int) -> tuple[bytes, int]:
-    """Return the next frame's data, and the checksum that it must have."""
-    head = file.read(_FRAME.size)
-    if len(head) < _FRAME.size:
-        raise CorruptRecord(path, offset, "the file is truncated")
-    length, expected = _FRAME.unpack(head)
-    if length > MAX_CHUNK_BYTES:
-        raise CorruptRecord(path, offset, f"an oversized frame of {length} bytes")
-    data = file.read(length)
-    if len(data) < length:
-        raise CorruptRecord(path, offset, "a damaged frame")
-    return data, expected
 
 
 def _read_pieces(file: BinaryIO) -> Iterator[bytes]:

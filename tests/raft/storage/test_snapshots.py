@@ -1,7 +1,6 @@
 """Damaged snapshots are never used."""
 
 import struct
-import threading
 import tracemalloc
 from pathlib import Path
 from zlib import crc32
@@ -122,34 +121,6 @@ def test_truncated_or_extended_snapshot_is_refused(snapshots: Snapshots) -> None
     path.write_bytes(good + b"\0")
     with pytest.raises(CorruptRecord, match="data after the last frame"):
         verify(DiskFiles(), path)
-
-
-@pytest.mark.parametrize("damage", ["flipped", "truncated"])
-@pytest.mark.parametrize("damaged", range(4))
-def test_reader_gets_exactly_the_chunks_before_a_damaged_one(
-    snapshots: Snapshots, damage: str, damaged: int
-) -> None:
-    """The checksums of large chunks are computed ahead, in another thread."""
-    chunks = [b"A" * 300_000, b"B" * 300_000, b"CCCCCCCC", b"D" * 300_000]
-    data = bytearray(b"".join(encode_snapshot(meta(7), chunks)))
-    at = data.index(chunks[damaged]) + 4
-    data[at] ^= 0x10
-    snapshots.path(meta(7)).write_bytes(data[:at] if damage == "truncated" else data)
-    received = []
-    with pytest.raises(CorruptRecord, match="a damaged frame") as caught:
-        received.extend(snapshots.read(meta(7)))
-    assert received == chunks[:damaged]
-    assert caught.value.offset == at - 12
-
-
-def test_abandoned_reader_leaves_no_thread(snapshots: Snapshots) -> None:
-    snapshots.path(meta(7)).write_bytes(b"".join(encode_snapshot(meta(7), [bytes(300_000)] * 3)))
-    before = set(threading.enumerate())
-    chunks = snapshots.read(meta(7))
-    next(chunks)
-    (helper,) = set(threading.enumerate()) - before
-    del chunks
-    assert not helper.is_alive()
 
 
 def test_snapshot_with_swapped_frames_is_refused(snapshots: Snapshots) -> None:

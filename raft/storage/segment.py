@@ -21,10 +21,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from hashlib import shake_128
 from typing import Final
-from zlib import crc32
 
 from raft.codec import DecodeError, decode_hard_state, natural, pack, unpack
 from raft.errors import CorruptRecord, describe_format
+from raft.storage.checksum import crc32
 from raft.types import EntryID, HardState
 
 # The last byte is the format version.

@@ -20,10 +20,10 @@ from collections.abc import Callable, Iterable, Iterator
 from itertools import accumulate, count
 from pathlib import Path
 from typing import BinaryIO, Final
-from zlib import crc32
 
 from raft.codec import DecodeError, decode_meta, encode_meta
 from raft.errors import CorruptRecord, describe_format
+from raft.storage.checksum import crc32
 from raft.storage.filesystem import TEMPORARY, Files, is_full
 from raft.types import SnapshotMeta
 

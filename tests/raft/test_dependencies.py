@@ -7,6 +7,7 @@ import pytest
 
 PROGRAM = """
 import sys
+sys.modules["zlib_ng"] = None  # optional
 before = set(sys.modules)
 import raft, raft.lab, raft.sim, raft.testing
 names = {name.partition(".")[0] for name in set(sys.modules) - before}

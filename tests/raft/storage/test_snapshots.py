@@ -123,6 +123,23 @@ def test_truncated_or_extended_snapshot_is_refused(snapshots: Snapshots) -> None
         verify(DiskFiles(), path)
 
 
+@pytest.mark.parametrize("damage", ["flipped", "truncated"])
+@pytest.mark.parametrize("damaged", range(3))
+def test_reader_gets_exactly_the_chunks_before_a_damaged_one(
+    snapshots: Snapshots, damage: str, damaged: int
+) -> None:
+    chunks = [b"A" * 300_000, b"BBBBBBBB", b"C" * 300_000]
+    data = bytearray(b"".join(encode_snapshot(meta(7), chunks)))
+    at = data.index(chunks[damaged]) + 4
+    data[at] ^= 0x10
+    snapshots.path(meta(7)).write_bytes(data[:at] if damage == "truncated" else data)
+    received = []
+    with pytest.raises(CorruptRecord, match="a damaged frame") as caught:
+        received.extend(snapshots.read(meta(7)))
+    assert received == chunks[:damaged]
+    assert caught.value.offset == at - 12
+
+
 def test_snapshot_with_swapped_frames_is_refused(snapshots: Snapshots) -> None:
     writer = snapshots.begin(meta(7))
     writer.write(b"aaaa")

@@ -225,6 +225,7 @@ BESIDE := $(if $(ETCD),--etcd $(ETCD))
 bench: $(WHEEL)
 	build/wheel/bin/python $(PIP) 'pyetcd-server[bench]'
 	$(INSTALLED) -m scripts.bench $(BESIDE)
+	$(INSTALLED) -m scripts.write_floor
 	$(INSTALLED) -m scripts.failover $(BESIDE)
 	$(INSTALLED) -m scripts.fairness $(BESIDE)
 	$(INSTALLED) -m scripts.large_lists $(BESIDE)

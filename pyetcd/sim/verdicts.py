@@ -31,6 +31,7 @@ FAULTS: Final = {
     "mute": ("member_down",),
     "cut from one": ("member_down", "disconnected"),
 }
+_PARTITIONS: Final = ("deaf", "mute", "cut from one")
 _UNREACHABLE: Final = ("member_down", "no_report", "disconnected")
 # How long the health verdict may take to reflect a change in the cluster
 _NOTICE_US: Final = 10 * SECOND
@@ -75,8 +76,7 @@ class VerdictCheck:
         # Fill disks first, because that requires writes, which the other faults could block.
         in_order = sorted(faults.items(), key=lambda item: item[1] != "full disk")
         faults = {victim: fault for victim, fault in in_order if self._inject(victim, fault)}
-        is_mixed = self._world.options.mixed_versions
-        if is_mixed:
+        if self._world.options.mixed_versions:
             # Old-protocol heartbeats omit the disk state, so write once to expose disk faults.
             self._writers()
         self._wait(_NOTICE_US)
@@ -84,8 +84,8 @@ class VerdictCheck:
         writers = self._writers(until=len(verdicts))
         for member, verdict in verdicts.items():
             # The old protocol cannot report entries that are only in memory, so the leader stops
-            # sending to a member with a hung disk once its window is full.
-            may_stall = is_mixed and faults.get(member) == "hung disk"
+            # sending to a follower with a hung disk once its window is full.
+            may_stall = faults.get(member) == "hung disk" and self._has_old_link(member)
             if verdict.writable != (member in writers) and not (verdict.writable and may_stall):
                 raise Unsafe(f"with {faults}, a write contradicts {member:x}'s {verdict}")
             if _sees_leader(verdict):
@@ -96,6 +96,11 @@ class VerdictCheck:
                 raise Unsafe(f"with {faults}, writes stop without {next_victim:x}: {verdicts}")
         self._check_recovery()
         self._world.count("verdicts checked")
+
+    def _has_old_link(self, member: int) -> bool:
+        """Return whether a member follows its leader over the old protocol."""
+        leader = self._members[member].server.leader
+        return leader != member and self._world.options.is_old_link(member, leader)
 
     def _inject(self, victim: int, fault: str) -> bool:
         """Inject a fault, and return whether it has any effect."""
@@ -113,6 +118,10 @@ class VerdictCheck:
                 server.stop(power=False)
             case "paused":
                 server.process.pause(_FOREVER_US)
+                # The real transport closes connections that stay silent.
+                blocked.update(
+                    link for other in others for link in ((other, victim), (victim, other))
+                )
             case "deaf":
                 blocked.update((other, victim) for other in others)
                 return bool(others)
@@ -141,7 +150,7 @@ class VerdictCheck:
         return False
 
     def _check_blame(self, verdict: Verdict, faults: dict[int, str]) -> None:
-        is_partitioned = bool(self._cluster.network.blocked)
+        is_partitioned = any(fault in _PARTITIONS for fault in faults.values())
         for victim, fault in faults.items():
             name = self._members[victim].server.name
             # A partition can hide the member's actual fault, so also accept these generic checks.
@@ -185,6 +194,7 @@ class VerdictCheck:
     def _observe(self, own: Report, reports: dict[int, Report]) -> Sequence[Observed]:
         """Return what `ClusterHealth` would collect over the peer ports."""
         server, observed = self._members[own.id].server, []
+        running = {process.server_id for process in self._cluster.running()}
         for member in server.cluster.in_order():
             is_connected = member.id == own.id or server.transport.is_connected(member.id)
             report = reports.get(member.id) if is_connected else None
@@ -195,7 +205,7 @@ class VerdictCheck:
                     member.is_learner,
                     report,
                     is_connected=is_connected,
-                    is_frozen=is_connected and report is None,
+                    is_frozen=member.id in running and member.id not in reports,
                 )
             )
         return observed

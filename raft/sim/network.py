@@ -54,8 +54,7 @@ class Network:
     def _transmit(self, envelope: Envelope) -> None:
         world, link = self._world, _link(envelope)
         # Use the oldest protocol on some links, to check that newer message types are optional.
-        is_old = world.options.mixed_versions and any(server_id % 2 for server_id in link)
-        version = OLDEST_VERSION if is_old else NEWEST_VERSION
+        version = OLDEST_VERSION if world.options.is_old_link(*link) else NEWEST_VERSION
         frame = encode_envelopes([envelope], version)
         if not frame or self._is_lost(link):
             world.count("lost")

@@ -101,6 +101,10 @@ class Options:
     def heal_us(self) -> int:
         return self.heal_seconds * SECOND
 
+    def is_old_link(self, sender: int, recipient: int) -> bool:
+        """Return whether two servers speak the oldest version of the peer protocol."""
+        return self.mixed_versions and bool(sender % 2 or recipient % 2)
+
     def __str__(self) -> str:
         return show(self)
 

@@ -61,10 +61,12 @@ def select(source: str, since: str | None) -> list[Mutant]:
 
 def _added_lines(path: Path, since: str) -> set[int]:
     command = ["git", "diff", "--unified=0", "--ignore-all-space", since, "--", str(path)]
-    difference = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
+    difference = subprocess.run(command, stdout=subprocess.PIPE, text=True)
+    if difference.returncode:
+        sys.exit(f"cannot compare with {since}")
     return {
         int(first) + offset
-        for first, count in re.findall(r"^@@ \S+ \+(\d+),?(\d*)", difference, re.MULTILINE)
+        for first, count in re.findall(r"^@@ \S+ \+(\d+),?(\d*)", difference.stdout, re.MULTILINE)
         for offset in range(int(count or 1))
     }
 

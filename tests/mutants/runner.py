@@ -11,6 +11,7 @@ import resource
 import select
 import signal
 import tempfile
+import traceback
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
@@ -71,6 +72,7 @@ class Runner:
         """Report the duration of each passing test, and the tests of each line."""
         paths = {mutant.path for mutant in self._mutants}
         coverage = Coverage(data_file=None, config_file=False, include=list(paths))
+        coverage.set_option("run:disable_warnings", ["no-data-collected"])
         durations = {}
         with coverage.collect():
             for number, following in enumerate([*self._tests[1:], None]):
@@ -133,6 +135,9 @@ class Runner:
             resource.setrlimit(resource.RLIMIT_DATA, (_MEMORY_LIMIT, _MEMORY_LIMIT))
             if mutant is not None:
                 self._install(mutant.compile())
+            os.chdir(tempfile.gettempdir())  # A mutant may write files to the wrong directory.
+            output.write(b".")
+            output.flush()
             tests = [self._tests[number] for number in numbers]
             for test, following in zip(tests, [*tests[1:], None], strict=True):
                 if any(report.failed for report in runtestprotocol(test, False, following)):
@@ -141,6 +146,8 @@ class Runner:
                 output.flush()
 
         with _forked(run) as output:
+            if not os.read(output.fileno(), 1):
+                pytest.exit(f"cannot install the mutant {mutant}")
             for number in numbers:
                 patience = 5 + 3 * self._durations[number]
                 if not select.select([output], [], [], patience)[0]:
@@ -173,6 +180,8 @@ def _forked(work: Callable[[BinaryIO], None]) -> Iterator[BinaryIO]:
                 tempfile.tempdir = scratch
                 with open(writing, "wb") as output:
                     work(output)
+            except Exception:
+                traceback.print_exc()
             finally:
                 os._exit(0)
         os.close(writing)

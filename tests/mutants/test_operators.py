@@ -61,14 +61,40 @@ def test_each_mutant_makes_one_change():
     ]
 
 
-@pytest.mark.slow
-def test_command_prints_the_mutants_that_the_tests_miss(tmp_path, monkeypatch):
-    (tmp_path / "example.py").write_text(SOURCE)
-    (tmp_path / "test_example.py").write_text(TESTS)
+@pytest.fixture
+def mutate(tmp_path, monkeypatch):
+    """Return a function that runs the command on a small project, and returns its output."""
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parents[2]))
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    command = [sys.executable, "-m", "tests.mutants.modules", "example.py"]
-    output = subprocess.check_output(command, cwd=tmp_path, text=True)
+    (tmp_path / "pytest.ini").write_text("[pytest]\nfilterwarnings = error\n")
+
+    def run(source, tests):
+        (tmp_path / "example.py").write_text(source)
+        (tmp_path / "test_example.py").write_text(tests)
+        command = [sys.executable, "-m", "tests.mutants.modules", "example.py"]
+        return subprocess.check_output(command, cwd=tmp_path, text=True)
+
+    return run
+
+
+@pytest.mark.slow
+def test_command_prints_the_mutants_that_the_tests_miss(mutate):
+    output = mutate(SOURCE, TESTS)
     assert "survived: example.py:2: size <= limit  ->  size < limit\n" in output
     assert "not run: example.py:14:" in output
     assert output.endswith("3 caught, 2 survived, 1 not run\n")
+
+
+@pytest.mark.slow
+def test_mutants_of_a_module_that_no_test_executes_are_not_run(mutate):
+    assert mutate(SOURCE, "def test_nothing(): pass").endswith("6 not run\n")
+
+
+@pytest.mark.slow
+def test_mutant_cannot_leave_files_in_the_project(mutate, tmp_path):
+    source = "def save(size):\n    if size > 0:\n        return open('stray', 'w').close()"
+    tests = (
+        "import os, example\ndef test_save(): example.save(0); assert not os.path.exists('stray')"
+    )
+    assert mutate(source, tests).endswith("1 caught\n")
+    assert not (tmp_path / "stray").exists()

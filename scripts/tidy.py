@@ -1,10 +1,11 @@
-"""Find unused modules, imports of test modules, variables named `it`, and stale names in documents.
+"""Find stray files, unused modules, imported tests, variables named `it`, and stale names in docs.
 
 `make lint` runs it.
 """
 
 import ast
 import re
+import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -26,6 +27,9 @@ ROOTS = {
     "raft.objects",
     *(f"pyetcd.ctl.{module}" for module, _ in (*V3.values(), *V2.values(), *SHARED.values())),
 }
+TOP_LEVEL_FILE = re.compile(
+    r"\..+|[A-Z]+\.md|Containerfile|LICENSE|Makefile|pyproject\.toml|setup\.py"
+)
 TEST_MODULE = re.compile(r"tests(\.(?!test_)\w+)*\.test_\w+")
 LINK = re.compile(r"\[[^\]\n]*\]\(([^)\s]+)\)")
 QUOTED = re.compile(r"`([^`\n]+)`")
@@ -37,6 +41,15 @@ PROJECT_PATH = re.compile(r"(?:raft|pyetcd|tests|scripts|examples|docs|deploy)/[
 MAKE = re.compile(r"(?:`|^\s+|^\$ )make(?: \w+=\S+)* ([a-z][a-z-]*)")
 # A declaration or an arrow function's parameter in JavaScript.
 JAVASCRIPT_IT = re.compile(r"\b(?:const|let) it\b|\bit\b(?:[\w, \]]*\))? =>")
+
+
+def stray_files(root: Path) -> Iterator[str]:
+    """Find files that were added to the top level of the repository by accident."""
+    if not (root / ".git").exists():
+        return
+    for name in subprocess.check_output(["git", "ls-files", "-z"], cwd=root, text=True).split("\0"):
+        if name and "/" not in name and not TOP_LEVEL_FILE.fullmatch(name):
+            yield f"{name}:1: unexpected file at the top level"
 
 
 def unused_modules(root: Path) -> Iterator[str]:
@@ -161,6 +174,7 @@ def link_exists(document: Path, link: str) -> bool:
 def main(root: Path) -> int:
     """Print all problems, and return 1 if there are any."""
     problems = [
+        *stray_files(root),
         *unused_modules(root),
         *imported_tests(root),
         *vague_variables(root),

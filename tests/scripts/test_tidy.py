@@ -1,3 +1,4 @@
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -80,3 +81,13 @@ def test_tidy_rejects_variables_named_it(
     path.write_text(template.replace("NAME", "it"))
     assert main(tmp_path) == 1
     assert capsys.readouterr().out == f"{name}:1: name the variable `it` for what it holds\n"
+
+
+@pytest.mark.slow
+def test_tidy_finds_stray_files_only_if_git_tracks_them(tmp_path: Path, capsys) -> None:
+    for name in ("Makefile", "README.md", "backup.db", "notes.txt"):
+        (tmp_path / name).touch()
+    subprocess.run(["git", "init", "--quiet"], cwd=tmp_path, check=True)
+    subprocess.run(["git", "add", "Makefile", "README.md", "backup.db"], cwd=tmp_path, check=True)
+    assert main(tmp_path) == 1
+    assert capsys.readouterr().out == "backup.db:1: unexpected file at the top level\n"

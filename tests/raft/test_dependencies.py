@@ -35,3 +35,14 @@ StateDigester().add([b"BZh9", b"\\xfd7zXZ"])
 """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True)
     assert (done.returncode, done.stderr) == (0, "")
+
+
+@pytest.mark.slow
+def test_checksums_work_without_zlib_ng() -> None:
+    program = """
+import sys
+sys.modules["zlib_ng"] = None
+from raft.storage.checksum import crc32
+print(hex(crc32(b"123456789")))
+"""
+    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "0xcbf43926\n"

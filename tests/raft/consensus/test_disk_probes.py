@@ -126,3 +126,15 @@ def test_disk_that_hangs_repeatedly_is_probed_until_it_recovers() -> None:
         assert follow(server, IDLE_TICKS).disk_stalled
     server.finish_write()
     assert not follow(server, 1).disk_stalled
+
+
+def test_each_short_stall_is_followed_by_a_probe_that_notices_the_recovery() -> None:
+    server = idle_follower()
+    for _ in range(2):
+        probe(server)
+        follow(server, STALL_TICKS + 2)
+        server.finish_write()
+        assert follow(server, IDLE_TICKS).disk_stalled
+        assert server.writing is not None
+        server.finish_write()
+        assert not follow(server, IDLE_TICKS).disk_stalled

@@ -398,6 +398,21 @@ async def test_tunnels_are_limited_and_expire_without_harming_a_busy_one() -> No
         assert (len(tunnels(b)), a.transport.relay_to(3), a.unreachable) == (1, 2, [])
 
 
+@virtual_time
+async def test_burst_of_tunnels_does_not_displace_the_one_in_use() -> None:
+    network, everyone = members()
+    relay = everyone[1]
+    async with cluster(*everyone):
+        network.cut([(1, 3)])
+        await asyncio.sleep(3)
+        (in_use,) = tunnels(relay)
+        await until(lambda: in_use.silent_ticks == 0)
+        for _ in range(MAX_TUNNELS_PER_PAIR):
+            await ask_for_tunnel(network, relay, 1, 3)
+        assert len(tunnels(relay)) == MAX_TUNNELS_PER_PAIR
+        assert in_use in tunnels(relay)
+
+
 @pytest.mark.parametrize("old", [1, 2, 3], ids=["sender", "relay", "recipient"])
 @virtual_time
 async def test_earlier_release_takes_no_part_in_relaying(old: int, monkeypatch, caplog) -> None:

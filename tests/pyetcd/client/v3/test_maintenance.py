@@ -1,7 +1,9 @@
 """Alarms and snapshots."""
 
+import asyncio
 import hashlib
 import json
+import os
 import subprocess
 import urllib.request
 from pathlib import Path
@@ -116,6 +118,15 @@ async def test_damaged_download_leaves_the_old_backup(
     with pytest.raises(Unavailable, match=f"was not saved: .*{reason}"):
         await save(path, *messages)
     assert {file: file.read_text() for file in path.parent.iterdir()} == {path: "older"}
+
+
+@pytest.mark.asyncio
+async def test_cancelled_download_leaves_no_file(tmp_path: Path) -> None:
+    async with FakeMember() as member, AsyncClient(member.url) as client:
+        member.fail("silent")
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(client.snapshot_save(tmp_path / "db"), 0.05)
+    assert os.listdir(tmp_path) == []
 
 
 def test_unusable_path_fails_before_the_download(tmp_path: Path) -> None:

@@ -66,3 +66,11 @@ def test_only_a_successor_on_other_machines_postpones_the_deletion_by_five_minut
     current = [recorded(backup(5000, cluster=2, url=url), OLD[-1], parent=1)]
     plan = plan_deletions(Branches(Storage(), Listing([OLD, current], {})), [], 5000 + seconds)
     assert (bool(plan.postponed), bool(plan.deletions)) == (is_postponed, not is_postponed)
+
+
+def test_new_successor_does_not_postpone_the_deletion_if_an_older_one_exists() -> None:
+    earlier = [recorded(backup(3000, cluster=2, url="b"), OLD[-1], parent=1)]
+    current = [recorded(backup(5000, cluster=3, url="c"), OLD[-1], earlier[-1], parent=2)]
+    branches = Branches(Storage(), Listing([OLD, earlier, current], {}))
+    plan = plan_deletions(branches, [OLD[0].name.file], 5000)
+    assert (len(plan.deletions), len(plan.postponed)) == (1, 0)

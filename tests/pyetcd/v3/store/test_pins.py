@@ -336,3 +336,11 @@ def test_only_a_download_keeps_the_tombstones_of_the_compacted_revision(later_wr
     free(store)
     assert (store.pinned_size, store.reader_count) == (0, 1)
     ranged.release()
+
+
+def test_pin_that_advances_to_a_key_stays_charged_for_that_key():
+    store = filled(10)
+    pin = store.pin(b"k", b"l", store.revision)
+    rewrite(store, 10)
+    pin.begin_at(b"k005")
+    assert pin.size == 5 * VERSION_BYTES

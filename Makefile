@@ -1,7 +1,7 @@
 # `make run` starts a cluster, `make test` runs the tests. Each target installs what it needs first:
 # the checkout into .venv, where the sources run, or a wheel with compiled modules into build/wheel.
 # PYTHON creates both environments; any Python from 3.11 on. A distribution's own is preferred if it can
-# create environments and has the C headers, because it is built with profiles and a tenth faster.
+# create environments and has the C headers, because it is built with PGO and is a tenth faster.
 
 SUITABLE := import ensurepip, pathlib, sys, sysconfig; \
 	sys.exit(sys.version_info < (3, 11) or not pathlib.Path(sysconfig.get_path("include"), "Python.h").exists())

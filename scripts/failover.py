@@ -349,7 +349,7 @@ def main() -> None:
     )
     parser.add_argument("--seed", type=int, default=1, metavar="N", help="for the moments of ends")
     parser.add_argument(
-        "--etcd", type=etcd_program, metavar="PATH", help="the program of a real etcd"
+        "--etcd", type=etcd_program, metavar="PATH", help="an etcd binary to compare with"
     )
     parser.add_argument("--only", default="", metavar="TEXT", help="measure rows with this text")
     parser.add_argument(

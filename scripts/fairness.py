@@ -720,7 +720,7 @@ def main() -> None:
     """Measure all kinds of large requests, and print the table."""
     parser = argparse.ArgumentParser(prog="python -m scripts.fairness", description=__doc__)
     parser.add_argument(
-        "--etcd", type=etcd_program, metavar="PATH", help="the program of a real etcd"
+        "--etcd", type=etcd_program, metavar="PATH", help="an etcd binary to compare with"
     )
     parser.add_argument("--members", type=positive, default=1, help="size of the cluster, 1 or 3")
     parser.add_argument("--only", default="", metavar="TEXT", help="measure rows with this text")

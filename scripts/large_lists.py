@@ -91,7 +91,7 @@ def main() -> None:
     """Measure the servers one after the other, and print the table."""
     parser = argparse.ArgumentParser(prog="python -m scripts.large_lists", description=__doc__)
     parser.add_argument(
-        "--etcd", type=etcd_program, metavar="PATH", help="the program of a real etcd"
+        "--etcd", type=etcd_program, metavar="PATH", help="an etcd binary to compare with"
     )
     parser.add_argument("--megabytes", type=positive, default=400, help="size of the large list")
     options = parse(parser)

@@ -52,20 +52,20 @@ def main() -> None:
     """Measure the members, then `raft.Node`."""
     parser = argparse.ArgumentParser(prog="python -m scripts.bench", description=__doc__)
     parser.add_argument(
-        "--etcd", type=etcd_program, metavar="PATH", help="the program of a real etcd"
+        "--etcd", type=etcd_program, metavar="PATH", help="an etcd binary to compare with"
     )
     parser.add_argument("--only", choices=("server", "raft"), help="measure only this")
     parser.add_argument(
         "--rows",
         metavar="TEXT",
-        help="measure only rows of members with this text, which must match exactly if it has"
-        ' capital letters: "Put, " leaves out the PUT of the v2 API',
+        help="run only the server benchmarks whose name contains this text, which is"
+        ' case-sensitive if it has capital letters: "Put, " excludes the PUT of the v2 API',
     )
     parser.add_argument(
-        "--rounds", type=positive, default=3, metavar="N", help="a table has their medians"
+        "--rounds", type=positive, default=3, metavar="N", help="report the median of N rounds"
     )
     parser.add_argument(
-        "--seconds", type=float, default=1.0, metavar="S", help="for each throughput and round"
+        "--seconds", type=float, default=1.0, metavar="S", help="duration of each throughput run"
     )
     parser.add_argument(
         "--megabytes",
@@ -77,7 +77,7 @@ def main() -> None:
     parser.add_argument(
         "--quick",
         action="store_true",
-        help="only try everything, with few keys; the numbers mean nothing",
+        help="run a smoke test with few keys; the figures are meaningless",
     )
     options = parse(parser)
     if options.seconds <= 0:

@@ -108,6 +108,7 @@ class Link(asyncio.Transport):
         self._on_closed: Callable[[], object] = do_nothing
         self._is_stalled = False
         self._sends_reset = False
+        self._is_accepted = False
         self._is_reading = True
         self._is_writing_paused = False
         self._is_closing = False
@@ -122,7 +123,7 @@ class Link(asyncio.Transport):
         self._process = process
         self._protocol = protocol
         self._on_closed = on_closed
-        process.later(self.delay_us, partial(protocol.connection_made, self))
+        process.later(self.delay_us, self._accept)
 
     def on_data(self, data: bytes) -> None:
         """Handle the next bytes from the member."""
@@ -180,11 +181,15 @@ class Link(asyncio.Transport):
 
     # ------------------------------------------------------------------------ the member's end
 
+    def _accept(self) -> None:
+        self._is_accepted = True
+        self._protocol.connection_made(self)
+
     def _wake_member(self) -> None:
         self._process.later(0, self._read_as_member)
 
     def _read_as_member(self) -> None:
-        if self.is_held:
+        if self.is_held or not self._is_accepted:
             return
         up = self._up
         if self._sends_reset and _EOF in up.arrived and not self._is_readable:

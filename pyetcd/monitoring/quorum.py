@@ -47,6 +47,8 @@ class Quorum(NamedTuple):
     links: list[BrokenLink]
     # Whether there is a leader, but the evaluating member cannot reach it
     is_cut_off: bool
+    # Whether the others commit writes, but the evaluating member does not receive them in time
+    is_far_behind: bool = False
     # How many more voters can fail; -1 if writes through the evaluating member have stopped
     tolerance: int = -1
 
@@ -99,6 +101,8 @@ def assess(own: Report, members: Sequence[Observed]) -> Quorum:
     is_refuted = not leader or quorum.is_cut_off or not is_quorum(quorum.voters, quorum.working)
     if own.writes == STOPPED or is_refuted:
         return quorum
+    if own.is_far_behind:
+        return quorum._replace(is_far_behind=True)
     # The leader may fail next, so count only the voters that are fast enough to elect a new one.
     electors = quorum.working - quorum.too_slow
     broken = [(link.source, link.target) for link in quorum.links]

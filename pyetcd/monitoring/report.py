@@ -36,6 +36,8 @@ class Report:
     problem: str = ""
     # `WORKING` if `MemberServer.can_commit`, else `STOPPED`; "" from release 1.2
     writes: str = ""
+    # See `Core.is_far_behind`.
+    is_far_behind: bool = False
     # The IDs of the members in each state, as `tolerance.Members` defines them. `responsive` omits
     # the peers in `relayed`, so that earlier releases also treat their links as broken.
     responsive: list[int] = field(default_factory=list)
@@ -162,6 +164,7 @@ class Reporter:
             leader=server.leader,
             problem=server.failure or ("" if server.is_ready else server.start_problem),
             writes=WORKING if server.can_commit else STOPPED,
+            is_far_behind=core.is_far_behind,
             responsive=sorted(members.responsive - members.relays.keys()),
             full=sorted(members.full),
             stalled=sorted(members.stalled),

@@ -109,6 +109,8 @@ def judge(own: Report, members: Sequence[Observed]) -> Verdict:
 def _summary(quorum: Quorum, own_name: str) -> str:
     if quorum.is_cut_off:
         return f"{own_name} cannot reach the leader, so writes through it have stopped."
+    if quorum.is_far_behind:
+        return f"{own_name} is far behind the leader, so writes through it time out."
     voters, count, tolerance = len(quorum.voters), len(quorum.voters & quorum.up), quorum.tolerance
     up = f"{count} of {voters} members {'is' if count == 1 else 'are'} up"
     if count == voters:
@@ -142,6 +144,10 @@ def _cluster_issues(quorum: Quorum, own_name: str) -> Iterator[Issue]:
         text = f"{own_name} has no leader, although other members have one."
         remedy = f"Use another member's endpoint. {_CHECK_NETWORK}"
         yield Issue(CRITICAL, "no_leader", text, remedy, own_name)
+    elif quorum.is_far_behind:
+        text = f"{own_name} is not receiving the writes that the other members commit."
+        remedy = "Use another member's endpoint, and check this member's disk and network."
+        yield Issue(CRITICAL, "no_progress", text, remedy, own_name)
     elif not quorum.is_reachable:
         yield Issue(
             CRITICAL,

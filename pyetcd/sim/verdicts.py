@@ -76,17 +76,18 @@ class VerdictCheck:
         # Fill disks first, because that requires writes, which the other faults could block.
         in_order = sorted(faults.items(), key=lambda item: item[1] != "full disk")
         faults = {victim: fault for victim, fault in in_order if self._inject(victim, fault)}
-        if self._world.options.mixed_versions:
+        is_mixed = self._world.options.mixed_versions
+        if is_mixed:
             # Old-protocol heartbeats omit the disk state, so write once to expose disk faults.
             self._writers()
         self._wait(_NOTICE_US)
         verdicts = self._verdicts()
         writers = self._writers(until=len(verdicts))
+        # Over the old protocol, the test writes themselves can fill a hung follower's flow-control
+        # window. No verdict can predict that, but the next one must report it.
+        later = self._verdicts() if is_mixed else verdicts
         for member, verdict in verdicts.items():
-            # The old protocol cannot report entries that are only in memory, so the leader stops
-            # sending to a follower with a hung disk once its window is full.
-            may_stall = faults.get(member) == "hung disk" and self._has_old_link(member)
-            if verdict.writable != (member in writers) and not (verdict.writable and may_stall):
+            if (member in writers) not in (verdict.writable, later[member].writable):
                 raise Unsafe(f"with {faults}, a write contradicts {member:x}'s {verdict}")
             if _sees_leader(verdict):
                 self._check_blame(verdict, faults)
@@ -96,11 +97,6 @@ class VerdictCheck:
                 raise Unsafe(f"with {faults}, writes stop without {next_victim:x}: {verdicts}")
         self._check_recovery()
         self._world.count("verdicts checked")
-
-    def _has_old_link(self, member: int) -> bool:
-        """Return whether a member follows its leader over the old protocol."""
-        leader = self._members[member].server.leader
-        return leader != member and self._world.options.is_old_link(member, leader)
 
     def _inject(self, victim: int, fault: str) -> bool:
         """Inject a fault, and return whether it has any effect."""

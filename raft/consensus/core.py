@@ -181,6 +181,15 @@ class Core:
         return state.leader != 0 and state.can_commit and not is_overdue
 
     @property
+    def is_far_behind(self) -> bool:
+        """Whether committed entries reach this follower so late that its requests time out.
+
+        For example, the leader eventually stops sending entries to a follower whose disk hangs.
+        """
+        role, config = self._elections.role, self._state.config
+        return isinstance(role, Follower) and role.lag.ticks > config.ticks_in(OVERDUE_SECONDS)
+
+    @property
     def role(self) -> str:
         """One of "follower", "pre_candidate", "candidate" and "leader"."""
         return self._elections.role_name

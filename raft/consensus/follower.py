@@ -5,9 +5,10 @@ Learners and servers outside the configuration are followers too, but they never
 `Elections` checks the term of each message before it gets here, and responds to vote requests.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, assert_never
 
+from raft.consensus.lag import Lag
 from raft.consensus.state import (
     NO_LEADER,
     NOT_LEADER,
@@ -65,10 +66,15 @@ class Follower:
     elapsed_ticks: int = 0
     # The in-memory log is known to match the leader's up to this index.
     received_index: int = 0
+    # The leader's commit index as of its last Append, and how long this server takes to reach it.
+    # Both are only for monitoring.
+    leader_commit: int = 0
+    lag: Lag = field(default_factory=Lag)
 
     def tick(self) -> Transition | None:
         state = self.state
         self.elapsed_ticks += 1
+        self.lag.tick(state.log.commit_index, self.leader_commit)
         # A sole voter does not need to wait, because no other server can be the leader.
         may_campaign = state.is_only_voter or self.elapsed_ticks >= self.timeout_ticks
         if not may_campaign or state.reason_not_to_campaign():
@@ -189,6 +195,7 @@ class Follower:
         state = self.state
         log = state.log
         prev_index, prev_term, entries = message.prev_index, message.prev_term, message.entries
+        self.leader_commit = message.commit
         last_new_index = prev_index + len(entries)
         if prev_index < log.commit_index:
             # Skip committed entries, which always match (thesis 3.6.3) and may have been compacted.

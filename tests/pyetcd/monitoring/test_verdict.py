@@ -299,3 +299,20 @@ def test_damaged_reports_are_refused_or_judged_without_an_error():
         refused += report is None
         assert verdict([*others, last._replace(report=report)]).summary
     assert 0 < refused < 1000
+
+
+def test_member_that_is_far_behind_says_that_only_its_own_writes_fail():
+    observed = members(stalled=[3], is_far_behind=True)
+    own = judge(observed[2].report, observed)
+    assert (own.status, own.writable) == ("critical", False)
+    assert own.summary == "m3 is far behind the leader, so writes through it time out."
+    assert [(issue.check, issue.member) for issue in own.issues] == [
+        ("no_progress", "m3"),
+        ("disk_stalled", "m3"),
+    ]
+    assert verdict(observed).writable
+
+
+def test_member_that_is_far_behind_reports_a_lost_quorum_instead():
+    observed = members(down=[2], stalled=[3], is_far_behind=True)
+    assert judge(observed[2].report, observed).summary.endswith("too few disks are working.")

@@ -72,8 +72,9 @@ def test_tolerance_holds_with_disks_that_are_slower_than_the_election_timeout() 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("mixed_versions", [False, True])
-def test_check_accepts_a_hung_follower_with_a_full_window(mixed_versions: bool) -> None:
-    check("", "hung disk", "", mixed_versions=mixed_versions, max_inflight_messages=1)
+@pytest.mark.parametrize("window", [1, 2, 3])
+def test_verdict_is_accurate_on_a_hung_follower_with_a_full_window(mixed_versions, window) -> None:
+    check("", "hung disk", "", mixed_versions=mixed_versions, max_inflight_messages=window)
 
 
 @pytest.mark.slow
@@ -81,6 +82,13 @@ def test_check_finds_a_hung_follower_that_gets_no_more_entries(monkeypatch) -> N
     monkeypatch.setattr(Follower, "report_received", lambda _: None)
     with pytest.raises(Unsafe, match="a write contradicts"):
         check("", "hung disk", "", max_inflight_messages=1)
+
+
+@pytest.mark.slow
+def test_check_finds_a_follower_of_an_old_leader_that_overlooks_its_lag(monkeypatch) -> None:
+    monkeypatch.setattr(core.Core, "is_far_behind", False)
+    with pytest.raises(Unsafe, match="a write contradicts"):
+        check("", "hung disk", "", mixed_versions=True, max_inflight_messages=1)
 
 
 @pytest.mark.slow

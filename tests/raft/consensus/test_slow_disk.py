@@ -116,6 +116,33 @@ def test_follower_of_an_earlier_release_notices_entries_that_stay_uncommitted() 
     assert server.core.can_commit
 
 
+def test_follower_is_far_behind_while_committed_entries_are_overdue() -> None:
+    server = slow_follower()
+    server.receive(2, Append(2, 1, 3, []))
+    follow(server, OVERDUE_TICKS - 1)
+    assert not server.core.is_far_behind
+    follow(server, 1)
+    assert server.core.is_far_behind
+    server.receive(2, Append(2, 1, 3, [THIRD]))
+    follow(server, 2)
+    assert not server.core.is_far_behind
+
+
+def test_follower_learns_that_it_is_far_behind_from_an_append_that_it_rejects() -> None:
+    server = make_server()
+    server.receive(2, Append(9, 1, 9, []))
+    follow(server, OVERDUE_TICKS)
+    assert server.core.is_far_behind
+
+
+def test_follower_that_trails_a_busy_leader_closely_is_not_far_behind() -> None:
+    server = make_server()
+    for index in range(2, 2 * OVERDUE_TICKS):
+        server.receive(2, Append(index - 1, 1, index + 3, [Entry(index, 1, NORMAL, b"a")]))
+        server.tick(1)
+        assert not server.core.is_far_behind
+
+
 def test_server_that_cannot_campaign_notices_that_its_leader_is_gone() -> None:
     server = make_server(voters=(2, 3))
     server.receive(2, Heartbeat(1, 0))

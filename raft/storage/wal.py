@@ -53,6 +53,11 @@ TRIAL: Final = "trial" + TEMPORARY
 _NAME: Final = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.wal")
 _PAGE: Final = 4096
 _REPAIR_BYTES: Final = 1024 * 1024
+# The most zeros that are written after a record, as a multiple of its size and in bytes
+_PADDING_RECORDS: Final = 16
+_PADDING_BYTES: Final = 64 * 1024
+# Above this record size, writing each block twice costs more time than padding saves.
+_LARGEST_PADDED_BYTES: Final = 16 * 1024
 
 log = logging.getLogger(__name__)
 
@@ -109,6 +114,8 @@ class Wal:
         self._file_bytes = 0
         self._records = 0
         self._offset = 0
+        # Where the last padding in this segment ends; see `_padded`.
+        self._padded_to = 0
         # The descriptor of the preallocated file for the next segment, or -1.
         self._spare = -1
         # The size of the file that the last write failed to allocate, or 0.
@@ -173,7 +180,7 @@ class Wal:
                 self._is_unsure = False
                 raise
         record = encode_record(self._salt, self._records, payload)
-        self._files.write_durably(self._descriptor, record, self._offset)
+        self._files.write_durably(self._descriptor, self._padded(record), self._offset)
         self._offset += len(record)
         self._records += 1
         if batch.snapshot is not None:
@@ -241,6 +248,21 @@ class Wal:
 
     # ---------------------------------------------------------------------------------- writing
 
+    def _padded(self, record: bytes) -> bytes:
+        """Return the bytes to write for a record: the record itself, and occasionally zeros.
+
+        The first write to a preallocated block also has to flush the file system's metadata, which
+        can double its latency. Padding pays that cost once for the next several records. It does
+        not change the file's contents, because the rest of the segment already reads as zeros.
+        """
+        size = len(record)
+        end = self._offset + size
+        if end <= self._padded_to or size > _LARGEST_PADDED_BYTES:
+            return record
+        padding = min(_PADDING_RECORDS * size, _PADDING_BYTES, self._file_bytes - end)
+        self._padded_to = end + padding
+        return record + bytes(padding)
+
     def _probe(self) -> None:
         """Test the disk by rewriting the segment's last byte. Raises NoRoom if the disk is full."""
         # The last byte is 0xff if a record ends there (see `segment.py`), and otherwise zero.
@@ -292,7 +314,7 @@ class Wal:
         self._salt = head.salt
         self._file_bytes = head.file_bytes
         self._records = 0
-        self._offset = len(data)
+        self._offset = self._padded_to = len(data)
 
     def _allocate(self, path: Path, size: int) -> int:
         """Create a file of `size` zeros. On a full disk, remove it and raise NoRoom."""

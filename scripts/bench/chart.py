@@ -11,7 +11,7 @@ ROWS: Final = {
     "Put, 4 connections with 64 streams each": "Put",
     "three members: Put": "Put, three members",
     "Txn that compares a revision": "Transaction",
-    "Range of one key, linearizable": "Get",
+    "Range of one key, linearizable": "Range of one key",
     "Range of 100 keys": "Range of 100 keys",
 }
 COLORS: Final = {"compiled": "#0969da", "uncompiled": "#afb8c1"}
@@ -33,7 +33,7 @@ def main() -> None:
     for offset, (build, color) in zip((-0.2, 0.2), COLORS.items(), strict=True):
         positions = [row + offset for row in range(len(ROWS))]
         bars = axes.barh(positions, ratios(build), 0.4, color=color, label=build)
-        axes.bar_label(bars, fmt="%.1f", padding=2, fontsize=8)
+        axes.bar_label(bars, fmt="%.1f", padding=3, fontsize=8, bbox={"color": "white", "pad": 0})
     axes.axvline(1, color="#24292f", linewidth=1, linestyle="--", label="etcd", zorder=0)
     axes.set_yticks(range(len(ROWS)), ROWS.values())
     figure.supxlabel(

@@ -135,6 +135,22 @@ def test_follower_learns_that_it_is_far_behind_from_an_append_that_it_rejects() 
     assert server.core.is_far_behind
 
 
+def test_conflicting_entries_do_not_hide_that_a_follower_is_far_behind() -> None:
+    server = make_server(terms=(1, 1, 1, 1))
+    server.receive(2, Append(3, 2, 3, []), term=2)
+    follow(server, OVERDUE_TICKS)
+    assert server.core.is_far_behind
+
+
+def test_candidate_is_not_far_behind() -> None:
+    server = make_server()
+    server.receive(2, Append(9, 1, 9, []))
+    follow(server, OVERDUE_TICKS)
+    server.tick(OVERDUE_TICKS)
+    assert server.core.role == "pre_candidate"
+    assert not server.core.is_far_behind
+
+
 def test_follower_that_trails_a_busy_leader_closely_is_not_far_behind() -> None:
     server = make_server()
     for index in range(2, 2 * OVERDUE_TICKS):

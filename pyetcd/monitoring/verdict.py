@@ -110,7 +110,7 @@ def _summary(quorum: Quorum, own_name: str) -> str:
     if quorum.is_cut_off:
         return f"{own_name} cannot reach the leader, so writes through it have stopped."
     if quorum.is_far_behind:
-        return f"{own_name} is far behind the leader, so writes through it time out."
+        return f"{own_name} is far behind the leader, so writes through it may time out."
     voters, count, tolerance = len(quorum.voters), len(quorum.voters & quorum.up), quorum.tolerance
     up = f"{count} of {voters} members {'is' if count == 1 else 'are'} up"
     if count == voters:
@@ -145,7 +145,7 @@ def _cluster_issues(quorum: Quorum, own_name: str) -> Iterator[Issue]:
         remedy = f"Use another member's endpoint. {_CHECK_NETWORK}"
         yield Issue(CRITICAL, "no_leader", text, remedy, own_name)
     elif quorum.is_far_behind:
-        text = f"{own_name} is not receiving the writes that the other members commit."
+        text = f"{own_name} receives committed writes too late, or not at all."
         remedy = "Use another member's endpoint, and check this member's disk and network."
         yield Issue(CRITICAL, "no_progress", text, remedy, own_name)
     elif not quorum.is_reachable:
@@ -215,7 +215,8 @@ def _down_issue(
 def _storage_issues(member: Observed, quorum: Quorum) -> Iterator[Issue]:
     """Explain why a running member stores new entries slowly, or not at all."""
     name, report = member.label, member.report
-    severity = CRITICAL if quorum.tolerance < 0 and not member.is_learner else WARNING
+    have_writes_stopped = quorum.tolerance < 0 and not quorum.is_far_behind
+    severity = CRITICAL if have_writes_stopped and not member.is_learner else WARNING
     consequence = "" if member.is_learner else ", so it does not count towards the quorum"
     if member.id in quorum.full:
         text = f"The disk of {name} is full{consequence}."

@@ -305,10 +305,10 @@ def test_member_that_is_far_behind_says_that_only_its_own_writes_fail():
     observed = members(stalled=[3], is_far_behind=True)
     own = judge(observed[2].report, observed)
     assert (own.status, own.writable) == ("critical", False)
-    assert own.summary == "m3 is far behind the leader, so writes through it time out."
-    assert [(issue.check, issue.member) for issue in own.issues] == [
-        ("no_progress", "m3"),
-        ("disk_stalled", "m3"),
+    assert own.summary == "m3 is far behind the leader, so writes through it may time out."
+    assert [(issue.check, issue.member, issue.severity) for issue in own.issues] == [
+        ("no_progress", "m3", "critical"),
+        ("disk_stalled", "m3", "warning"),
     ]
     assert verdict(observed).writable
 

@@ -164,7 +164,8 @@ class VerdictCheck:
         self._cluster.heal()
         if any(server.is_spoiled for server in self._cluster.servers.values()):
             return  # Restarting may have exposed a flipped bit, which can prevent recovery.
-        deadline = self._clock.now + 2 * _NOTICE_US
+        # Members must first catch up, which takes long with small appends on a slow network.
+        deadline = self._clock.now + self._world.options.heal_us + _NOTICE_US
         while unhealthy := [
             verdict for verdict in self._verdicts().values() if verdict.status != HEALTHY
         ]:

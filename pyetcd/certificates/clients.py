@@ -128,6 +128,16 @@ def verify_as_go_does(context: ssl.SSLContext) -> None:
     context.hostname_checks_common_name = False
 
 
+def accept_weak(context: ssl.SSLContext) -> None:
+    """Accept certificates with short keys and outdated hashes, as etcd does.
+
+    Old clusters have weak certificates on every member and client. These can only be replaced one
+    at a time, so the remaining ones must keep working in the meantime.
+    """
+    ciphers = ":".join(cipher["name"] for cipher in context.get_ciphers())
+    context.set_ciphers(f"{ciphers}:@SECLEVEL=0")
+
+
 def context_for(url: str) -> ssl.SSLContext | bool:
     """Return the `ssl` argument that aiohttp needs for a URL. No client certificate is used."""
     return system_context() if url.startswith("https:") else True

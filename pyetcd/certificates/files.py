@@ -4,8 +4,6 @@ import os
 import ssl
 from typing import Any, Final, NamedTuple
 
-from pyetcd.certificates.self_signed import SelfSigned
-
 # Maps Go's TLS 1.2 cipher suites to their OpenSSL names, or to "" if OpenSSL lacks them.
 CIPHERS: Final = {
     "TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256": "ECDHE-RSA-AES128-GCM-SHA256",
@@ -49,6 +47,14 @@ class TlsProtocol(NamedTuple):
     highest: ssl.TLSVersion = ssl.TLSVersion.TLSv1_3
     # Colon-separated OpenSSL cipher names for TLS 1.2, or "" for OpenSSL's default
     ciphers: str = ""
+
+
+class SelfSigned(NamedTuple):
+    """The parameters of a self-signed certificate to generate."""
+
+    # The subject alternative names
+    hosts: tuple[str, ...]
+    years: int
 
 
 class TlsFiles(NamedTuple):

@@ -6,20 +6,13 @@ They provide encryption but no authentication, because anyone can generate such 
 from datetime import UTC, datetime, timedelta
 from ipaddress import ip_address
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
+from pyetcd.certificates.files import SelfSigned
 from pyetcd.system.files import private_opener
 
 if TYPE_CHECKING:
     from cryptography import x509
-
-
-class SelfSigned(NamedTuple):
-    """The parameters of a self-signed certificate to generate."""
-
-    # The subject alternative names
-    hosts: tuple[str, ...]
-    years: int
 
 
 def create_if_needed(wanted: SelfSigned, cert_file: Path, key_file: Path) -> None:

@@ -14,7 +14,12 @@ from pathlib import Path
 from typing import Any, Final
 
 from pyetcd.certificates.checks import CheckedContext, Checks, common_name_in, read_revoked
-from pyetcd.certificates.clients import EncryptedKey, refuse_passphrase, verify_as_go_does
+from pyetcd.certificates.clients import (
+    EncryptedKey,
+    accept_weak,
+    refuse_passphrase,
+    verify_as_go_does,
+)
 from pyetcd.certificates.expiry import Expiry, read_expiry
 from pyetcd.certificates.files import FileState, TlsFiles, file_state
 from pyetcd.certificates.pem import load_cert_chain, load_verify_locations, read_pem
@@ -192,16 +197,6 @@ class Certificates:
         if loop.time() - self._reminded_at >= REMIND_SECONDS:
             self._reminded_at = loop.time()
             self._remind()
-
-
-def accept_weak(context: ssl.SSLContext) -> None:
-    """Accept certificates with short keys and outdated hashes, as etcd does.
-
-    Old clusters have weak certificates on every member and client. These can only be replaced one
-    at a time, so the remaining ones must keep working in the meantime.
-    """
-    ciphers = ":".join(cipher["name"] for cipher in context.get_ciphers())
-    context.set_ciphers(f"{ciphers}:@SECLEVEL=0")
 
 
 def weakness_of(path: str) -> str:

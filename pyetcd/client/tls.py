@@ -3,8 +3,7 @@
 import os
 import ssl
 
-from pyetcd.certificates.clients import EncryptedKey, client_context, refuse_passphrase
-from pyetcd.certificates.tls import accept_weak
+from pyetcd.certificates.clients import EncryptedKey, accept_weak, client_context, refuse_passphrase
 from pyetcd.client.errors import BadSetting
 
 

@@ -5,8 +5,7 @@ import ssl
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from pyetcd.certificates.files import CIPHERS, TLS_1_3_SUITES, TlsFiles, TlsProtocol
-from pyetcd.certificates.self_signed import SelfSigned
+from pyetcd.certificates.files import CIPHERS, TLS_1_3_SUITES, SelfSigned, TlsFiles, TlsProtocol
 from pyetcd.config.command_line import ConfigError, Settings, parse_seconds
 from pyetcd.config.flags import FLAGS
 from pyetcd.parsers.urls import Urls, address, is_secure, is_unix

@@ -140,7 +140,7 @@ def test_examples_of_testing_page_pass(reader: Reader, tmp_path: Path) -> None:
 def test_raft_library_examples_print_the_documented_output(reader: Reader, tmp_path: Path) -> None:
     issue(trustme.CA(), tmp_path)
     page = (ROOT / "docs" / "raft-library.md").read_text()
-    # tests/scripts/test_setup.py installs `raft`.
+    # tests/scripts/test_distributions.py installs `raft`.
     page = re.sub(r"^pip install .*\n", "", page, flags=re.MULTILINE)
     examples = "\n".join(path.read_text() for path in (ROOT / "examples").glob("*.py"))
     code = [block.text for block in blocks(page) if block.language == "python"]

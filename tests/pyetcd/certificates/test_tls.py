@@ -18,8 +18,8 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from pyetcd.certificates.clients import system_context
-from pyetcd.certificates.files import CIPHERS, TlsFiles, TlsProtocol
-from pyetcd.certificates.self_signed import SelfSigned, create_if_needed
+from pyetcd.certificates.files import CIPHERS, SelfSigned, TlsFiles, TlsProtocol
+from pyetcd.certificates.self_signed import create_if_needed
 from pyetcd.certificates.tls import RENEW_SECONDS, Certificates, TlsError
 from pyetcd.client.v2 import tls_context
 from pyetcd.monitoring.certificates import certificate_metrics

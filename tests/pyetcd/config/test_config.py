@@ -7,8 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.certificates.files import TlsFiles, TlsProtocol
-from pyetcd.certificates.self_signed import SelfSigned
+from pyetcd.certificates.files import SelfSigned, TlsFiles, TlsProtocol
 from pyetcd.config import Config, ConfigError, DiscoveryV3, JwtConfig, ProxyConfig, parse
 from pyetcd.system.log_outputs import Rotation
 

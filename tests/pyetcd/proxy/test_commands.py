@@ -9,7 +9,8 @@ import aiohttp
 import grpc.aio
 import pytest
 
-from pyetcd.certificates.self_signed import SelfSigned, create_if_needed
+from pyetcd.certificates.files import SelfSigned
+from pyetcd.certificates.self_signed import create_if_needed
 from pyetcd.certificates.tls import TlsError
 from pyetcd.config import parse
 from pyetcd.config.proxies import parse_gateway, parse_grpc_proxy

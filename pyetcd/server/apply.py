@@ -97,6 +97,10 @@ class ApiState(SizedState, Protocol):
         """A counter of permission changes; 0 while authentication is disabled."""
 
     @property
+    def command_version(self) -> int:
+        """A command version that every release understands if it can load this state."""
+
+    @property
     def copied_size(self) -> int:
         """The size of the users and roles, which a snapshot copies all at once."""
 
@@ -203,6 +207,15 @@ class Applier:
         self.durations: dict[tuple[type[Command], bool], Durations] = {}
         self._state_of = {kind: state for state in states for kind in state.commands}
         self._observer = observer
+        self._adopt_command_version()
+
+    def _adopt_command_version(self) -> None:
+        """Allow the commands that built the state, since every member has to load that state.
+
+        A restored cluster would otherwise lose them until its last member has started.
+        """
+        versions = (state.command_version for state in self.states)
+        self.cluster.command_version = max([self.cluster.command_version, *versions])
 
     def auth_revision(self, command: Command) -> int:
         state = self._state_of.get(type(command))
@@ -510,6 +523,7 @@ class Applier:
         self.consistency_check.restored(meta.index)
         for install in installs:
             install()
+        self._adopt_command_version()
         self._observer.on_cluster_replaced()
 
     def _counted(self, chunks: Iterable[bytes]) -> Iterator[bytes]:

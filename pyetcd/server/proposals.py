@@ -33,7 +33,7 @@ from pyetcd.server.budget import OverBudget, StateBudget
 from pyetcd.server.commands import Command, MemberChange, config_change, encode
 from pyetcd.server.held_writes import HeldWrites
 from pyetcd.server.interfaces import Peers, RaftNode
-from pyetcd.server.membership import LearnerNotReady, MembershipError
+from pyetcd.server.membership import NOT_UNDERSTOOD, LearnerNotReady, MembershipError
 from pyetcd.server.request_ids import RequestIds, peek_request_id
 from pyetcd.server.slow_requests import SlowRequests
 from pyetcd.server.timeouts import Timeouts
@@ -339,6 +339,11 @@ class Pending:
         elif reason == LEARNER_BEHIND:
             learner = decode_change(proposal.data).changes[0].server_id
             self._refuse(proposal, LearnerNotReady(learner))
+        elif proposal.user and reason.startswith(NOT_UNDERSTOOD):
+            # Up to release 1.4, a leader accepts no user name until every member has started.
+            del self._waiters[proposal.request_id]
+            proposal.user = ""
+            self._start(proposal)
         else:
             self._queue(proposal)
 

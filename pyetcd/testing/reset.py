@@ -49,6 +49,10 @@ class Resetting:
         return 0
 
     @property
+    def command_version(self) -> int:
+        return 1
+
+    @property
     def size(self) -> int:
         return 0
 

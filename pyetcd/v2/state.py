@@ -56,6 +56,10 @@ class V2State:
         return self.store.events.size
 
     @property
+    def command_version(self) -> int:
+        return 1
+
+    @property
     def pinned_size(self) -> int:
         return 0
 

@@ -63,7 +63,7 @@ async def find_revision(cluster: ClusterClient, typed: str, *, is_reported: bool
         warning = f"the cluster's clock is {abs(skew):.0f} seconds {direction} this machine's"
         click.echo(f"Warning: {warning}; times refer to the cluster's clock", err=True)
     if not found.first_time:
-        hint = "changes are timestamped once all members run this version"
+        hint = "pass a revision; timestamps begin once every member has started with 1.1 or later"
         raise failure("the cluster has no timestamps yet", hint=hint)
     if not found.revision:
         since = f"{show_time(found.first_time)}, revision {found.first_revision}"

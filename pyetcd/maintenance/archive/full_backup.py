@@ -222,6 +222,7 @@ def _read_state(database: Database) -> State:
     v2, v3 = V2State(), V3State()
     finish(v2.restore_in_steps(v2_chunks))()
     pieces = (piece for _, piece in database.rows(_STATE))
+    # Do this before loading the clocks, to keep the command version that the cluster really had.
     applier = Applier([v2, v3], decode_head(next(pieces), "the backup"), NoObserver())
     v3.alarms.update(decode_alarms(next(pieces, b"")))
     for piece in pieces:

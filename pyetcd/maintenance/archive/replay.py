@@ -147,6 +147,12 @@ def read_history(
                 f"{show_moment(moment)} is past the end of the backups, which are complete up to"
                 f" {show_moment(last_second)}; any later writes may be missing"
             )
+    if replay.is_undated and not problems:
+        warnings.append(
+            f"the cluster recorded no timestamps at {show_moment(moment)}, because a member had"
+            " never started or ran release 1.0; restoring the changes that were backed up by"
+            f" {show_moment(math.ceil(replay.shipped_at))}, so any later writes are missing"
+        )
     indexes = {listed.name: listed.summary.position.index for listed in history}
     for name, reason in damaged.items():
         if name in indexes:
@@ -344,6 +350,21 @@ class _Replay:
         offset = self.state.v3.revision_times.offset
         return offset is not None and (self.state.last.time + offset) // _SECOND > self._moment
 
+    @property
+    def is_undated(self) -> bool:
+        """Whether the replay stopped at an entry of which only the shipping time is known."""
+        return self.has_reached_moment and self._offset is None and self._moment < math.inf
+
+    @property
+    def _offset(self) -> int | None:
+        """Unix time minus cluster time, or None unless the leaders were keeping it up to date.
+
+        Up to release 1.4, a restored cluster did not do so until every member had started.
+        """
+        _, _, v3, applier = self.state
+        is_current = applier.cluster.command_version >= v3.command_version
+        return v3.revision_times.offset if is_current else None
+
     def run(self, files: Sequence[ChangeFile], known_index: int) -> None:
         """Apply the files, and report a gap if the entries run out before `known_index`."""
         damage = self._apply_files(files)
@@ -406,7 +427,7 @@ class _Replay:
         applier, times = self.state.applier, self.state.v3.revision_times
         last, store = self.state.last, self.state.v3.store
         for entry in entries:
-            offset, revision = times.offset, store.revision
+            offset, revision = self._offset, store.revision
             second = int(shipped_at) if offset is None else (entry.time + offset) // _SECOND
             if self._goal.last_index is not None and entry.index > self._goal.last_index:
                 self._next = entry, second
@@ -426,8 +447,8 @@ class _Replay:
             if store.revision != revision:
                 self._writes.append((entry.index, store.revision))
             if self._undated is not None:
-                self._date_again(entry, offset, times.offset)
-            elif times.offset != offset:
+                self._date_again(entry, offset, self._offset)
+            elif self._offset != offset:
                 # The leader's clock has jumped, possibly several writes before this entry announced
                 # the jump, so recheck the times of the recent writes.
                 self._stop_before(

@@ -80,7 +80,7 @@ class RevisionTimes:
     def start_branch(self, now: int, clock: int, revision: int) -> None:
         """Jump to `revision`, keeping the most recent timestamps and authors."""
         if self._clocks:
-            # Cluster time stood still, and `SetClock` has to wait until all members have started.
+            # Cluster time stood still, and an older leader may not send `SetClock` yet.
             self.set_clock(now, clock, revision - 1, revision)
         self._seconds = self._seconds.jump_to(revision, keep=MAX_OLD_TIMES)
         self._writers = self._writers.jump_to(revision, keep=MAX_OLD_TIMES)

@@ -69,6 +69,10 @@ class V3State:
         return self.auth.revision_in_force
 
     @property
+    def command_version(self) -> int:
+        return 1 if self.revision_times.offset is None else _COMMANDS[commands.SetClock].version
+
+    @property
     def size(self) -> int:
         return self.store.size + LEASE_BYTES * len(self.store.leases) + self.auth.size
 

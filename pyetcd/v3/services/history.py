@@ -8,7 +8,7 @@ from functools import partial
 from typing import Final
 
 from pyetcd.errors import EtcdError
-from pyetcd.server.commands import Sync
+from pyetcd.server.commands import Sync, version_of
 from pyetcd.v3.errors import (
     CLOCKS_DISAGREE,
     FAILED_PRECONDITION,
@@ -117,7 +117,7 @@ class HistoryService(WaitingService):
                 response = plan.response()
             elif plan.size > MAX_REVERTED:
                 raise _too_many(f"{plan.size} keys would change")
-            elif not _needs_transaction(plan, command):
+            elif not self._needs_transaction(plan, command):
                 response = await self.apply(request, call, command, max(plan.growth, 0))
             elif (await self.apply(request, call, plan.transaction())).succeeded:
                 response = plan.response()
@@ -145,6 +145,27 @@ class HistoryService(WaitingService):
         await self._read_past(request, call, steps())
         return plan
 
+    def _needs_transaction(self, plan: RevertPlan, command: Revert | Undo) -> bool:
+        """Return whether to propose the revert as a transaction instead of as `command`.
+
+        A transaction is required if the plan leaves a renamed key in place, and this raises V3Error
+        if it would be too large. Size permitting, it is also used if a member may not understand
+        `command`, and for an undo that reverses a rename, because a concurrent write to the old
+        name could otherwise lose the value.
+        """
+        is_understood = version_of(command) <= self.server.cluster.command_version
+        if is_understood and not (
+            plan.kept or (plan.reverses_rename and isinstance(command, Undo))
+        ):
+            return False
+        fits = plan.transaction_bytes <= MAX_TRANSACTION_BYTES
+        if plan.kept and not fits:
+            name = next(iter(plan.kept)).decode(errors="backslashreplace")
+            raise _too_many(
+                f'too much would change to keep "{name}", whose old name is not restored'
+            )
+        return fits
+
     async def _read_past(self, request: Message, call: Call, steps: Iterator[object]) -> None:
         """Run `steps` while preventing compaction from freeing the old versions they read."""
         pin, installs = self.store.pin_history(), self.store.installs
@@ -166,22 +187,6 @@ def _command_for(request: RevertRequest) -> Revert | Undo:
         expected = f"up to {MAX_UNDONE_REVISIONS} revisions above 1"
         raise V3Error(INVALID_ARGUMENT, f'etcdserver: "only" takes {expected}, and no "revision"')
     return Undo(request.key, request.range_end, tuple(request.only), request.without_lease)
-
-
-def _needs_transaction(plan: RevertPlan, command: Revert | Undo) -> bool:
-    """Return whether the revert should use a transaction to avoid losing a renamed key's value.
-
-    A transaction is required if the plan leaves a renamed key in place, and this raises V3Error if
-    that transaction would be too large. An undo that reverses a rename also uses a transaction,
-    size permitting, because a concurrent write to the old name could otherwise lose the value.
-    """
-    if not (plan.kept or (plan.reverses_rename and isinstance(command, Undo))):
-        return False
-    fits = plan.transaction_bytes <= MAX_TRANSACTION_BYTES
-    if plan.kept and not fits:
-        name = next(iter(plan.kept)).decode(errors="backslashreplace")
-        raise _too_many(f'too much would change to keep "{name}", whose old name is not restored')
-    return fits
 
 
 def _check_key(key: bytes) -> None:

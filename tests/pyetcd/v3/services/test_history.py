@@ -600,3 +600,12 @@ def test_revert_needs_space_for_the_values_that_it_restores():
         client.cluster.run(3 * CHECK_SECONDS)
         assert ask(client, request).header
         assert contents(client) == {"a": "x" * 1000}
+
+
+@pytest.mark.parametrize(("version", "target"), [(1, {"revision": 2}), (2, {"only": [3]})])
+def test_revert_does_not_wait_for_members_of_unknown_releases(version: int, target: Any):
+    client = start(a="1")
+    put(client, "a", "2")
+    client.member.server.cluster.command_version = version
+    assert outcomes(ask(client, RevertRequest(*FOLDER, **target))).keys() == {"a"}
+    assert contents(client) == {"a": "1"}

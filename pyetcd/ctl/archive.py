@@ -159,7 +159,12 @@ def read_source(
     elif source.is_dir() and not _is_one_backup(source):
         reject_parent(open_location(source))
     with local_path(source) as path, progress("reading", path) as reading:
-        data = read(path, skip_hash_check=goal.skip_hash_check, progress=reading)
+        data = read(
+            path,
+            skip_hash_check=goal.skip_hash_check,
+            keeps_history=goal.keeps_history,
+            progress=reading,
+        )
         return _with_evidence(source, Found(source, data, digest_of(path), 0, 0, 0))
 
 

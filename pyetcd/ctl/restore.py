@@ -105,7 +105,10 @@ def restore(
     expected = Outcome.parse(same_as) if same_as else None
     last_index = expected.last_index if expected else None
     goal = Goal(
-        start=start.rpartition("/")[2], last_index=last_index, skip_hash_check=skip_hash_check
+        start=start.rpartition("/")[2],
+        last_index=last_index,
+        skip_hash_check=skip_hash_check,
+        keeps_history=not step,
     )
     urls_map = _new_cluster(name, initial_cluster, initial_advertise_peer_urls)
     if initial_advertise_peer_urls or len(urls_map) == 1:

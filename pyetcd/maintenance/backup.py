@@ -10,8 +10,8 @@ The new data directories get fresh IDs, so their members cannot join the old clu
 import asyncio
 import hashlib
 import secrets
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping
-from contextlib import asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from ssl import SSLContext
@@ -22,6 +22,7 @@ from pyetcd.bootstrap import Identity
 from pyetcd.bootstrap.data_dir import UNFINISHED
 from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.config.flags import FLAGS
+from pyetcd.maintenance.comparison import fingerprint, verify
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS, Target, create, require_empty
 from pyetcd.maintenance.errors import BackupError, NotServed
 from pyetcd.maintenance.etcd.files import Data, ignore, open_snapshot_file
@@ -187,14 +188,13 @@ def backup(
     before the damage. `reading` and `progress` are called with the number of bytes read and
     written, respectively. Raises BackupError or OSError.
     """
-    old, last, applier, _, v3 = read_member(raft.StorageConfig(data_dir, wal_dir), reading)
+    old, last, _, v2, v3 = read_member(raft.StorageConfig(data_dir, wal_dir), reading)
     token = old.token or DEFAULT_TOKEN
     identities = new_identities({old.name: old.member.peer_urls}, token, secrets.token_hex(8))
     identity = identities[old.name]
-    applier.cluster = identity.cluster()
-    applier.ancestry = Ancestry(old.cluster_id, last.index, last.term, v3.store.revision)
-    chunks = with_progress(applier.capture(), progress)
-    _create(Target(old.name, backup_dir, backup_wal_dir), identity, last, chunks)
+    ancestry = Ancestry(old.cluster_id, last.index, last.term, v3.store.revision)
+    target = Target(old.name, backup_dir, backup_wal_dir)
+    _create(last, v2, v3, ancestry, [(target, identity)], progress)
     return identity
 
 
@@ -217,7 +217,10 @@ def skip_past(later_revisions: int, salt: str, step: int = SKIPPED_REVISIONS) ->
     rounded to a multiple of `step` so that all machines agree on it, even if the old cluster is
     still backing up changes while they restore.
     """
-    steps = (later_revisions + step // 2) // step + 1 if step else 1
+    if not step:
+        # Other IDs keep these members apart from any that were restored with a compacted history.
+        return 0, f"{salt}+0"
+    steps = (later_revisions + step // 2) // step + 1
     return steps * step, salt if steps == 1 else f"{salt}+{steps}"
 
 
@@ -233,19 +236,18 @@ def create_members(
 
     `predecessor` is the ID of the cluster that the data came from, or 0 if it is unknown. At its
     first start, the new cluster moves above `known_revision` and the clock's floor, unless
-    `known_revision` is None.
+    `known_revision` is None. The keys in `data` are freed.
     """
     last, v2, v3 = data
     known = 0 if known_revision is None else max(known_revision, v2.revision, v3.revision)
     ancestry = Ancestry(predecessor, last.index, last.term, v3.store.revision, 0, known)
-    # Skip ahead as well, in case the clock is wrong or the members run an older release.
-    v2.store.skip_to(v2.store.index + skipped_revisions)
-    v3.store.skip_to(v3.store.revision + skipped_revisions)
-    for target, identity in members:
-        applier = Applier([v2, v3], identity.cluster(), NoObserver())
-        applier.ancestry = ancestry
-        _create(target, identity, last, with_progress(applier.capture(), progress))
-    return summarize(v2, v3)
+    if skipped_revisions:
+        # Skip ahead as well, in case the clock is wrong or the members run an older release.
+        v2.store.skip_to(v2.store.index + skipped_revisions)
+        v3.store.skip_to(v3.store.revision + skipped_revisions)
+    summary = summarize(v2, v3)
+    _create(last, v2, v3, ancestry, members, progress)
+    return summary
 
 
 def summarize(v2: V2State, v3: V3State) -> Summary:
@@ -273,19 +275,34 @@ def new_identities(urls_map: UrlsMap, token: str, salt: str) -> dict[str, Identi
 
 
 def _create(
-    target: Target,
-    identity: Identity,
     last: raft.Entry | raft.SnapshotMeta,
-    chunks: Iterator[bytes],
+    v2: V2State,
+    v3: V3State,
+    ancestry: Ancestry,
+    members: Iterable[tuple[Target, Identity]],
+    progress: Progress,
 ) -> None:
-    """Create a member's data directory from `chunks`, a snapshot taken at the entry `last`.
+    """Create and verify the members' data directories, from the state at the entry `last`.
 
-    Raises BackupError or OSError.
+    The stores are emptied, so that the verification needs no additional memory. Raises BackupError
+    or OSError.
     """
-    voters = tuple(member.id for member in identity.members)
-    meta = raft.SnapshotMeta(last.index, last.term, raft.Configuration(voters=voters), last.time)
+    source = fingerprint(v2, v3)
     hard_state = raft.HardState(last.term, 0, last.index)
-    create(target, raft.Recovered(identity.encode(), hard_state, meta), chunks)
+    with ExitStack() as publishing:
+        staged = []
+        for target, identity in members:
+            applier = Applier([v2, v3], identity.cluster(), NoObserver())
+            applier.ancestry = ancestry
+            voters = raft.Configuration(voters=tuple(member.id for member in identity.members))
+            meta = raft.SnapshotMeta(last.index, last.term, voters, last.time)
+            state = raft.Recovered(identity.encode(), hard_state, meta)
+            chunks = with_progress(applier.capture(), progress)
+            staged.append(publishing.enter_context(create(target, state, chunks)))
+        v2.store.install(V2State().store)
+        v3.store.install(V3State().store)
+        for storage in staged:
+            verify(storage, source, progress)
 
 
 def digest_of(path: Path) -> str:

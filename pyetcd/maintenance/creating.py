@@ -38,14 +38,17 @@ class Target:
     wal_dir: Path | None = None
 
 
-def create(target: Target, state: Recovered, chunks: Iterator[bytes]) -> None:
+@contextmanager
+def create(target: Target, state: Recovered, chunks: Iterator[bytes]) -> Iterator[StorageConfig]:
     """Create a member's data directory from `state` and the snapshot data in `chunks`.
 
-    Raises BackupError if the directory is not empty, or OSError if writing fails.
+    The block receives the staged files, which move into place unless it raises an exception. Raises
+    BackupError if the directory is not empty, or OSError if writing fails.
     """
     require_empty(target)
     with stage(target.data_dir, target.wal_dir) as stages:
         write_files(StorageConfig(*stages), state, chunks)
+        yield StorageConfig(*stages)
         # Publish the log last, because a member that finds a log expects its snapshot to exist.
         for each in filter(None, stages):
             _publish(each)

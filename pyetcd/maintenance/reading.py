@@ -59,14 +59,21 @@ class MemberData(NamedTuple):
     v3: V3State
 
 
-def read(path: Path, *, skip_hash_check: bool = False, progress: Progress = ignore) -> Data:
+def read(
+    path: Path,
+    *,
+    skip_hash_check: bool = False,
+    keeps_history: bool = True,
+    progress: Progress = ignore,
+) -> Data:
     """Read a backup file or data directory written by pyetcd or etcd.
 
-    Unless `skip_hash_check` is set, an etcd snapshot must end with a valid checksum. Logs an error
-    if some of the data is lost. Raises BackupError or OSError.
+    Unless `skip_hash_check` is set, an etcd snapshot must end with a valid checksum. Without
+    `keeps_history`, earlier revisions may be omitted to save memory. Logs an error if some of the
+    data is lost. Raises BackupError or OSError.
     """
     if path.is_dir():
-        return _read_directory(path, progress)
+        return _read_directory(path, progress, keeps_history=keeps_history)
     with path.open("rb") as file:
         beginning = file.read(_TAR.stop)
     for magic, command in _COMPRESSED.items():
@@ -81,7 +88,12 @@ def read(path: Path, *, skip_hash_check: bool = False, progress: Progress = igno
         raise BackupError(f"{path} is empty; copy it again, or restore another backup")
     try:
         if is_snapshot_file(path):
-            return read_snapshot_file(path, skip_hash_check=skip_hash_check, progress=progress)
+            return read_snapshot_file(
+                path,
+                skip_hash_check=skip_hash_check,
+                keeps_history=keeps_history,
+                progress=progress,
+            )
     except (raft.UnknownFormat, ValueError) as error:
         raise unreadable(path, error) from None
     try:
@@ -115,7 +127,7 @@ def unreadable(path: Path, error: Exception) -> BackupError:
     )
 
 
-def _read_directory(path: Path, progress: Progress) -> Data:
+def _read_directory(path: Path, progress: Progress, *, keeps_history: bool) -> Data:
     directory = _find_member(path)
     storage = raft.StorageConfig(directory)
     if _has_files(storage.wal_path, "*.wal", _LOG):
@@ -124,7 +136,7 @@ def _read_directory(path: Path, progress: Progress) -> Data:
     if _has_files(storage.snapshot_path, "*.snap", _SNAPSHOT):
         return despite_deletions(lambda: _read_without_log(storage, progress))
     try:
-        return read_data_dir(directory, progress)
+        return read_data_dir(directory, progress, keeps_history=keeps_history)
     except (raft.UnknownFormat, ValueError) as error:
         raise BackupError(f"cannot read {directory}: {error}") from None
 

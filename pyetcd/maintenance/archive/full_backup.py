@@ -34,7 +34,7 @@ from pyetcd.v3.machine.database import (
     read_auth,
     read_extra,
     read_revision,
-    read_store_with_history,
+    read_store,
 )
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.services.snapshot import capture
@@ -229,7 +229,7 @@ def _read_state(database: Database) -> State:
         if not v3.revision_times.take(msgpack.unpackb(piece, unicode_errors=_UNICODE)):
             raise ValueError("it has an unknown record")
     v3.auth.install(read_auth(database))
-    v3.store.install(read_store_with_history(database, extra))
+    v3.store.install(read_store(database, extra.time, extra.expirations))
     index, term = read_applied(database)
     applier.raft_index, applier.time = index, extra.time
     applier.consistency_check.restored(index)

@@ -58,6 +58,8 @@ class Goal(NamedTuple):
     # The last entry to apply, if another machine has already made this restore
     last_index: int | None = None
     skip_hash_check: bool = False
+    # Whether earlier revisions are needed, as they are for a planned move
+    keeps_history: bool = False
     progress: Progress = ignore
 
 

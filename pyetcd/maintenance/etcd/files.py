@@ -79,7 +79,11 @@ def is_snapshot_file(path: Path) -> bool:
 
 
 def read_snapshot_file(
-    path: Path, *, skip_hash_check: bool = False, progress: Callable[[int], None] = ignore
+    path: Path,
+    *,
+    skip_hash_check: bool = False,
+    keeps_history: bool = True,
+    progress: Callable[[int], None] = ignore,
 ) -> Data:
     """Read an etcd 3 or pyetcd snapshot.
 
@@ -96,7 +100,7 @@ def read_snapshot_file(
         )
     with open_snapshot_file(path, skip_hash_check=skip_hash_check, progress=progress) as database:
         extra, v2_chunks = read_extra(database) or (Extra("", FIRST_TIME, 0, {}), None)
-        v2, v3 = V2State(), _read_state(database, extra)
+        v2, v3 = V2State(), _read_state(database, extra, keeps_history=keeps_history)
         if v2_chunks is not None:
             finish(v2.restore_in_steps(v2_chunks))()
         return _meta(*read_applied(database), extra.time), v2, v3
@@ -122,7 +126,9 @@ def open_snapshot_file(
                 checking.result()
 
 
-def read_data_dir(directory: Path, progress: Callable[[int], None] = ignore) -> Data:
+def read_data_dir(
+    directory: Path, progress: Callable[[int], None] = ignore, *, keeps_history: bool = True
+) -> Data:
     """Read a stopped member's data directory. Raises ValueError or OSError if it is unusable."""
     log, snapshots = directory / "member" / "wal", directory / "member" / "snap"
     if not log.is_dir():
@@ -133,12 +139,14 @@ def read_data_dir(directory: Path, progress: Callable[[int], None] = ignore) -> 
     snapshot = _find_snapshot(snapshots)
     path = snapshots / "db"
     if not path.exists():  # etcd 2
-        return _replay(log, snapshot, None)
+        return _replay(log, snapshot, None, keeps_history=keeps_history)
     with path.open("rb", _READ_BYTES) as file:
-        return _replay(log, snapshot, _open_database(file, progress))
+        return _replay(log, snapshot, _open_database(file, progress), keeps_history=keeps_history)
 
 
-def _replay(log: Path, snapshot: Snapshot, database: Database | None) -> Data:
+def _replay(
+    log: Path, snapshot: Snapshot, database: Database | None, *, keeps_history: bool
+) -> Data:
     """Replay the log over the saved state. Raises ValueError or OSError if either is unreadable.
 
     The saved state is the v2 snapshot and the database. Both can lag behind a killed member's log.
@@ -169,7 +177,11 @@ def _replay(log: Path, snapshot: Snapshot, database: Database | None) -> Data:
         # etcd was started from a pyetcd snapshot and ignored the v2 data, so restore that data now.
         time = extra[0].time
         finish(v2.restore_in_steps(extra[1]))()
-    v3 = V3State() if database is None else _read_state(database, Extra("", time, 0, {}))
+    v3 = V3State()
+    if database is not None:
+        # A logged transaction may read an earlier revision.
+        keeps_history = keeps_history or bool(changes)
+        v3 = _read_state(database, Extra("", time, 0, {}), keeps_history=keeps_history)
     for sender, message, command in changes:
         check_command(command)
         if _is_permitted(sender, message, v3):
@@ -178,10 +190,11 @@ def _replay(log: Path, snapshot: Snapshot, database: Database | None) -> Data:
     return _meta(last.index, last.term, time), v2, v3
 
 
-def _read_state(database: Database, extra: Extra) -> V3State:
+def _read_state(database: Database, extra: Extra, *, keeps_history: bool) -> V3State:
     state = V3State()
     state.auth.install(read_auth(database))
-    state.store.install(read_store(database, extra.time, extra.expirations))
+    store = read_store(database, extra.time, extra.expirations, keeps_history=keeps_history)
+    state.store.install(store)
     return state
 
 

@@ -15,7 +15,7 @@ Numbers in keys are big-endian.
 """
 
 from bisect import bisect_left
-from collections.abc import Callable, Container, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from heapq import merge
 from itertools import chain
@@ -309,50 +309,45 @@ def read_extra(database: Database) -> tuple[Extra, Iterator[bytes]] | None:
             )
 
 
-def read_store(database: Database, now: int, expirations: Mapping[int, int] | None = None) -> Store:
-    """Load the leases and the latest version of each key. Raises ValueError on corrupt data.
+def read_store(
+    database: Database,
+    now: int,
+    expirations: Mapping[int, int] | None = None,
+    *,
+    keeps_history: bool = True,
+) -> Store:
+    """Load the keys and leases. Raises ValueError on corrupt data.
 
-    The store has no history. A lease without a recorded expiration gets its full TTL, counted from
-    the cluster time `now`.
+    Unless `keeps_history` is set, the store is compacted at its last revision, which saves memory.
+    A lease without a recorded expiration gets its full TTL, counted from the cluster time `now`.
     """
-    leases = _read_leases(database, now, expirations or {})
-    newest: dict[bytes, Version] = {}
-    revision = 1
-    for key, value in database.rows(b"key"):
-        revision, is_deletion = _read_revision(key)
-        # Skip the empty row that `etcdutl snapshot restore --bump-revision` adds.
-        if value:
-            kv = KeyValue.decode(value)
-            newest.pop(kv.key, None)
-            if not is_deletion:
-                newest[kv.key] = _read_version(kv, revision, leases)
-    compact_revision = read_compact_revision(database)
-    revision = max(revision, compact_revision)
-    return finish(Store.create_in_steps(revision, compact_revision, leases, newest, []))
-
-
-def read_store_with_history(database: Database, extra: Extra) -> Store:
-    """Return the exact store that `DatabaseFile` saved. Raises ValueError on corrupt data.
-
-    Any log entry can be applied to the store, even one that reads old revisions. However, its
-    `history_size` is not set, so a member may only serve a copy made by capturing and restoring it.
-    """
-    compact_revision = read_compact_revision(database)
+    last = read_revision(database)
+    compacted = read_compact_revision(database) if keeps_history else last
     newest: dict[bytes, Version] = {}
     history: list[Version] = []
-    revision = 1
-    for row, value in database.rows(b"key"):
-        revision, _ = _read_revision(row)
-        kv = KeyValue.decode(value)
-        created, previous = kv.create_revision, newest.get(kv.key)
-        # A deletion row contains only the key, so the version built from it is a tombstone.
-        version = Version(kv.key, created, revision, kv.version, kv.value, kv.lease, previous)
-        newest[kv.key] = version
-        if revision >= compact_revision:
+    for version in _read_versions(database):
+        if version.mod_revision >= compacted:
+            version.previous = newest.get(version.key)
             history.append(version)
-    revision = max(revision, compact_revision)
-    leases = _read_leases(database, extra.time, extra.expirations)
-    return finish(Store.create_in_steps(revision, compact_revision, leases, newest, history))
+        elif version.is_deletion:
+            newest.pop(version.key, None)
+            continue
+        newest[version.key] = version
+    if history and history[-1].mod_revision != last:
+        raise BadDatabase(f"the history does not end at revision {last}")
+    leases = _read_leases(database, now, expirations or {})
+    for version in newest.values():
+        # etcd lets a key refer to a lease that no longer exists. Treat such a key as having none.
+        if version.lease not in leases:
+            version.lease = 0
+    store = finish(Store.create_in_steps(last, compacted, leases, newest, history))
+    for version in history:
+        if version.previous is not None and not version.previous.is_deletion:
+            store.history_size += version.previous.size
+        if version.is_deletion:
+            store.history_size += version.size
+            store.deleted_size += version.deleted_size
+    return store
 
 
 def _read_leases(database: Database, now: int, expirations: Mapping[int, int]) -> dict[int, Lease]:
@@ -384,10 +379,23 @@ def _check_number(number: int) -> int:
     return number
 
 
-def _read_version(kv: KeyValue, revision: int, leases: Container[int]) -> Version:
-    created, modified = kv.create_revision, kv.mod_revision
-    if modified != revision or not 0 < created <= modified or kv.version < 1:
-        raise BadDatabase(f"key {kv.key!r:.60} has inconsistent metadata at revision {revision}")
-    # etcd lets a key refer to a lease that no longer exists. Treat such a key as having no lease.
-    lease = kv.lease if kv.lease in leases else 0
-    return Version(kv.key, created, modified, kv.version, kv.value, lease)
+def _read_versions(database: Database) -> Iterator[Version]:
+    """Yield the rows of the `key` bucket, oldest first. Raises ValueError on corrupt data."""
+    previous = 0
+    for row, value in database.rows(b"key"):
+        revision, is_deletion = _read_revision(row)
+        if revision < previous:
+            raise BadDatabase(f"revision {revision} follows revision {previous}")
+        previous = revision
+        if not value:
+            continue  # `etcdutl snapshot restore --bump-revision` adds an empty row.
+        kv = KeyValue.decode(value)
+        created, modified = kv.create_revision, kv.mod_revision
+        if is_deletion:
+            yield Version(kv.key, mod_revision=revision)
+        elif modified == revision and 0 < created <= modified and kv.version >= 1:
+            yield Version(kv.key, created, modified, kv.version, kv.value, kv.lease)
+        else:
+            raise BadDatabase(
+                f"key {kv.key!r:.60} has inconsistent metadata at revision {revision}"
+            )

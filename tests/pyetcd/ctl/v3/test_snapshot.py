@@ -135,7 +135,7 @@ def test_all_flags_of_etcdutl_work(saved: Path, tmp_path: Path) -> None:
     assert list(wal.glob("*.wal"))
     assert restore(saved, "--name", "m", "--data-dir", tmp_path / "m", "--bump-revision=0") == 0
     _, _, v3 = read(tmp_path / "m")
-    assert (v3.store.revision, v3.store.compact_revision) == (5, 5)
+    assert (v3.store.revision, v3.store.compact_revision, v3.store.key_count) == (5, -1, 2)
 
 
 @pytest.mark.parametrize(

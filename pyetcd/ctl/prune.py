@@ -11,24 +11,29 @@ import click
 from pyetcd.ctl.grammar import GoCommand, arguments, strings, switch
 from pyetcd.ctl.long_work import Notes, text_of
 from pyetcd.ctl.v3.connection import bad_arguments, failure
-from pyetcd.ctl.v3.output import counted
+from pyetcd.ctl.v3.output import counted, key_text
+from pyetcd.parsers.moment import show_moment
 from pyetcd.parsers.sizes import size_text
 from pyetcd.system.process import interrupted_by_signals
 
 if TYPE_CHECKING:
     from pyetcd.maintenance.archive.catalog import History
+    from pyetcd.maintenance.archive.descent import Contents
+    from pyetcd.maintenance.archive.replaced import Plan
 
 
 @click.command("prune", cls=GoCommand)
 @arguments("<backup-dir>", bad_arguments("snapshot prune requires exactly one argument"))
-@strings("--branch", text="only the branch that has this full backup; may be repeated")
+@strings("--branch", text="select the branch that has this full backup; may be repeated")
 @switch("--yes", text="delete the files, instead of listing what would be deleted")
 @interrupted_by_signals()
 def prune(text: str, branch: tuple[str, ...], yes: bool) -> None:
     """Delete the backups of clusters that a restore or --force-new-cluster has replaced.
 
-    Their data can then no longer be restored. Nothing is deleted without --yes, or unless a
-    restore of the current cluster would succeed. It is safe to interrupt and repeat the command.
+    Their data can then no longer be restored, so the listing shows the writes that only they hold.
+    Without --branch, only the recorded ancestors of the current cluster are deleted. Nothing is
+    deleted without --yes, or unless a restore of the current cluster would succeed. It is safe to
+    interrupt and repeat the command.
     """
     from pyetcd.ctl.archive import is_file, parse_source
     from pyetcd.maintenance.archive.best_copy import list_locations
@@ -44,15 +49,14 @@ def prune(text: str, branch: tuple[str, ...], yes: bool) -> None:
             plan = plan_deletions(
                 branches, [file.rpartition("/")[2] for file in branch], time.time()
             )
-            click.echo(f"keeping {_describe(plan.current)}: it is current")
-            for history, reason in plan.postponed:
-                click.echo(f"keeping {_describe(history)}: {reason}")
+            _show(plan, "keeping", plan.current, "it is current")
+            for history, reason in plan.kept:
+                _show(plan, "keeping", history, reason)
             for deletion in plan.deletions:
                 if yes:
                     deletion.run(branches.location)
                 amount = f"{counted(len(deletion.files) + 1, 'file')}, {size_text(deletion.size)}"
-                verb = "deleted" if yes else "would delete"
-                click.echo(f"{verb} {_describe(deletion.history)}: {amount}")
+                _show(plan, "deleted" if yes else "would delete", deletion.history, amount)
     except (BackupError, OSError) as error:
         raise failure(text_of(error)) from error
     if not plan.deletions:
@@ -61,8 +65,40 @@ def prune(text: str, branch: tuple[str, ...], yes: bool) -> None:
         click.echo("nothing was deleted; repeat the command with --yes", err=True)
 
 
-def _describe(history: "History") -> str:
+def _show(plan: "Plan", verb: str, history: "History", remark: str) -> None:
+    """Print one line about a branch, and its contents on standard error."""
     from pyetcd.maintenance.archive.overview import describe_origin
 
     first, last = history[0].name, history[-1].name
-    return f"cluster {first.cluster_id:x}{describe_origin(history)}, {first.file} to {last.file}"
+    cluster = f"cluster {first.cluster_id:x}{describe_origin(history)}"
+    click.echo(f"{verb} {cluster}, {first.file} to {last.file}: {remark}")
+    if (contents := plan.contents[history[0].history_id]) is None:
+        click.echo("  keys and writes: unknown, because a full backup is unreadable", err=True)
+        return
+    written_at = contents.times.time_of(contents.revision)
+    written = f", last write: {show_moment(written_at)}" if written_at else ""
+    click.echo(f"  keys: {contents.keys}, revision: {contents.revision}{written}", err=True)
+    if history is not plan.current:
+        click.echo(f"  writes that only this branch holds: {_describe_writes(contents)}", err=True)
+
+
+def _describe_writes(contents: "Contents") -> str:
+    fork, writes = contents.fork, contents.after_fork
+    if fork is None:
+        return "possibly all"
+    if writes is None:
+        point = f"revision {fork.revision}" if fork.revision else f"log entry {fork.raft_index}"
+        return f"all after {point}"
+    parts = []
+    if revisions := writes.revisions:
+        details = [f"revisions {revisions[0]} to {revisions[-1]}"]
+        if writes.since:
+            details.append(f"since {show_moment(writes.since)}")
+        if writes.keys:
+            more = ["..."] * (writes.keys > len(writes.examples))
+            names = " ".join([*map(key_text, writes.examples), *more])
+            details.append(f"to {counted(writes.keys)}: {names}")
+        parts.append(f"{len(revisions)} ({', '.join(details)})")
+    if writes.v2_writes:
+        parts.append(f"{writes.v2_writes} of the v2 API")
+    return " and ".join(parts) or "none"

@@ -23,6 +23,7 @@ locks. Files are ordered by their position in the log, because wall clocks can b
     survey.py        describes several locations for `pyetcd/bootstrap/branch_choice.py`
     best_copy.py     restores from the best of several locations
     replaced.py      deletes replaced branches
+    descent.py       finds a cluster's ancestors, and the writes that only they hold
     wrong_path.py    tells an empty location from a wrong path
     latecomer.py     recognizes a member that is restored after the rest of its cluster
     survivor.py      compares the backups with a member that forces a new cluster

@@ -1,4 +1,8 @@
-"""Deletes replaced branches from a backup location, without changing what a restore chooses."""
+"""Deletes replaced branches from a backup location, without changing what a restore chooses.
+
+A restore may infer that a branch was replaced, because `--from` can overrule it. A deletion is
+final, so it needs either a record of the current cluster's descent or an explicit choice.
+"""
 
 from collections.abc import Container
 from functools import cache
@@ -8,8 +12,9 @@ from pyetcd.maintenance.archive.branches import Branches, began_at
 from pyetcd.maintenance.archive.catalog import Backup, History, Name, list_files, list_folders
 from pyetcd.maintenance.archive.changes import list_changes
 from pyetcd.maintenance.archive.choice import current_histories
+from pyetcd.maintenance.archive.descent import Contents, find_forks, read_contents
 from pyetcd.maintenance.archive.location import Location
-from pyetcd.maintenance.archive.replay import Goal, has_no_keys, read_current
+from pyetcd.maintenance.archive.replay import Goal, has_no_keys, read_current, read_history
 from pyetcd.maintenance.errors import BackupError
 
 # An idle cluster needs up to this long to notice a copy of itself, and to show that it still runs.
@@ -45,52 +50,72 @@ class Plan(NamedTuple):
     current: History
     # These must run in order.
     deletions: list[Deletion]
-    # The replaced branches that cannot be deleted yet, each with the reason
-    postponed: list[tuple[History, str]]
+    # The branches that are not deleted, or not yet, each with the reason
+    kept: list[tuple[History, str]]
+    # What each of all these branches holds, by history ID, or None if it is damaged
+    contents: dict[tuple[int, int], Contents | None]
 
 
 def plan_deletions(branches: Branches, named: list[str], now: float) -> Plan:
-    """Plan to delete the replaced branches that hold the `named` full backups, or else all of them.
+    """Plan to delete the branches that hold the `named` backups, or else the cluster's ancestors.
 
-    Raises BackupError unless the current branch is certain and can be restored, and OSError if the
-    storage fails.
+    Raises BackupError unless a current branch remains that is certain and can be restored, and
+    OSError if the storage fails.
     """
-    histories, current = branches.listing.histories, _restorable_history(branches)
-    successors = {
-        history[0].history_id: [other for other in histories if branches.replaces(other, history)]
-        for history in histories
-        if history is not current
-    }
-    replaced = [history for history in histories if successors.get(history[0].history_id)]
+    histories = branches.listing.histories
     named = [_surviving_file(branches, file) for file in named]
+    choice = _Choice(branches)
+    current = _restorable_history(branches, choice.current, named)
+    others = sorted((history for history in histories if history is not current), key=began_at)
     for file in named:
-        if not any(_holds(history, [file]) for history in replaced):
+        if not any(_holds(history, [file]) for history in others):
             raise BackupError(f"{file} is not a backup of a replaced branch in {branches.location}")
-    plan, pending = Plan(current, [], []), []
-    for history in sorted(replaced, key=began_at):
-        if named and not _holds(history, named):
+    forks, pending = find_forks(branches, current), []
+    own = read_contents(branches, current, None)
+    plan = Plan(current, [], [], {current[0].history_id: own})
+    for history in others:
+        successors = [other for other in histories if branches.replaces(other, history)]
+        if not (_holds(history, named) if named else successors):
             continue
-        if reason := _reason_to_wait(history, successors[history[0].history_id], current, now):
-            plan.postponed.append((history, reason))
+        fork = forks.get(history[0].history_id)
+        contents = plan.contents[history[0].history_id] = read_contents(branches, history, fork)
+        is_ancestor = contents.is_ancestor_of(own) if contents and own else fork is not None
+        if not (named or is_ancestor):
+            reason = (
+                "nothing shows that the current cluster descends from it; to delete it, add"
+                f" --branch {history[-1].name.file}"
+            )
+        else:
+            reason = _reason_to_wait(branches, history, successors, current, now)
+        if reason:
+            plan.kept.append((history, reason))
         else:
             pending.append(history)
-    choice = _Choice(branches)
     while history := next(filter(choice.survives_without, pending), []):
         plan.deletions.append(_list_files(branches, history, current))
         pending.remove(history)
         choice.remove(history)
     reason = "a restore needs it to rule out another branch"
-    plan.postponed.extend((history, reason) for history in pending)
+    plan.kept.extend((history, reason) for history in pending)
     return plan
 
 
-def _restorable_history(branches: Branches) -> History:
+def _restorable_history(branches: Branches, candidates: list[History], named: list[str]) -> History:
+    """Return the history that a restore chooses, once the `named` rivals have been deleted."""
+    left = [history for history in candidates if not _holds(history, named)]
     try:
-        restored = read_current(branches, Goal())
+        if len(left) == 1:
+            restored = read_history(branches, left[0], left[0][::-1], Goal())
+            restored.log_warnings()
+        else:
+            restored = read_current(branches, Goal())
         if restored.problems:
             raise BackupError("; ".join(restored.problems))
     except BackupError as error:
-        raise BackupError(f"nothing is deleted, because a restore would fail: {error}") from None
+        advice = "; to delete the others, name each with --branch FILE" if len(left) > 1 else ""
+        raise BackupError(
+            f"nothing is deleted, because a restore would fail: {error}{advice}"
+        ) from None
     return next(history for history in branches.listing.histories if restored.backup in history)
 
 
@@ -113,17 +138,20 @@ def _holds(history: History, files: Container[str]) -> bool:
 
 
 def _reason_to_wait(
-    history: History, successors: list[History], current: History, now: float
+    branches: Branches, history: History, successors: list[History], current: History, now: float
 ) -> str:
     urls = set(history[-1].summary.peer_urls)
-    if all(
+    if not successors and now < branches.ended_at(history) + _NOTICE_SECONDS:
+        return "it has just saved a file, so it may still be running; retry in five minutes"
+    if successors and all(
         urls.isdisjoint(other[-1].summary.peer_urls) and now < began_at(other) + _NOTICE_SECONDS
         for other in successors
     ):
         return "it may still be running beside a copy that has just started; retry in five minutes"
     if _last_time(history) > _last_time(current):
         # After an interruption, a restore would take its remains for lost backups.
-        return "it has a backup dated after the current cluster's newest, because a clock was wrong"
+        cause = ", because a clock was wrong" if successors else "; retry after the next one"
+        return f"it has a backup dated after the current cluster's newest{cause}"
     return ""
 
 
@@ -140,6 +168,7 @@ class _Choice:
         by_id = {history[0].history_id: history for history in self._left}
         self._is_empty = cache(lambda history_id: has_no_keys(branches, by_id[history_id]))
         self._before = self._candidates(self._left)
+        self.current = [by_id[key] for key in by_id if ("this release", key) in self._before]
 
     def remove(self, history: History) -> None:
         self._left = [other for other in self._left if other is not history]

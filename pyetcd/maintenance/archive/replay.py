@@ -215,15 +215,23 @@ def has_no_keys(branches: Branches, history: History) -> bool:
     if any(backup.summary.keys for backup in history):
         return False
     try:
-        replay = _replay_newest(branches, history)
+        replay = _replay(branches, history)
     except (BackupError, PermissionError):
         return False
     return not (replay.problems or count_keys(replay.state.v2, replay.state.v3))
 
 
+def replay_to(branches: Branches, history: History, last_index: int | None = None) -> State:
+    """Return a history's last state, or its last one up to a log entry after its oldest backup.
+
+    The replay stops silently at a gap. Raises BackupError or OSError if the backup is unreadable.
+    """
+    return _replay(branches, history, last_index).state
+
+
 def newest_members(branches: Branches, history: History) -> list[Member]:
     """Return a history's final member list. Raises BackupError or OSError if it is unreadable."""
-    return list(_replay_newest(branches, history).state.applier.cluster.in_order())
+    return list(replay_to(branches, history).applier.cluster.in_order())
 
 
 def _choose(branches: Branches, moment: float, start: str) -> tuple[History, list[Backup]]:
@@ -257,7 +265,7 @@ def describe_choice(branches: Branches, history: History, *, show_location: bool
     """Return the `--from` flag that selects a history, followed by a summary of its last state."""
     flag = f"--from {history[-1].name.file}"
     try:
-        _, v2, v3, _ = _replay_newest(branches, history).state
+        _, v2, v3, _ = replay_to(branches, history)
     except (BackupError, PermissionError):
         return f"{flag} (unreadable)"
     written = v3.revision_times.time_of(v3.store.revision)
@@ -269,9 +277,11 @@ def describe_choice(branches: Branches, history: History, *, show_location: bool
     return f"{flag} ({state}{last_write}{peers}{place})"
 
 
-def _replay_newest(branches: Branches, history: History) -> "_Replay":
-    replay = _Replay(branches.location, history[-1], Goal())
-    replay.run(*_change_files(branches, history, history[-1]))
+def _replay(branches: Branches, history: History, last_index: int | None = None) -> "_Replay":
+    limit = math.inf if last_index is None else last_index
+    backup = next(saved for saved in reversed(history) if saved.summary.position.index <= limit)
+    replay = _Replay(branches.location, backup, Goal(last_index=last_index))
+    replay.run(*_change_files(branches, history, backup))
     return replay
 
 

@@ -1,5 +1,8 @@
 """Creates catalog entries of backups without any files."""
 
+import pytest
+
+from pyetcd.maintenance.archive import replaced
 from pyetcd.maintenance.archive.catalog import Backup, Name
 from pyetcd.maintenance.archive.changes import Position
 from pyetcd.maintenance.archive.full_backup import Beginning, End, Summary
@@ -27,3 +30,11 @@ def recorded(base: Backup, *seen: Backup, parent: int | None = None, generation:
         beginning=Beginning(base.name.time, ends),
     )
     return base._replace(summary=summary)
+
+
+def skip_replays(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let `plan_deletions` work on these entries. It takes the last history for the current one."""
+    monkeypatch.setattr(
+        replaced, "_restorable_history", lambda found, *_: found.listing.histories[-1]
+    )
+    monkeypatch.setattr(replaced, "read_contents", lambda *_: None)

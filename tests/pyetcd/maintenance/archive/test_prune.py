@@ -3,6 +3,7 @@
 import asyncio
 import errno
 import math
+import re
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,21 +11,28 @@ from unittest.mock import patch
 
 import pytest
 
-from pyetcd.maintenance.archive import replaced
 from pyetcd.maintenance.archive.best_copy import list_locations
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Listing, Name
 from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.archive.replaced import plan_deletions
+from pyetcd.v2.commands import Set
 from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.maintenance.archive.branching import (
+    files_of,
     restore,
     restored_keys,
     run_beside_a_copy,
     write,
 )
-from tests.pyetcd.maintenance.archive.machines import HOUR, BackedUpSite, ctl, without_threads
-from tests.pyetcd.maintenance.archive.sample_backups import backup, recorded
+from tests.pyetcd.maintenance.archive.machines import (
+    HOUR,
+    BackedUpSite,
+    Outcome,
+    ctl,
+    without_threads,
+)
+from tests.pyetcd.maintenance.archive.sample_backups import backup, changed, recorded, skip_replays
 from tests.pyetcd.maintenance.archive.simulated import Storage
 from tests.virtual_time import virtual
 
@@ -153,10 +161,11 @@ def test_branch_is_kept_while_it_proves_that_another_is_superseded(
     parent = recorded(backup(4 * HOUR, cluster=4), root, link, parent=2)
     current = [recorded(backup(5 * HOUR, cluster=5), root, link, cousin, parent, parent=4)]
     branches = Branches(Storage(), Listing([[root], [link], [cousin], [parent], current], {}))
-    monkeypatch.setattr(replaced, "_restorable_history", lambda _: current)
+    skip_replays(monkeypatch)
     plan = plan_deletions(branches, [link.name.file], math.inf)
-    assert (plan.deletions, [history for history, _ in plan.postponed]) == ([], [[link]])
-    order = [deletion.history for deletion in plan_deletions(branches, [], math.inf).deletions]
+    assert (plan.deletions, [history for history, _ in plan.kept]) == ([], [[link]])
+    named = [saved.name.file for saved in (root, link, cousin, parent)]
+    order = [deletion.history for deletion in plan_deletions(branches, named, math.inf).deletions]
     assert order == [[root], [cousin], [link], [parent]]
 
 
@@ -166,11 +175,9 @@ def test_future_dated_branch_is_kept_until_the_current_one_has_a_later_backup(
 ) -> None:
     old = recorded(backup(2 * HOUR))
     current = [recorded(backup(current_time, cluster=2), old, parent=1)]
-    monkeypatch.setattr(replaced, "_restorable_history", lambda _: current)
+    skip_replays(monkeypatch)
     plan = plan_deletions(Branches(Storage(), Listing([[old], current], {})), [], math.inf)
-    assert (len(plan.postponed), len(plan.deletions)) == (
-        (1, 0) if current_time == HOUR else (0, 1)
-    )
+    assert (len(plan.kept), len(plan.deletions)) == ((1, 0) if current_time == HOUR else (0, 1))
 
 
 def test_backup_that_a_forced_cluster_saves_during_a_prune_is_kept(location: Path) -> None:
@@ -193,7 +200,7 @@ def test_changes_of_a_forced_cluster_are_kept_if_its_dates_overlap_the_replaced_
     current = [recorded(backup(hour * HOUR), old[-1], parent=1, generation=1) for hour in (2, 4)]
     for saved in (*old, *current):
         (tmp_path / saved.name.folder).mkdir(parents=True)
-    monkeypatch.setattr(replaced, "_restorable_history", lambda _: current)
+    skip_replays(monkeypatch)
     branches = Branches(Directory(tmp_path), Listing([old, current], {}))
     (deletion,) = plan_deletions(branches, [], math.inf).deletions
     assert deletion.folders == [saved.name.folder for saved in old]
@@ -226,3 +233,124 @@ def test_unreadable_forced_branch_is_not_deleted_with_its_predecessor(tmp_path: 
     (location / f"{forced}.db").write_bytes(b"unreadable")
     assert ctl("snapshot", "prune", location, "--yes", "--branch", f"{first}.db").status == 0
     assert sorted(files_in(location)) == [forced, current]
+
+
+def prune_later(site: BackedUpSite, *flags: object) -> Outcome:
+    with patch("time.time", return_value=site.now + 600):
+        return ctl("snapshot", "prune", site.location, *flags)
+
+
+def unique_writes(outcome: Outcome) -> list[str]:
+    return re.findall("writes that only this branch holds: (.*)", outcome.err)
+
+
+@pytest.mark.parametrize("is_on_same_addresses", [False, True])
+@virtual
+async def test_unrelated_cluster_is_deleted_only_by_name(
+    tmp_path: Path, is_on_same_addresses: bool
+) -> None:
+    (tmp_path / "shop").mkdir()
+    async with BackedUpSite(tmp_path, 1) as site:
+        await site.start(f"--backup-dir={tmp_path / 'shop'}")
+        await write(site, b"shop")
+        (file,) = (tmp_path / "shop").glob("*.db")
+        snapshot = shutil.copy(file, tmp_path / "shop.snapshot")
+        await site.lose_all_disks()
+        await site.start("--initial-cluster-token=billing")
+        await write(site, b"billing")
+        (billing,) = files_of(site)
+        await site.lose_all_disks()
+        if not is_on_same_addresses:
+            site.move()
+        site.restore(source=snapshot)
+        await asyncio.sleep(2)
+        await site.start()
+        await write(site, b"restored")
+        refused = prune_later(site, "--yes")
+        assert billing.exists()
+        assert "--branch" in refused.out + refused.err
+        deleted = prune_later(site, "--yes", "--branch", billing)
+        assert (deleted.status, unique_writes(deleted)) == (0, ["possibly all"])
+        assert "keys: 1, revision: 2" in deleted.err
+        assert files_in(site.location) == {file.stem for file in files_of(site)}
+
+
+@virtual
+async def test_rival_of_the_current_cluster_is_deleted_by_name_once_it_has_stopped(
+    tmp_path: Path,
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        (trial,) = await run_beside_a_copy(site)
+        await write(site, b"later")
+        assert "name each with --branch FILE" in prune_later(site, "--yes").err
+        both = f"--branch={trial}", f"--branch={files_of(site)[0]}"
+        assert "nothing is deleted" in prune_later(site, "--yes", *both).err
+        flags = "snapshot", "prune", site.location, "--yes", "--branch", trial
+        assert "may still be running" in site.ctl(*flags).out
+        site.step_clocks(HOUR)
+        await site.back_up()
+        assert site.ctl(*flags).status == 0
+        assert restored_keys(site.location) == {b"common", b"later"}
+
+
+@virtual
+async def test_listing_shows_the_writes_that_a_forced_survivor_lacked(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        await site.start()
+        await write(site, b"common")
+        survivor = next(machine for machine in site.machines if machine is not site.leader)
+        await survivor.kill()
+        await site.propose(Set("/lost", "value", directory=False, ttl=None, refresh=False))
+        for number in range(7):
+            await write(site, b"lost%d" % min(number, 5))
+        for machine in site.machines:
+            if machine is not survivor:
+                await machine.wipe()
+        await site.start("--force-new-cluster", only=[survivor])
+        await write(site, b"forced")
+        listing = prune_later(site)
+        assert [line.split()[0] for line in listing.out.splitlines()] == ["keeping", "would"]
+        assert re.findall(r"  keys: (\d+)", listing.err) == ["2", "8"]
+        assert re.fullmatch(
+            r"7 \(revisions 3 to 9, since 20.*, to 6 keys: lost0 lost1 lost2 lost3 lost4 \.\.\.\)"
+            " and 1 of the v2 API",
+            *unique_writes(listing),
+        )
+
+
+@virtual
+async def test_listing_shows_the_writes_that_repeated_restores_have_undone(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await site.start()
+        await write(site, b"good")
+        await asyncio.sleep(3)
+        moment = math.floor(site.now) - 1
+        (first,) = files_of(site)
+        await write(site, b"accident")
+        site.step_clocks(HOUR)
+        await site.back_up()
+        for key in (b"abandoned", b"current"):
+            await restore(site, f"--at=@{moment}")
+            await write(site, key)
+        listing = prune_later(site)
+        assert [line.split()[0] for line in listing.out.splitlines()] == ["keeping"] * 2 + ["would"]
+        abandoned, undone = unique_writes(listing)
+        assert abandoned == "possibly all"
+        assert re.fullmatch(r"1 \(revisions 3 to 3, since .*, to 1 key: accident\)", undone)
+        first.unlink()
+        assert unique_writes(prune_later(site))[1] == "all after revision 2"
+
+
+def test_listing_shows_that_a_complete_recovery_has_lost_nothing(location: Path) -> None:
+    assert unique_writes(ctl("snapshot", "prune", location)) == ["none", "none"]
+
+
+def test_recorded_fork_is_ignored_if_the_data_contradicts_it(location: Path) -> None:
+    """Clusters with the same addresses and token can have the same ID."""
+    (branches,) = list_locations([Directory(location)])
+    for history in branches.listing.histories:
+        if (fork := history[0].summary.ancestry) and fork.revision:
+            other = fork._replace(revision=fork.revision - 1)
+            history[:] = [changed(saved, ancestry=other) for saved in history]
+    plan = plan_deletions(branches, [], math.inf)
+    assert [contents.fork is None for contents in plan.contents.values()] == [True, True, False]

@@ -4,13 +4,12 @@ import math
 
 import pytest
 
-from pyetcd.maintenance.archive import replaced
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Listing
 from pyetcd.maintenance.archive.changes import UNSHIPPED
 from pyetcd.maintenance.archive.replaced import plan_deletions
 from pyetcd.maintenance.errors import BackupError
-from tests.pyetcd.maintenance.archive.sample_backups import backup, recorded
+from tests.pyetcd.maintenance.archive.sample_backups import backup, recorded, skip_replays
 from tests.pyetcd.maintenance.archive.simulated import Storage
 
 OLD = [recorded(backup(1000)), recorded(backup(2000))]
@@ -19,7 +18,7 @@ CURRENT = [recorded(backup(5000, cluster=2), OLD[-1], parent=1)]
 
 @pytest.fixture(autouse=True)
 def _last_history_is_current(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(replaced, "_restorable_history", lambda found: found.listing.histories[-1])
+    skip_replays(monkeypatch)
 
 
 def markers(*backups: Backup) -> set[str]:
@@ -65,7 +64,7 @@ def test_only_a_successor_on_other_machines_postpones_the_deletion_by_five_minut
 ) -> None:
     current = [recorded(backup(5000, cluster=2, url=url), OLD[-1], parent=1)]
     plan = plan_deletions(Branches(Storage(), Listing([OLD, current], {})), [], 5000 + seconds)
-    assert (bool(plan.postponed), bool(plan.deletions)) == (is_postponed, not is_postponed)
+    assert (bool(plan.kept), bool(plan.deletions)) == (is_postponed, not is_postponed)
 
 
 def test_new_successor_does_not_postpone_the_deletion_if_an_older_one_exists() -> None:
@@ -73,4 +72,4 @@ def test_new_successor_does_not_postpone_the_deletion_if_an_older_one_exists() -
     current = [recorded(backup(5000, cluster=3, url="c"), OLD[-1], earlier[-1], parent=2)]
     branches = Branches(Storage(), Listing([OLD, earlier, current], {}))
     plan = plan_deletions(branches, [OLD[0].name.file], 5000)
-    assert (len(plan.deletions), len(plan.postponed)) == (1, 0)
+    assert (len(plan.deletions), len(plan.kept)) == (1, 0)

@@ -6,7 +6,7 @@ with invalid flags has no side effects.
 - `new_cluster.py` and `joining.py` check the flags of a first start against the running members.
 - `auto.py` starts a member that may have lost its data. `founding.py` decides whether it may
   bootstrap a new cluster, and `set_aside.py` moves unusable files out of the way.
-- `branch_choice.py` compares backup locations, both for such members and for `snapshot restore`.
+- `branch_choice.py` decides which backups are current, for such members and for all restores.
 - `succession.py` detects that another member or cluster has superseded a running member.
 - `discovery.py` and `srv.py` discover members that are not listed in the flags.
 - `identity.py` defines the IDs and names that a member stores in its log.

@@ -1,18 +1,20 @@
-"""Decides which branch is current, given what each of several backup locations holds.
+"""Decides which branch is current, given what each of any number of backup locations holds.
 
-A location knows how its own histories relate, but it may lack a later branch or the end of an
-earlier one. The comparison works on short descriptions, so that `snapshot restore` and members
-without data, which cannot read each other's locations, apply the same rules.
+A branch replaces another if a recovery began it, the two are related, and it began after the
+other's last file was saved. The rule works on short descriptions of the locations, so that members
+without data, which cannot read each other's locations, can apply it too.
 """
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import product
-from typing import Any, NamedTuple, TypeAlias, TypeVar
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from pyetcd.server.ancestry import Ancestry
+from pyetcd.server.revision_floor import SKIPPED_REVISIONS
 
-T = TypeVar("T")
+# In practice, only a jump to the clock's floor leads to a revision this high.
+_JUMPED: Final = 10**12
 
 
 class Mark(NamedTuple):
@@ -45,15 +47,16 @@ class Copy(NamedTuple):
     # The IDs of the cluster's predecessor, and of the clusters that it found in the location
     predecessors: Sequence[int]
     is_empty: bool
-    # The `file` of each copy in the same location that this one follows, and that it replaces
+    # The `file` of each copy in the same location that had ended when this one began
     follows: Sequence[str]
-    replaces: Sequence[str]
+    # Those of them that it replaces. Only members of release 1.4 read this.
+    replaces: Sequence[str] = ()
 
     @staticmethod
     def decode(value: Any) -> "Copy":
         """Parse a copy from decoded JSON. Raises ValueError if it is malformed."""
         try:
-            raw = Copy(*value[: len(Copy._fields)])
+            raw = Copy._make(value[: len(Copy._fields)])
             return Copy(
                 str(raw.location),
                 str(raw.file),
@@ -77,21 +80,8 @@ class Copy(NamedTuple):
 
 # All copies of one branch, starting with the one that reaches furthest
 Branch: TypeAlias = list[Copy]
-
-
-def select_current(
-    begun: Sequence[T], replaces: Callable[[T, T], bool], is_false_start: Callable[[T, T], bool]
-) -> tuple[list[T], list[T]]:
-    """Return the branches that no other has replaced: the current ones, and the false starts."""
-    left = [one for one in begun if not any(replaces(other, one) for other in _but(begun, one))]
-    # Wrong clocks and the guesses for earlier releases can make every branch appear replaced.
-    left = left or list(begun)
-    empty = [one for one in left if any(is_false_start(one, other) for other in _but(left, one))]
-    return [one for one in left if one not in empty], empty
-
-
-def _but(branches: Sequence[T], excluded: T) -> list[T]:
-    return [branch for branch in branches if branch is not excluded]
+# Returns the IDs of the clusters that came directly before a copy's.
+_Links: TypeAlias = Callable[[Copy], Iterable[int]]
 
 
 class Locations:
@@ -108,7 +98,7 @@ class Locations:
             else:
                 self.branches.append([copy])
         self.branches.sort(key=began_at)
-        # The results of `select_current`, by the number of branches that had begun
+        # The results of `_select`, by the number of branches that had begun
         self._selected: dict[int, tuple[list[Branch], list[Branch]]] = {}
 
     def current(self, moment: float = math.inf) -> list[Branch]:
@@ -119,40 +109,108 @@ class Locations:
         """Return the empty clusters that were started in place of a current branch."""
         return self._select(moment)[1]
 
-    def _select(self, moment: float) -> tuple[list[Branch], list[Branch]]:
-        begun = [branch for branch in self.branches if began_at(branch) <= moment]
-        if len(begun) not in self._selected:
-            self._selected[len(begun)] = select_current(begun, self._replaces, _is_false_start)
-        return self._selected[len(begun)]
+    def presumably_replaced(self, moment: float = math.inf) -> list[Branch]:
+        """Return the replaced branches that share no ancestor or address with their successors."""
+        begun, presumed = self._begun(moment), []
+        for branch in begun:
+            successors = [other for other in begun if self.replaces(other, branch)]
+            if successors and not any(self._is_related(other, branch) for other in successors):
+                presumed.append(branch)
+        return presumed
 
-    def _replaces(self, later: Branch, earlier: Branch) -> bool:
-        return _holds_for_all_copies(
-            later,
-            earlier,
-            lambda copy: copy.replaces,
-            lambda copy: copy.end.saved_at <= began_at(later) and self._succeeds(later, earlier),
+    def replaces(self, later: Branch, earlier: Branch) -> bool:
+        return (
+            self._follows(later, earlier)
+            and self._is_recovery(later, earlier)
+            and (self._is_related(later, earlier) or self._is_presumed_related(later, earlier))
         )
 
-    def _succeeds(self, later: Branch, earlier: Branch) -> bool:
-        """Return whether a recovery began `later`, and may have been meant to replace `earlier`."""
+    def _begun(self, moment: float) -> list[Branch]:
+        return [branch for branch in self.branches if began_at(branch) <= moment]
+
+    def _select(self, moment: float) -> tuple[list[Branch], list[Branch]]:
+        begun = self._begun(moment)
+        if len(begun) not in self._selected:
+            left = [one for one in begun if not any(self.replaces(other, one) for other in begun)]
+            # Wrong clocks can make every branch appear replaced.
+            left = left or begun
+            empty = [one for one in left if any(self._is_false_start(one, other) for other in left)]
+            self._selected[len(begun)] = [one for one in left if one not in empty], empty
+        return self._selected[len(begun)]
+
+    def _is_false_start(self, branch: Branch, other: Branch) -> bool:
+        """Return whether `branch` is an empty cluster that was started in place of `other`."""
+        if not all(copy.is_empty for copy in branch) or all(copy.is_empty for copy in other):
+            return False
+        return branch[0].cluster_id == other[0].cluster_id or self._follows(branch, other)
+
+    def _is_recovery(self, later: Branch, earlier: Branch) -> bool:
+        """Return whether a restore or a forced start began `later` since `earlier` began."""
         new, old = later[0], earlier[0]
         if new.ancestry is None:
-            return False
-        if first_revision := max(copy.ancestry.first_revision for copy in later if copy.ancestry):
-            is_after = first_revision > max(copy.revision for copy in earlier)
+            # Releases up to 1.2 recorded no ancestry, but their restores skipped revisions.
+            return new.revision >= old.revision + SKIPPED_REVISIONS // 2 and _shares_url(new, old)
+        first, reached = _first_revision(later), _revision(earlier)
+        if first > reached:
+            return True
+        # It may be an old disk, an ancestor whose clock was ahead, or a recovery that did not rise
+        # above `earlier` because it kept its revisions or had no evidence of them.
+        is_beside = {copy.location for copy in later} <= {copy.location for copy in earlier}
+        was_known = new.cluster_id in self._lineage(earlier, _predecessors)
+        if first:
+            # Branches that did not see each other can have issued the same revisions.
+            overlaps = 0 < _first_revision(earlier) <= _revision(later)
+            is_older = reached >= _JUMPED or (not overlaps and (is_beside or was_known))
         else:
-            # Revisions say nothing after --bump-revision, or about branches of release 1.3.
-            is_parent = new.cluster_id in self._lineage(old.cluster_id) - {old.cluster_id}
-            is_old_disk = new.cluster_id == old.cluster_id and new.ancestry.matches(old.ancestry)
-            is_after = not is_parent and not is_old_disk
-        is_related = self._lineage(new.cluster_id) & self._lineage(old.cluster_id)
-        is_candidate = is_after and bool(is_related or set(new.peer_urls) & set(old.peer_urls))
-        # A clock that was ahead raises both the times and the revisions, so records outweigh them.
-        return is_candidate and not self._is_recorded_after(earlier, later)
+            is_older = was_known and not is_beside and new.cluster_id != old.cluster_id
+        # An old disk inherits the record of the branch that it was copied from.
+        return not is_older and not any(
+            other[0].cluster_id == new.cluster_id
+            and new.ancestry.matches(other[0].ancestry)
+            and self._follows(later, other)
+            for other in self.branches
+        )
+
+    def _is_related(self, later: Branch, earlier: Branch) -> bool:
+        """Return whether the branches share an ancestor, or one took over the other's address."""
+        if self._have_common_ancestor(later, earlier, _parent):
+            return True
+        # Clusters that ran side by side are unrelated, even if they share a URL such as localhost.
+        in_order = [
+            copy.file in parent.follows or parent.file in copy.follows
+            for parent, copy in product(self._copies, earlier)
+            if parent.location == copy.location and parent.cluster_id in _parent(later[0])
+            if parent not in later
+        ]
+        return _shares_url(later[0], earlier[0]) and (any(in_order) or not in_order)
+
+    def _is_presumed_related(self, later: Branch, earlier: Branch) -> bool:
+        """Return whether release 1.4 may have restored `later` from a file that `earlier` saved.
+
+        It did not record the source of a file, so any cluster that `later` found is a candidate.
+        """
+        is_from_file = _first_revision(later) >= _JUMPED and not _parent(later[0])
+        return is_from_file and self._have_common_ancestor(later, earlier, _predecessors)
+
+    def _follows(self, later: Branch, earlier: Branch) -> bool:
+        """Return whether `later` began after the last file of `earlier` was saved in any location.
+
+        A location that holds both branches has recorded the answer, which does not depend on clocks
+        and extends to copies that reach no further. Clocks decide only about the other copies.
+        """
+        beside = {copy.location: copy for copy in later}
+        shared = [copy for copy in earlier if copy.location in beside]
+        if any(copy.file not in beside[copy.location].follows for copy in shared):
+            return False
+        others = [copy for copy in earlier if not any(_covers(known, copy) for known in shared)]
+        if any(copy.end.saved_at > began_at(later) for copy in others):
+            return False
+        # A clock that was ahead can raise both times and revisions, so records outweigh them.
+        return not (others and self._is_recorded_after(earlier, later))
 
     def _is_recorded_after(self, branch: Branch, other: Branch) -> bool:
         """Return whether the locations saw `branch` follow `other`, directly or through others."""
-        unseen, pending = _but(self.branches, branch), [branch]
+        unseen, pending = [one for one in self.branches if one is not branch], [branch]
         while pending:
             files = {(copy.location, file) for copy in pending.pop() for file in copy.follows}
             found = [one for one in unseen if files & {(copy.location, copy.file) for copy in one}]
@@ -162,14 +220,37 @@ class Locations:
             pending += found
         return False
 
-    def _lineage(self, cluster_id: int) -> set[int]:
-        """Return a cluster's ID and those of its direct and indirect predecessors."""
-        found, pending = set[int](), {cluster_id}
-        while pending:
+    def _have_common_ancestor(self, one: Branch, other: Branch, links: _Links) -> bool:
+        left, right = ({line[0].cluster_id, *self._lineage(line, links)} for line in (one, other))
+        return bool(left & right)
+
+    def _lineage(self, branch: Branch, links: _Links) -> set[int]:
+        """Return the IDs of the clusters that a branch links to, directly or through others."""
+        found, copies = set[int](), branch
+        while pending := {cluster_id for copy in copies for cluster_id in links(copy)} - found:
             found |= pending
-            copies = (copy for copy in self._copies if copy.cluster_id in pending)
-            pending = {known for copy in copies for known in copy.predecessors} - found
+            copies = [copy for copy in self._copies if copy.cluster_id in pending]
         return found
+
+
+def _parent(copy: Copy) -> list[int]:
+    return [copy.ancestry.cluster_id] if copy.ancestry and copy.ancestry.cluster_id else []
+
+
+def _predecessors(copy: Copy) -> Sequence[int]:
+    return copy.predecessors
+
+
+def _first_revision(branch: Branch) -> int:
+    return max(copy.ancestry.first_revision if copy.ancestry else 0 for copy in branch)
+
+
+def _revision(branch: Branch) -> int:
+    return max(copy.revision for copy in branch)
+
+
+def _shares_url(one: Copy, other: Copy) -> bool:
+    return not set(one.peer_urls).isdisjoint(other.peer_urls)
 
 
 def _furthest_first(copy: Copy) -> tuple[int, int, str, str]:
@@ -178,33 +259,6 @@ def _furthest_first(copy: Copy) -> tuple[int, int, str, str]:
 
 def began_at(branch: Branch) -> int:
     return min(copy.began_at for copy in branch)
-
-
-def _is_false_start(branch: Branch, other: Branch) -> bool:
-    """Return whether `branch` is an empty cluster that was started in place of `other`."""
-    if not all(copy.is_empty for copy in branch) or all(copy.is_empty for copy in other):
-        return False
-    return branch[0].cluster_id == other[0].cluster_id or _holds_for_all_copies(
-        branch, other, lambda copy: copy.follows, lambda copy: copy.end.saved_at <= began_at(branch)
-    )
-
-
-def _holds_for_all_copies(
-    later: Branch,
-    earlier: Branch,
-    recorded: Callable[[Copy], Sequence[str]],
-    inferred: Callable[[Copy], bool],
-) -> bool:
-    """Return whether `later` has a relation to every copy of `earlier`.
-
-    A location that holds both branches has `recorded` the answer, which does not depend on clocks.
-    It extends to copies that reach no further. For the other copies, the answer is `inferred`.
-    """
-    beside = {copy.location: copy for copy in later}
-    shared = [copy for copy in earlier if copy.location in beside]
-    if any(copy.file not in recorded(beside[copy.location]) for copy in shared):
-        return False
-    return all(any(_covers(known, copy) for known in shared) or inferred(copy) for copy in earlier)
 
 
 def _covers(copy: Copy, other: Copy) -> bool:
@@ -225,8 +279,7 @@ def _is_same_branch(one: Copy, other: Copy) -> bool:
     if not (one.ancestry.matches(other.ancestry) if one.ancestry else other.ancestry is None):
         return False
     # The members' clocks may disagree, so consult them only if nothing better is known.
-    starts = {copy.ancestry.first_revision if copy.ancestry else 0 for copy in (one, other)}
-    shares_start = len(starts) == 1 and 0 not in starts
+    shares_start = all(_first_revision([copy]) for copy in (one, other))
     ignores_clocks = shares_start or not set(one.offsets).isdisjoint(other.offsets)
     for left, right in ((one, other), (other, one)):
         if left.newest.raft_index <= right.newest.raft_index and left.revision > right.revision:

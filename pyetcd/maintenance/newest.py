@@ -10,13 +10,12 @@ from threading import Event
 from typing import Final
 
 from pyetcd.bootstrap import Identity, NewestBackup
-from pyetcd.bootstrap.branch_choice import Copy
+from pyetcd.maintenance.archive.best_copy import read_archive
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Catalog, History, last_index, newest_chain
-from pyetcd.maintenance.archive.choice import current_histories
 from pyetcd.maintenance.archive.location import open_location
-from pyetcd.maintenance.archive.replay import has_no_keys, read_archive
-from pyetcd.maintenance.archive.survey import describe_copy
+from pyetcd.maintenance.archive.replay import has_no_keys
+from pyetcd.maintenance.archive.survey import current_histories, describe_for_peers
 from pyetcd.maintenance.backup import create_members, skip_past
 from pyetcd.maintenance.creating import Target, require_empty
 from pyetcd.maintenance.errors import BackupError
@@ -40,7 +39,7 @@ def find_newest(catalog: Catalog) -> NewestBackup:
     current = current_histories(branches, partial(has_no_keys, branches))
     name = max([*listing.unreadable, *(backup.name for history in current for backup in history)])
     path = f"{location}/{name.file}"
-    copies = tuple(_describe(branches, history) for history in listing.histories)
+    copies = describe_for_peers(branches, partial(_is_empty, branches))
     for history in listing.histories:
         if any(backup.name == name for backup in history):
             summary = history[-1].summary
@@ -49,10 +48,9 @@ def find_newest(catalog: Catalog) -> NewestBackup:
     return NewestBackup(path, copies=copies)
 
 
-def _describe(branches: Branches, history: History) -> Copy:
+def _is_empty(branches: Branches, history: History) -> bool:
     size = sum(file.size for file in newest_chain(branches.location, history))
-    is_empty = size <= _MAX_REPLAYED_BYTES and has_no_keys(branches, history)
-    return describe_copy(branches, history)._replace(is_empty=is_empty)
+    return size <= _MAX_REPLAYED_BYTES and has_no_keys(branches, history)
 
 
 def restore_newest(

@@ -13,15 +13,14 @@ locks. Files are ordered by their position in the log, because wall clocks can b
     full_backup.py   what a full backup holds in addition to etcd's data
     changes.py       the format of a change file
     catalog.py       the full backups in a location, grouped by history
-    branches.py      which history has replaced which
+    branches.py      where each history began and ended
     retention.py     which backups to keep
     schedule.py      saves a running member's full backups
     shipper.py       ships a running member's changes from the buffer in `recent_entries.py`
     worker.py        runs blocking calls for `schedule.py` and `shipper.py`
-    choice.py        chooses the full backup to restore
     replay.py        restores a full backup and applies the changes after it
-    survey.py        describes several locations for `pyetcd/bootstrap/branch_choice.py`
-    best_copy.py     restores from the best of several locations
+    survey.py        describes locations for the rule in `pyetcd/bootstrap/branch_choice.py`
+    best_copy.py     restores from the best of one or more locations
     replaced.py      deletes replaced branches
     descent.py       finds a cluster's ancestors, and the writes that only they hold
     wrong_path.py    tells an empty location from a wrong path

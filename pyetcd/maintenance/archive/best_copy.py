@@ -1,31 +1,33 @@
-"""Restores from the best of several backup locations.
+"""Restores from the best of one or more backup locations.
 
 That is the location whose copy of the current branch reaches furthest. A listing cannot show
 damage, so the copies are tried in turn until none of the others can do better.
 """
 
+import logging
 import math
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
 from pyetcd.bootstrap.branch_choice import Branch, Copy
-from pyetcd.maintenance.archive.branches import Branches
-from pyetcd.maintenance.archive.catalog import Catalog, History, Name, last_index
+from pyetcd.maintenance.archive.branches import Branches, began_at
+from pyetcd.maintenance.archive.catalog import Backup, Catalog, History, Name, last_index
 from pyetcd.maintenance.archive.changes import list_changes
-from pyetcd.maintenance.archive.choice import backups_until
+from pyetcd.maintenance.archive.full_backup import count_keys
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.archive.replay import (
     Goal,
     Restored,
-    describe_choice,
     find_unusable,
-    read_current,
     read_history,
-    warn_of_false_start,
+    replay_to,
 )
 from pyetcd.maintenance.archive.survey import Survey
 from pyetcd.maintenance.errors import BackupError
+from pyetcd.parsers.moment import show_moment
+
+log = logging.getLogger(__name__)
 
 
 class _Score(NamedTuple):
@@ -43,6 +45,11 @@ def list_locations(locations: Iterable[Location]) -> list[Branches]:
     return [Branches(by_name[name], Catalog(by_name[name]).read()) for name in sorted(by_name)]
 
 
+def read_archive(location: Location, moment: float = math.inf, *, start: str = "") -> Restored:
+    """Call `read_best` for one location."""
+    return read_best(list_locations([location]), Goal(moment, start))
+
+
 def read_best(listed: Sequence[Branches], goal: Goal) -> Restored:
     """Return the requested state from the location that holds it best.
 
@@ -52,11 +59,14 @@ def read_best(listed: Sequence[Branches], goal: Goal) -> Restored:
     filled = [branches for branches in listed if branches.listing.names]
     if not filled and len(listed) > 1:
         raise BackupError("no location has backups that a member has saved (--backup-dir)")
-    if len(filled) > 1 and any(branches.listing.histories for branches in filled):
-        survey = Survey(filled)
-        restored = _read_branch(survey, _choose_branch(survey, goal), goal)
-    else:
-        restored = read_current((filled or listed)[0], goal)
+    usable = filled or listed
+    if not any(branches.listing.histories for branches in usable):
+        location = usable[0].location
+        for name, reason in usable[0].listing.unreadable.items():
+            raise BackupError(f"no backup is readable: {location}/{name.file} is damaged: {reason}")
+        raise BackupError(f"{location} has no backups that a member has saved (--backup-dir)")
+    survey, only = Survey(usable), usable[0].location if len(usable) == 1 else None
+    restored = _read_branch(survey, _choose_branch(survey, goal, only), goal)
     last, _, v3 = restored.data
     state = restored.backup.name.cluster_id, last.index, v3.store.revision
     others = [branches for branches in listed if branches.location is not restored.location]
@@ -97,7 +107,8 @@ def read_same(
     return read_best(*attempts[-1])
 
 
-def _choose_branch(survey: Survey, goal: Goal) -> Branch:
+def _choose_branch(survey: Survey, goal: Goal, only: Location | None) -> Branch:
+    """Return the branch to restore. `only` is the location, unless there are several."""
     locations = survey.locations
     if goal.start:
         found = [
@@ -106,27 +117,49 @@ def _choose_branch(survey: Survey, goal: Goal) -> Branch:
             if any(_has_backup(survey.source_of(copy)[1], goal.start) for copy in branch)
         ]
         if not found:
-            raise BackupError(f"none of the locations has a readable backup named {goal.start}")
+            subject = f"{only} has no" if only else "none of the locations has a"
+            raise BackupError(f"{subject} readable backup named {goal.start}")
     else:
         # If no branch had begun yet, the oldest one explains that.
         found = locations.current(goal.moment) or locations.branches[:1]
     if len(found) > 1:
+        if only:  # Within a location, generations give a better order than clocks.
+            found = sorted(found, key=lambda branch: survey.source_of(branch[0])[1][0].history_id)
         flags = " or ".join(
-            describe_choice(*survey.source_of(branch[0]), show_location=True) for branch in found
+            _describe_choice(*survey.source_of(branch[0]), not only) for branch in found
         )
-        raise BackupError(
-            f"the locations have backups of several clusters; choose one with {flags}"
-        )
-    for branch in () if goal.start else locations.false_starts(goal.moment):
-        warn_of_false_start(*survey.source_of(branch[0]))
+        subject = f"{only} has" if only else "the locations have"
+        raise BackupError(f"{subject} backups of several clusters; choose one with {flags}")
+    if not goal.start:
+        for copy, *_ in locations.false_starts(goal.moment):
+            text = "ignoring %s/%s, which the cluster saved after it was bootstrapped without data"
+            log.warning(text, copy.location, copy.file)
+        for copy, *_ in locations.presumably_replaced(goal.moment):
+            text = "ignoring %s/%s, which may be of an unrelated cluster; --from selects it"
+            log.warning(text, copy.location, copy.file)
     return found[0]
+
+
+def _describe_choice(branches: Branches, history: History, show_location: bool) -> str:
+    """Return the `--from` flag that selects a history, followed by a summary of its last state."""
+    flag = f"--from {history[-1].name.file}"
+    try:
+        _, v2, v3, _ = replay_to(branches, history)
+    except (BackupError, PermissionError):
+        return f"{flag} (unreadable)"
+    written = v3.revision_times.time_of(v3.store.revision)
+    last_write = f", last write: {show_moment(written)}" if written else ""
+    urls = history[-1].summary.peer_urls
+    peers = f", peer URLs: {' '.join(urls)}" if urls else ""
+    place = f", location: {branches.location}" if show_location else ""
+    state = f"keys: {count_keys(v2, v3)}, revision: {v3.store.revision}"
+    return f"{flag} ({state}{last_write}{peers}{place})"
 
 
 def _read_branch(survey: Survey, branch: Branch, goal: Goal) -> Restored:
     def read(copy: Copy) -> Restored:
         branches, history = survey.source_of(copy)
-        start = goal.start if _has_backup(history, goal.start) else ""
-        candidates = backups_until(branches, history, goal.moment, start)
+        candidates = _backups_until(branches, history, goal.moment, goal.start)
         return read_history(branches, history, candidates, goal)
 
     copies = _eligible(survey, branch, goal)
@@ -163,6 +196,24 @@ def _read_branch(survey: Survey, branch: Branch, goal: Goal) -> Restored:
             f" {furthest.location} are damaged or do not cover the requested time"
         )
     return restored
+
+
+def _backups_until(branches: Branches, history: History, moment: float, start: str) -> list[Backup]:
+    """Return the backups up to `moment` and `start`, newest first. Raises BackupError if none."""
+    files = [backup.name.file for backup in history]
+    eligible = history[: files.index(start) + 1] if start in files else history
+    if backups := [backup for backup in eligible if backup.name.time <= moment]:
+        return backups[::-1]
+    oldest = show_moment(min(backup.name.time for backup in eligible))
+    histories = branches.listing.histories
+    is_one_of_several = len(histories) > 1 and (
+        start in files or min(map(began_at, histories)) <= moment
+    )
+    owner = f" of cluster {history[0].name.cluster_id:x}" if is_one_of_several else ""
+    raise BackupError(
+        f"the oldest backup{owner} in {branches.location} is from {oldest}, "
+        f"after the requested time, {show_moment(moment)}"
+    )
 
 
 def _score(restored: Restored) -> _Score:

@@ -1,9 +1,7 @@
-"""Determines which histories in a backup location have been replaced by others.
+"""Reads where the histories in a backup location began and ended.
 
-A history replaces another if it began above that one's revisions, after that one's last file, and
-is not known to belong to an unrelated cluster. Every full backup records the evidence: its
-`Ancestry`, and its `Beginning`, which says how far the other histories had reached by then.
-Histories that did not start above all earlier revisions need `Branches._guess_succession`.
+Every full backup records its `Ancestry`, and its `Beginning`, which says how far the other
+histories had reached by then. `pyetcd/bootstrap/branch_choice.py` draws the conclusions.
 """
 
 from contextlib import suppress
@@ -41,11 +39,12 @@ class Branches:
         self.location = location
         self.listing = listing
         self._chains: dict[tuple[int, int], list[ChangeFile]] = {}
+        self._shipped_at: dict[ChangeFile, float] = {}
 
     def limited_to(self, histories: list[History]) -> "Branches":
         """Return the relations that would hold if the location had only these histories."""
         limited = Branches(self.location, self.listing._replace(histories=histories))
-        limited._chains = self._chains
+        limited._chains, limited._shipped_at = self._chains, self._shipped_at
         return limited
 
     def end_of(self, history: History) -> End:
@@ -70,42 +69,6 @@ class Branches:
             return self.ended_at(earlier) < later[0].name.time
         end = self.end_of(earlier)
         return any(seen.includes(end) for seen in beginning.others)
-
-    def replaces(self, later: History, earlier: History) -> bool:
-        """Return whether `later` has taken the place of `earlier`."""
-        ancestry = ancestry_of(later)
-        if ancestry is not None and ancestry.first_revision:
-            is_successor = ancestry.first_revision > earlier[-1].summary.revision
-        else:
-            is_successor = self._guess_succession(later, earlier)
-        return (
-            is_successor and self.follows(later, earlier) and not self._is_stranger(later, earlier)
-        )
-
-    def _guess_succession(self, later: History, earlier: History) -> bool:
-        """Guess whether `later` could succeed `earlier`, although its first revision is unknown.
-
-        That is the case after `--bump-revision`, and for branches of releases up to 1.3.
-        """
-        if (ancestry := ancestry_of(later)) is not None:
-            # Only the first history with this ancestry began a branch. Later ones merely inherit
-            # the record, as happens when a cluster is reverted to an old copy of its disk.
-            same_cluster = self._of_cluster(later[0].name.cluster_id)
-            return later is next(one for one in same_cluster if ancestry.matches(ancestry_of(one)))
-        # Releases up to 1.2 recorded no ancestry, so look for a jump on the same machines.
-        first, last = later[0].summary, earlier[-1].summary
-        has_jumped = first.revision >= last.revision + SKIPPED_REVISIONS // 2
-        return has_jumped and not set(first.peer_urls).isdisjoint(last.peer_urls)
-
-    def _is_stranger(self, later: History, earlier: History) -> bool:
-        """Return whether `earlier` is no relative of `later`, and ran beside its predecessor."""
-        ancestry = ancestry_of(later)
-        if ancestry is None or self._ancestors(later) & self._ancestors(earlier):
-            return False
-        parents = self._of_cluster(ancestry.cluster_id)
-        return bool(parents) and not any(
-            self.follows(parent, earlier) or self.follows(earlier, parent) for parent in parents
-        )
 
     def highest_revision(self) -> int:
         """Estimate the highest revision in the location, counting one for each shipped entry."""
@@ -139,17 +102,6 @@ class Branches:
             if history[0].name.cluster_id == cluster_id
         ]
 
-    def _ancestors(self, history: History) -> set[int]:
-        """Return the IDs of a history's cluster and of its known ancestors."""
-        found: set[int] = set()
-        pending = [history[0].name.cluster_id]
-        while pending:
-            if (cluster_id := pending.pop()) and cluster_id not in found:
-                found.add(cluster_id)
-                records = map(ancestry_of, self._of_cluster(cluster_id))
-                pending += [record.cluster_id for record in records if record is not None]
-        return found
-
     def _chain(self, history: History) -> list[ChangeFile]:
         history_id = history[0].history_id
         if history_id not in self._chains:
@@ -161,5 +113,7 @@ class Branches:
         saved_at = history[-1].name.time
         for file in reversed(self._chain(history)):
             with suppress(ValueError, PermissionError):
-                return max(saved_at, read_changes(self.location, file).shipped_at)
+                if file not in self._shipped_at:
+                    self._shipped_at[file] = read_changes(self.location, file).shipped_at
+                return max(saved_at, self._shipped_at[file])
         return saved_at

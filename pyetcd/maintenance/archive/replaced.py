@@ -8,13 +8,14 @@ from collections.abc import Container
 from functools import cache
 from typing import Final, NamedTuple
 
+from pyetcd.maintenance.archive.best_copy import read_best
 from pyetcd.maintenance.archive.branches import Branches, began_at
 from pyetcd.maintenance.archive.catalog import Backup, History, Name, list_files, list_folders
 from pyetcd.maintenance.archive.changes import list_changes
-from pyetcd.maintenance.archive.choice import current_histories
 from pyetcd.maintenance.archive.descent import Contents, find_forks, read_contents
 from pyetcd.maintenance.archive.location import Location
-from pyetcd.maintenance.archive.replay import Goal, has_no_keys, read_current, read_history
+from pyetcd.maintenance.archive.replay import Goal, has_no_keys, read_history
+from pyetcd.maintenance.archive.survey import Survey, current_histories
 from pyetcd.maintenance.errors import BackupError
 
 # An idle cluster needs up to this long to notice a copy of itself, and to show that it still runs.
@@ -70,11 +71,11 @@ def plan_deletions(branches: Branches, named: list[str], now: float) -> Plan:
     for file in named:
         if not any(_holds(history, [file]) for history in others):
             raise BackupError(f"{file} is not a backup of a replaced branch in {branches.location}")
-    forks, pending = find_forks(branches, current), []
+    survey, forks, pending = Survey([branches], lambda *_: False), find_forks(branches, current), []
     own = read_contents(branches, current, None)
     plan = Plan(current, [], [], {current[0].history_id: own})
     for history in others:
-        successors = [other for other in histories if branches.replaces(other, history)]
+        successors = survey.successors(history)
         if not (_holds(history, named) if named else successors):
             continue
         fork = forks.get(history[0].history_id)
@@ -108,7 +109,7 @@ def _restorable_history(branches: Branches, candidates: list[History], named: li
             restored = read_history(branches, left[0], left[0][::-1], Goal())
             restored.log_warnings()
         else:
-            restored = read_current(branches, Goal())
+            restored = read_best([branches], Goal())
         if restored.problems:
             raise BackupError("; ".join(restored.problems))
     except BackupError as error:

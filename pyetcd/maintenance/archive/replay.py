@@ -15,7 +15,6 @@ import raft
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import (
     Backup,
-    Catalog,
     History,
     Name,
     last_index,
@@ -29,7 +28,6 @@ from pyetcd.maintenance.archive.changes import (
     read_ahead,
     read_changes,
 )
-from pyetcd.maintenance.archive.choice import Ambiguous, choose
 from pyetcd.maintenance.archive.full_backup import State, count_keys, read_state
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.errors import BackupError
@@ -100,22 +98,6 @@ class Restored(NamedTuple):
     def log_warnings(self) -> None:
         for warning in self.warnings:
             log.warning("%s", warning)
-
-
-def read_archive(location: Location, moment: float = math.inf, *, start: str = "") -> Restored:
-    """Return the state at the end of the Unix second `moment`, or the newest state by default.
-
-    `start`, if given, names the newest full backup to consider. Raises BackupError if no backup can
-    be restored, and OSError if the storage fails.
-    """
-    return read_current(Branches(location, Catalog(location).read()), Goal(moment, start))
-
-
-def read_current(branches: Branches, goal: Goal) -> Restored:
-    """Choose a history in one location, and restore it. Raises BackupError or OSError."""
-    restored = read_history(branches, *_choose(branches, goal.moment, goal.start), goal)
-    restored.log_warnings()
-    return restored
 
 
 def read_history(
@@ -232,49 +214,6 @@ def replay_to(branches: Branches, history: History, last_index: int | None = Non
 def newest_members(branches: Branches, history: History) -> list[Member]:
     """Return a history's final member list. Raises BackupError or OSError if it is unreadable."""
     return list(replay_to(branches, history).applier.cluster.in_order())
-
-
-def _choose(branches: Branches, moment: float, start: str) -> tuple[History, list[Backup]]:
-    """Call `choose`, and log a warning for each empty history that it skipped."""
-    empty: list[History] = []
-
-    def is_empty(history: History) -> bool:
-        if history not in empty and has_no_keys(branches, history):
-            empty.append(history)
-        return history in empty
-
-    try:
-        chosen = choose(branches, moment, start, is_empty)
-    except Ambiguous as error:
-        flags = " or ".join(describe_choice(branches, candidate) for candidate in error.histories)
-        raise BackupError(f"{error}; choose one with {flags}") from None
-    for history in empty:
-        warn_of_false_start(branches, history)
-    return chosen
-
-
-def warn_of_false_start(branches: Branches, history: History) -> None:
-    log.warning(
-        "ignoring %s/%s, which the cluster saved after it was bootstrapped without data",
-        branches.location,
-        history[-1].name.file,
-    )
-
-
-def describe_choice(branches: Branches, history: History, *, show_location: bool = False) -> str:
-    """Return the `--from` flag that selects a history, followed by a summary of its last state."""
-    flag = f"--from {history[-1].name.file}"
-    try:
-        _, v2, v3, _ = replay_to(branches, history)
-    except (BackupError, PermissionError):
-        return f"{flag} (unreadable)"
-    written = v3.revision_times.time_of(v3.store.revision)
-    last_write = f", last write: {show_moment(written)}" if written else ""
-    urls = history[-1].summary.peer_urls
-    peers = f", peer URLs: {' '.join(urls)}" if urls else ""
-    place = f", location: {branches.location}" if show_location else ""
-    state = f"keys: {count_keys(v2, v3)}, revision: {v3.store.revision}"
-    return f"{flag} ({state}{last_write}{peers}{place})"
 
 
 def _replay(branches: Branches, history: History, last_index: int | None = None) -> "_Replay":

@@ -52,7 +52,7 @@ OLD = copy("old", 1, 100, 200)
         ),
         pytest.param(restored("new", 2, 150), ["old", "new"], id="staging copy"),
         pytest.param(restored("new", 2, 300, parent=9), ["old", "new"], id="restored stranger"),
-        pytest.param(restored("new", 2, 300, first_revision=1), ["old", "new"], id="low revision"),
+        pytest.param(restored("new", 2, 300, first_revision=1), ["new"], id="low revision"),
         pytest.param(copy("new", 2, 300, 310), ["old", "new"], id="started without data"),
         pytest.param(copy("new", 1, 300, 900), ["old", "new"], id="started with the same ID"),
         pytest.param(copy("new", 2, 300, 310, is_empty=True), ["old"], id="empty"),
@@ -95,8 +95,9 @@ def test_empty_cluster_is_not_a_false_start_of_another_empty_one() -> None:
 
 
 def test_branches_that_appear_to_replace_each_other_both_remain_current() -> None:
-    other = restored("old", 2, 300, replaces=(OLD.file,))
-    assert current(OLD._replace(replaces=(other.file,)), other) == ["old", "old"]
+    one, other = (restored("a", number, 300, first_revision=0) for number in (2, 3))
+    copies = one._replace(follows=(other.file,)), other._replace(follows=(one.file,))
+    assert current(*copies) == ["a", "a"]
 
 
 def test_member_with_a_wrong_clock_holds_a_copy_of_the_same_branch() -> None:
@@ -120,7 +121,7 @@ def test_first_revision_identifies_a_branch_whose_members_have_different_clocks(
 def test_clock_that_was_ahead_cannot_replace_a_branch_that_is_recorded_as_later() -> None:
     ahead = restored("a", 2, 5000)
     second = restored("a", 3, 300, first_revision=2 * FLOOR, revision=2 * FLOOR)
-    replacing = second._replace(follows=(ahead.file,), replaces=(ahead.file,))
+    replacing = second._replace(follows=(ahead.file,))
     newest = restored("b", 4, 400, follows=(second.file,))
     assert current(ahead, replacing, second._replace(location="b"), newest) == ["a", "b"]
 
@@ -151,7 +152,7 @@ def test_ancestor_never_replaces_a_branch_of_release_1_3_whose_clock_was_behind(
 
 
 def test_recorded_order_overrides_a_wrong_clock_unless_the_old_cluster_kept_running() -> None:
-    seen, new = OLD._replace(location="new"), restored("new", 2, 50, replaces=(OLD.file,))
+    seen, new = OLD._replace(location="new"), restored("new", 2, 50, follows=(OLD.file,))
     assert current(OLD, seen, new) == ["new"]
     assert current(copy("old", 1, 100, 250), seen, new) == ["new", "old"]
     idle = OLD._replace(newest=OLD.end._replace(saved_at=900), end=OLD.end._replace(saved_at=900))
@@ -161,7 +162,7 @@ def test_recorded_order_overrides_a_wrong_clock_unless_the_old_cluster_kept_runn
 @pytest.mark.parametrize("newest", [OLD.end, Mark(50, 50, 900)], ids=["at the end", "clock ahead"])
 def test_recorded_order_extends_to_a_copy_that_reaches_no_further(newest: Mark) -> None:
     seen = OLD._replace(location="new", offsets=(7,))
-    new = restored("new", 2, 50, replaces=(OLD.file,))
+    new = restored("new", 2, 50, follows=(OLD.file,))
     assert current(OLD._replace(newest=newest, offsets=(7,)), seen, new) == ["new"]
 
 
@@ -173,6 +174,75 @@ def test_branch_begins_with_its_earliest_copy() -> None:
     late = restored("late", 2, 300, began_at=400)
     locations = Locations([OLD, restored("new", 2, 300), late])
     assert [locations.current(moment)[0][0].cluster_id for moment in (299, 300)] == [1, 2]
+
+
+STEP = 10**9
+
+
+def stepped(location: str, cluster: int, began: int, first: int, **fields: Any) -> Copy:
+    """Return a copy of a branch that began at revision `first` and made five writes."""
+    return restored(location, cluster, began, first_revision=first, revision=first + 5, **fields)
+
+
+@pytest.mark.parametrize("first", [2 * STEP, 2 * STEP - 3, STEP], ids=["equal", "close", "lower"])
+def test_later_recovery_replaces_a_branch_whose_revisions_it_did_not_see(first: int) -> None:
+    assert current(stepped("a", 2, 300, 2 * STEP), stepped("b", 3, 400, first)) == ["b"]
+
+
+def test_recovery_without_the_jump_does_not_replace_a_branch_that_jumped() -> None:
+    assert current(restored("a", 2, 300), stepped("b", 3, 400, STEP)) == ["a", "b"]
+
+
+@pytest.mark.parametrize(("first", "expected"), [(2 * STEP, ["a"]), (STEP, ["a", "a"])])
+def test_lower_branch_in_the_same_location_may_be_an_old_disk(
+    first: int, expected: list[str]
+) -> None:
+    earlier = stepped("a", 2, 300, 2 * STEP)
+    assert current(earlier, stepped("a", 3, 400, first, follows=(earlier.file,))) == expected
+
+
+@pytest.mark.parametrize("cluster", [2, 3], ids=["forced", "restored"])
+@pytest.mark.parametrize("first", [2 * STEP, 0], ids=["with a step", "planned move"])
+def test_ancestor_never_replaces_a_branch_whose_clock_was_behind(cluster: int, first: int) -> None:
+    ancestry = Ancestry(2, 9, 9, 0, first)
+    child = restored("b", cluster, 100, parent=2, ancestry=ancestry, revision=2 * STEP)
+    assert current(stepped("a", 2, 300, STEP), child) == ["b", "a"]
+
+
+@pytest.mark.parametrize("location", ["a", "b"])
+@pytest.mark.parametrize("first", [STEP, FLOOR])
+def test_planned_move_replaces_its_source_at_the_same_revision(location: str, first: int) -> None:
+    source = stepped("a", 2, 300, first)
+    fields = {"revision": source.revision, "follows": (source.file,)}
+    moved = restored(location, 3, 400, parent=2, first_revision=0, **fields)
+    assert Locations([source, moved]).current() == [[moved]]
+
+
+@pytest.mark.parametrize(
+    ("cluster", "parent", "first", "is_replaced"),
+    [
+        pytest.param(3, 2, STEP, False, id="restored from another cluster"),
+        pytest.param(3, 2, FLOOR, False, id="restored from another cluster, with the jump"),
+        pytest.param(2, 2, FLOOR, False, id="forced"),
+        pytest.param(3, 0, STEP, False, id="restored from etcd"),
+        pytest.param(3, 0, 0, False, id="moved from etcd"),
+        pytest.param(3, 0, FLOOR, True, id="restored from a file by release 1.4"),
+    ],
+)
+def test_stopped_cluster_on_other_addresses_is_not_replaced_without_a_common_ancestor(
+    cluster: int, parent: int, first: int, is_replaced: bool
+) -> None:
+    new = stepped("old", cluster, 300, first, parent=parent, follows=(OLD.file,))
+    locations = Locations([OLD, new._replace(predecessors=(1, 2))])
+    assert len(locations.current()) == (1 if is_replaced else 2)
+    assert locations.presumably_replaced() == [[OLD]] * is_replaced
+
+
+def test_forced_cluster_does_not_replace_one_that_ran_beside_it_under_the_same_url() -> None:
+    parent = copy("old", 2, 100, 200, peer_urls=OLD.peer_urls)
+    fields = {"peer_urls": OLD.peer_urls, "follows": (OLD.file, parent.file)}
+    forced = restored("old", 2, 300, parent=2, **fields)
+    assert Locations([OLD, parent, forced]).current() == [[OLD], [forced]]
 
 
 def test_description_survives_a_json_round_trip_and_rejects_other_input() -> None:

@@ -10,8 +10,9 @@ from pathlib import Path
 from typing import Any, Self
 
 from pyetcd.config.backups import BackupConfig
+from pyetcd.maintenance.archive.best_copy import read_archive
 from pyetcd.maintenance.archive.catalog import Backup, Catalog
-from pyetcd.maintenance.archive.replay import Restored, read_archive
+from pyetcd.maintenance.archive.replay import Restored
 from pyetcd.maintenance.archive.schedule import ScheduledBackups
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.sim import Load
@@ -62,6 +63,8 @@ class Storage:
 
     @contextmanager
     def local_copy(self, name: str) -> Iterator[Path]:
+        if name not in self.content:
+            raise FileNotFoundError(name)
         with tempfile.NamedTemporaryFile() as file:
             file.write(self.content[name])
             file.flush()

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.maintenance.archive.best_copy import read_archive
 from pyetcd.maintenance.archive.directory import Directory
-from pyetcd.maintenance.archive.replay import Restored, read_archive
+from pyetcd.maintenance.archive.replay import Restored
 from pyetcd.server.apply import Applier
 from pyetcd.sim.bootstrap.machine import Machine
 from pyetcd.v3.messages.rpc import PutRequest, PutResponse

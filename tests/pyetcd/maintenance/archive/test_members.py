@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from pyetcd.ctl.main import run
+from pyetcd.maintenance.archive.best_copy import read_archive
 from pyetcd.maintenance.archive.directory import Directory
-from pyetcd.maintenance.archive.replay import read_archive
 from pyetcd.maintenance.backup import new_identities
 from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.errors import BackupError

@@ -11,11 +11,12 @@ from unittest.mock import patch
 
 import pytest
 
-from pyetcd.maintenance.archive.best_copy import list_locations
+from pyetcd.maintenance.archive.best_copy import list_locations, read_best
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Listing, Name
 from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.archive.replaced import plan_deletions
+from pyetcd.maintenance.archive.replay import Goal
 from pyetcd.v2.commands import Set
 from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.maintenance.archive.branching import (
@@ -269,6 +270,8 @@ async def test_unrelated_cluster_is_deleted_only_by_name(
         refused = prune_later(site, "--yes")
         assert billing.exists()
         assert "--branch" in refused.out + refused.err
+        found = restored_keys(site.location)
+        assert found == {b"restored"} if is_on_same_addresses else "choose one" in found
         deleted = prune_later(site, "--yes", "--branch", billing)
         assert (deleted.status, unique_writes(deleted)) == (0, ["possibly all"])
         assert "keys: 1, revision: 2" in deleted.err
@@ -354,3 +357,27 @@ def test_recorded_fork_is_ignored_if_the_data_contradicts_it(location: Path) -> 
             history[:] = [changed(saved, ancestry=other) for saved in history]
     plan = plan_deletions(branches, [], math.inf)
     assert [contents.fork is None for contents in plan.contents.values()] == [True, True, False]
+
+
+@virtual
+async def test_restore_names_a_cluster_that_it_only_presumes_to_be_replaced(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await site.start()
+        await write(site, b"first")
+        (first,) = files_of(site)
+        await site.lose_all_disks()
+        site.move()
+        site.restore()
+        await asyncio.sleep(2)
+        await site.start()
+        await write(site, b"restored")
+    (branches,) = list_locations([Directory(site.location)])
+    for history in branches.listing.histories:
+        if ancestry := history[0].summary.ancestry:
+            # The record of a restore from a file by release 1.4
+            ancestry = ancestry._replace(cluster_id=0, first_revision=6 * 10**12)
+            history[:] = [changed(saved, ancestry=ancestry) for saved in history]
+    assert read_best([branches], Goal()).data[2].store.key_count == 2
+    assert f"{first}, which may be of an unrelated cluster" in caplog.text

@@ -11,11 +11,15 @@ from pyetcd.maintenance.archive.ambiguity import AmbiguityCheck
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Listing
 from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_name
-from pyetcd.maintenance.archive.choice import current_histories
 from pyetcd.maintenance.archive.full_backup import UNREADABLE, End
 from pyetcd.maintenance.archive.overview import describe_origin
 from pyetcd.maintenance.archive.recent_entries import RecentEntries
-from pyetcd.maintenance.archive.survey import describe_copy
+from pyetcd.maintenance.archive.survey import (
+    Survey,
+    current_histories,
+    describe_copy,
+    describe_for_peers,
+)
 from pyetcd.server import commands
 from pyetcd.server.ancestry import Ancestry
 from pyetcd.v3.machine.commands import SetClock
@@ -33,6 +37,11 @@ def listing_of(*backups: Backup) -> Listing:
 
 def branches_of(*backups: Backup) -> Branches:
     return Branches(Storage(), listing_of(*backups))
+
+
+def is_first_replaced(*backups: Backup) -> bool:
+    branches = branches_of(*backups)
+    return bool(Survey([branches]).successors(branches.listing.histories[0]))
 
 
 @pytest.mark.parametrize(
@@ -54,18 +63,19 @@ def test_branch_replaces_only_histories_below_its_first_revision(first_revision:
     old = recorded(backup(100, revision=9))
     ancestry = Ancestry(1, 1, 1, 5, first_revision)
     new = changed(recorded(backup(200, cluster=2), old), ancestry=ancestry)
-    assert branches_of(old, new).replaces([new], [old]) == (first_revision > 9)
+    assert is_first_replaced(old, new) == (first_revision > 9)
 
 
 @pytest.mark.parametrize("order", ["before", "beside", "after", "parent deleted"])
-def test_unrelated_cluster_is_replaced_unless_it_ran_beside_the_parent(order: str) -> None:
+def test_cluster_on_the_same_address_is_replaced_unless_it_ran_beside_the_parent(
+    order: str,
+) -> None:
     stranger, parent = backup(100, cluster=9), backup(100)
     stranger = recorded(stranger, *[parent] * (order == "after"))
     parent = recorded(parent, *[stranger] * (order == "before"))
     new = recorded(backup(200, cluster=2), stranger, parent, parent=1)
-    branches = branches_of(stranger, new, *[parent] * (order != "parent deleted"))
-    earlier, later, *_ = branches.listing.histories
-    assert branches.replaces(later, earlier) == (order != "beside")
+    others = [parent] * (order != "parent deleted")
+    assert is_first_replaced(stranger, new, *others) == (order != "beside")
 
 
 @pytest.mark.parametrize(
@@ -99,6 +109,17 @@ def test_each_shipped_entry_that_a_state_lacks_counts_as_a_revision(
 def test_copy_names_its_parent_even_if_the_location_never_held_it() -> None:
     new = recorded(backup(100, cluster=2), parent=1)
     assert describe_copy(branches_of(new), [new]).predecessors == (1,)
+
+
+def test_copy_tells_members_of_release_1_4_what_it_replaces() -> None:
+    old, stranger = recorded(backup(100)), recorded(backup(150, cluster=9, url="b"))
+    new = recorded(backup(200, cluster=2), old, stranger, parent=1)
+    copies = describe_for_peers(branches_of(old, stranger, new), [stranger].__eq__)
+    assert [(copy.is_empty, copy.replaces) for copy in copies] == [
+        (False, ()),
+        (True, ()),
+        (False, (old.name.file,)),
+    ]
 
 
 def test_clock_offset_is_read_from_the_changes_if_the_full_backup_precedes_it() -> None:

@@ -9,7 +9,6 @@ from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Listing
 from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_name
-from pyetcd.maintenance.archive.choice import Ambiguous, choose, current_histories
 from pyetcd.maintenance.archive.retention import (
     describe_retention,
     kept_changes,
@@ -17,6 +16,7 @@ from pyetcd.maintenance.archive.retention import (
     prune,
     retained,
 )
+from pyetcd.maintenance.archive.survey import Survey, current_histories
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 from raft import NORMAL, Entry
 from tests.pyetcd.maintenance.archive.sample_backups import backup, changed, recorded
@@ -142,9 +142,11 @@ def test_prune_deletes_only_files_of_its_own_history() -> None:
 
 
 def chosen(
-    listing: Listing, moment: float = math.inf, start: str = "", storage: Storage | None = None
+    listing: Listing, moment: float = math.inf, storage: Storage | None = None
 ) -> list[Backup]:
-    return choose(Branches(storage or Storage(), listing), moment, start, lambda _: False)[1]
+    """Return the newest backup of each branch that may be current."""
+    survey = Survey([Branches(storage or Storage(), listing)], lambda *_: False)
+    return [survey.source_of(copy)[1][-1] for (copy,) in survey.locations.current(moment)]
 
 
 def test_restored_cluster_supersedes_the_old_one() -> None:
@@ -152,7 +154,6 @@ def test_restored_cluster_supersedes_the_old_one() -> None:
     listing = Listing([[old], [new]], {})
     assert chosen(listing) == [new]
     assert chosen(listing, 2 * HOUR) == [old]
-    assert chosen(listing, start=old.name.file) == [old]
 
 
 def test_old_cluster_that_has_returned_after_a_restore_is_not_obsolete() -> None:
@@ -163,8 +164,7 @@ def test_old_cluster_that_has_returned_after_a_restore_is_not_obsolete() -> None
     storage.content[name] = b"".join(encode(Changes(Position(1, 1), HOUR + 30.0, entries)))
     assert chosen(Listing([[old], [new]], {}), storage=storage) == [new]
     storage.content[name] = b"".join(encode(Changes(Position(1, 1), HOUR + 90.0, entries)))
-    with pytest.raises(Ambiguous):
-        chosen(Listing([[old], [new]], {}), storage=storage)
+    assert chosen(Listing([[old], [new]], {}), storage=storage) == [old, new]
 
 
 @pytest.mark.parametrize(
@@ -179,9 +179,7 @@ def test_old_cluster_that_has_returned_after_a_restore_is_not_obsolete() -> None
 )
 def test_unrelated_clusters_must_be_chosen_by_name(other: Backup) -> None:
     own = backup(HOUR)
-    with pytest.raises(Ambiguous) as raised:
-        chosen(Listing([[own], [other]], {}))
-    assert raised.value.histories == [[own], [other]]
+    assert set(chosen(Listing([[own], [other]], {}))) == {own, other}
 
 
 def test_branch_is_current_from_the_second_of_its_first_backup() -> None:
@@ -195,9 +193,7 @@ def test_branch_does_not_replace_a_generation_that_it_has_not_seen() -> None:
     old = recorded(backup(2 * HOUR))
     new = recorded(backup(3 * HOUR, cluster=2), old, parent=1)
     behind = recorded(backup(HOUR), old, new, generation=1)
-    with pytest.raises(Ambiguous) as raised:
-        chosen(Listing([[old], [behind], [new]], {}))
-    assert raised.value.histories == [[behind], [new]]
+    assert chosen(Listing([[old], [behind], [new]], {})) == [behind, new]
 
 
 def test_branch_supersedes_a_distant_relative_that_ran_alongside_its_predecessor() -> None:

@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from pyetcd.maintenance.archive.best_copy import read_archive
 from pyetcd.maintenance.archive.directory import Directory
-from pyetcd.maintenance.archive.replay import read_archive
 from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, restored_content
 from tests.pyetcd.server.cluster import propose

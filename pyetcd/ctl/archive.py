@@ -18,9 +18,9 @@ import click
 
 from pyetcd.ctl.long_work import progress, text_of
 from pyetcd.ctl.v3.connection import bad_arguments
-from pyetcd.maintenance.archive.best_copy import list_locations, read_best, read_same
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Name, list_files
+from pyetcd.maintenance.archive.choice.best_copy import list_locations, read_best, read_same
 from pyetcd.maintenance.archive.latecomer import find_awaiting
 from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.archive.replay import Goal

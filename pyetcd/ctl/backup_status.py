@@ -18,9 +18,9 @@ from pyetcd.ctl.archive import (
     local_path,
 )
 from pyetcd.ctl.long_work import progress, text_of
+from pyetcd.maintenance.archive.choice.survey import Survey
 from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.archive.overview import describe_branches
-from pyetcd.maintenance.archive.survey import Survey
 from pyetcd.maintenance.archive.verification import Verified, rehearse_restore, verify_changes
 from pyetcd.maintenance.errors import Archived, BackupError
 from pyetcd.maintenance.status import Status, read_status

@@ -18,8 +18,8 @@ from pyetcd.system.process import interrupted_by_signals
 
 if TYPE_CHECKING:
     from pyetcd.maintenance.archive.catalog import History
-    from pyetcd.maintenance.archive.descent import Contents
-    from pyetcd.maintenance.archive.replaced import Plan
+    from pyetcd.maintenance.archive.choice.descent import Contents
+    from pyetcd.maintenance.archive.choice.replaced import Plan
 
 
 @click.command("prune", cls=GoCommand)
@@ -36,9 +36,9 @@ def prune(text: str, branch: tuple[str, ...], yes: bool) -> None:
     interrupt and repeat the command.
     """
     from pyetcd.ctl.archive import is_file, parse_source
-    from pyetcd.maintenance.archive.best_copy import list_locations
+    from pyetcd.maintenance.archive.choice.best_copy import list_locations
+    from pyetcd.maintenance.archive.choice.replaced import plan_deletions
     from pyetcd.maintenance.archive.location import open_location
-    from pyetcd.maintenance.archive.replaced import plan_deletions
     from pyetcd.maintenance.errors import BackupError
 
     if is_file(source := parse_source(text)):

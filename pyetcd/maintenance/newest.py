@@ -10,12 +10,12 @@ from threading import Event
 from typing import Final
 
 from pyetcd.bootstrap import Identity, NewestBackup
-from pyetcd.maintenance.archive.best_copy import read_archive
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Catalog, History, last_index, newest_chain
+from pyetcd.maintenance.archive.choice.best_copy import read_archive
+from pyetcd.maintenance.archive.choice.survey import current_histories, describe_for_peers
 from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.archive.replay import has_no_keys
-from pyetcd.maintenance.archive.survey import current_histories, describe_for_peers
 from pyetcd.maintenance.backup import create_members, skip_past
 from pyetcd.maintenance.creating import Target, require_empty
 from pyetcd.maintenance.errors import BackupError

@@ -19,23 +19,14 @@ locks. Files are ordered by their position in the log, because wall clocks can b
     shipper.py       ships a running member's changes from the buffer in `recent_entries.py`
     worker.py        runs blocking calls for `schedule.py` and `shipper.py`
     replay.py        restores a full backup and applies the changes after it
-    survey.py        describes locations for the rule in `pyetcd/bootstrap/branch_choice.py`
-    best_copy.py     restores from the best of one or more locations
-    replaced.py      deletes replaced branches
-    descent.py       finds a cluster's ancestors, and the writes that only they hold
+    choice/          chooses among branches and locations, and deletes replaced branches
     wrong_path.py    tells an empty location from a wrong path
     latecomer.py     recognizes a member that is restored after the rest of its cluster
     survivor.py      compares the backups with a member that forces a new cluster
-    ambiguity.py     warns if a restore would not choose this cluster's backups
     verification.py  checks the change files and finds the restorable time ranges
     overview.py      describes the branches and their restorable time ranges
 
 A restore applies committed log entries with the members' own state machine. The result is exact for
 both APIs, whereas shipping watch events would miss users and leases. The drawback is that a full
 backup must hold the whole replicated state, in additional database buckets that etcd ignores.
-
-Each cluster records its predecessor in the replicated state, because revisions, addresses and
-clocks cannot tell which branch is current. Once two branches have run at the same time, only an
-operator decides between them: picking the last one to write would let a forgotten test copy replace
-production.
 """

@@ -8,8 +8,8 @@ from collections.abc import Callable, Sequence
 
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import History
+from pyetcd.maintenance.archive.choice.survey import Survey
 from pyetcd.maintenance.archive.replay import newest_members
-from pyetcd.maintenance.archive.survey import Survey
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.server.revision_floor import SKIPPED_REVISIONS
 

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pyetcd.bootstrap.branch_choice import Branch, Locations, began_at
 from pyetcd.maintenance.archive.branches import ancestry_of, beginning_of
 from pyetcd.maintenance.archive.catalog import History
-from pyetcd.maintenance.archive.survey import Survey
+from pyetcd.maintenance.archive.choice.survey import Survey
 from pyetcd.maintenance.archive.verification import Period, Verified
 from pyetcd.parsers.moment import show_moment
 

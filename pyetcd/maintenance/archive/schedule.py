@@ -20,10 +20,10 @@ from typing import Final
 
 from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.archive import recent_entries
-from pyetcd.maintenance.archive.ambiguity import AmbiguityCheck
 from pyetcd.maintenance.archive.branches import Branches, ancestry_of, beginning_of
 from pyetcd.maintenance.archive.catalog import Backup, Catalog, History, Listing, Name, newest_chain
 from pyetcd.maintenance.archive.changes import ChangeFile
+from pyetcd.maintenance.archive.choice.ambiguity import AmbiguityCheck
 from pyetcd.maintenance.archive.full_backup import (
     Beginning,
     End,

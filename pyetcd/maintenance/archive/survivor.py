@@ -6,8 +6,8 @@ from typing import Final
 from pyetcd.bootstrap import Comparison, Survivor
 from pyetcd.maintenance.archive.branches import Branches, ancestry_of
 from pyetcd.maintenance.archive.catalog import Catalog, History
+from pyetcd.maintenance.archive.choice.survey import current_histories
 from pyetcd.maintenance.archive.location import Location
-from pyetcd.maintenance.archive.survey import current_histories
 
 # An invalid value, because a restore without the flag would create a member named "default"
 _PLACEHOLDER: Final = "NAME=PEER_URL,..."

@@ -5,7 +5,6 @@ from collections.abc import Callable, Container, Iterator
 from itertools import pairwise
 from typing import Final, NamedTuple, TypeVar
 
-from pyetcd.maintenance.archive.best_copy import list_locations, read_best
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Catalog, History, list_folders
 from pyetcd.maintenance.archive.changes import (
@@ -15,6 +14,7 @@ from pyetcd.maintenance.archive.changes import (
     list_changes,
     read_ahead,
 )
+from pyetcd.maintenance.archive.choice.best_copy import list_locations, read_best
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.archive.replay import Goal
 from pyetcd.maintenance.errors import Archived, BackupError

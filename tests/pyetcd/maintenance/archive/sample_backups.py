@@ -2,9 +2,9 @@
 
 import pytest
 
-from pyetcd.maintenance.archive import replaced
 from pyetcd.maintenance.archive.catalog import Backup, Name
 from pyetcd.maintenance.archive.changes import Position
+from pyetcd.maintenance.archive.choice import replaced
 from pyetcd.maintenance.archive.full_backup import Beginning, End, Summary
 from pyetcd.server.ancestry import Ancestry
 

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any, Self
 
 from pyetcd.config.backups import BackupConfig
-from pyetcd.maintenance.archive.best_copy import read_archive
 from pyetcd.maintenance.archive.catalog import Backup, Catalog
+from pyetcd.maintenance.archive.choice.best_copy import read_archive
 from pyetcd.maintenance.archive.replay import Restored
 from pyetcd.maintenance.archive.schedule import ScheduledBackups
 from pyetcd.maintenance.errors import BackupError

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.maintenance.archive.best_copy import read_archive
+from pyetcd.maintenance.archive.choice.best_copy import read_archive
 from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.archive.replay import Restored
 from pyetcd.server.apply import Applier

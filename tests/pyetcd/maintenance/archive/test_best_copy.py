@@ -4,10 +4,10 @@ import math
 
 import pytest
 
-from pyetcd.maintenance.archive.best_copy import list_locations, read_best, read_same
 from pyetcd.maintenance.archive.catalog import Name
+from pyetcd.maintenance.archive.choice.best_copy import list_locations, read_best, read_same
+from pyetcd.maintenance.archive.choice.survey import describe_copy
 from pyetcd.maintenance.archive.replay import Goal, Restored
-from pyetcd.maintenance.archive.survey import describe_copy
 from pyetcd.maintenance.errors import BackupError
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage, flip
 

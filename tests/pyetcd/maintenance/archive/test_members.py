@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.ctl.main import run
-from pyetcd.maintenance.archive.best_copy import read_archive
+from pyetcd.maintenance.archive.choice.best_copy import read_archive
 from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.backup import new_identities
 from pyetcd.maintenance.creating import Target

@@ -11,11 +11,11 @@ from unittest.mock import patch
 
 import pytest
 
-from pyetcd.maintenance.archive.best_copy import list_locations, read_best
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Listing, Name
+from pyetcd.maintenance.archive.choice.best_copy import list_locations, read_best
+from pyetcd.maintenance.archive.choice.replaced import plan_deletions
 from pyetcd.maintenance.archive.directory import Directory
-from pyetcd.maintenance.archive.replaced import plan_deletions
 from pyetcd.maintenance.archive.replay import Goal
 from pyetcd.v2.commands import Set
 from pyetcd.v3.messages.rpc import PutRequest

@@ -7,19 +7,19 @@ import pytest
 
 from pyetcd.bootstrap import Survivor
 from pyetcd.maintenance.archive import latecomer, survivor
-from pyetcd.maintenance.archive.ambiguity import AmbiguityCheck
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Listing
 from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_name
-from pyetcd.maintenance.archive.full_backup import UNREADABLE, End
-from pyetcd.maintenance.archive.overview import describe_origin
-from pyetcd.maintenance.archive.recent_entries import RecentEntries
-from pyetcd.maintenance.archive.survey import (
+from pyetcd.maintenance.archive.choice.ambiguity import AmbiguityCheck
+from pyetcd.maintenance.archive.choice.survey import (
     Survey,
     current_histories,
     describe_copy,
     describe_for_peers,
 )
+from pyetcd.maintenance.archive.full_backup import UNREADABLE, End
+from pyetcd.maintenance.archive.overview import describe_origin
+from pyetcd.maintenance.archive.recent_entries import RecentEntries
 from pyetcd.server import commands
 from pyetcd.server.ancestry import Ancestry
 from pyetcd.v3.machine.commands import SetClock

@@ -7,7 +7,7 @@ import pytest
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Listing
 from pyetcd.maintenance.archive.changes import UNSHIPPED
-from pyetcd.maintenance.archive.replaced import plan_deletions
+from pyetcd.maintenance.archive.choice.replaced import plan_deletions
 from pyetcd.maintenance.errors import BackupError
 from tests.pyetcd.maintenance.archive.sample_backups import backup, recorded, skip_replays
 from tests.pyetcd.maintenance.archive.simulated import Storage

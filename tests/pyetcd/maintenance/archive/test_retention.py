@@ -9,6 +9,7 @@ from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Listing
 from pyetcd.maintenance.archive.changes import Changes, Position, encode, file_name
+from pyetcd.maintenance.archive.choice.survey import Survey, current_histories
 from pyetcd.maintenance.archive.retention import (
     describe_retention,
     kept_changes,
@@ -16,7 +17,6 @@ from pyetcd.maintenance.archive.retention import (
     prune,
     retained,
 )
-from pyetcd.maintenance.archive.survey import Survey, current_histories
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 from raft import NORMAL, Entry
 from tests.pyetcd.maintenance.archive.sample_backups import backup, changed, recorded

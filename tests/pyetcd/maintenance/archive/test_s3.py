@@ -12,8 +12,8 @@ import pytest
 
 from pyetcd.config import ConfigError, parse
 from pyetcd.ctl.main import run
-from pyetcd.maintenance.archive.best_copy import read_archive
 from pyetcd.maintenance.archive.catalog import Catalog
+from pyetcd.maintenance.archive.choice.best_copy import read_archive
 from pyetcd.maintenance.archive.location import Location, open_location, write_file
 from pyetcd.maintenance.newest import find_newest
 from pyetcd.parsers.backup_location import S3Url

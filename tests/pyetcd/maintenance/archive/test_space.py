@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyetcd.maintenance.archive.best_copy import read_archive
+from pyetcd.maintenance.archive.choice.best_copy import read_archive
 from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, restored_content

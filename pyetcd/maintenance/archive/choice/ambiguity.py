@@ -4,9 +4,9 @@ import logging
 
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Catalog, History
+from pyetcd.maintenance.archive.choice.survey import current_histories
 from pyetcd.maintenance.archive.full_backup import End
 from pyetcd.maintenance.archive.replay import has_no_keys
-from pyetcd.maintenance.archive.survey import current_histories
 
 log = logging.getLogger(__name__)
 

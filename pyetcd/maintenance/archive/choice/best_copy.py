@@ -14,6 +14,7 @@ from pyetcd.bootstrap.branch_choice import Branch, Copy
 from pyetcd.maintenance.archive.branches import Branches, began_at
 from pyetcd.maintenance.archive.catalog import Backup, Catalog, History, Name, last_index
 from pyetcd.maintenance.archive.changes import list_changes
+from pyetcd.maintenance.archive.choice.survey import Survey
 from pyetcd.maintenance.archive.full_backup import count_keys
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.archive.replay import (
@@ -23,7 +24,6 @@ from pyetcd.maintenance.archive.replay import (
     read_history,
     replay_to,
 )
-from pyetcd.maintenance.archive.survey import Survey
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.parsers.moment import show_moment
 

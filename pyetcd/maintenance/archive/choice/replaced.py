@@ -8,14 +8,14 @@ from collections.abc import Container
 from functools import cache
 from typing import Final, NamedTuple
 
-from pyetcd.maintenance.archive.best_copy import read_best
 from pyetcd.maintenance.archive.branches import Branches, began_at
 from pyetcd.maintenance.archive.catalog import Backup, History, Name, list_files, list_folders
 from pyetcd.maintenance.archive.changes import list_changes
-from pyetcd.maintenance.archive.descent import Contents, find_forks, read_contents
+from pyetcd.maintenance.archive.choice.best_copy import read_best
+from pyetcd.maintenance.archive.choice.descent import Contents, find_forks, read_contents
+from pyetcd.maintenance.archive.choice.survey import Survey, current_histories
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.archive.replay import Goal, has_no_keys, read_history
-from pyetcd.maintenance.archive.survey import Survey, current_histories
 from pyetcd.maintenance.errors import BackupError
 
 # An idle cluster needs up to this long to notice a copy of itself, and to show that it still runs.

@@ -163,13 +163,14 @@ fix: $(TOOLS)
 golden: $(TOOLS)
 	$(PYTEST) -q -m "not slow" --rewrite
 
-# Simulates raft alone, then whole clusters, then locks, leases and watches. With SEED=8812, each of
+# Simulates raft alone, then whole clusters, then locks, leases and watches, then bootstraps. With SEED=8812, each of
 # these three targets replays one run and prints what happens. See tests/faults.md.
 sim: $(RUNTIME)
 	$(BIN)/python -m raft.sim $(if $(SEED),$(SEED),--seeds 200)
 	$(if $(SEED),,$(BIN)/python -m tests.raft.consensus.link_patterns)
 	$(if $(SEED),,$(BIN)/python -m pyetcd.sim --seeds 60)
 	$(if $(SEED),,$(BIN)/python -m pyetcd.sim.coordination --seeds 40)
+	$(if $(SEED),,$(BIN)/python -m pyetcd.sim.bootstrap 1 20)
 
 sim-pyetcd: $(RUNTIME)
 	$(BIN)/python -m pyetcd.sim $(if $(SEED),$(SEED),--seeds 200)
@@ -192,6 +193,7 @@ soak: $(TOOLS)
 	first=$$(date -u +%Y%m%d0000); while $(BIN)/python -m raft.sim --first $$first --seeds 100 \
 		&& $(BIN)/python -m pyetcd.sim --first $$first --seeds 25 \
 		&& $(BIN)/python -m pyetcd.sim.coordination --first $$first --seeds 25 \
+		&& $(BIN)/python -m pyetcd.sim.bootstrap $$first 10 \
 		&& $(BIN)/python -m tests.pyetcd.maintenance.archive.life --first $$first --seeds 3; \
 		do first=$$((first + 100)); done | tee -a soak.log
 

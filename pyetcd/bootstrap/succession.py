@@ -55,20 +55,21 @@ def may_have_rival(identity: Identity) -> bool:
 async def find_rival(hello: Hello, own: Member, cluster: Membership, network: Network) -> str:
     """Describe the dialing member's cluster if we must yield to it; otherwise return "".
 
-    We yield only to a cluster that lists an earlier member with our name and URLs. That cluster
-    also needs either a quorum, or at least as many running voters on other machines as we have
+    We yield only to a cluster that lists a predecessor of this member. Most of its running voters
+    must agree, because one that lags behind may have missed the predecessor's removal. Those that
+    agree must also be a quorum, or include at least as many voters on other machines as we have
     voters in total. Without this requirement, one forgotten machine could stop a larger cluster.
     """
     views = await _views_of(hello.cluster_id, hello.peer_urls, network)
-    members = views[0].members if views else ()
-    earlier = next((member for member in members if member.id == hello.recipient), None)
-    if earlier is None or earlier.name != own.name or not earlier.client_urls:
+    if not views or not await _lists_predecessor(views[0], own, network):
         return ""
-    if not await same_urls(earlier.peer_urls, own.peer_urls, network):
-        return ""
-    voters = [member for member in members if not member.is_learner]
+    voters = [member for member in views[0].members if not member.is_learner]
     views = await _views_of(hello.cluster_id, _peer_urls(voters), network)
-    running = [voter for voter in voters if any(view.url in voter.peer_urls for view in views)]
+    agreeing = {view.url for view in views if await _lists_predecessor(view, own, network)}
+    disagreeing = {view.url for view in views} - agreeing
+    running = [voter for voter in voters if not agreeing.isdisjoint(voter.peer_urls)]
+    if len(running) <= sum(not disagreeing.isdisjoint(voter.peer_urls) for voter in voters):
+        return ""
     ours = _peer_urls(cluster.in_order())
     outside = [voter for voter in running if ours.isdisjoint(voter.peer_urls)]
     our_voters = sum(not member.is_learner for member in cluster.in_order())
@@ -118,6 +119,21 @@ async def find_unlisted(config: Config, cluster: Membership, network: Network) -
             member.peer_urls, config.initial_cluster.get(member.name, ()), network
         )
     ]
+
+
+async def _lists_predecessor(view: RemoteCluster, own: Member, network: Network) -> bool:
+    """Return whether a cluster has a member that has run with our name and URLs.
+
+    A member has run if it has published its client URLs, or if it has both a name and a random ID,
+    which it generates itself before it bootstraps or replaces a member. Any other entry may be a
+    mistake in `member add`, or in the `--initial-cluster` of a new or restored cluster.
+    """
+    for member in view.members:
+        has_run = member.client_urls or member.id <= MAX_EXACT_ID
+        if has_run and member.name == own.name:
+            if await same_urls(member.peer_urls, own.peer_urls, network):
+                return True
+    return False
 
 
 def _conflict(path: Path, rival: str) -> BootstrapError:

@@ -11,7 +11,7 @@ from pyetcd.bootstrap.identity import Identity
 from pyetcd.bootstrap.succession import find_rival, is_superseded
 from pyetcd.bootstrap.succession_watch import SuccessionWatch
 from pyetcd.config import parse
-from pyetcd.server.membership import Member, Membership
+from pyetcd.server.membership import MAX_ID, Member, Membership
 from raft.testing import virtual_time
 from raft.transport.handshake import Hello
 from tests.pyetcd.bootstrap.network import FakeNetwork
@@ -39,6 +39,63 @@ async def test_member_yields_only_to_a_rival_cluster_with_a_quorum_or_as_many_ma
     network.serve(rival, *urls)
     hello = Hello(rival.id, sender=202, recipient=200, text="", peer_urls=urls[:1])
     assert bool(await find_rival(hello, ours.members[100], ours, network.network())) == yields
+
+
+async def yields_to(lists: dict[str, Member | None]) -> bool:
+    """Return whether the sole member `a` yields to a cluster whose first host dials it.
+
+    `lists` has the entry that each running host of that cluster has for `a`.
+    """
+    ours, others, network = cluster_on(100, "a"), cluster_on(200, "".join(lists)), FakeNetwork()
+    for host, entry in lists.items():
+        members = others.members | ({entry.id: entry} if entry else {})
+        network.serve(Membership(others.id, members), f"http://{host}:2380")
+    host, entry = next(iter(lists.items()))
+    assert entry is not None
+    hello = Hello(others.id, 200, entry.id, text="", peer_urls=(f"http://{host}:2380",))
+    return bool(await find_rival(hello, ours.members[100], ours, network.network()))
+
+
+# An entry for `a` that has not published its client URLs
+ENTRY = Member(300, "a", ("http://a:2380",))
+PUBLISHED = ENTRY._replace(client_urls=("http://a:2379",))
+ENTRIES = {
+    "published": (PUBLISHED, True),
+    "published, with a computed ID": (PUBLISHED._replace(id=MAX_ID), True),
+    "published learner": (PUBLISHED._replace(is_learner=True), True),
+    "unfinished replacement": (ENTRY._replace(is_learner=True), True),
+    "unfinished automatic bootstrap or restore": (ENTRY, True),
+    "only listed in a restore or a static bootstrap": (ENTRY._replace(id=MAX_ID), False),
+    "added but never started": (ENTRY._replace(name=""), False),
+    "added as a learner but never started": (ENTRY._replace(name="", is_learner=True), False),
+    "another name": (PUBLISHED._replace(name="z"), False),
+    "another URL": (PUBLISHED._replace(peer_urls=("http://z:2380",)), False),
+}
+
+
+@pytest.mark.parametrize(("entry", "yields"), ENTRIES.values(), ids=ENTRIES)
+@virtual_time
+async def test_member_yields_only_to_a_cluster_that_its_machine_has_belonged_to(
+    entry: Member, yields: bool
+) -> None:
+    assert await yields_to({"b": entry, "c": entry}) == yields
+
+
+@pytest.mark.parametrize(
+    ("others", "yields"),
+    [
+        ([None], False),
+        ([None, None], False),
+        ([PUBLISHED, None], True),
+        ([ENTRY._replace(id=301, is_learner=True)] * 2, True),
+    ],
+)
+@virtual_time
+async def test_member_yields_only_if_most_running_voters_list_it(
+    others: list[Member | None], yields: bool
+) -> None:
+    """A voter that has missed the removal of a machine must not stop its next cluster."""
+    assert await yields_to({"b": PUBLISHED, **dict(zip("cd", others, strict=False))}) == yields
 
 
 @virtual_time

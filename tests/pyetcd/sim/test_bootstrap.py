@@ -18,6 +18,7 @@ from pyetcd.sim.bootstrap import Machine, Site, simulate
 from pyetcd.sim.bootstrap.site import SPLIT_SECONDS
 from pyetcd.v3.machine.commands import SetAlarm
 from pyetcd.v3.messages.maintenance import AlarmType
+from pyetcd.v3.messages.rpc import PutRequest
 from raft.testing import virtual_time
 
 pytestmark = pytest.mark.slow
@@ -44,7 +45,8 @@ async def stays_unavailable(site: Site, *machines: Machine) -> bool:
     return not await site.wait(lambda: any(member.is_voter for member in machines), 15)
 
 
-@pytest.mark.parametrize("seed", [2, 3, 5])
+# In seed 95000067, a machine bootstraps a second cluster after an unfinished replacement.
+@pytest.mark.parametrize("seed", [2, 3, 5, 95000067])
 def test_random_faults_lose_nothing_and_end_with_all_members(tmp_path: Path, seed: int) -> None:
     counts: Counter[str] = simulate(seed, tmp_path)
     assert counts["writes acknowledged"] > 20
@@ -256,6 +258,62 @@ async def test_second_cluster_with_data_stops_and_stays_down(tmp_path: Path, siz
         assert await stays_unavailable(site, first)
         assert len(first.errors) > 1
         assert all("two clusters claim this member" in str(error) for error in first.errors)
+
+
+@pytest.mark.parametrize("replacements", [1, 2])
+@virtual_time
+async def test_second_cluster_stops_after_unfinished_replacements(
+    tmp_path: Path, replacements: int
+) -> None:
+    async with Site(tmp_path, 3) as site:
+        await site.settle()
+        leader, lost, _ = roles(site)
+        for _ in range(replacements):
+            await lost.wipe()
+            before = set(server(leader).cluster.members)
+            lost.start()
+            while set(server(leader).cluster.members) == before:  # noqa: ASYNC110
+                await asyncio.sleep(0.0005)
+        site.isolate(lost)
+        await lost.wipe()
+        lost.listed = [lost]
+        lost.start()
+        assert await site.wait(lambda: site.split_off)
+        assert sum(not member.client_urls for member in server(leader).cluster.in_order()) == 1
+        site.reconnect()
+        assert await site.wait(lambda: lost.errors, SPLIT_SECONDS)
+        assert "two clusters claim this member" in str(lost.errors[0])
+        # The documented remedy: empty its directory.
+        await lost.wipe()
+        site.split_off.clear()
+        await site.settle()
+
+
+@pytest.mark.parametrize("mistake", ["--initial-cluster", "member add"])
+@virtual_time
+async def test_cluster_keeps_running_if_another_one_lists_its_machine_by_mistake(
+    tmp_path: Path, mistake: str
+) -> None:
+    async with Site(tmp_path, 3) as site:
+        first, *others = site.machines
+        site.is_writing = False
+        first.listed = [first]
+        first.start()
+        assert await site.wait(lambda: first.is_voter)
+        server(first).propose(PutRequest(b"key"), lambda _: None)
+        site.isolate(first)
+        for machine in others:
+            machine.listed = others if mistake == "member add" else site.machines
+            machine.flags = ["--initial-cluster-state=new"]
+            machine.start()
+        assert await site.wait(lambda: all(machine.is_voter for machine in others))
+        if mistake == "member add":
+            server(others[0]).add_member((first.url,), lambda _: None, is_learner=True)
+        site.reconnect()
+        await asyncio.sleep(SPLIT_SECONDS)
+        assert len(server(others[0]).cluster.members) == 3
+        assert first.is_voter
+        assert not first.errors
 
 
 @virtual_time

@@ -74,6 +74,18 @@ class UnhealthyCluster(MembershipError):
     message = "etcdserver: unhealthy cluster"
 
 
+class RelayNeeded(MembershipError):
+    """The quorum depends on a link that the member relays (`--strict-reconfig-check`)."""
+
+    def __init__(self, member_id: int, relay: str, first: str, second: str) -> None:
+        self.message = (
+            f"{UnhealthyCluster.message}: the link between {first} and {second} is down, and they"
+            f" would have no quorum without {relay}, which relays their messages; repair the link"
+            " first"
+        )
+        super().__init__(member_id)
+
+
 class TooManyLearners(MembershipError):
     """The cluster already has as many learners as `--max-learners` allows."""
 

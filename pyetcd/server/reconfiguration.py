@@ -1,11 +1,12 @@
 """The rules of `--strict-reconfig-check`, as in etcd 3.6.
 
 A change is rejected if the resulting quorum would depend on members that have never started or are
-unreachable from this member. Learners are ignored, because they do not vote.
+unreachable from this member. Learners are ignored, because they do not vote. Unlike in etcd, a
+member may also be reachable only through a relay, which must then stay, even if it is a learner.
 """
 
 import logging
-from collections.abc import Iterable, Set
+from collections.abc import Iterable, Mapping, Set
 
 from pyetcd.server.commands import (
     AddLearner,
@@ -15,7 +16,8 @@ from pyetcd.server.commands import (
     RemoveMember,
     ReplaceMember,
 )
-from pyetcd.server.membership import Member, NotEnoughStartedMembers, UnhealthyCluster
+from pyetcd.server.membership import Member, NotEnoughStartedMembers, RelayNeeded, UnhealthyCluster
+from raft.transport.relay_removal import Links, find_essential_link
 
 log = logging.getLogger(__name__)
 
@@ -46,6 +48,21 @@ def check_change(change: MemberChange, members: Iterable[Member], connected: Set
                 _require_connected(len(connected) - 1, rest, member_id)
         case RemoveMember() | ReplaceMember():
             pass  # A learner does not affect the quorum, and an unknown ID is rejected on apply.
+
+
+def check_relay(
+    change: MemberChange, members: Mapping[int, Member], own_id: int, links: Links
+) -> None:
+    """Raise RelayNeeded if the change removes a member through which the quorum communicates."""
+    match change:
+        case RemoveMember(leaving) | ReplaceMember(_, leaving) if leaving in members:
+            voters = [member.id for member in members.values() if not member.is_learner]
+            if link := find_essential_link(links, own_id, leaving, voters):
+                names = {member.id: member.name for member in members.values()}
+                relay, *ends = (names.get(end) or f"{end:x}" for end in (leaving, *link))
+                refusal = RelayNeeded(leaving, relay, *sorted(ends))
+                log.warning("refused to remove member %x: %s", leaving, refusal)
+                raise refusal
 
 
 def _require_started(started: int, voters: int, member_id: int) -> None:

@@ -52,7 +52,7 @@ from pyetcd.server.membership import (
 )
 from pyetcd.server.proposals import Pending, ReadDone
 from pyetcd.server.readiness import Readiness
-from pyetcd.server.reconfiguration import check_change
+from pyetcd.server.reconfiguration import check_change, check_relay
 from pyetcd.server.refusals import CLUSTER_MISMATCH, name_flags
 from pyetcd.server.removal import REMOVAL_SECONDS, Removal
 from pyetcd.server.replacement import Replacements, request_promotion
@@ -479,6 +479,7 @@ class MemberServer:
             }
             try:
                 check_change(change, self.cluster.in_order(), connected | {self.member_id})
+                check_relay(change, self.cluster.members, self.member_id, self.transport)
             except MembershipError as refusal:
                 done(refusal)
                 return

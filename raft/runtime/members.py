@@ -44,6 +44,7 @@ from raft.runtime.replicated_state import (
 )
 from raft.transport import Transport
 from raft.transport.handshake import Hello
+from raft.transport.relay_removal import find_essential_link
 
 # Each handshake carries free text, which is either an invitation to join a cluster or an
 # introduction. An introduction contains the sender's directory ID and, if known, the cluster's
@@ -230,6 +231,11 @@ class Members:
             raise InvalidRequest(
                 f"without server {server_id}, there would be no quorum, because"
                 f" {', '.join(map(str, silent))} is not responding: remove or start that one first"
+            )
+        if link := find_essential_link(self._transport, own, server_id, left):
+            raise InvalidRequest(
+                f"without server {server_id}, there would be no quorum, because it relays the"
+                f" messages between servers {min(link)} and {max(link)}: repair their link first"
             )
         await self._change(change, {}, timeout)
 

@@ -318,7 +318,9 @@ class Server(Generic[R]):
     async def remove_server(self, server_id: int, *, timeout: float | None = None) -> None:
         """Permanently remove a server. Raises the same errors as `propose`.
 
-        The removed server stops with MemberRemoved, and its ID cannot be reused.
+        The removed server stops with MemberRemoved, and its ID cannot be reused. Raises
+        InvalidRequest if the other voters would have no quorum without it, which includes losing it
+        as a relay.
         """
         await self.read_barrier(timeout=timeout)
         run = self._find_run()

@@ -11,7 +11,8 @@ connections. Both use `connection.py` to perform the handshake that `handshake.p
 
 When `link.py` finds that a direct link has stopped working, `route.py` switches to a connection
 through a third member. `tunnel.py` opens it, and that member's `relay.py` joins its two
-halves with `splice.py`. `resend.py` repeats what was lost in between.
+halves with `splice.py`. `resend.py` repeats what was lost in between. `relay_removal.py`
+tells whether the cluster can do without a relay.
 
 Speaking etcd's peer protocol would gain little, since a mixed cluster would also need identical log
 and snapshot formats. Ours is designed to expose configuration mistakes instead: a member that

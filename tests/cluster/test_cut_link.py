@@ -47,10 +47,21 @@ def check_serves(member, other):
     assert member.request("GET", "/readyz").status == 200
 
 
-def test_follower_serves_through_a_relay_and_health_names_the_link(capsys):
+def check_relay_is_not_removed(cluster, relay_id, reason):
+    for member in cluster.members:
+        v2 = member.request("DELETE", f"/v2/members/{relay_id:x}")
+        v3 = member.request("POST", "/v3/cluster/member/remove", body={"ID": relay_id})
+        assert (v2.status, v3.status) == (409, 400)
+        assert reason in v2.json()["message"]
+        assert reason in v3.json()["message"]
+
+
+def test_follower_serves_through_a_relay_that_stays_until_the_link_is_repaired(capsys):
     with cabled_cluster() as (cluster, cables):
         leader, (follower, relay) = cluster.leader(), cluster.followers()
         first, second = sorted([leader.name, follower.name])
+        status = relay.request("POST", "/v3/maintenance/status", body={}).json()
+        relay_id = int(status["header"]["member_id"])
         for cut, ends in (
             ({(follower, leader), (leader, follower)}, f"between {first} and {second}"),
             ({(follower, leader)}, f"from {follower.name} to {leader.name}"),
@@ -59,6 +70,7 @@ def test_follower_serves_through_a_relay_and_health_names_the_link(capsys):
             warning = f"The link {ends} is down, so {relay.name} relays its messages."
             for member in cluster.members:
                 wait_for_verdict(member, 0, [warning])
+            check_relay_is_not_removed(cluster, relay_id, f"between {first} and {second} is down")
             check_serves(follower, relay)
             for member in cluster.members:
                 assert metric(member, "pyetcd_server_failure_tolerance") == 0
@@ -73,3 +85,8 @@ def test_follower_serves_through_a_relay_and_health_names_the_link(capsys):
             cables.cut()
             wait_for_verdict(follower, 1, [])
             assert metric(follower, "pyetcd_network_relayed_peers") == 0
+
+        remove = ["--endpoints", leader.client_url, "member", "remove", f"{relay_id:x}"]
+        # The relay's tunnels close a moment after the other members have left them.
+        wait_for(lambda: run(remove) == 0, PATIENCE_SECONDS, "the removal of the relay")
+        check_serves(follower, leader)

@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from raft import InvalidRequest
 from raft.testing import Cluster, virtual_time
 
 
@@ -50,3 +51,49 @@ async def test_new_server_joins_through_a_relay() -> None:
         new = await cluster.start(4)
         await helper.add_server(4, cluster.url(4))
         assert await new.propose(b"") == 31
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("links", [[(1, 2), (2, 1)], [(1, 2)]], ids=["both ways", "one way"])
+@virtual_time
+async def test_relay_of_the_quorum_is_removed_only_after_the_link_is_repaired(links) -> None:
+    async with Cluster(Counter) as cluster:
+        await cluster.leader()
+        cluster.network.cut(links)
+        await asyncio.sleep(8)
+        for server in cluster.servers.values():
+            with pytest.raises(InvalidRequest, match="relays the messages between servers 1 and 2"):
+                await server.remove_server(3)
+        cluster.network.cut([])
+        await asyncio.sleep(15)
+        await cluster.servers[1].remove_server(3)
+        await asyncio.sleep(3)
+        assert await cluster.servers[2].propose(b"") == 1
+
+
+@pytest.mark.slow
+@virtual_time
+async def test_learner_that_relays_for_the_quorum_is_not_removed() -> None:
+    async with Cluster(Counter, 2) as cluster:
+        await cluster.start(3)
+        await cluster.servers[1].add_server(3, cluster.url(3), votes=False)
+        cluster.network.cut([(1, 2), (2, 1)])
+        await asyncio.sleep(8)
+        for server in cluster.servers.values():
+            with pytest.raises(InvalidRequest, match="relays the messages"):
+                await server.remove_server(3)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("size", "asked", "removed"), [(3, 1, 2), (3, 2, 2), (3, 3, 2), (4, 1, 3)])
+@virtual_time
+async def test_broken_link_does_not_prevent_a_removal_that_leaves_a_quorum(
+    size: int, asked: int, removed: int
+) -> None:
+    async with Cluster(Counter, size) as cluster:
+        await cluster.leader()
+        cluster.network.cut([(1, 2), (2, 1)])
+        await asyncio.sleep(8)
+        await cluster.servers[asked].remove_server(removed)
+        await asyncio.sleep(5)
+        assert await cluster.servers[1].propose(b"") == 1

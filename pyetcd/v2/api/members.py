@@ -19,6 +19,7 @@ from pyetcd.server.membership import (
     IdRemoved,
     LastMember,
     PeerUrlExists,
+    RelayNeeded,
     TooManyRemoved,
 )
 from pyetcd.server.server import MemberServer
@@ -108,7 +109,7 @@ class Members:
             self._answer_message(request, 410, f"Member permanently removed: {member:x}")
         elif isinstance(result, IdNotFound):
             self._answer_message(request, 404, f"No such member: {member:x}")
-        elif isinstance(result, LastMember):
+        elif isinstance(result, LastMember | RelayNeeded):
             self._answer_message(request, 409, str(result))
         else:
             self._fail(request, f"removing member {member:x}", result)

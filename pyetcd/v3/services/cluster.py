@@ -72,6 +72,8 @@ class ClusterService(WaitingService):
         return api.MemberRemoveResponse(self._header(), self._members())
 
     def refusal(self, result: Result) -> V3Error | None:
+        if isinstance(result, membership.RelayNeeded):
+            return V3Error(FAILED_PRECONDITION, result.message)
         if isinstance(result, membership.MembershipError):
             return V3Error(*_REFUSALS[type(result)])
         return super().refusal(result)

@@ -1,5 +1,7 @@
 """`-strict-reconfig-check` refuses the changes that etcd 3.6 refuses."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from pyetcd.server.commands import (
@@ -8,14 +10,16 @@ from pyetcd.server.commands import (
     MemberChange,
     PromoteMember,
     RemoveMember,
+    ReplaceMember,
 )
 from pyetcd.server.membership import (
     Member,
     MembershipError,
     NotEnoughStartedMembers,
+    RelayNeeded,
     UnhealthyCluster,
 )
-from pyetcd.server.reconfiguration import check_change
+from pyetcd.server.reconfiguration import check_change, check_relay
 
 URLS = ("http://new:1",)
 ADD = AddMember(99, "", URLS)
@@ -81,5 +85,19 @@ def test_member_that_is_lost_can_be_removed() -> None:
     assert refusal(RemoveMember(2), running=1, waiting=1) is None
 
 
-def test_learner_can_always_be_removed() -> None:
+def test_learner_can_be_removed_while_voters_are_down() -> None:
     assert refusal(REMOVE_LEARNER, running=1, down=2) is None
+
+
+@pytest.mark.parametrize("is_learner", [False, True])
+@pytest.mark.parametrize("change", [RemoveMember(3), ReplaceMember(99, 3, 1)])
+def test_relay_of_the_quorum_is_neither_removed_nor_replaced(
+    change: MemberChange, is_learner: bool
+) -> None:
+    members = {number: Member(number, f"m{number}", URLS) for number in (1, 2)}
+    members[3] = Member(3, "m3", URLS, is_learner=is_learner)
+    links = Mock(relay_to=lambda peer_id: 3 if peer_id == 2 else 0, relay_from=lambda _: 0)
+    with pytest.raises(RelayNeeded, match=r"between m1 and m2 is down, .* without m3,"):
+        check_relay(change, members, 1, links)
+    for harmless in (RemoveMember(2), ADD, PromoteMember(3)):
+        check_relay(harmless, members, 1, links)

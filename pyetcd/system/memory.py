@@ -1,7 +1,8 @@
-"""Reads the memory limit and the memory usage of this process, and tunes its allocator."""
+"""Reads how much memory this process may use and does use, and tunes its allocator."""
 
 import mmap
 import os
+import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
@@ -51,6 +52,21 @@ def _limit_files(root: Path) -> Iterator[Path]:
         if ".." not in path.parts:
             for ancestor in (path, *path.parents):
                 yield from (root / mount / ancestor / name for name in names)
+
+
+def machine_memory(root: Path = Path("/")) -> int | None:
+    """Return the physical memory of this machine, without swap; None if unknown, as on Windows."""
+    try:
+        # Prefer this file to `sysconf`, because LXC shows a container's own memory only here.
+        found = re.search(rb"^MemTotal: *(\d+) kB", (root / "proc/meminfo").read_bytes(), re.M)
+    except OSError:
+        found = None
+    if found:
+        return int(found[1]) * 1024 or None
+    try:
+        return max(os.sysconf("SC_PHYS_PAGES"), 0) * mmap.PAGESIZE or None
+    except (AttributeError, ValueError, OSError):
+        return None
 
 
 def anonymous_memory() -> int:

@@ -1,8 +1,12 @@
+import mmap
+import os
 import platform
 import subprocess
 import sys
 
 import pytest
+
+from pyetcd.system.memory import machine_memory
 
 PROGRAM = """
 import resource
@@ -69,3 +73,26 @@ del buffers
 print(memory.anonymous_memory() - before)
 """
     assert int(subprocess.check_output([sys.executable, "-c", program], timeout=60)) < 6_000_000
+
+
+@pytest.mark.parametrize(
+    ("meminfo", "pages", "size"),
+    [
+        ("MemTotal:      358400 kB\nMemFree: 1 kB\nSwapTotal: 9 kB\n", 7, 350 << 20),
+        ("nonsense", 7, 7 * mmap.PAGESIZE),
+        (None, 7, 7 * mmap.PAGESIZE),
+        (None, -1, None),
+        (None, None, None),
+    ],
+    ids=["Linux", "invalid", "macOS", "unknown", "Windows"],
+)
+def test_machine_memory_is_read_where_the_system_reports_it(
+    tmp_path, monkeypatch, meminfo, pages, size
+):
+    if meminfo is not None:
+        (tmp_path / "proc").mkdir()
+        (tmp_path / "proc/meminfo").write_text(meminfo)
+    monkeypatch.setattr(os, "sysconf", {"SC_PHYS_PAGES": pages}.get)
+    if pages is None:
+        monkeypatch.delattr(os, "sysconf")
+    assert machine_memory(tmp_path) == size

@@ -33,7 +33,7 @@ from pyetcd.server.commands import BadCommand
 from pyetcd.server.consistency_check import Diverged
 from pyetcd.system import garbage, logs
 from pyetcd.system.log_outputs import open_outputs
-from pyetcd.system.memory import container_limit, keep_large_buffers
+from pyetcd.system.memory import container_limit, keep_large_buffers, machine_memory
 from pyetcd.system.process import (
     end_on_signals,
     name_process,
@@ -227,7 +227,9 @@ async def _start_member(config: Config, on_end: Callable[[], None]) -> Repairing
             notify_service_manager("READY=1")
             watched = asyncio.create_task(send_signs_of_life(os.environ, None))
 
-    environment = Environment(memory_limit=container_limit, on_first_start=on_first_start)
+    environment = Environment(
+        memory_limit=container_limit, machine_memory=machine_memory, on_first_start=on_first_start
+    )
     member = RepairingMember(config, die=die, on_removed=on_end, environment=environment)
     is_starting = True
     try:

@@ -117,6 +117,8 @@ class Environment(NamedTuple):
     wall_clock: Callable[[], int] | None = None
     # Called when a member in `auto` mode is waiting for the rest of a new cluster to start.
     on_first_start: Callable[[], None] = lambda: None
+    # Returns the machine's memory, or None to ignore it. Used only together with `memory_limit`.
+    machine_memory: Callable[[], int | None] = lambda: None
 
 
 PRODUCTION: Final = Environment()
@@ -219,7 +221,8 @@ class RunningMember:
         self.server.before_ready = lambda done: branch.finish(lambda: root.unlock(done))
         if (limit := environment.memory_limit) is not None:
             read_limit = limit if callable(limit) else lambda: limit
-            MemoryGuard(self.server, config, self._listeners.budget, read_limit).start()
+            connections, read_machine = self._listeners.budget, environment.machine_memory
+            MemoryGuard(self.server, config, connections, read_limit, read_machine).start()
         if recovered.snapshot is not None:
             chunks = disk.read_snapshot(recovered.snapshot)
             self.server.applier.restore(recovered.snapshot, chunks)

@@ -189,7 +189,8 @@ class Config:
     # Messages to log once logging has been configured
     notes: tuple[Note, ...]
     # Whether the storage and connection quotas were explicitly set to a nonzero value. A container
-    # memory limit can lower an explicit storage quota, but not an explicit connection quota.
+    # memory limit can lower an explicit storage quota, but not an explicit connection quota. The
+    # machine's memory lowers neither.
     is_quota_given: bool = False
     is_connection_quota_given: bool = False
 

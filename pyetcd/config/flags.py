@@ -367,11 +367,12 @@ max-txn-ops NUMBER 128
     maximum number of operations in a transaction
 quota-backend-bytes LIMIT/bytes 0
     storage quota in bytes for current keys, leases and users, which also determines the history
-    budget. 0 means 2 GiB, and -1 means no limit. A container's memory limit can lower it
+    budget. 0 means 2 GiB, and -1 means no limit. A small machine lowers the default, and a
+    container's memory limit can lower any value
 quota-connection-bytes NUMBER/bytes 536870912
     memory limit in bytes for client connections, requests, watches and unread responses. One
     connection can use three quarters of it. Values below 16 times --max-request-bytes are raised
-    to that. A container's memory limit can lower the default
+    to that. A small machine or a container's memory limit can lower the default
 auto-compaction-mode periodic|revision periodic
     unit of --auto-compaction-retention: "periodic" for time, or "revision"
 auto-compaction-retention TEXT

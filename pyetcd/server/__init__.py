@@ -13,7 +13,7 @@ modules here are shared by all versions:
     core         server, apply, interfaces, consistency_check
     commands     commands, declarations, used_feature
     requests     proposals, waiters, request_ids, timeouts, permission_changes
-    memory       budget, held_writes, memory_guard, readers, sizes
+    memory       budget, held_writes, initial_size, memory_guard, memory_plan, readers, sizes
     membership   membership, reconfiguration, replacement, removal, refusals
     startup      readiness, first_election
     leadership   leader_priority, leader_changes

@@ -52,21 +52,20 @@ CHECK_SECONDS: Final = 2.0
 UNLIMITED: Final = 1 << 60
 
 # The log message for each cause of a rejection. Its arguments are the size of the write, the
-# client, the bytes in use and the limit. The keys double as metric labels.
+# client, the bytes in use and the limit; {memory} stands for `StateBudget.memory_setting`. The keys
+# double as metric labels.
 _NO_SPACE_FOR: Final = "no space for a write of %d bytes from %s, because the data has %d bytes and"
 _REFUSED: Final = "refused a write of %d bytes from %s, because"
 _EXPLANATIONS: Final = {
     "quota": f"{_NO_SPACE_FOR} --quota-backend-bytes is %d: delete keys or raise the quota",
-    "memory_limit": (
-        f"{_NO_SPACE_FOR} the memory limit allows only %d: delete keys or raise the memory limit"
-    ),
+    "memory_limit": _NO_SPACE_FOR + " {memory} allows only %d: delete keys or raise {memory}",
     "alarm": (
         f"{_REFUSED} the NOSPACE alarm is active; the data has %d bytes, and the quota of this"
         " member is %d"
     ),
     "history": (
         f"{_REFUSED} it timed out while the history had %d bytes and its budget was %d: a reader"
-        " or a snapshot delays the compaction; raise --quota-backend-bytes or the memory limit"
+        " or a snapshot delays the compaction; raise --quota-backend-bytes or {memory}"
     ),
     "writes_in_flight": (
         f"{_REFUSED} it timed out behind %d bytes of writes in flight, of which this member admits"
@@ -113,8 +112,10 @@ class StateBudget:
         # pending
         self.after_alarm: list[Callable[[], object]] | None = None
         self.has_alarm = False
-        # The container's memory limit
+        # The container's memory limit, or the share of the machine's memory that a member may use
         self.memory_limit = UNLIMITED
+        # The machine's total memory in the latter case, and otherwise 0
+        self.machine_memory = 0
         self.size = 0
         self.history_size = 0
         # The total size of this member's writes in flight. A write that would take it above
@@ -135,6 +136,8 @@ class StateBudget:
         # The combined limit on state and history, and the most that pins may add to it
         self._total = 0
         self._max_pin_allowance = 0
+        # The most state that counts against `_total`, so that some history always remains
+        self._max_counted = 0
         self._configured_history = 0
         # `history_allowance` is the maximum history size, given the current size of the state.
         # `history_limit` is how much history is kept if no retention period is set.
@@ -153,17 +156,19 @@ class StateBudget:
         self.paced_bytes = 0
         self.limit_to(UNLIMITED, UNLIMITED)
 
-    def limit_to(self, capacity: int, margin: int) -> None:
+    def limit_to(self, capacity: int, margin: int, least_quota: int = 0) -> None:
         """Limit the state to `capacity` bytes, and state plus history to `capacity + margin`.
 
         The slack may add at most another `margin` bytes. Pass UNLIMITED to remove these limits.
+        If `least_quota` exceeds the capacity, the state may grow that far, but the history may not.
         """
-        self.quota = min(self.configured_quota, capacity)
+        self.quota = min(self.configured_quota, max(capacity, least_quota))
+        self._max_counted = min(self.quota, capacity)
         history = min(max(self.quota // 4, MIN_HISTORY_BYTES), MAX_HISTORY_BYTES)
         self._configured_history = history
         self._total = min(self.quota + history, capacity + margin)
         is_capped = self._total < self.quota + history
-        self.history_setting = "the memory limit" if is_capped else self.limiting_setting
+        self.history_setting = self.memory_setting if is_capped else self.limiting_setting
         unused = capacity + margin - self._total
         self._max_pin_allowance = min(self.quota, unused)
         self.slack = min(history, margin)
@@ -179,9 +184,14 @@ class StateBudget:
         return self.quota < self.configured_quota
 
     @property
+    def memory_setting(self) -> str:
+        """What an operator must raise to give this member more memory."""
+        return "the machine's memory" if self.machine_memory else "the memory limit"
+
+    @property
     def limiting_setting(self) -> str:
         """The setting that an operator must raise to get a larger quota."""
-        return "the memory limit" if self.is_limited_by_memory else "--quota-backend-bytes"
+        return self.memory_setting if self.is_limited_by_memory else "--quota-backend-bytes"
 
     def start(self, call_later: CallLater) -> None:
         def check() -> None:
@@ -207,7 +217,7 @@ class StateBudget:
         self.size, self.history_size = size, history_size
         self.room = self.quota - size
         self.pin_allowance = min(pinned, self._max_pin_allowance)
-        self.history_allowance = self._total + self.pin_allowance - min(size, self.quota)
+        self.history_allowance = self._total + self.pin_allowance - min(size, self._max_counted)
         self.history_limit = min(self._configured_history, self.history_allowance)
         self._share = min(max(self.room, 0) // self.voter_count, self.slack)
         unused_history = self.history_allowance - history_size
@@ -288,4 +298,5 @@ class StateBudget:
 
     def _explain(self, cause: str, size: int, client: Client, used: int, limit: int) -> None:
         self.refused_writes[cause] += 1
-        self.refusals.warning(_EXPLANATIONS[cause], size, client.remote_address, used, limit)
+        text = _EXPLANATIONS[cause].format(memory=self.memory_setting)
+        self.refusals.warning(text, size, client.remote_address, used, limit)

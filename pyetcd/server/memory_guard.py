@@ -1,9 +1,4 @@
-"""Derives a member's budgets from its container's memory limit, and tracks changes to that limit.
-
-The top quarter of the limit is headroom. The process, its data and its history share the rest:
-
-    | process | data and history | connections | history | slack | requests being processed |
-                                 ^ ceiling: 1/2      1/8     1/8    1/4 of the headroom
+"""Sets a member's budgets from its memory plan, and follows changes to the limit and the usage.
 
 The quota counts each key at slightly more than its size, which is accurate for large values. Small
 keys or a fragmented heap can need up to 50% more. Rather than always assume the worst case, the
@@ -14,44 +9,21 @@ writes trigger the measurement and it excludes connection memory.
 
 import logging
 from collections.abc import Callable
-from typing import Final, NamedTuple
+from typing import Final
 
 from pyetcd.config import Config
 from pyetcd.http.budget import ConnectionBudget
 from pyetcd.server.budget import UNLIMITED
+from pyetcd.server.initial_size import InitialSize
+from pyetcd.server.memory_plan import choose_plan, plan_for
 from pyetcd.server.server import MemberServer
 from pyetcd.system.memory import anonymous_memory, keep_large_buffers, release_free_memory
 
 log = logging.getLogger(__name__)
 
-# The minimum headroom, needed because even small containers get large requests. The headroom never
-# exceeds half the memory limit, however, or a container below 96 MiB could hold no data.
-MIN_HEADROOM_BYTES: Final = 64 << 20
-# The memory set aside for the process itself. It is deliberately a little less than an empty member
-# needs, because an overestimate would make the member reject data that fits.
-PROCESS_BYTES: Final = 24 << 20
 # The process is measured whenever data and history have grown by this much, which is too little to
 # endanger the headroom, and spares small writes the cost of a measurement.
 MEASURED_BYTES: Final = 1 << 20
-
-
-class Plan(NamedTuple):
-    """How a memory limit is divided, in bytes."""
-
-    # The memory that the process may use, excluding its connections
-    ceiling: int
-    # The part of the ceiling that is available to data and history
-    capacity: int
-    # How far the history may exceed the ceiling, and also the cap on `StateBudget.slack`
-    margin: int
-    # The memory guaranteed to connections, even if the data has reached the ceiling
-    connections: int
-
-
-def plan_for(limit: int) -> Plan:
-    headroom = min(max(limit // 4, MIN_HEADROOM_BYTES), limit // 2)
-    ceiling, margin = limit - headroom, headroom // 8
-    return Plan(ceiling, max(ceiling - PROCESS_BYTES, margin), margin, headroom // 2)
 
 
 class MemoryGuard:
@@ -63,15 +35,22 @@ class MemoryGuard:
         config: Config,
         connections: ConnectionBudget,
         read_limit: Callable[[], int | None],
+        read_machine: Callable[[], int | None],
         measure: Callable[[], int] = anonymous_memory,
     ) -> None:
-        """`read_limit` returns None if there is no limit, and `measure` returns 0 on failure."""
+        """Create a guard without starting it.
+
+        `read_limit` returns the container's limit, and `read_machine` the machine's memory, or None
+        if there is none. `measure` returns 0 on failure.
+        """
         self._server = server
         self._budget = server.budget
         self._config = config
         self._connections = connections
         self._read_limit = read_limit
+        self._read_machine = read_machine
         self._measure = measure
+        self._initial = InitialSize(config)
         self._plan = plan_for(UNLIMITED)
         # The bytes available to data and history; lowered if they use more memory than estimated
         self._capacity = UNLIMITED
@@ -94,41 +73,78 @@ class MemoryGuard:
 
     def _follow_limit(self) -> None:
         budget = self._budget
-        limit = self._read_limit() or UNLIMITED
-        if limit == budget.memory_limit:
+        plan = choose_plan(self._config, self._read_limit(), self._read_machine())
+        if plan == self._plan:
             return
-        budget.memory_limit = limit
-        keep_large_buffers(limit)
-        self._plan = plan = plan_for(limit)
-        self._mark = plan.ceiling
-        self._set_capacity(UNLIMITED if limit == UNLIMITED else plan.capacity)
+        self._plan, self._mark = plan, plan.ceiling
+        budget.memory_limit, budget.machine_memory = plan.limit, plan.machine
+        keep_large_buffers(plan.limit)
+        self._set_capacity(UNLIMITED if plan.limit == UNLIMITED else plan.capacity)
         self._resize_connections(self._own_memory())
         connections = f"{self._connections.limit >> 20} MiB"
         if (least := self._connection_limit(0)) < self._connections.limit:
             connections += f" ({least >> 20} MiB when the quota is full)"
         log.info(
             "memory plan for %s: storage quota %s, history %d MiB, connections %s",
-            "no limit" if limit == UNLIMITED else f"a limit of {limit >> 20} MiB",
+            plan.describe(),
             "unlimited" if budget.quota == UNLIMITED else f"{budget.quota >> 20} MiB",
             budget.history_limit >> 20,
             connections,
         )
-        self._warn_of_flags(limit)
+        self._warn_of_flags()
 
-    def _warn_of_flags(self, limit: int) -> None:
-        budget, config = self._budget, self._config
-        text = "the memory limit of this container is %d MiB, which leaves %d MiB for --%s: %s"
-        if config.is_quota_given and budget.is_limited_by_memory:
-            remedy = "the lower quota applies; raise the memory limit, or remove the flag"
-            log.warning(text, limit >> 20, budget.quota >> 20, "quota-backend-bytes", remedy)
-        left = self._plan.connections + self._plan.capacity + self._overcounted - budget.quota
+    def _warn_of_flags(self) -> None:
+        budget, config, plan = self._budget, self._config, self._plan
+        capacity = plan.capacity + self._overcounted
+        if plan.machine:
+            text = f"the memory of this machine is {plan.machine >> 20} MiB"
+        else:
+            text = f"the memory limit of this container is {plan.limit >> 20} MiB"
+        text += f", which leaves %d MiB for --%s: %s; raise {budget.memory_setting}"
+        text += ", or remove the flag"
+        if config.is_quota_given and plan.limit < UNLIMITED and capacity < budget.configured_quota:
+            effect = (
+                "the data can exhaust the memory" if plan.machine else "the lower quota applies"
+            )
+            log.warning(text, capacity >> 20, "quota-backend-bytes", effect)
+        left = plan.connections + max(capacity - budget.quota, 0)
         if config.is_connection_quota_given and left < config.connection_quota_bytes:
-            remedy = "clients can exhaust the memory; raise the limit, or remove the flag"
-            log.warning(text, limit >> 20, left >> 20, "quota-connection-bytes", remedy)
+            log.warning(
+                text, left >> 20, "quota-connection-bytes", "clients can exhaust the memory"
+            )
+
+    def _follow_initial_size(self) -> None:
+        self._initial.update(self._data_size(), self._plan, has_alarm=self._budget.has_alarm)
+        self._set_capacity(self._capacity)
+        if not self._server.is_ready:
+            return
+        self._initial.finish()
+        capacity = self._plan.capacity + self._overcounted
+        if self._budget.quota > capacity:
+            log.warning(
+                "the memory of this machine is %d MiB, which is safe for %d MiB of data, but the"
+                " storage quota is %d MiB because this member already had %d MiB: add memory, or"
+                " delete keys",
+                self._plan.machine >> 20,
+                capacity >> 20,
+                self._budget.quota >> 20,
+                self._initial.size >> 20,
+            )
+
+    @property
+    def _has_derived_quota(self) -> bool:
+        """Whether the machine's memory determines the storage quota."""
+        return self._plan.machine > 0 and not self._config.is_quota_given
 
     def _set_capacity(self, capacity: int) -> None:
         self._capacity = capacity
-        self._budget.limit_to(min(capacity + self._overcounted, UNLIMITED), self._plan.margin)
+        # A machine's limit is only an estimate, and exceeding it does not kill the process. It
+        # therefore yields to an explicit quota, and to data that the member already had.
+        least_quota = UNLIMITED if self._plan.machine else 0
+        if self._has_derived_quota:
+            least_quota = self._plan.quota_for(self._initial.size) + self._overcounted
+        capacity = min(capacity + self._overcounted, UNLIMITED)
+        self._budget.limit_to(capacity, self._plan.margin, least_quota)
 
     def _resize_connections(self, own_memory: int) -> None:
         self._connections.resize(self._connection_limit(max(self._plan.ceiling - own_memory, 0)))
@@ -159,6 +175,8 @@ class MemoryGuard:
         if overcounted != self._overcounted:
             self._overcounted = overcounted
             self._set_capacity(self._capacity)
+        if not self._initial.is_final and self._has_derived_quota:
+            self._follow_initial_size()
         total = self._data_size() + budget.history_size
         if total < self._measured_at + MEASURED_BYTES:
             self._measured_at = min(self._measured_at, total)
@@ -182,12 +200,16 @@ class MemoryGuard:
         held = max(total, self._data_size() + plan.margin // 4)
         self._set_capacity(max(min(fitting, held, self._capacity), plan.margin))
         if budget.quota < quota:
+            if plan.machine:
+                usage = "this member uses %d MiB of its machine's memory of %d MiB"
+            else:
+                usage = "this member uses %d MiB of its memory limit of %d MiB"
             budget.refusals.warning(
-                "this member uses %d MiB of its memory limit of %d MiB, so it lowers its storage"
-                " quota to %d MiB: delete keys or raise the memory limit",
+                usage + ", so it lowers its storage quota to %d MiB: delete keys or raise %s",
                 own_memory >> 20,
-                budget.memory_limit >> 20,
+                (plan.machine or plan.limit) >> 20,
                 budget.quota >> 20,
+                budget.memory_setting,
             )
 
     def _on_timer(self) -> None:

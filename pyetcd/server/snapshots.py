@@ -28,7 +28,7 @@ MAX_COUNTS: Final = 10
 KEPT_LOG_BYTES: Final[StepSize] = 48 << 20
 # A single-member cluster keeps only this much log, as a joining member can start from a snapshot.
 KEPT_ALONE_BYTES: Final[StepSize] = 256 << 10
-# In a small container, MAX_LOG_BYTES and KEPT_LOG_BYTES are capped at this fraction of the memory
+# With little memory, MAX_LOG_BYTES and KEPT_LOG_BYTES are capped at this fraction of the memory
 # limit. A log that reaches twice this fraction triggers a snapshot regardless of LOG_SHARE, so that
 # a member whose quota is full still has enough memory to read its log on restart.
 MEMORY_SHARE: Final = 1 / 16

@@ -50,3 +50,23 @@ def test_quota_follows_the_limit_and_refusals_name_it(tmp_path, monkeypatch):
         for alarm in member.request("POST", "/v3/maintenance/alarm", body={}).json()["alarms"]:
             member.request("POST", "/v3/maintenance/alarm", body={"action": "DEACTIVATE", **alarm})
         assert [put(member, f"later {number}") for number in range(20)] == [""] * 20
+
+
+def test_member_on_a_small_machine_keeps_the_data_that_it_had_before(tmp_path, monkeypatch):
+    monkeypatch.setenv("PYTHONPATH", IMPORT_PATH)
+    program = (
+        "from pyetcd import cli; cli.container_limit = lambda: None;"
+        " cli.machine_memory = lambda: {} << 20; cli.main()"
+    )
+    command = [sys.executable, "-c", program.format(16_000)]
+    with Cluster(tmp_path, size=1, command=command) as cluster:
+        (member,) = cluster.members
+        assert [put(member, f"old {number}") for number in range(20)] == [""] * 20
+        member.kill()
+        member.command = [sys.executable, "-c", program.format(128)]
+        member.start()
+        member.wait_serving()
+        assert (
+            "a machine with 128 MiB, less 64 MiB for the system: storage quota 8 MiB" in member.log
+        )
+        assert [put(member, f"new {number}") for number in range(20)].count("") == 16

@@ -1,8 +1,8 @@
-"""A member in a simulated container with a memory limit."""
+"""A member with a simulated memory limit, or on a simulated machine."""
 
 from pyetcd.config import parse
 from pyetcd.http.budget import ConnectionBudget
-from pyetcd.server import memory_guard
+from pyetcd.server import memory_plan
 from pyetcd.server.memory_guard import MemoryGuard
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.compaction import AutoCompaction
@@ -13,18 +13,28 @@ class Container:
     """A guarded member whose data needs `factor` times the memory that it counts."""
 
     def __init__(
-        self, member: SimulatedMember, limit: int | None, *flags: str, factor: float = 1
+        self,
+        member: SimulatedMember,
+        limit: int | None,
+        *flags: str,
+        factor: float = 1,
+        machine: int | None = None,
     ) -> None:
         config = parse(list(flags), {})
         set_quota(member, config.quota_bytes)
         self._store = member.v3_state.store
         self.limit = limit
         self.factor = factor
-        self.other_bytes = memory_guard.PROCESS_BYTES
+        self.other_bytes = memory_plan.PROCESS_BYTES
         self.budget = member.server.budget
         self.connections = ConnectionBudget(config.connection_quota_bytes)
         guard = MemoryGuard(
-            member.server, config, self.connections, lambda: self.limit, self.measure
+            member.server,
+            config,
+            self.connections,
+            lambda: self.limit,
+            lambda: machine,
+            self.measure,
         )
         guard.start()
         AutoCompaction(member.server, member.v3_state, config).start()

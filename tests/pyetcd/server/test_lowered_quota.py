@@ -2,7 +2,7 @@
 
 from pyetcd.config import parse
 from pyetcd.http.budget import ConnectionBudget
-from pyetcd.server import memory_guard
+from pyetcd.server import memory_guard, memory_plan
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.errors import NO_SPACE
 from pyetcd.v3.messages.rpc import PutRequest
@@ -15,12 +15,12 @@ VALUE = bytes(1000)
 
 def test_keys_can_be_overwritten_if_the_ceiling_is_reached_without_history(monkeypatch):
     monkeypatch.setattr(memory_guard, "MEASURED_BYTES", 1000)
-    monkeypatch.setattr(memory_guard, "MIN_HEADROOM_BYTES", 0)
-    monkeypatch.setattr(memory_guard, "PROCESS_BYTES", 1)
+    monkeypatch.setattr(memory_plan, "MIN_HEADROOM_BYTES", 0)
+    monkeypatch.setattr(memory_plan, "PROCESS_BYTES", 1)
     cluster, config, memory = SimulatedCluster(1), parse([], {}), [1]
     member, client = cluster.leader, Client(cluster, cluster.leader)
     memory_guard.MemoryGuard(
-        member.server, config, ConnectionBudget(), lambda: LIMIT, lambda: memory[0]
+        member.server, config, ConnectionBudget(), lambda: LIMIT, lambda: None, lambda: memory[0]
     ).start()
     AutoCompaction(member.server, member.v3_state, config).start()
     for number in range(20):

@@ -3,7 +3,7 @@ import logging
 import pytest
 
 from pyetcd.scheduler import finish
-from pyetcd.server import budget, memory_guard
+from pyetcd.server import budget, memory_guard, memory_plan
 from pyetcd.system.memory import container_limit
 from pyetcd.v2.commands import Delete
 from pyetcd.v3.errors import NO_SPACE
@@ -176,8 +176,8 @@ def test_connection_budget_shrinks_during_a_burst_of_writes_without_waiting_for_
 def tiny(monkeypatch: pytest.MonkeyPatch) -> int:
     """Return a memory limit with a ceiling of 150 kB, all of which is for data."""
     monkeypatch.setattr(memory_guard, "MEASURED_BYTES", 1000)
-    monkeypatch.setattr(memory_guard, "MIN_HEADROOM_BYTES", 0)
-    monkeypatch.setattr(memory_guard, "PROCESS_BYTES", 1)
+    monkeypatch.setattr(memory_plan, "MIN_HEADROOM_BYTES", 0)
+    monkeypatch.setattr(memory_plan, "PROCESS_BYTES", 1)
     return 200_000
 
 

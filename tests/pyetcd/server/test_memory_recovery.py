@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 
 from pyetcd.config import parse
-from pyetcd.server import budget, memory_guard
+from pyetcd.server import budget, memory_guard, memory_plan
 from pyetcd.server.budget import CHECK_SECONDS
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.machine.alarms import Alarm
@@ -26,7 +26,7 @@ def test_small_excess_lowers_the_quota_after_a_larger_one_has_passed(
     container = Container(cluster.leader, 256 * MIB)
     client = Client(cluster, cluster.leader)
     planned = container.budget.quota
-    for used in (240 * MIB, memory_guard.plan_for(256 * MIB).ceiling):
+    for used in (240 * MIB, memory_plan.plan_for(256 * MIB).ceiling):
         container.other_bytes = used
         client.ask("KV.Put", PutRequest(b"a", bytes(2000)))
         assert container.budget.quota < planned / 2

@@ -1,0 +1,45 @@
+"""Remembers how much data a member took over, rather than accepted under its machine's quota.
+
+An earlier release or other members have accepted that data, so the quota must leave space for it.
+Its size is saved because the quota would otherwise rise at every restart.
+"""
+
+import logging
+from contextlib import suppress
+from typing import Final
+
+from pyetcd.config import Config
+from pyetcd.server.memory_plan import Plan
+
+log = logging.getLogger(__name__)
+
+NAME: Final = "initial-size"
+
+
+class InitialSize:
+    """Follows the size of the data while a member starts, until that member has caught up."""
+
+    def __init__(self, config: Config) -> None:
+        self._path = None if config.is_in_memory else config.member_dir / NAME
+        self._saved: int | None = None
+        if self._path is not None:
+            with suppress(OSError, ValueError):
+                self._saved = int(self._path.read_bytes())
+        self.size = self._saved or 0
+        self.is_final = False
+
+    def update(self, data_size: int, plan: Plan, *, has_alarm: bool) -> None:
+        self.size = data_size
+        if self._saved is not None:
+            # Data that exceeds the quota without an alarm has grown while that quota did not apply,
+            # for example during a rollback.
+            if has_alarm or data_size <= max(plan.capacity, plan.quota_for(self._saved)):
+                self.size = min(data_size, self._saved)
+
+    def finish(self) -> None:
+        self.is_final = True
+        if self._path is not None and self.size != self._saved:
+            try:
+                self._path.write_bytes(b"%d\n" % self.size)
+            except OSError as error:
+                log.warning("cannot write %s: %s", self._path, error.strerror)

@@ -1,0 +1,75 @@
+"""Chooses a member's memory limit, from its container or its machine, and divides it.
+
+The top quarter of the limit is headroom. The process, its data and its history share the rest:
+
+    | process | data and history | connections | history | slack | requests being processed |
+                                 ^ ceiling: 1/2      1/8     1/8    1/4 of the headroom
+"""
+
+from typing import Final, NamedTuple
+
+from pyetcd.config import Config
+from pyetcd.server.budget import UNLIMITED
+
+# The minimum headroom, needed because even small containers get large requests. The headroom never
+# exceeds half the memory limit, however, or a container below 96 MiB could hold no data.
+MIN_HEADROOM_BYTES: Final = 64 << 20
+# The memory set aside for the process itself. It is deliberately a little less than an empty member
+# needs, because an overestimate would make the member reject data that fits.
+PROCESS_BYTES: Final = 24 << 20
+# The operating system gets a quarter of a machine's memory, within these bounds.
+MIN_SYSTEM_BYTES: Final = 128 << 20
+MAX_SYSTEM_BYTES: Final = 1 << 30
+
+
+class Plan(NamedTuple):
+    """How a memory limit is divided, in bytes."""
+
+    limit: int
+    # The machine's total memory if the limit is derived from it, and otherwise 0
+    machine: int
+    # The memory that the process may use, excluding its connections
+    ceiling: int
+    # The part of the ceiling that is available to data and history
+    capacity: int
+    # How far the history may exceed the ceiling, and also the cap on `StateBudget.slack`
+    margin: int
+    # The memory guaranteed to connections, even if the data has reached the ceiling
+    connections: int
+
+    def quota_for(self, initial_size: int) -> int:
+        """Return a quota that lets existing data grow a little, as far as the machine holds it."""
+        largest = self.machine - MIN_SYSTEM_BYTES // 2 - PROCESS_BYTES
+        return min(initial_size + 2 * self.margin, largest)
+
+    def describe(self) -> str:
+        if self.machine:
+            system = (self.machine >> 20) - (self.limit >> 20)
+            return f"a machine with {self.machine >> 20} MiB, less {system} MiB for the system"
+        return "no limit" if self.limit == UNLIMITED else f"a limit of {self.limit >> 20} MiB"
+
+
+def choose_plan(config: Config, container: int | None, machine: int | None) -> Plan:
+    """Plan for the container's limit or the machine's memory, whichever is lower.
+
+    A machine that is large enough for the configured quotas imposes no limit.
+    """
+    limit = container or UNLIMITED
+    if not machine or limit < machine or machine >= _needed_memory(config):
+        return plan_for(limit)
+    system = min(max(machine // 4, MIN_SYSTEM_BYTES), MAX_SYSTEM_BYTES, machine // 2)
+    return plan_for(machine - system, machine)
+
+
+def plan_for(limit: int, machine: int = 0) -> Plan:
+    headroom = min(max(limit // 4, MIN_HEADROOM_BYTES), limit // 2)
+    ceiling, margin = limit - headroom, headroom // 8
+    capacity = max(ceiling - PROCESS_BYTES, margin)
+    return Plan(limit, machine, ceiling, capacity, margin, headroom // 2)
+
+
+def _needed_memory(config: Config) -> int:
+    """Return the memory that the manual asks for to fill both quotas."""
+    if config.quota_bytes < 0:
+        return UNLIMITED
+    return 3 * config.quota_bytes + config.connection_quota_bytes + (256 << 20)

@@ -56,6 +56,8 @@ class Report:
     quota_bytes: int = 0
     memory_bytes: int = 0
     memory_limit: int = 0
+    # The machine's total memory if `memory_limit` is a share of it, and otherwise 0
+    machine_memory: int = 0
     # The setting to raise for a larger quota; "" from older releases
     quota_setting: str = ""
     disk_seconds: float = 0.0
@@ -181,6 +183,7 @@ class Reporter:
             quota_bytes=budget.quota % UNLIMITED,
             memory_bytes=anonymous_memory(),
             memory_limit=budget.memory_limit % UNLIMITED,
+            machine_memory=budget.machine_memory,
             quota_setting=budget.limiting_setting,
             # Also report a stalled disk as slow, because release 1.2 ignores `stalled`.
             disk_seconds=max(disk_seconds, STALL_SECONDS if core.disk_stalled else 0.0),

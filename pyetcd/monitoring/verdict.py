@@ -28,7 +28,7 @@ _SLOW_DISK_SECONDS: Final = 0.1
 _SKEW_SECONDS: Final = 1.0
 
 _ALARM_REMEDIES: Final = {
-    "NOSPACE": "Delete keys, or raise --quota-backend-bytes or the memory limit, whichever the"
+    "NOSPACE": "Delete keys, or raise --quota-backend-bytes or the available memory, whichever the"
     " log names. The alarm then clears automatically.",
     "CORRUPT": "Replace the member that `pyetcdctl alarm list` names, which clears the alarm.",
 }
@@ -172,8 +172,8 @@ def _alarm_issues(newest: Report, members: Sequence[Observed]) -> Iterator[Issue
             text += f" It was raised for {', '.join(member.label for member in owners)}."
         for owner in owners:
             if alarm == "NOSPACE" and (report := owner.report) and report.memory_limit:
-                quota, limit = size_text(report.quota_bytes), size_text(report.memory_limit)
-                text += f" {owner.label} has a quota of {quota} and a memory limit of {limit}."
+                quota = size_text(report.quota_bytes)
+                text += f" {owner.label} has a quota of {quota} and {_memory_text(report)}."
         remedy = _ALARM_REMEDIES.get(alarm, "See `pyetcdctl alarm list`.")
         yield Issue(CRITICAL, "alarm", text, remedy, owners[0].label if len(owners) == 1 else "")
 
@@ -310,15 +310,28 @@ def _quota_share(report: Report) -> float:
     return report.data_bytes / report.quota_bytes if report.quota_bytes else 0.0
 
 
+def _memory_text(report: Report) -> str:
+    if report.machine_memory:
+        return f"a machine with {size_text(report.machine_memory)} of memory"
+    return f"a memory limit of {size_text(report.memory_limit)}"
+
+
+def _memory_issue(name: str, report: Report) -> Issue:
+    if report.machine_memory:
+        text = (
+            f"{name} uses {size_text(report.memory_bytes)} on {_memory_text(report)}, which can"
+            f" spare about {size_text(report.memory_limit)}. Near that amount, it delays or rejects"
+            " writes."
+        )
+        return Issue(WARNING, "memory", text, "Add memory to the machine, or delete keys.")
+    usage = _usage(report.memory_bytes, report.memory_limit)
+    text = f"{name} uses {usage} of memory. Near the limit, it delays or rejects writes."
+    return Issue(WARNING, "memory", text, "Raise its memory limit, or delete keys.")
+
+
 def _resource_issues(name: str, report: Report) -> Iterator[Issue]:
     if report.memory_bytes > _MEMORY_SHARE * report.memory_limit > 0:
-        yield Issue(
-            WARNING,
-            "memory",
-            f"{name} uses {_usage(report.memory_bytes, report.memory_limit)} of memory. Near the"
-            " limit, it delays or rejects writes.",
-            "Raise its memory limit, or delete keys.",
-        )
+        yield _memory_issue(name, report)
     left = report.certificate_expiry - report.now
     if report.certificate and left < _CERTIFICATE_SECONDS:
         yield Issue(
@@ -392,7 +405,7 @@ def _facts(reports: Sequence[Report], tolerance: int) -> Iterator[tuple[str, str
     yield "Data", _usage(fullest.data_bytes, fullest.quota_bytes)
     largest = max(reports, key=lambda report: report.memory_bytes)
     if largest.memory_bytes:
-        yield "Memory", _usage(largest.memory_bytes, largest.memory_limit)
+        yield "Memory", _usage(largest.memory_bytes, largest.machine_memory or largest.memory_limit)
     times = [
         (report.now, max(report.backup_time, report.changes_time))
         for report in reports

@@ -8,7 +8,7 @@ import { follow } from "./follow.js";
 const TEXTS = {
   NOSPACE:
     "The keys have reached the quota, so the cluster refuses new ones. Delete keys, or raise" +
-    " --quota-backend-bytes or the memory limit, whichever the log names. The alarm then clears within 20 seconds.",
+    " --quota-backend-bytes or the available memory, whichever the log names. The alarm then clears within 20 seconds.",
   CORRUPT:
     "The data may be damaged, so the cluster refuses all changes. Clear the alarm once you have" +
     " checked the data.",

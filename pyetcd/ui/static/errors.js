@@ -27,7 +27,7 @@ const TEXTS = {
     "This member is a learner, which serves only a few requests. Open the web UI on another member.",
   "etcdserver: requested lease not found": "The lease has expired or was revoked.",
   "etcdserver: mvcc: database space exceeded":
-    "The keys have reached the quota. Delete keys, or raise --quota-backend-bytes or the memory limit, whichever the log names.",
+    "The keys have reached the quota. Delete keys, or raise --quota-backend-bytes or the available memory, whichever the log names.",
   "etcdserver: corrupt cluster":
     "The CORRUPT alarm is active, so the cluster refuses changes. Clear it after you have checked the data.",
   "etcdserver: given member URLs are invalid":

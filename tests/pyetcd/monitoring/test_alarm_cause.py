@@ -23,3 +23,14 @@ def test_alarm_cause_names_the_members_limits(alarm: str, memory_limit: int, end
     members = [Observed(1, "m1", report=leader), Observed(2, "m2", report=small)]
     (issue,) = judge(leader, members).issues
     assert issue.text.endswith(ending)
+
+
+def test_small_machine_is_not_described_as_a_container() -> None:
+    report = Report(id=1, leader=1, responsive=[1], alarms=["NOSPACE"], alarm_owners=["NOSPACE 1"])
+    report.memory_bytes, report.memory_limit = 180_000_000, 230_000_000
+    report.machine_memory = 360_000_000
+    issues = judge(report, [Observed(1, "m1", report=report)]).issues
+    assert [issue.check for issue in issues] == ["alarm", "memory"]
+    for issue in issues:
+        assert "a machine with 360 MB of memory" in issue.text
+        assert "limit" not in issue.text + issue.remedy

@@ -20,11 +20,11 @@ class Directory:
     """A `Location` that never creates its root directory, so that a missing mount is an error."""
 
     def __init__(self, path: Path, writer: str = "") -> None:
-        self._path = path
+        self.path = path
         self._writer = writer
 
     def __str__(self) -> str:
-        return str(self._path)
+        return str(self.path)
 
     def files(self, folder: str = "", after: str = "") -> dict[str, int]:
         sizes = {}
@@ -38,48 +38,50 @@ class Directory:
         return [entry.name for entry in self._entries(folder) if entry.is_dir()]
 
     def read(self, name: str, offset: int, size: int) -> bytes:
-        with (self._path / name).open("rb") as file:
+        with (self.path / name).open("rb") as file:
             file.seek(offset)
             return file.read(size)
 
     def local_copy(self, name: str) -> AbstractContextManager[Path]:
-        return nullcontext(self._path / name)
+        return nullcontext(self.path / name)
 
     def upload(self, name: str, size: int, reserve: int) -> "_Upload":
-        free = shutil.disk_usage(self._path).free
+        path = self.path / name
+        # Use a fixed temporary name, so that the next upload reclaims anything left by a crash.
+        unfinished = path.with_name(self._writer + UNFINISHED)
+        unfinished.unlink(missing_ok=True)
+        free = shutil.disk_usage(self.path).free
         if free < size + reserve:
             raise BackupError(
                 f"the disk has {free / 1e6:.1f} MB left, but {size / 1e6:.1f} MB and a reserve of"
-                f" {reserve / 1e6:.1f} MB are needed; free some space, or lower --max-backups"
+                f" {reserve / 1e6:.1f} MB are needed; free some space, or use a larger disk"
             )
         for folder in reversed(Path(name).parents[:-1]):
             with suppress(FileExistsError):
-                (self._path / folder).mkdir(mode=0o700)
-                flush_directory((self._path / folder).parent)
-        path = self._path / name
-        # Use a fixed temporary name, so that the next upload overwrites anything left by a crash.
-        return _Upload(path.with_name(self._writer + UNFINISHED), path)
+                (self.path / folder).mkdir(mode=0o700)
+                flush_directory((self.path / folder).parent)
+        return _Upload(unfinished, path)
 
     def delete(self, name: str) -> None:
-        (self._path / name).unlink(missing_ok=True)
+        (self.path / name).unlink(missing_ok=True)
 
     def delete_folder(self, folder: str) -> None:
         with suppress(FileNotFoundError):
-            (self._path / folder).rmdir()
+            (self.path / folder).rmdir()
 
     def delete_abandoned(self, before: float) -> None:
         cluster = self._writer.partition("-")[0]
-        for path in self._path.glob(f"{cluster}-*{UNFINISHED}"):
+        for path in self.path.glob(f"{cluster}-*{UNFINISHED}"):
             with suppress(FileNotFoundError):  # Another member may have just finished this upload.
                 if path.stat().st_mtime < before:
                     path.unlink()
 
     def _entries(self, folder: str) -> Iterator[os.DirEntry[str]]:
         try:
-            with os.scandir(self._path / folder) as entries:
+            with os.scandir(self.path / folder) as entries:
                 yield from entries
         except FileNotFoundError:
-            self._path.stat()  # Subfolders are created on demand, but the root must exist.
+            self.path.stat()  # Subfolders are created on demand, but the root must exist.
 
 
 class _Upload:

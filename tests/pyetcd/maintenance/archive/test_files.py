@@ -43,6 +43,13 @@ def test_upload_that_would_fill_the_disk_is_refused(tmp_path: Path) -> None:
     assert not [*tmp_path.iterdir()]
 
 
+def test_leftover_of_a_crashed_upload_is_deleted_even_if_the_disk_is_full(tmp_path: Path) -> None:
+    (tmp_path / f"1-2{UNFINISHED}").write_bytes(b"partial")
+    with pytest.raises(BackupError):
+        Directory(tmp_path, "1-2").upload("a", 1, 2**60)
+    assert not [*tmp_path.iterdir()]
+
+
 def test_missing_directory_is_an_error_but_a_missing_folder_is_empty(tmp_path: Path) -> None:
     assert Directory(tmp_path).files("changes") == {}
     unmounted = Directory(tmp_path / "unmounted")

@@ -515,7 +515,8 @@ def _scheduled_backups(
     # Import lazily, so that members without backups start faster.
     from pyetcd.maintenance.archive.schedule import ScheduledBackups
 
-    return ScheduledBackups(config.backups, server, v3)
+    storage = None if config.is_in_memory else storage_of(config)
+    return ScheduledBackups(config.backups, server, v3, storage=storage)
 
 
 def _warnings(peer_urls: Urls) -> list[str]:

@@ -1,5 +1,6 @@
 """Members with a full disk answer reads, go on if a majority has space, and lose nothing."""
 
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -89,6 +90,19 @@ def answers(member: Member) -> bool:
         return member.get("key0", quorum="true").status in (200, 404)
     except OSError:
         return False
+
+
+def test_backups_leave_the_space_that_the_log_needs(tmp_path: Path) -> None:
+    # The disk has room for two log files, and for the backups of an empty member many times over.
+    with small_disk(disk := tmp_path / "disk", megabytes=20):
+        (disk / "backups").mkdir()
+        flags = [f"--backup-dir={disk / 'backups'}", "--backup-changes-interval=200ms"]
+        with Cluster(disk, size=1, flags=flags) as cluster:
+            (member,) = cluster.members
+            wait_for(lambda: "could not save a backup" in member.log, 30, "the refusal")
+            assert member.put("key", "value").status == 201
+            subprocess.run(["mount", "-o", "remount,size=40m", disk], check=True)
+            member.wait_backed_up()
 
 
 def test_full_disk_of_one_member_stops_no_clients(tmp_path: Path) -> None:

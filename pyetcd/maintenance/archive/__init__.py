@@ -15,6 +15,10 @@ locks. Files are ordered by their position in the log, because wall clocks can b
     catalog.py       the full backups in a location, grouped by history
     branches.py      where each history began and ended
     retention.py     which backups to keep
+    space.py         keeps the backups within the space that their directory can spare
+    reserve.py       how much of that space the member's log and snapshots need
+    eviction.py      which backups to delete early when space is short
+    shortage.py      reports that the restorable period was shortened
     schedule.py      saves a running member's full backups
     shipper.py       ships a running member's changes from the buffer in `recent_entries.py`
     worker.py        runs blocking calls for `schedule.py` and `shipper.py`

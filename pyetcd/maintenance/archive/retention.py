@@ -35,10 +35,14 @@ def retained(
     # Keep the last `max_files` backups, and also the last `max_files` scheduled ones, which a burst
     # of unscheduled backups would otherwise displace.
     recent = {*names[-config.max_files :], *_scheduled(names, config)}
-    with_changes = {*recent, *future, *_before_mass_deletions(history)}
+    with_changes = {*recent, *future, *before_mass_deletions(history)}
+    return with_changes | daily_and_weekly(names, config), with_changes
+
+
+def daily_and_weekly(names: Sequence[Name], config: BackupConfig) -> set[Name]:
+    """Return the backups that are kept for `--max-daily-backups` and `--max-weekly-backups`."""
     daily = _last_of_periods(names, config.max_daily, _DAY, 0)
-    weekly = _last_of_periods(names, config.max_weekly, _WEEK, _WEEK_OFFSET)
-    return with_changes | daily | weekly, with_changes
+    return daily | _last_of_periods(names, config.max_weekly, _WEEK, _WEEK_OFFSET)
 
 
 def most_scheduled(config: BackupConfig) -> int:
@@ -74,12 +78,19 @@ def kept_changes(
 ) -> tuple[Span, ...]:
     """Return the parts of `shipped` that survive pruning and should therefore have no gaps."""
     with_changes = retained(history, config, now)[1]
+    # Eviction skips the backup before a mass deletion, whose span must therefore end with it.
+    skipped = set(before_mass_deletions(history))
+    ends = {
+        later.summary.position.index
+        for backup, later in pairwise(history)
+        if backup.name in skipped
+    }
     kept: list[Span] = []
     for backup, following in pairwise(history):
         for span in sorted(shipped) if backup.name in with_changes else ():
             after = max(span[0], backup.summary.position.index)
             last = min(span[1], following.summary.position.index)
-            if after < last and kept and after <= kept[-1][1]:
+            if after < last and kept and after <= kept[-1][1] and after not in ends:
                 kept[-1] = kept[-1][0], max(last, kept[-1][1])
             elif after < last:
                 kept.append((after, last))
@@ -129,7 +140,7 @@ def _last_of_periods(names: Sequence[Name], count: int, seconds: int, offset: in
     return set(last.values())
 
 
-def _before_mass_deletions(history: Sequence[Backup]) -> Iterator[Name]:
+def before_mass_deletions(history: Sequence[Backup]) -> Iterator[Name]:
     """Yield each backup that has at least twice as many keys as every later one.
 
     Such a backup is the last good one before a mass deletion, so it is kept until the key count

@@ -34,6 +34,7 @@ from pyetcd.maintenance.archive.full_backup import (
 from pyetcd.maintenance.archive.location import Location, Upload, open_location
 from pyetcd.maintenance.archive.retention import Span, describe_retention, kept_changes, prune
 from pyetcd.maintenance.archive.shipper import Shipper
+from pyetcd.maintenance.archive.space import Space
 from pyetcd.maintenance.archive.worker import Failures, ThreadWorker, Worker, catch_up
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.monitoring.metric import Metric, counter, gauge
@@ -45,6 +46,7 @@ from pyetcd.v3.machine.database import DatabaseFile
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.services.snapshot import with_digest
 from pyetcd.v3.store.frozen import FrozenStore
+from raft import StorageConfig
 
 log = logging.getLogger(__name__)
 
@@ -57,8 +59,9 @@ _SPACING_SECONDS: Final = 30.0
 # necessary, so that _FOLLOWERS_PER_SLOT attempts fit into one backup interval.
 _FOLLOWER_SECONDS: Final = 60.0
 _FOLLOWERS_PER_SLOT: Final = 20
-# The same delay for a location's first backup. It lets a shared location get a single small one.
-_FIRST_BACKUP_SECONDS: Final = 1.0
+# The same delay for a location's first backup, or one that frees space. It is just long enough for
+# a shared location to get a single small one.
+_URGENT_SECONDS: Final = 1.0
 # How often the wall clock is read. Polling is necessary because a timer would miss clock jumps.
 _POLL_SECONDS: Final = 1.0
 # How often a member checks which cluster a restore would choose
@@ -79,8 +82,13 @@ class ScheduledBackups:
         state: V3State,
         location: Location | None = None,
         new_worker: Callable[[], Worker] = ThreadWorker,
+        *,
+        storage: StorageConfig | None = None,
     ) -> None:
-        """Set up the backups. Virtual-time tests can override `location` and `new_worker`."""
+        """Set up the backups, which leave space for the member's own files in `storage`.
+
+        Virtual-time tests can override `location` and `new_worker`.
+        """
         self._config = config
         self._server = server
         self._state = state
@@ -97,8 +105,15 @@ class ScheduledBackups:
         self._worker = new_worker()
         buffer_bytes = recent_entries.MAX_BYTES if config.changes_seconds else 0
         self._recent = recent_entries.RecentEntries(server, buffer_bytes)
+        self._space = Space(config, server, self._location, storage)
         self._shipper = Shipper(
-            server, state, self._recent, self._catalog, new_worker(), config.changes_seconds
+            server,
+            state,
+            self._recent,
+            self._catalog,
+            self._space,
+            new_worker(),
+            config.changes_seconds,
         )
         self._tasks: list[asyncio.Task[None]] = []
         # The Unix time of the newest full backup, or 0 if none is known
@@ -113,6 +128,7 @@ class ScheduledBackups:
         """Start the backup tasks now, not at the next slot, to reveal misconfiguration early."""
         log.info("%s", describe_retention(self._config))
         self._tasks.append(asyncio.create_task(self._run()))
+        self._tasks.append(asyncio.create_task(self._space.run(self._worker)))
         if self._config.changes_seconds:
             self._tasks.append(asyncio.create_task(self._shipper.run()))
 
@@ -135,7 +151,7 @@ class ScheduledBackups:
         yield counter(
             "pyetcd_backup_failures_total",
             "Failed attempts to save a backup or to ship changes to --backup-dir.",
-            self._failures.count + self._shipper.failures.count,
+            self._failures.count + self._shipper.failures.count + self._space.failures.count,
         )
         yield gauge(
             "pyetcd_backup_interval_seconds",
@@ -151,6 +167,11 @@ class ScheduledBackups:
             "pyetcd_backup_missing",
             "1 if --backup-dir has no backup since this cluster was created, restored or forced.",
             int(self._is_missing),
+        )
+        yield gauge(
+            "pyetcd_backup_shortened_to_timestamp_seconds",
+            "Start of the restorable period if a lack of space has shortened it; otherwise 0.",
+            self._space.shortage.shortened_to,
         )
         if self._config.changes_seconds:
             yield gauge(
@@ -177,7 +198,7 @@ class ScheduledBackups:
             slot = self._now() // interval
             is_needed = self._shipper.needs_full_backup or self._ambiguity.needs_full_backup
             is_needed = is_needed and clock() - self._saved_at >= _SPACING_SECONDS
-            if slot == finished_slot and not is_needed:
+            if slot == finished_slot and not is_needed and not self._space.needs_full_backup:
                 due_since = None
             else:
                 try:
@@ -207,14 +228,15 @@ class ScheduledBackups:
 
     def _delay(self) -> float:
         """Return how long this member waits for another member to save a backup that is due."""
-        if self._server.is_leader:
+        needs_space = self._space.needs_full_backup
+        if self._server.is_leader or (needs_space and not self._shipper.is_following):
             return 0.0
         before = [
             member_id
             for member_id in self._server.cluster.members
             if member_id < self._server.member_id
         ]
-        longest = _FIRST_BACKUP_SECONDS if self._is_missing else _FOLLOWER_SECONDS
+        longest = _URGENT_SECONDS if self._is_missing or needs_space else _FOLLOWER_SECONDS
         step = min(longest, self._config.interval_seconds / _FOLLOWERS_PER_SLOT)
         return step * (1 + len(before))
 
@@ -229,11 +251,15 @@ class ScheduledBackups:
         Raises BackupError or OSError on failure.
         """
         listing, history = await self._list()
+        await self._space.make_room(self._worker)
+        is_needed = self._space.needs_full_backup or (
+            is_needed and self._shipper.has_tried(history)
+        )
         slot_start, now = slot * self._config.interval_seconds, self._now()
         in_slot = [
             listed.name.time for listed in history if slot_start <= listed.name.time <= now + 1
         ]
-        if in_slot and not (is_needed and self._shipper.has_tried(history)):
+        if in_slot and not is_needed:
             self._last_success, self._history_id = max(in_slot), history[-1].history_id
             return
         others: tuple[End, ...] = ()
@@ -245,6 +271,8 @@ class ScheduledBackups:
         # changes that the backup's summary lists.
         now, shipped = self._now(), self._shipped(history, chain, backup.summary)
         kept = kept_changes([*history, backup], shipped, self._config, now)
+        if self._space.is_short:
+            kept = ()  # Verification must not expect changes that eviction may delete.
         shipped_index = max((file.last.index for file in chain), default=0)
         summary = backup.summary._replace(kept_changes=kept, shipped_index=shipped_index)
         try:
@@ -254,6 +282,7 @@ class ScheduledBackups:
             await self._prune(listing, history, now)
             raise
         await self._prune(*await self._list(), now)
+        await self._space.make_room(self._worker)
 
     async def _list(self) -> tuple[Listing, list[Backup]]:
         """Return all backups with this cluster ID, and the subset in this member's history."""
@@ -262,6 +291,7 @@ class ScheduledBackups:
         self._recent.collect()
         history = self._recent.own_history(listing, self._state)
         self._is_missing = not history
+        self._space.follow(history)
         return listing, history
 
     def _find_ends(self) -> tuple[End, ...]:
@@ -304,7 +334,11 @@ class ScheduledBackups:
 
     def _shipped(self, history: History, chain: list[ChangeFile], summary: Summary) -> list[Span]:
         """Return the log ranges before a new backup that have been shipped or soon will be."""
-        spans = list(history[-1].summary.kept_changes) if history else []
+        spans: list[Span] = []
+        indexes = [backup.summary.position.index for backup in history]
+        for after, last in history[-1].summary.kept_changes if history else ():
+            # The first backups in a span may have been evicted with their changes.
+            spans.append((next((index for index in indexes if index >= after), last), last))
         if continuous := [
             backup.summary.position for backup in history if backup.summary.has_changes
         ]:
@@ -342,10 +376,10 @@ class ScheduledBackups:
 
     async def _upload(self, name: Name, size: int, file: DatabaseFile) -> None:
         unfinished = ExitStack()
+        reserve = await self._space.make_room(self._worker, backup=size)
 
         def begin() -> Upload:
-            # Reserve space for the member's own data, which may be on the same disk.
-            upload = self._location.upload(name.file, size, reserve=size)
+            upload = self._location.upload(name.file, size, reserve)
             # Register this in the worker, because the task may be cancelled before it resumes.
             unfinished.callback(upload.abort)
             return upload

@@ -25,6 +25,7 @@ from pyetcd.maintenance.archive.changes import (
 )
 from pyetcd.maintenance.archive.location import write_file
 from pyetcd.maintenance.archive.recent_entries import RecentEntries
+from pyetcd.maintenance.archive.space import Space
 from pyetcd.maintenance.archive.worker import Failures, Worker, catch_up
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.server.server import MemberServer
@@ -36,9 +37,8 @@ log = logging.getLogger(__name__)
 _FILE_BYTES: Final = 4 << 20
 # A follower takes over after this many intervals without a file from another member.
 _TAKEOVER_INTERVALS: Final = 1.5
-# How many full backups' worth of disk space shipping must leave free. Saving the next full backup
-# requires twice its size.
-_RESERVED_BACKUPS: Final = 2
+# The most that a change file adds to the data of each entry
+_ENTRY_BYTES: Final = 32
 _CHECKPOINTS: Final = 32
 # How long the last shipment may delay a shutdown
 _FINISH_SECONDS: Final = 2.0
@@ -61,6 +61,7 @@ class Shipper:
         state: V3State,
         recent: RecentEntries,
         catalog: Catalog,
+        space: Space,
         worker: Worker,
         interval_seconds: float,
     ) -> None:
@@ -69,6 +70,7 @@ class Shipper:
         self._recent = recent
         self._location = catalog.location
         self._catalog = catalog
+        self._space = space
         self._worker = worker
         self._interval = interval_seconds
         self._chain: _Chain | None = None
@@ -121,6 +123,12 @@ class Shipper:
         except (BackupError, OSError) as error:
             self.failures.add(error)
 
+    @property
+    def is_following(self) -> bool:
+        """Whether another member has recently shipped changes to this location."""
+        idle = asyncio.get_running_loop().time() - self._other_shipped_at
+        return idle <= _TAKEOVER_INTERVALS * self._interval
+
     def has_tried(self, history: list[Backup]) -> bool:
         """Return whether `needs_full_backup` already reflects the newest backup in `history`."""
         usable = [backup for backup in history if backup.summary.has_changes]
@@ -168,6 +176,7 @@ class Shipper:
         listing = await self._worker.run(partial(self._catalog.read, self._server.cluster_id))
         await self._catch_up()
         history = self._recent.own_history(listing, self._state)
+        self._space.follow(history)
         usable = [backup for backup in history if backup.summary.has_changes]
         if not usable:
             self._chain = None
@@ -207,9 +216,7 @@ class Shipper:
         if (chain := self._chain) is None:
             return
         await self._find_end(chain)
-        idle = asyncio.get_running_loop().time() - self._other_shipped_at
-        is_due = self._is_stopping or idle > _TAKEOVER_INTERVALS * self._interval
-        if self._server.is_leader or is_due:
+        if self._server.is_leader or self._is_stopping or not self.is_following:
             await self._extend(chain, last_index)
 
     async def _find_end(self, chain: _Chain) -> None:
@@ -231,14 +238,15 @@ class Shipper:
         while chain.end.index < last_index and self._recent.contains(chain.end):
             entries = self._recent.after(chain.end, last_index, _FILE_BYTES)
             changes = Changes(chain.end, self._now(), entries)
-            await self._worker.run(partial(self._write, chain.backup, changes))
+            size = sum([len(entry.data) for entry in entries]) + _ENTRY_BYTES * len(entries)
+            reserve = await self._space.make_room(self._worker, changes=size)
+            await self._worker.run(partial(self._write, chain.backup, changes, size, reserve))
             chain.end = Position(entries[-1].index, entries[-1].time)
             chain.last_file = entries[0].index
 
-    def _write(self, backup: Backup, changes: Changes) -> None:
+    def _write(self, backup: Backup, changes: Changes, size: int, reserve: int) -> None:
         name = f"{backup.name.folder}/{file_name(changes.entries)}"
-        upload = self._location.upload(name, _FILE_BYTES, _RESERVED_BACKUPS * backup.size)
-        write_file(upload, encode(changes))
+        write_file(self._location.upload(name, size, reserve), encode(changes))
 
     async def _catch_up(self) -> None:
         if not self._is_stopping:

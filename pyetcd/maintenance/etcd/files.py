@@ -117,7 +117,7 @@ def open_snapshot_file(
     has_digest = path.stat().st_size % _SECTOR_BYTES == _DIGEST_BYTES
     with path.open("rb", _READ_BYTES) as file, ThreadPoolExecutor(1) as other_core:
         # Verify the checksum in parallel, since it takes about as long as parsing.
-        checking = has_digest and not skip_hash_check and other_core.submit(_check_digest, path)
+        checking = has_digest and not skip_hash_check and other_core.submit(check_digest, path)
         try:
             yield _open_database(file, progress)
         finally:
@@ -257,7 +257,7 @@ def _password_hash(request: AuthUserAddRequest | AuthUserChangePasswordRequest) 
     return b64decode(request.hashedPassword).decode()
 
 
-def _check_digest(path: Path) -> None:
+def check_digest(path: Path) -> None:
     """Raise ValueError unless the file ends with the SHA-256 of the preceding bytes."""
     digest = hashlib.sha256()
     left = path.stat().st_size - _DIGEST_BYTES

@@ -21,6 +21,7 @@ from pyetcd.sim.member import SimulatedMember
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import PutRequest
+from raft import StorageConfig
 from tests.pyetcd.server.cluster import SimulatedCluster, propose
 
 
@@ -169,6 +170,7 @@ class BackedUpCluster(SimulatedCluster):
         max_files: int = 24,
         changes: float = 1,
         snapshot_count: int = 1000,
+        data: StorageConfig | None = None,
         **options: Any,
     ) -> None:
         super().__init__(servers, load=Load(snapshot_count=snapshot_count), **options)
@@ -177,6 +179,8 @@ class BackedUpCluster(SimulatedCluster):
             server_id: self.storage if is_shared else Storage() for server_id in self.servers
         }
         self.config = BackupConfig(Path(), interval, max_files, 7, 4, changes)
+        # The directories that stand for the members' own files
+        self._data = data
         self._backups: dict[SimulatedMember, ScheduledBackups] = {}
         # For full backups, and for changes
         self.workers: dict[SimulatedMember, list[_Worker]] = {}
@@ -228,7 +232,12 @@ class BackedUpCluster(SimulatedCluster):
                 new_worker = iter(self.workers[member]).__next__
                 with running(_TaskLoop(self.world, member.process)):
                     backups = ScheduledBackups(
-                        self.config, member.server, member.v3_state, storage, new_worker
+                        self.config,
+                        member.server,
+                        member.v3_state,
+                        storage,
+                        new_worker,
+                        storage=self._data,
                     )
                     backups.start()
                 self._backups[member] = backups

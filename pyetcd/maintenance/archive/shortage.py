@@ -1,0 +1,60 @@
+"""Tells operators that a lack of space has shortened the restorable period."""
+
+import asyncio
+import logging
+import math
+from typing import Final
+
+from pyetcd.maintenance.archive.catalog import History
+from pyetcd.maintenance.archive.eviction import Inventory
+from pyetcd.maintenance.archive.location import Location
+from pyetcd.parsers.sizes import size_text
+
+log = logging.getLogger(__name__)
+
+_RELIEF_FACTOR: Final = 1.1
+
+
+class Shortage:
+    """Lasts until the evicted backups would have expired anyway, or there is clearly more space.
+
+    A *capacity* is the free space plus what the member's data and backups occupy, in bytes.
+    """
+
+    def __init__(self, location: Location, retention_seconds: float) -> None:
+        self._location = location
+        self._retention_seconds = retention_seconds
+        self._clock = asyncio.get_running_loop().time
+        self._evicted_at = -math.inf
+        self._capacity_at_eviction = 0
+        # The start of the restorable period, and the backups for which it was determined
+        self._start_time = 0
+        self._history: History = []
+
+    @property
+    def shortened_to(self) -> int:
+        """The Unix time at which the restorable period starts if it was shortened, or else 0."""
+        is_recent = self._clock() - self._evicted_at < self._retention_seconds
+        return self._start_time if is_recent else 0
+
+    def record_eviction(self, inventory: Inventory, capacity: int, budget: int) -> None:
+        """Begin or prolong the shortage. Blocks, and may raise OSError."""
+        if not self.shortened_to:
+            log.warning(
+                "deleting the oldest backups in %s early, because it has room for only %s of"
+                " them; enlarge the disk, or move --backup-dir to another one",
+                self._location,
+                size_text(budget),
+            )
+        self._start_time, self._history = inventory.restorable_since, inventory.history
+        self._evicted_at, self._capacity_at_eviction = self._clock(), capacity
+
+    def update(self, inventory: Inventory, capacity: int) -> None:
+        """Follow changes other than this member's evictions. Blocks, and may raise OSError."""
+        if not self.shortened_to:
+            return
+        if capacity > _RELIEF_FACTOR * self._capacity_at_eviction:
+            self._evicted_at = -math.inf
+            log.info("resolved: %s has room for more backups", self._location)
+        elif inventory.history != self._history:
+            self._start_time, self._history = inventory.restorable_since, inventory.history

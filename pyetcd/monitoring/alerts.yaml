@@ -132,6 +132,12 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} cannot ship changes to its backup location; its log gives the reason"
+      - alert: BackupSpaceLow
+        expr: pyetcd_backup_shortened_to_timestamp_seconds > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} deletes backups early for lack of disk space; pyetcdctl health shows the restorable period"
       - alert: MemberReplaced
         # Not increase(), which would count a restart that lowers the counter.
         expr: max by (job) (pyetcd_server_replaced_members_total - min_over_time(pyetcd_server_replaced_members_total[1h])) > 0

@@ -77,6 +77,8 @@ class Report:
     backup_failures: int = 0
     is_restore_ambiguous: bool = False
     is_backup_missing: bool = False
+    # The start of the restorable period, if a lack of space has shortened it
+    backups_shortened_to: float = 0.0
 
     @property
     def relays(self) -> dict[int, int]:
@@ -199,4 +201,5 @@ class Reporter:
             backup_failures=math.floor(backup("failures_total")),
             is_restore_ambiguous=bool(backup("restore_ambiguous")),
             is_backup_missing=bool(backup("missing")),
+            backups_shortened_to=backup("shortened_to_timestamp_seconds"),
         )

@@ -362,6 +362,16 @@ def _backup_issues(name: str, report: Report) -> Iterator[Issue]:
         if is_overdue(report.changes_time, 60 + 2 * report.changes_interval):
             text = f"{name} has backed up no changes {since(report.changes_time)}."
             yield Issue(WARNING, "backup", text, remedy)
+    if report.backups_shortened_to:
+        period = _duration(max(report.now - report.backups_shortened_to, 0))
+        yield Issue(
+            WARNING,
+            "backup_space",
+            f"{name} deletes backups early for lack of disk space, so its restorable period"
+            f" starts only {period} ago.",
+            "Enlarge the disk, or move --backup-dir to another one."
+            " `pyetcdctl snapshot prune` deletes the backups of replaced branches.",
+        )
 
 
 def _restore_issues(members: Sequence[Observed]) -> Iterator[Issue]:

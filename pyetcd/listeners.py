@@ -10,6 +10,7 @@ from typing import Final, NamedTuple, cast
 
 from pyetcd import pages, ui
 from pyetcd.authentication.passwords import Bcrypt
+from pyetcd.bootstrap.branch_start import BranchStart
 from pyetcd.bootstrap.remote import Get
 from pyetcd.bootstrap.restored_peers import RestoredPeers
 from pyetcd.certificates.tls import Certificates
@@ -83,6 +84,7 @@ class Listeners:
         member_metrics: Collect,
         wrap_methods: Callable[[Methods], Methods],
         get_from_peer: Get,
+        branch_start: BranchStart,
     ) -> None:
         """Set up the APIs and routes. Raises OSError if the `--auth-token` key cannot be read."""
         self._config = config
@@ -111,6 +113,7 @@ class Listeners:
             "rollback": RollbackPage(server),
             "metrics": metrics_page,
             "restored_peers": self._restored_peers,
+            "branch_start": branch_start,
         }
         routes = [*v3_api.routes]
         routes += v2_api.routes if config.enable_v2 else v2_api.administration

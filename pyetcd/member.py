@@ -25,6 +25,7 @@ from pyetcd.bootstrap import (
     first_entries,
     needs_conversion,
 )
+from pyetcd.bootstrap.branch_start import BranchStart
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import AUTO, Config
 from pyetcd.http.tls_port import PeerNetwork
@@ -35,7 +36,6 @@ from pyetcd.monitoring.full_disks import FullDisks
 from pyetcd.monitoring.metric import Metric, counters, gauge
 from pyetcd.parsers.urls import Urls, is_loopback, is_secure
 from pyetcd.server.apply import ApiState
-from pyetcd.server.branch_start import BranchStart
 from pyetcd.server.cluster_version import ANNOUNCEMENT
 from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.leader_priority import introduce
@@ -213,10 +213,17 @@ class RunningMember:
         self._backups = _scheduled_backups(config, self.server, v3)
         self._full_disks = FullDisks(self.server, network.get)
         self.server.check_full_disks = self._full_disks.check
+        self._branch = branch = BranchStart(self.server, _auto_restore(config), network.get)
         self._listeners = Listeners(
-            config, self.server, v2, v3, self._metrics, environment.wrap_methods, network.get
+            config,
+            self.server,
+            v2,
+            v3,
+            self._metrics,
+            environment.wrap_methods,
+            network.get,
+            branch,
         )
-        branch = BranchStart(self.server)
         root = InitialRoot(self.server, v2.auth, v3.auth, self._listeners.passwords, is_new=is_new)
         self.server.before_ready = lambda done: branch.finish(lambda: root.unlock(done))
         if (limit := environment.memory_limit) is not None:
@@ -466,6 +473,7 @@ class RunningMember:
         self.server.close()
 
     async def _close(self) -> None:
+        self._branch.stop()
         if self._succession is not None:
             self._succession.stop()
         if self._backups is not None:

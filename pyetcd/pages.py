@@ -38,6 +38,7 @@ PAGES: Final = (
     Page("/rollback", "GET", "rollback.get", Ports.CLIENT),
     Page("/report", "GET", "cluster_health.report", Ports.PEER),
     Page("/ancestry", "GET", "restored_peers.page", Ports.PEER),
+    Page("/evidence", "GET", "branch_start.page", Ports.PEER),
     *(Page(path, "GET", "health.check", _MONITORING) for path in CHECKS),
     Page("/version", "GET", "info.version", Ports.CLIENT | Ports.PEER),
     Page("/members", "GET", "info.members", Ports.CLIENT | Ports.PEER),

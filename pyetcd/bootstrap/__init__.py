@@ -10,8 +10,8 @@ with invalid flags has no side effects.
 - `succession.py` detects that another member or cluster has superseded a running member.
 - `discovery.py` and `srv.py` discover members that are not listed in the flags.
 - `identity.py` defines the IDs and names that a member stores in its log.
-- `force_new_cluster.py` removes all other members from a log and starts a new branch, unless
-  `forced_marker.py` shows that the flag was merely left in place.
+- `force_new_cluster.py` removes all other members from a log and starts a new branch.
+- `branch_start.py` raises the revisions of a restored cluster at its first start.
 
 This package relies on the flags (`pyetcd.config`) and the member list (`pyetcd.server.membership`).
 """

@@ -8,13 +8,10 @@ without data, which cannot read each other's locations, can apply it too.
 import math
 from collections.abc import Callable, Iterable, Sequence
 from itertools import product
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias
 
 from pyetcd.server.ancestry import Ancestry
-from pyetcd.server.revision_floor import SKIPPED_REVISIONS
-
-# In practice, only a jump to the clock's floor leads to a revision this high.
-_JUMPED: Final = 10**12
+from pyetcd.server.revision_floor import JUMPED, SKIPPED_REVISIONS
 
 
 class Mark(NamedTuple):
@@ -160,7 +157,7 @@ class Locations:
         if first:
             # Branches that did not see each other can have issued the same revisions.
             overlaps = 0 < _first_revision(earlier) <= _revision(later)
-            is_older = reached >= _JUMPED or (not overlaps and (is_beside or was_known))
+            is_older = reached >= JUMPED or (not overlaps and (is_beside or was_known))
         else:
             is_older = was_known and not is_beside and new.cluster_id != old.cluster_id
         # An old disk inherits the record of the branch that it was copied from.
@@ -185,11 +182,11 @@ class Locations:
         return _shares_url(later[0], earlier[0]) and (any(in_order) or not in_order)
 
     def _is_presumed_related(self, later: Branch, earlier: Branch) -> bool:
-        """Return whether release 1.4 may have restored `later` from a file that `earlier` saved.
+        """Return whether `later` may have been restored from a file that `earlier` saved.
 
-        It did not record the source of a file, so any cluster that `later` found is a candidate.
+        If the file did not identify its cluster, any cluster that `later` found is a candidate.
         """
-        is_from_file = _first_revision(later) >= _JUMPED and not _parent(later[0])
+        is_from_file = later[0].ancestry is not None and not _parent(later[0])
         return is_from_file and self._have_common_ancestor(later, earlier, _predecessors)
 
     def _follows(self, later: Branch, earlier: Branch) -> bool:

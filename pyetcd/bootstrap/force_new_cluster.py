@@ -14,9 +14,10 @@ from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.new_cluster import ASK_SECONDS
 from pyetcd.bootstrap.remote import Network, running_clusters
 from pyetcd.server import commands
-from pyetcd.server.ancestry import FORCED, find_ancestry
+from pyetcd.server.ancestry import FORCED, Ancestry, find_ancestry
 from pyetcd.server.apply import decode_head
 from pyetcd.server.membership import Membership
+from pyetcd.server.revision_floor import Bump, floor_at
 
 log = logging.getLogger(__name__)
 
@@ -28,12 +29,14 @@ async def force_new_cluster(
     network: Network,
     hooks: Hooks,
     *,
-    is_repeated: bool,
+    bump: Bump,
+    was_outdated: bool,
 ) -> None:
     """Remove the other members and start a new branch, in the log and in `recovered`.
 
-    `is_repeated` says that the previous start had the flag too. Raises BootstrapError if another
-    member is running, or if the log lacks this member.
+    A sole member stays as it is unless something shows that it has lost writes. `was_outdated` says
+    that the log was marked as an old copy. Raises BootstrapError if another member is running, or
+    if the log lacks this member.
     """
     alone = stand_alone(recovered, identity.member_id)
     if alone is not None:
@@ -49,19 +52,32 @@ async def force_new_cluster(
     backups = await _compare(hooks.backups, Survivor(identity.cluster_id, ancestry, last.index))
     if backups.advice:
         log.error("--force-new-cluster: %s", backups.advice)
-    elif alone is None and is_repeated:
-        # Do not cancel every watch and drop the history again just because the flag was left on.
-        log.warning("ignoring --force-new-cluster, which has already taken effect; remove the flag")
+    has_lost_writes = was_outdated or backups.needs_branch or _is_unused_copy(ancestry, last.index)
+    if alone is None and not has_lost_writes:
+        # Do not cancel every watch and drop the history just because the flag was left on.
+        log.warning(
+            "ignoring --force-new-cluster, because this is the only member and nothing shows that"
+            " it has lost writes; remove the flag, and if this is an old copy of the data, raise"
+            " its revision by restoring it with pyetcdctl snapshot restore"
+        )
         return
     entries = [] if alone is None else alone.entries
     index, term = last.index + len(entries) + 1, recovered.hard_state.term + 1
-    command = commands.StartBranch(hooks.wall_clock(), backups.known_revision, term)
+    now = hooks.wall_clock()
+    command = commands.RaiseRevisions(bump.above(backups.known), floor_at(now), now, term)
     entries.append(
         raft.Entry(index, term, raft.NORMAL, commands.encode(FORCED, command), last.time)
     )
     recovered.hard_state = raft.HardState(term, 0, index)
     disk.write_blocking(raft.Write(recovered.hard_state, entries, None, []))
     recovered.entries += entries
+
+
+def _is_unused_copy(ancestry: Ancestry | None, last_index: int) -> bool:
+    """Return whether the log was written by `pyetcdctl backup`, and has never been started."""
+    if ancestry is None or ancestry.is_move or ancestry.requested_bump is not None:
+        return False
+    return last_index == ancestry.raft_index
 
 
 async def _compare(backups: Backups | None, survivor: Survivor) -> Comparison:

@@ -20,6 +20,7 @@ from pyetcd.config import Config
 from pyetcd.server.ancestry import Ancestry
 from pyetcd.server.commands import Command
 from pyetcd.server.membership import MAX_EXACT_ID, Member, Membership, cluster_id
+from pyetcd.server.revision_floor import Revisions
 from pyetcd.system import real_time as time
 from pyetcd.system.logs import NOTICE
 
@@ -47,6 +48,9 @@ class Backups(Protocol):
     async def compare(self, survivor: "Survivor") -> "Comparison":
         """Compare the backups with the log of a member."""
 
+    async def highest_revisions(self, ancestry: Ancestry | None) -> Revisions:
+        """Estimate how far the backups reach, for a cluster that was restored at `ancestry`."""
+
 
 class Survivor(NamedTuple):
     """The branch of a member that is about to force a new cluster, and the end of its log."""
@@ -57,10 +61,12 @@ class Survivor(NamedTuple):
 
 
 class Comparison(NamedTuple):
-    # The highest revision that the backups show
-    known_revision: int = 0
+    # The highest revisions that the backups show
+    known: Revisions = Revisions()
     # If the backups are ahead of the member: by how much, and how to restore them
     advice: str = ""
+    # Whether the member has yet to raise its revisions above those of the writes that it lacks
+    needs_branch: bool = False
 
 
 class Hooks(NamedTuple):

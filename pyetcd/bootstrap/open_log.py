@@ -7,7 +7,6 @@ from typing import Final
 
 import raft
 from pyetcd.bootstrap.force_new_cluster import force_new_cluster
-from pyetcd.bootstrap.forced_marker import record_start, was_forced
 from pyetcd.bootstrap.founding import Hooks
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.new_id import forget_id
@@ -18,6 +17,7 @@ from pyetcd.bootstrap.succession import check_conflict
 from pyetcd.config import AUTO, Config, ConfigError
 from pyetcd.server.commands import AddMember, Command, config_change, encode
 from pyetcd.server.membership import Member
+from pyetcd.server.revision_floor import Bump
 
 log = logging.getLogger(__name__)
 
@@ -51,9 +51,10 @@ async def open_log(
     repairs = config.initial_cluster_state == AUTO and files is None
     repairs = repairs and not config.force_new_cluster
     opened: tuple[raft.DiskStorage, raft.Recovered] | None = None
+    was_outdated = False
     if raft.DiskStorage.exists(storage, files):
         if config.force_new_cluster:
-            raft.DiskStorage.clear_outdated(storage, files)
+            was_outdated = raft.DiskStorage.clear_outdated(storage, files)
         try:
             opened = raft.DiskStorage.open(storage, files)
         except _UNUSABLE as error:
@@ -91,9 +92,14 @@ async def open_log(
         recovered = _begin_log(disk, identity, locking)
     if config.force_new_cluster and way.start is Start.RESTART:
         await force_new_cluster(
-            disk, recovered, identity, network, hooks or Hooks(), is_repeated=was_forced(config)
+            disk,
+            recovered,
+            identity,
+            network,
+            hooks or Hooks(),
+            bump=Bump(0, 0, *config.force_bump),
+            was_outdated=was_outdated,
         )
-    record_start(config)
     return way, disk, recovered
 
 

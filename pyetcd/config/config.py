@@ -37,6 +37,7 @@ from pyetcd.config.flags import DEFAULT_CLIENT_URLS, DEFAULT_NAME, FLAGS
 from pyetcd.config.logging import read_log_outputs, read_log_rotation, read_package_levels
 from pyetcd.config.root_password import RootPassword, find_root_password
 from pyetcd.config.security import IN_MEMORY, JwtConfig, read_jwt, read_tls_files
+from pyetcd.parsers.revision_bump import DEFAULT_BUMP, BumpOption, parse_bump
 from pyetcd.parsers.urls import (
     UrlError,
     Urls,
@@ -148,6 +149,7 @@ class Config:
     falls_back_to_proxy: bool
     proxy: ProxyConfig
     force_new_cluster: bool
+    force_bump: BumpOption
 
     enable_v2: bool
     # The mode of the web UI: "off", "read" or "edit"
@@ -307,6 +309,7 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
         falls_back_to_proxy=settings.text("discovery-fallback") == "proxy",
         proxy=_proxy(settings),
         force_new_cluster=settings.switch("force-new-cluster"),
+        force_bump=_force_bump(settings),
         enable_v2=settings.switch("enable-v2"),
         ui=settings.text("ui"),
         max_request_bytes=request_bytes,
@@ -524,6 +527,20 @@ def _if_backups_exist(settings: Settings) -> str:
         # With `new`, the members would bootstrap an empty cluster instead of restoring.
         raise ConfigError("--if-backups-exist=restore requires --initial-cluster-state=auto")
     return policy
+
+
+def _force_bump(settings: Settings) -> BumpOption:
+    name = "force-new-cluster-bump-revision"
+    text = settings.text(name)
+    try:
+        option = parse_bump(text)
+    except ValueError as error:
+        raise ConfigError(f'invalid value "{text}" for --{name}: {error}') from None
+    if text and option == DEFAULT_BUMP:
+        raise ConfigError(
+            f"--{name}={text} would reuse the revisions of lost writes; set a positive number"
+        )
+    return option
 
 
 def _initial_cluster(settings: Settings, name: str) -> UrlsMap:

@@ -48,12 +48,12 @@ class Found(NamedTuple):
     data: Data
     # A fingerprint of the data, from which the new cluster's IDs are derived
     salt: str
-    # The source cluster's ID, and an estimate of how many revisions newer than `data` the backup
-    # location holds. Both are 0 if the source is not in a backup location.
+    # The source cluster's ID, or 0 if it is unknown
     cluster_id: int
+    # An estimate of how many revisions newer than `data` the backup location holds, or 0
     later_revisions: int
-    # The highest revision in the backup location, or 0 if the source is not in one
-    known_revision: int
+    # An estimate of the highest v2 index in the backup location, or 0
+    known_index: int = 0
     # The locations that were consulted
     listed: Sequence[Branches] = ()
     # The flags that select the same data from `source` at any later time
@@ -165,7 +165,7 @@ def read_source(
             keeps_history=goal.keeps_history,
             progress=reading,
         )
-        return _with_evidence(source, Found(source, data, digest_of(path), 0, 0, 0))
+        return _with_evidence(source, Found(source, data, digest_of(path), 0, 0))
 
 
 def _with_evidence(source: Path | S3Url, found: Found) -> Found:
@@ -178,14 +178,13 @@ def _with_evidence(source: Path | S3Url, found: Found) -> Found:
         (branches,) = listed = list_locations([location])
         return found._replace(
             later_revisions=branches.revisions_after(*found.state),
-            known_revision=branches.highest_revision(),
+            known_index=branches.highest_revisions(name.cluster_id).v2_index,
             listed=listed,
         )
     except OSError as error:
         # Carry on, because a restore only needs the file itself.
         log.warning(
-            "cannot read the other backups in %s: %s; only the clock will keep the new revisions"
-            " above theirs",
+            "cannot read the other backups in %s: %s; the new revisions may repeat theirs",
             location,
             error.strerror,
         )
@@ -257,7 +256,7 @@ def _read_locations(
         restored.salt,
         name.cluster_id,
         restored.later_revisions,
-        restored.known_revision,
+        max(branches.highest_revisions(name.cluster_id).v2_index for branches in listed),
         listed,
         (*flags, "--from", name.file),
     )

@@ -29,10 +29,10 @@ class Outcome(NamedTuple):
     last_index: int
     # The evidence from all locations, so that the other machines need only the one that was used
     later_revisions: int
-    known_revision: int
+    known_index: int
 
     def __str__(self) -> str:
-        return f"{self.cluster_id:x}-{self.last_index}-{self.later_revisions}-{self.known_revision}"
+        return f"{self.cluster_id:x}-{self.last_index}-{self.later_revisions}-{self.known_index}"
 
     @staticmethod
     def parse(text: str) -> "Outcome":

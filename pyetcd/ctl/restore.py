@@ -20,6 +20,7 @@ from pyetcd.ctl.other_members import COPY_THE_SOURCE, Outcome, advise_others
 from pyetcd.ctl.v3.connection import bad_arguments, failure
 from pyetcd.ctl.v3.output import counted
 from pyetcd.parsers.backup_location import S3Url
+from pyetcd.parsers.revision_bump import DEFAULT_BUMP, BumpOption, parse_bump
 from pyetcd.parsers.urls import (
     UrlError,
     Urls,
@@ -39,9 +40,6 @@ if TYPE_CHECKING:
 DEFAULT_NAME: Final = "default"
 DEFAULT_URLS: Final = "http://localhost:2380,http://localhost:7001"
 CLIENT_PORT: Final = 2379
-PROVISIONAL_REVISION: Final = (
-    "the revision is provisional: at its first start, the cluster moves above all earlier revisions"
-)
 # The restore cannot add --backup-dir itself, because a staging copy must not share its source's.
 USUAL_FLAGS: Final = (
     "add your usual flags or environment file to each start command, including TLS and quotas;"
@@ -63,8 +61,13 @@ USUAL_FLAGS: Final = (
     help="token of the new cluster; choose a new one",
 )
 @switch("--skip-hash-check", text="accept a copy of etcd's member/snap/db, which has no hash")
-@string("--bump-revision", text="amount to add to the revision, instead of the jump")
-@switch("--mark-compacted", text="compact earlier revisions; required with --bump-revision")
+@string(
+    "--bump-revision",
+    text='revisions to skip (default: a billion), 0 for a planned move, or "clock"',
+)
+@switch(
+    "--mark-compacted", text="compact earlier revisions; required with a --bump-revision above 0"
+)
 @string("--initial-memory-map-size", text="ignored; accepted for compatibility")
 @past_time("--at", text="restore the state at this time, from a --backup-dir")
 @click.option("--from", "start", default="", help="full backup to start from, in a --backup-dir")
@@ -91,8 +94,9 @@ def restore(
     The backup can be a snapshot file or a data directory from pyetcd, etcd 2 or etcd 3. It can also
     be a --backup-dir (a directory or s3://bucket/prefix), which is restored up to its last change.
     If the members have separate locations, pass them all, and the most recent one is used.
-    The new cluster has the backup's keys, TTLs and users, but new IDs. At its first start, its
-    revision jumps above all earlier ones, to a value derived from the clock.
+    The new cluster has the backup's keys, TTLs and users, but new IDs. It continues a billion
+    revisions above all that the backups show, so that clients notice any lost writes. If none were
+    lost, pass --bump-revision=0 to keep the revision and the history.
     """
     from pyetcd.ctl.archive import later_revisions, parse_sources, read_source, require_quoted_time
     from pyetcd.maintenance.archive.replay import Goal
@@ -101,7 +105,7 @@ def restore(
 
     require_quoted_time(at, args)
     sources = parse_sources("restore", args)
-    step = _skipped_revisions(bump_revision, mark_compacted)
+    step, option = _read_bump(bump_revision, mark_compacted=mark_compacted)
     expected = Outcome.parse(same_as) if same_as else None
     last_index = expected.last_index if expected else None
     goal = Goal(
@@ -132,19 +136,19 @@ def restore(
                 found = read_source(sources, at, goal, is_expected)
             if expected is None:
                 later = later_revisions(found, name, urls_map, initial_cluster_token, step)
-                known = found.known_revision
+                known = found.known_index
             else:
-                later, known = expected.later_revisions, expected.known_revision
+                later, known = expected.later_revisions, expected.known_index
             skipped, salt = skip_past(later, found.salt, step)
             identities = new_identities(urls_map, initial_cluster_token, salt)
             members = [(target, identities[target.name]) for target in targets]
             outcome = Outcome(members[0][1].cluster_id, found.data[0].index, later, known)
             if expected is not None:
                 outcome.require(expected)
+            evidence = (known, found.state[2] + later) if found.listed or later or known else None
             with progress("restoring") as writing:
-                evidence = None if bump_revision else known
                 summary = create_members(
-                    found.data, members, skipped, writing, found.cluster_id, evidence
+                    found.data, members, skipped, writing, found.cluster_id, option, evidence
                 )
     except (BackupError, OSError) as error:
         raise failure(text_of(error)) from error
@@ -154,9 +158,7 @@ def restore(
             f" {identity.cluster_id:x} in {target.data_dir}"
         )
     click.echo(f"{_describe(summary, found.source)}; {_start_advice(targets, urls_map)}")
-    click.echo(USUAL_FLAGS, err=True)
-    if not bump_revision:
-        click.echo(PROVISIONAL_REVISION, err=True)
+    click.echo("\n".join([USUAL_FLAGS, *summary.remarks]), err=True)
     if name and expected is None and len(urls_map) > 1:
         flags = [*found.flags, "--same-as", str(outcome), "--initial-cluster", initial_cluster]
         flags += ["--initial-cluster-token", initial_cluster_token]
@@ -181,16 +183,18 @@ def _reading_for(expected: Outcome | None) -> Iterator[None]:
         raise failure(text_of(error), hint=COPY_THE_SOURCE) from error
 
 
-def _skipped_revisions(bump: str, mark_compacted: bool) -> int:
-    """Return how many revisions to skip. Raises Failed if the flags conflict."""
+def _read_bump(text: str, *, mark_compacted: bool) -> tuple[int, BumpOption]:
+    """Return the step, which is 0 for a planned move, and the option. Raises Failed if invalid."""
     from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 
-    if not re.fullmatch("[0-9]*", bump):
-        raise bad_arguments(f'invalid argument "{bump}" for --bump-revision: expected an integer')
-    skipped = int(bump or 0)
-    if mark_compacted != (skipped > 0):
+    try:
+        option = parse_bump(text)
+    except ValueError as error:
+        raise bad_arguments(f'invalid argument "{text}" for --bump-revision: {error}') from None
+    if mark_compacted != bool(option.step) and not option.asks_for_floor:
         raise bad_arguments("--mark-compacted required if --revision-bump > 0")
-    return skipped if bump else SKIPPED_REVISIONS
+    is_move = bool(text) and option == DEFAULT_BUMP
+    return 0 if is_move else option.step or SKIPPED_REVISIONS, option
 
 
 def _targets(urls_map: UrlsMap, name: str, data_dir: str, wal_dir: str) -> list["Target"]:

@@ -1,12 +1,14 @@
 """Lets a starting member consult `--backup-dir`, and restore from it in `auto` mode."""
 
 import asyncio
+from collections.abc import Callable
 from threading import Event
-from typing import Final
+from typing import Final, TypeVar
 
 from pyetcd.bootstrap import BootstrapError, Comparison, Identity, NewestBackup, Survivor
 from pyetcd.config import Config
 from pyetcd.config.backups import BackupConfig
+from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Catalog
 from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.archive.survivor import compare_with_log
@@ -14,9 +16,13 @@ from pyetcd.maintenance.archive.worker import ThreadWorker
 from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.newest import find_newest, restore_newest
+from pyetcd.server.ancestry import Ancestry
+from pyetcd.server.revision_floor import Revisions
 
-# How long `--force-new-cluster` waits for the backups, which may have been lost with the cluster
-_COMPARE_SECONDS: Final = 10.0
+T = TypeVar("T")
+
+# How long a new branch waits for the backups, which may have been lost with the cluster
+_CONSULT_SECONDS: Final = 10.0
 
 
 class AutoRestore:
@@ -40,11 +46,21 @@ class AutoRestore:
             raise BootstrapError(str(error)) from error
 
     async def compare(self, survivor: Survivor) -> Comparison:
-        def job() -> Comparison:
-            return compare_with_log(open_location(self._location), survivor)
+        return await self._consult(lambda branches: compare_with_log(branches, survivor))
+
+    async def highest_revisions(self, ancestry: Ancestry | None) -> Revisions:
+        cluster_id, raft_index, _, revision = ancestry.fork if ancestry else (0, 0, 0, 0)
+        return await self._consult(
+            lambda branches: branches.highest_revisions(cluster_id, raft_index, revision)
+        )
+
+    async def _consult(self, question: Callable[[Branches], T]) -> T:
+        def job() -> T:
+            location = open_location(self._location)
+            return question(Branches(location, Catalog(location).read()))
 
         try:
-            async with asyncio.timeout(_COMPARE_SECONDS):
+            async with asyncio.timeout(_CONSULT_SECONDS):
                 return await ThreadWorker().run(job)
         except (BackupError, OSError) as error:
             raise BootstrapError(str(error) or f"{self._location} does not respond") from error

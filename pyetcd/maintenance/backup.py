@@ -10,9 +10,9 @@ The new data directories get fresh IDs, so their members cannot join the old clu
 import asyncio
 import hashlib
 import secrets
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from ssl import SSLContext
 from typing import Final
@@ -26,6 +26,7 @@ from pyetcd.maintenance.comparison import fingerprint, verify
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS, Target, create, require_empty
 from pyetcd.maintenance.errors import BackupError, NotServed
 from pyetcd.maintenance.etcd.files import Data, ignore, open_snapshot_file
+from pyetcd.maintenance.forecast import forecast
 from pyetcd.maintenance.reading import (
     NoObserver,
     Progress,
@@ -33,10 +34,12 @@ from pyetcd.maintenance.reading import (
     unreadable,
     with_progress,
 )
+from pyetcd.parsers.revision_bump import DEFAULT_BUMP, BumpOption
 from pyetcd.parsers.urls import UrlsMap
 from pyetcd.server.ancestry import Ancestry
 from pyetcd.server.apply import Applier, decode_head
 from pyetcd.server.membership import IdExists, Membership
+from pyetcd.server.revision_floor import Bump, Revisions
 from pyetcd.system.files import create_private, descriptor_of, flush_directory, flush_file
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.database import EXTRA
@@ -63,6 +66,8 @@ class Summary:
     users: int
     v2_keys: int
     v2_users: int
+    # What the operator should know about the revision
+    remarks: Sequence[str] = ()
 
 
 async def save(
@@ -230,31 +235,35 @@ def create_members(
     skipped_revisions: int = SKIPPED_REVISIONS,
     progress: Progress = ignore,
     predecessor: int = 0,
-    known_revision: int | None = 0,
+    option: BumpOption = DEFAULT_BUMP,
+    evidence: tuple[int, int] | None = None,
 ) -> Summary:
     """Create a new cluster's data directories from `data`. Raises BackupError or OSError.
 
-    `predecessor` is the ID of the cluster that the data came from, or 0 if it is unknown. At its
-    first start, the new cluster moves above `known_revision` and the clock's floor, unless
-    `known_revision` is None. The keys in `data` are freed.
+    If no revisions are skipped, this is a planned move, which keeps the history. `predecessor` is
+    the ID of the cluster that the data came from, or 0 if it is unknown. `evidence` is the highest
+    v2 index and revision in the backup locations, if any were read. The keys in `data` are freed.
     """
     last, v2, v3 = data
-    known = 0 if known_revision is None else max(known_revision, v2.revision, v3.revision)
-    ancestry = Ancestry(predecessor, last.index, last.term, v3.store.revision, 0, known)
+    source = Revisions(v2.revision, v3.revision)
+    bump = Bump(*source, *option).above(Revisions(*evidence or source))
+    revision, remarks = forecast(source, skipped_revisions, bump, has_evidence=bool(evidence))
+    ancestry = Ancestry(predecessor, last.index, last.term, v3.revision)
     if skipped_revisions:
-        # Skip ahead as well, in case the clock is wrong or the members run an older release.
-        v2.store.skip_to(v2.store.index + skipped_revisions)
-        v3.store.skip_to(v3.store.revision + skipped_revisions)
-    summary = summarize(v2, v3)
+        ancestry = ancestry.requesting(bump)
+        # Skip ahead as well, in case the members run an older release.
+        v2.store.skip_to(v2.revision + skipped_revisions)
+        v3.store.skip_to(v3.revision + skipped_revisions)
+    else:
+        ancestry = ancestry._replace(is_move=True)
+    summary = replace(summarize(v2, v3), revision=revision, remarks=remarks)
     _create(last, v2, v3, ancestry, members, progress)
     return summary
 
 
 def summarize(v2: V2State, v3: V3State) -> Summary:
     v2_keys = sum(node.value is not None for node in v2.store.nodes())
-    return Summary(
-        v3.store.revision, v3.store.key_count, len(v3.auth.users), v2_keys, len(v2.auth.users)
-    )
+    return Summary(v3.revision, v3.store.key_count, len(v3.auth.users), v2_keys, len(v2.auth.users))
 
 
 def new_identities(urls_map: UrlsMap, token: str, salt: str) -> dict[str, Identity]:

@@ -13,7 +13,6 @@ from pathlib import Path
 from typing import Final
 
 from pyetcd.bootstrap.data_dir import SET_ASIDE, UNFINISHED
-from pyetcd.bootstrap.forced_marker import NAME as FORCED_MARKER
 from pyetcd.bootstrap.new_id import NAME as NEW_MEMBER_ID
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.server import revision_floor
@@ -27,7 +26,8 @@ SKIPPED_REVISIONS: Final = revision_floor.SKIPPED_REVISIONS
 # Subdirectories that are ignored when looking for member data. They include lost+found, which
 # exists if the data directory is a mount point and which only root can read.
 _OF_NO_MEMBER: Final = (UNFINISHED, SET_ASIDE, "lost+found")
-_FILES_WITHOUT_DATA: Final = (NEW_MEMBER_ID, FORCED_MARKER, "LOCK")
+# Release 1.4 creates "forced" when it starts with --force-new-cluster.
+_FILES_WITHOUT_DATA: Final = (NEW_MEMBER_ID, "forced", "LOCK")
 _BATCH_ENTRIES: Final[StepSize] = 1000
 
 

@@ -70,7 +70,7 @@ def restore_newest(
     skipped, _ = skip_past(restored.later_revisions, restored.salt)
     revision = restored.data[2].store.revision  # Read this before `create_members` bumps it.
     predecessor = restored.backup.name.cluster_id
-    members, known = [(target, identity)], restored.known_revision
-    create_members(restored.data, members, skipped, predecessor=predecessor, known_revision=known)
+    members, evidence = [(target, identity)], (0, revision + restored.later_revisions)
+    create_members(restored.data, members, skipped, predecessor=predecessor, evidence=evidence)
     text = "restored the data as of %s, revision %d; any later writes are lost"
     log.log(NOTICE, text, show_with_offset(restored.time), revision)

@@ -19,7 +19,7 @@ modules here are shared by all versions:
     leadership   leader_priority, leader_changes
     expiry       expiry, expiration_queue
     snapshots    snapshots, chunks, tables
-    branches     ancestry, branch_start, revision_floor
+    branches     ancestry, revision_floor
     statistics   traffic, slow_requests
 
 Start reading at `server.py`.

@@ -11,6 +11,8 @@ from typing import Final, NamedTuple
 
 import msgpack
 
+from pyetcd.server.revision_floor import Bump
+
 # The request ID that marks log entries written by --force-new-cluster. Release 1.2 ignores it.
 FORCED: Final = int.from_bytes(b"force")
 # The prefix of the snapshot chunk that holds the ancestry. Release 1.2 rejects unknown chunks, so
@@ -22,18 +24,38 @@ _PREFIX: Final = msgpack.packb(("times", (), (("ancestry", None),)))[:-1]
 class Ancestry(NamedTuple):
     """A cluster's predecessor, and the last state that the two had in common."""
 
-    # The predecessor's ID, or 0 after a restore from a snapshot or a data directory
+    # The predecessor's ID, or 0 if the restored file or directory did not record it
     cluster_id: int
     raft_index: int
     # The term of the entry at `raft_index` (with `--force-new-cluster`, of the following entry)
     term: int
     # The last common revision, or 0 after `--force-new-cluster`
     revision: int
-    # The revision set by `StartBranch`, or 0 if there was none. Release 1.3 drops this field and
-    # the next one when it rewrites the record.
+    # The revision at which the branch started, or 0 if it was not raised at the first start.
+    # Release 1.3 drops this field and the following ones when it rewrites the record.
     first_revision: int = 0
-    # Set by a restore to request `StartBranch`: the highest revision that the backups show
+    # If not 0, a leader of release 1.4 starts the branch at the clock's floor, and above this.
     known_revision: int = 0
+    # The leader's Unix time in nanoseconds when it raised the revisions, or 0. It distinguishes two
+    # branches with the same fork and first revision. Release 1.4 drops it and the following fields.
+    started_at: int = 0
+    # Set by a restore to request `RaiseRevisions` at the first start
+    bump: Bump | None = None
+    # Whether the branch is a planned move, which continues its predecessor's revisions
+    is_move: bool = False
+
+    @property
+    def requested_bump(self) -> Bump | None:
+        """What the restore has requested for the first start, if it has not been done yet."""
+        if self.bump is None and self.known_revision:
+            # The restore was made by release 1.4, which promised the floor.
+            return Bump(self.known_revision, self.known_revision, asks_for_floor=True)
+        return self.bump
+
+    def requesting(self, bump: Bump | None) -> "Ancestry":
+        """Return a record that requests `bump` from the first leader, whatever its release."""
+        known = max(bump.known) if bump is not None and bump.needs_floor else 0
+        return self._replace(known_revision=known, bump=bump)
 
     @property
     def fork(self) -> tuple[int, int, int, int]:
@@ -44,7 +66,8 @@ class Ancestry(NamedTuple):
         """Return whether both records can describe the same branch."""
         if other is None or self.fork != other.fork:
             return False
-        return len({self.first_revision, other.first_revision} - {0}) <= 1
+        starts = {self.first_revision, other.first_revision}, {self.started_at, other.started_at}
+        return all(len(values - {0}) <= 1 for values in starts)
 
     @staticmethod
     def decode(value: object) -> "Ancestry | None":
@@ -52,12 +75,23 @@ class Ancestry(NamedTuple):
         match value:
             case None:
                 return None
-            case [int(parent), int(index), int(term), int(revision), int(first), int(known), *_]:
-                return Ancestry(parent, index, term, revision, first, known)
+            case [int(parent), int(index), int(term), int(revision), int(first), int(known), *rest]:
+                return Ancestry(parent, index, term, revision, first, known, *_decode_start(rest))
             case [int(parent), int(index), int(term), int(revision)]:
                 return Ancestry(parent, index, term, revision)
             case _:
                 raise ValueError("invalid ancestry")
+
+
+def _decode_start(fields: list[object]) -> tuple[int, Bump | None, bool]:
+    """Parse the fields that release 1.4 lacks. Raises ValueError if they are malformed."""
+    match fields:
+        case []:
+            return 0, None, False
+        case [int(started_at), bump, bool(is_move), *_]:
+            return started_at, None if bump is None else Bump.decode(bump), is_move
+        case _:
+            raise ValueError("invalid ancestry")
 
 
 def capture_ancestry(ancestry: Ancestry | None) -> list[bytes]:

@@ -31,6 +31,7 @@ from pyetcd.server.commands import (
     PromoteMember,
     ProposedCommand,
     Publish,
+    RaiseRevisions,
     RemoveMember,
     ReplaceMember,
     ReportDigest,
@@ -49,7 +50,13 @@ from pyetcd.server.declarations import NO_ALARM, CommandRow
 from pyetcd.server.membership import Member, Membership, MembershipError
 from pyetcd.server.readers import Pin
 from pyetcd.server.request_ids import peek_request_id
-from pyetcd.server.revision_floor import MAX_FLOOR, SKIPPED_REVISIONS, floor_at
+from pyetcd.server.revision_floor import (
+    SKIPPED_REVISIONS,
+    Bump,
+    Revisions,
+    exceeds_32_bits,
+    floor_at,
+)
 from pyetcd.server.sizes import SizedState
 from pyetcd.server.used_feature import UsedFeature
 from pyetcd.server.waiters import PermissionsChanged, Proposal, Result
@@ -79,6 +86,8 @@ DATED_FORMAT = "pyetcd/7"
 FEATURE_FORMAT = "pyetcd/8"
 # The Unicode error handler, needed because names and URLs may contain invalid UTF-8
 _UNICODE = "surrogateescape"
+# The highest floor and known revision of `StartBranch`
+MAX_OLD_FLOOR: Final = 1 << 52
 
 
 class ApiState(SizedState, Protocol):
@@ -184,7 +193,7 @@ class Applier:
         self.cluster = cluster
         # Where this cluster branched from its predecessor; None if it was bootstrapped empty
         self.ancestry: Ancestry | None = None
-        # The index of the last `StartBranch` that this member has applied, or 0
+        # The index of the last applied entry that started a branch, or 0
         self.branch_index = 0
         self.raft_index = 0
         self.time = 0
@@ -222,10 +231,10 @@ class Applier:
         return 0 if state is None else state.auth_revision
 
     @property
-    def revision_to_exceed(self) -> int:
-        """The restore's `known_revision` while the cluster still needs `StartBranch`; then 0."""
+    def pending_bump(self) -> Bump | None:
+        """What the restore has requested, while the cluster still has to raise its revisions."""
         ancestry = self.ancestry
-        return ancestry.known_revision if ancestry is not None and self._is_unused() else 0
+        return ancestry.requested_bump if ancestry is not None and self._is_unused() else None
 
     def _is_unused(self) -> bool:
         """Return whether no member has served clients, and the revisions were never raised."""
@@ -345,8 +354,8 @@ class Applier:
     def _record_force(self, term: int) -> None:
         """Record a run of --force-new-cluster, once. Its entries all share one new term."""
         if self.ancestry is None or self.ancestry.term != term:
-            known = self.revision_to_exceed
-            self.ancestry = Ancestry(self.cluster.id, self.raft_index - 1, term, 0, 0, known)
+            forced = Ancestry(self.cluster.id, self.raft_index - 1, term, 0)
+            self.ancestry = forced.requesting(self.pending_bump)
 
     def _record_use(self, command: Command) -> None:
         """Record the first use of a command version.
@@ -410,30 +419,60 @@ class Applier:
             state.expire(now, command.limit)
         self.expiry_seconds = self.clock() - began
 
-    def _start_branch(self, command: StartBranch, now: int, user: str) -> None:
-        self.branch_index = self.raft_index
-        clock, known, forced_term = command
-        revision, current = floor_at(clock), max(state.revision for state in self.states)
-        if forced_term:
-            self._record_force(forced_term)
-            known = max(known, self.revision_to_exceed or current)
-        elif not self._is_unused():
+    def _raise_revisions(self, command: RaiseRevisions, now: int, user: str) -> None:
+        if not self._may_start_branch(command.forced_term):
             return
-        # The floor may be below `current`, which includes the unused margin of a restore.
-        if revision <= known:
-            # The lost members of a forced cluster may have continued from `current`.
-            used = max(known, current) if forced_term else known
-            revision = max(current, used + SKIPPED_REVISIONS)
+        bump, floor = Bump(*command.bump), command.floor
+        current = Revisions(self.states[0].revision, self.states[1].revision)
+        if command.forced_term:
+            pending = self.pending_bump
+            bump = bump.above(current) if pending is None else bump.merge(pending)
+            if not bump.uses(floor):
+                # The lost members may have continued from the margin that a restore added.
+                bump = bump.above(current)
+        if bump.needs_floor and not bump.uses(floor):
             log.warning(
                 "revision %d is ahead of the clock, which is or was wrong; skipping only the"
                 " revisions that this cluster's data and backups show",
-                known,
+                max(bump.known),
             )
-        for state in self.states:
-            state.start_branch(revision, now, clock)
+        first = bump.apply(floor, current)
+        restored = self.ancestry.revision if self.ancestry is not None else 0
+        if exceeds_32_bits(restored or max(current), max(first)):
+            log.warning(
+                "revisions now exceed 2^31, so clients that keep them in 32 bits will fail; see"
+                " docs/restore.md"
+            )
+        self._continue_at(first, now, command.clock, started_at=command.clock)
+
+    def _start_branch(self, command: StartBranch, now: int, user: str) -> None:
+        clock, known, forced_term = command
+        if not self._may_start_branch(forced_term):
+            return
+        revision = floor_at(clock, MAX_OLD_FLOOR)
+        current = max(state.revision for state in self.states)
+        if forced_term:
+            pending = self.pending_bump
+            known = max(known, current if pending is None else max(pending.known))
+        if revision <= known:
+            used = max(known, current) if forced_term else known
+            revision = max(current, used + SKIPPED_REVISIONS)
+        self._continue_at(Revisions(revision, revision), now, clock, started_at=0)
+
+    def _may_start_branch(self, forced_term: int) -> bool:
+        """Record an entry that starts a branch, and return False if it is a repeated proposal."""
+        self.branch_index = self.raft_index
+        if forced_term:
+            self._record_force(forced_term)
+        return bool(forced_term) or self._is_unused()
+
+    def _continue_at(self, first: Revisions, now: int, clock: int, *, started_at: int) -> None:
+        self.states[0].start_branch(first.v2_index, now, clock)
+        self.states[1].start_branch(first.revision, now, clock)
         if self.ancestry is not None:
-            self.ancestry = self.ancestry._replace(first_revision=revision, known_revision=0)
-        log.info("continuing at revision %d; earlier revisions are compacted", revision)
+            record = self.ancestry.requesting(None)
+            self.ancestry = record._replace(first_revision=first.revision, started_at=started_at)
+        log.info("continuing at revision %d; earlier revisions are compacted", first.revision)
 
     def _compare(self, command: ReportDigest, now: int, user: str) -> None:
         self.consistency_check.take(command, self.cluster.members)
@@ -590,9 +629,16 @@ def _check_member(command: Any) -> None:
         raise BadCommand(f"invalid member ID {command.member_id} or peer URLs {command.peer_urls}")
 
 
-def _check_branch(command: Any) -> None:
+def _check_raise(command: Any) -> None:
+    Bump.decode(command.bump)
     # `--force-new-cluster` writes its entry directly, so a proposal is never forced.
-    is_in_range = 0 <= command.clock < 2**63 and 0 < command.known_revision <= MAX_FLOOR
+    is_in_range = 0 <= command.clock < 2**63 and 0 <= command.floor <= MAX_OLD_FLOOR
+    if command.forced_term or not is_in_range:
+        raise BadCommand(f"{command} has an invalid clock, floor or term")
+
+
+def _check_branch(command: Any) -> None:
+    is_in_range = 0 <= command.clock < 2**63 and 0 < command.known_revision <= MAX_OLD_FLOOR
     if command.forced_term or not is_in_range:
         raise BadCommand(f"{command} has an invalid clock, revision or term")
 
@@ -610,5 +656,6 @@ _COMMANDS: Final = declare(
     CommandRow(24, PromoteMember, 1, Applier._promote, None, None, NO_ALARM),
     CommandRow(25, ReplaceMember, 2, Applier._replace, None, None, NO_ALARM),
     CommandRow(26, StartBranch, 1, Applier._start_branch, _check_branch, None, NO_ALARM),
+    CommandRow(27, RaiseRevisions, 1, Applier._raise_revisions, _check_raise, None, NO_ALARM),
     parts=(ProposedCommand,),
 )

@@ -142,18 +142,30 @@ class ReportDigest(NamedTuple):
     digest: int
 
 
-class StartBranch(NamedTuple):
+class RaiseRevisions(NamedTuple):
     """Raise the revisions of a restored or forced cluster, and compact its history.
 
     This command is exempt from command versions, because it does not stay in the log; see
-    `branch_start.py`.
+    `pyetcd/bootstrap/branch_start.py`.
     """
 
-    # The proposer's Unix time in nanoseconds, which sets the floor; see `revision_floor.py`
+    # The fields of a `Bump`; see `revision_floor.py`
+    bump: tuple[int, int, int, bool]
+    # The floor according to the members' clocks, or 0 if none of them can be right
+    floor: int
+    # The proposer's Unix time in nanoseconds
+    clock: int
+    # The term in which `--force-new-cluster` wrote the entry, or 0 after a restore
+    forced_term: int
+
+
+class StartBranch(NamedTuple):
+    """Release 1.4's form of `RaiseRevisions`, which always asks for the clock's floor."""
+
+    # The proposer's Unix time in nanoseconds, which sets the floor
     clock: int
     # The highest revision that the backups show, or the restored v2 index if that is higher
     known_revision: int
-    # The term in which `--force-new-cluster` wrote the entry, or 0 after a restore
     forced_term: int
 
 

@@ -82,8 +82,8 @@ class Expiry:
         expiration = self._applier.next_expiration()
         if expiration is None or self._is_waiting or self._node.leadership.role != "leader":
             return
-        if self._applier.revision_to_exceed:
-            return  # Expirations would use revisions before `StartBranch` has chosen them.
+        if self._applier.pending_bump is not None:
+            return  # Expirations would use revisions before `RaiseRevisions` has chosen them.
         if expiration <= self.now() or self._idle_seconds() >= IDLE_SECONDS:
             self._is_waiting = True
             self._pending.propose(Sync(self._limit), self._on_synced, auth_revision=0)

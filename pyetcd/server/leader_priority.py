@@ -29,8 +29,9 @@ SUSPENSION_SECONDS: Final = 600.0
 
 _PRIORITY: Final = re.compile(r" leader-priority=([0-9]{1,20})\b")
 
-# Marks the introductions of members that understand `StartBranch`
+# These mark the introductions of members that understand `StartBranch` and `RaiseRevisions`.
 STARTS_BRANCHES: Final = " branches"
+RAISES_REVISIONS: Final = " bumps"
 
 # The signature of `MemberServer.move_leader`
 MoveLeader = Callable[[int, Callable[[bool], None]], None]
@@ -38,7 +39,7 @@ MoveLeader = Callable[[int, Callable[[bool], None]], None]
 
 def introduce(priority: int) -> str:
     """Return the introduction that a member sends in its peer handshake."""
-    text = VERSION + STARTS_BRANCHES
+    text = VERSION + STARTS_BRANCHES + RAISES_REVISIONS
     return f"{text} leader-priority={priority}" if priority else text
 
 

@@ -59,7 +59,7 @@ class MemberSnapshots(SnapshotPolicy):
 
     @property
     def is_saving_branch_start(self) -> bool:
-        """Whether the log still holds `StartBranch`, unless saving a snapshot has just failed."""
+        """Whether the log still holds `RaiseRevisions`, unless a snapshot has just failed."""
         is_saved = self._node.core.snapshot_index >= self._applier.branch_index
         return not is_saved and self._loop.time() >= self._next_try
 
@@ -73,7 +73,7 @@ class MemberSnapshots(SnapshotPolicy):
             kept = min(kept, KEPT_ALONE_BYTES)
         has_branch_start = core.log.base.index < self._applier.branch_index
         if has_branch_start:
-            kept = 0  # Followers of an older release must get a snapshot instead of `StartBranch`.
+            kept = 0  # Followers of an older release need a snapshot instead of `RaiseRevisions`.
         # Evict in batches, because each eviction shifts the rest of the log.
         if core.log.size_since(0) > kept + kept // 16:
             self._raft.limit_log(kept)

@@ -185,12 +185,17 @@ class DiskStorage:
         files.flush_directory(config.wal_path)
 
     @staticmethod
-    def clear_outdated(config: StorageConfig, files: Files | None = None) -> None:
-        """Undo `mark_outdated`, so that this log can seed a new cluster. Raises OSError."""
+    def clear_outdated(config: StorageConfig, files: Files | None = None) -> bool:
+        """Undo `mark_outdated`, so that this log can seed a new cluster.
+
+        Returns whether the log was marked. Raises OSError.
+        """
         files = files or DiskFiles()
-        if _is_outdated(files, config):
+        was_outdated = _is_outdated(files, config)
+        if was_outdated:
             files.remove(config.wal_path / OUTDATED)
             files.flush_directory(config.wal_path)
+        return was_outdated
 
     @property
     def wal_path(self) -> Path:

@@ -1,4 +1,4 @@
-"""Release 1.3 cannot apply `StartBranch`, but it works in restored and forced clusters."""
+"""Releases up to 1.4 cannot apply `RaiseRevisions`, but work in restored and forced clusters."""
 
 import shutil
 import sys
@@ -20,10 +20,15 @@ def index_of_write(member: Member) -> int:
 
 
 @pytest.mark.timeout(180)
-def test_release_1_3_joins_and_takes_over_restored_and_forced_clusters(tmp_path: Path) -> None:
-    sources = extract(RELEASES["1.3.0"], tmp_path)
+@pytest.mark.parametrize(
+    ("commit", "knows_floor"), [(RELEASES["1.3.0"], False), ("546e0eb5", True)], ids=["1.3", "1.4"]
+)
+def test_older_release_joins_and_takes_over_restored_and_forced_clusters(
+    tmp_path: Path, commit: str, knows_floor: bool
+) -> None:
+    sources = extract(commit, tmp_path)
     if sources is None:
-        pytest.skip("git does not have release 1.3")
+        pytest.skip("git does not have that release")
     old = ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={sources}", sys.executable]
     old += ["-m", "pyetcd"]
     snapshot = str(tmp_path / "snapshot")
@@ -39,7 +44,8 @@ def test_release_1_3_joins_and_takes_over_restored_and_forced_clusters(tmp_path:
             member.kill()
             shutil.rmtree(member.data_dir)
             target = ["--name", member.name, "--data-dir", str(member.data_dir)]
-            assert run(["snapshot", "restore", snapshot, "--initial-cluster", urls, *target]) == 0
+            flags = ["--initial-cluster", urls, "--bump-revision=clock"]
+            assert run(["snapshot", "restore", snapshot, *flags, *target]) == 0
 
     def write_everywhere() -> int:
         for member in cluster.members:
@@ -52,13 +58,13 @@ def test_release_1_3_joins_and_takes_over_restored_and_forced_clusters(tmp_path:
         first, second, third = cluster.members
         assert run(["--endpoints", first.client_url, "snapshot", "save", snapshot]) == 0
 
-        # A member of 1.3 that takes part in the first start prevents the jump.
+        # Of the members that take part in the first start, one of 1.3 prevents the jump.
         restore()
         start(old, third)
         start(COMMAND, first)
         first.wait_serving()
         start(COMMAND, second)
-        assert write_everywhere() < ABOVE_THE_CLOCK_OF_2026
+        assert (write_everywhere() > ABOVE_THE_CLOCK_OF_2026) == knows_floor
 
         # One that starts later receives a snapshot, and the others can roll back at once.
         restore()

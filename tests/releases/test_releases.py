@@ -70,10 +70,11 @@ def test_commands_that_a_release_lacks_have_a_later_version(release: Path) -> No
     ]
     understood = replica.applier.cluster.command_version
     expected = {kind for kind, row in commands.DECLARED.items() if row.version <= understood}
-    # `StartBranch` never reaches an older member; see `test_branch_start.py`.
+    # The commands that start a branch never reach an older member; see `test_branch_start.py`.
     assert {type(decode(encoded).command) for encoded in data} == expected - {
         Reset,
         commands.StartBranch,
+        commands.RaiseRevisions,
     }
 
 

@@ -11,14 +11,14 @@ from pyetcd.maintenance.archive.changes import ChangeFile, read_changes
 from pyetcd.maintenance.archive.full_backup import UNREADABLE, Beginning, End
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.server.ancestry import Ancestry
-from pyetcd.server.revision_floor import SKIPPED_REVISIONS
+from pyetcd.server.revision_floor import SKIPPED_REVISIONS, Revisions
 
 
 def ancestry_of(history: History) -> Ancestry | None:
     """Return where a history branched, or None if it began empty or has no such record."""
     records = filter(None, (backup.summary.ancestry for backup in reversed(history)))
-    # Prefer a complete record to one that was saved during a rollback to release 1.3.
-    return max(records, key=lambda record: record.first_revision, default=None)
+    # Prefer a complete record to one that was saved during a rollback.
+    return max(records, key=lambda record: (record.first_revision, record.started_at), default=None)
 
 
 def beginning_of(history: History) -> Beginning | None:
@@ -70,30 +70,33 @@ class Branches:
         end = self.end_of(earlier)
         return any(seen.includes(end) for seen in beginning.others)
 
-    def highest_revision(self) -> int:
-        """Estimate the highest revision in the location, counting one for each shipped entry."""
-        reached = [0]
-        for history in self.listing.histories:
-            newest = history[-1].summary
-            shipped = self.end_of(history).raft_index - newest.position.index
-            reached.append(newest.revision + shipped)
-        return max(reached)
+    def highest_revisions(
+        self, cluster_id: int, raft_index: int = 0, revision: int = 0
+    ) -> Revisions:
+        """Estimate how far the location reaches, counting one revision for each shipped entry.
 
-    def revisions_after(self, cluster_id: int, raft_index: int, revision: int) -> int:
-        """Estimate how far the highest revision in the location is ahead of the given state."""
-        highest = revision
+        The estimate is better for the cluster `cluster_id`, if the `revision` that it had at
+        `raft_index` is known.
+        """
+        highest = Revisions(0, revision)
         for history in self.listing.histories:
-            newest = history[-1].summary
+            newest, end = history[-1].summary, self.end_of(history).raft_index
             index, reached = newest.position.index, newest.revision
+            v2_index = (reached if newest.v2_index is None else newest.v2_index) + end - index
             is_own = history[-1].name.cluster_id == cluster_id
             if is_own and index <= raft_index and reached <= revision:
                 index, reached = raft_index, revision
-            highest = max(highest, reached + self.end_of(history).raft_index - index)
+            highest = highest.merge(Revisions(v2_index, reached + end - index))
         # A cluster with no readable full backup may itself have come from a restore, which skips
         # revisions, so leave a margin for each such cluster.
         names = (*self.listing.unreadable, *list_folders(self.location))
         unknown = {name.cluster_id for name in names if not self._of_cluster(name.cluster_id)}
-        return highest - revision + 2 * SKIPPED_REVISIONS * len(unknown - {cluster_id})
+        margin = 2 * SKIPPED_REVISIONS * len(unknown - {cluster_id})
+        return Revisions(highest.v2_index + margin, highest.revision + margin)
+
+    def revisions_after(self, cluster_id: int, raft_index: int, revision: int) -> int:
+        """Estimate how far the highest revision in the location is ahead of the given state."""
+        return self.highest_revisions(cluster_id, raft_index, revision).revision - revision
 
     def _of_cluster(self, cluster_id: int) -> list[History]:
         return [

@@ -99,6 +99,8 @@ class Summary(NamedTuple):
     # How far the previous backup's changes had been shipped when this one began. The rest of
     # `kept_changes` is shipped later, unless the member crashes. Release 1.3 does not record this.
     shipped_index: int | None = None
+    # The index of the v2 API. Release 1.4 does not record this.
+    v2_index: int | None = None
 
 
 class State(NamedTuple):
@@ -124,6 +126,7 @@ def summarize(server: MemberServer, v3: V3State, generation: int, *, has_changes
         v3.revision_times.offset_of(v3.store.revision),
         server.applier.ancestry,
         offset=v3.revision_times.offset or 0,
+        v2_index=v2.revision,
     )
 
 
@@ -181,7 +184,7 @@ def read_summary(read_part: Callable[[int, int], bytes], size: int) -> Summary:
 
 def _with_records(summary: Summary, records: list[Any]) -> Summary:
     try:
-        ancestry, beginning, spans, offset, shipped = [*records, None][:5]
+        ancestry, beginning, spans, offset, shipped, v2_index = [*records, None, None][:6]
         if beginning is not None:
             time, others = beginning
             beginning = Beginning(
@@ -195,6 +198,7 @@ def _with_records(summary: Summary, records: list[Any]) -> Summary:
             ),
             offset=operator.index(offset),
             shipped_index=None if shipped is None else operator.index(shipped),
+            v2_index=None if v2_index is None else operator.index(v2_index),
         )
     except (TypeError, ValueError):
         raise ValueError("it has an invalid summary") from None

@@ -81,8 +81,6 @@ class Restored(NamedTuple):
     warnings: list[str]
     # An estimate of how far the highest backed-up revision is ahead of the restored revision
     later_revisions: int
-    # The highest revision that the location shows, without any margin
-    known_revision: int
 
     @property
     def salt(self) -> str:
@@ -162,7 +160,6 @@ def read_history(
     following = next((listed for listed in history if listed.name.time > moment), None)
     count = last.index - backup.summary.position.index
     later = branches.revisions_after(backup.name.cluster_id, last.index, v3.store.revision)
-    known = branches.highest_revision()
     return Restored(
         (meta, v2, v3),
         location,
@@ -175,7 +172,6 @@ def read_history(
         problems,
         warnings,
         later,
-        known,
     )
 
 

@@ -224,8 +224,8 @@ def test_planned_move_replaces_its_source_at_the_same_revision(location: str, fi
         pytest.param(3, 2, STEP, False, id="restored from another cluster"),
         pytest.param(3, 2, FLOOR, False, id="restored from another cluster, with the jump"),
         pytest.param(2, 2, FLOOR, False, id="forced"),
-        pytest.param(3, 0, STEP, False, id="restored from etcd"),
-        pytest.param(3, 0, 0, False, id="moved from etcd"),
+        pytest.param(3, 0, STEP, True, id="restored from a file of unknown origin"),
+        pytest.param(3, 0, 0, True, id="moved from a file of unknown origin"),
         pytest.param(3, 0, FLOOR, True, id="restored from a file by release 1.4"),
     ],
 )

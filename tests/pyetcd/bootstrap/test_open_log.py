@@ -8,7 +8,6 @@ import pytest
 
 import raft
 from pyetcd.bootstrap import BootstrapError, Hooks, open_log
-from pyetcd.bootstrap.forced_marker import record_start
 from pyetcd.config import Config, parse
 from pyetcd.initial_root import locking_commands
 from pyetcd.parsers.urls import parse_urls_map
@@ -88,16 +87,15 @@ async def test_force_flag_is_rejected_while_another_member_is_running(tmp_path: 
 
 
 @virtual_time
-async def test_force_flag_starts_a_branch_unless_the_previous_start_had_it(tmp_path: Path) -> None:
+async def test_force_flag_starts_no_second_branch_on_a_sole_member(tmp_path: Path) -> None:
     starts = [(), (FORCE,), (FORCE,), (), (FORCE,)]
     branches = [len(commands_in(await start(World(), tmp_path, *flags))) for flags in starts]
-    assert branches == [0, 1, 1, 1, 2]
+    assert branches == [0, 1, 1, 1, 1]
 
 
 @virtual_time
-async def test_leftover_force_flag_still_removes_other_members(tmp_path: Path) -> None:
+async def test_force_flag_removes_other_members(tmp_path: Path) -> None:
     await start(World(), tmp_path)
-    record_start(configure(tmp_path, FORCE))
     entries = await start(World(), tmp_path, FORCE)
     changes = [raft.decode_change(entry.data) for entry in entries if entry.kind == raft.CONFIG]
     assert [change.changes[0].kind for change in changes].count(raft.REMOVE) == 2

@@ -1,6 +1,7 @@
 """The flags that pyetcd has and etcd lacks."""
 
 OWN_FLAGS = """
+force-new-cluster-bump-revision
 backup-changes-interval backup-dir backup-interval client-cert-allowed-cn leader-priority
 max-backups max-daily-backups max-weekly-backups ui if-backups-exist
 quota-connection-bytes initial-root-password-file

@@ -68,6 +68,7 @@ def test_config_without_flags_has_etcds_defaults() -> None:
         falls_back_to_proxy=True,
         proxy=NO_PROXY,
         force_new_cluster=False,
+        force_bump=(0, False),
         enable_v2=True,
         ui="edit",
         max_request_bytes=1_572_864,
@@ -133,6 +134,7 @@ def test_each_flag_sets_its_field() -> None:
         " -advertise-client-urls http://a:4 -initial-cluster a=http://a:3,b=http://b:3"
         " -initial-cluster-state existing -initial-cluster-token t -strict-reconfig-check=false"
         " -max-learners 2 --leader-priority 3"
+        " -force-new-cluster-bump-revision clock"
         " -force-new-cluster -enable-v2=false -ui off -max-request-bytes 8 -max-txn-ops 9"
         " --quota-connection-bytes 70000000"
         " -quota-backend-bytes 10 -auto-compaction-retention 0 -watch-progress-notify-interval 3s"
@@ -147,7 +149,7 @@ def test_each_flag_sets_its_field() -> None:
     assert [note.text.partition(" on ")[0] for note in given.pop("notes")] == [
         "--auth-token-ttl has no effect"
     ]
-    assert len(explicit) == 47
+    assert len(explicit) == 48
     assert given == {
         "name": "a",
         "data_dir": Path("/d"),
@@ -181,6 +183,7 @@ def test_each_flag_sets_its_field() -> None:
         "falls_back_to_proxy": True,
         "proxy": NO_PROXY,
         "force_new_cluster": True,
+        "force_bump": (0, True),
         "enable_v2": False,
         "ui": "off",
         "max_request_bytes": 8,

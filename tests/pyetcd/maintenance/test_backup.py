@@ -20,6 +20,7 @@ from pyetcd.maintenance.status import Status, read_status
 from pyetcd.server.ancestry import Ancestry
 from pyetcd.server.apply import Applier
 from pyetcd.server.membership import Membership, member_id
+from pyetcd.server.revision_floor import Bump
 from pyetcd.v2.state import V2State
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.database import DatabaseFile
@@ -116,7 +117,7 @@ def test_restored_members_form_the_same_new_cluster(file: Path, tmp_path: Path) 
         assert recovered.snapshot is not None
         assert recovered.snapshot.configuration.voters == tuple(m.id for m in x.members)
         assert value(applier) == ("value", 60)
-        assert applier.ancestry == Ancestry(0, 2, 1, 1, known_revision=1)
+        assert applier.ancestry == Ancestry(0, 2, 1, 1, bump=Bump(1, 1))
         # Clients may have seen later ones in the old cluster.
         assert applier.states[0].store.index == 1 + SKIPPED_REVISIONS
         assert applier.states[1].store.revision == 1 + SKIPPED_REVISIONS

@@ -31,6 +31,7 @@ OPTIONS = {
     (): SKIPPED_REVISIONS,
     ("--bump-revision=0",): 0,
     ("--bump-revision=1", "--mark-compacted"): 1,
+    ("--bump-revision=clock",): SKIPPED_REVISIONS,
 }
 KEYS = st.sampled_from([b"a", b"b", b"c", b"\xff\0"])
 PATHS = st.sampled_from(["/a", "/b/c", "/b/\udcff"])

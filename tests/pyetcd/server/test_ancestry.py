@@ -8,6 +8,7 @@ from pyetcd.server.ancestry import FORCED, Ancestry, capture_ancestry, take_ance
 from pyetcd.server.apply import Applier
 from pyetcd.server.commands import COMMAND_VERSION, RemoveMember, config_change
 from pyetcd.server.membership import Membership
+from pyetcd.server.revision_floor import Bump
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 
@@ -21,7 +22,7 @@ def new_applier(ancestry: Ancestry | None) -> Applier:
     return applier
 
 
-@pytest.mark.parametrize("ancestry", [None, RESTORED])
+@pytest.mark.parametrize("ancestry", [None, RESTORED, Ancestry(1, 2, 3, 4, 5, 6, 7, Bump(8), True)])
 def test_snapshot_replaces_the_ancestry_record(ancestry: Ancestry | None) -> None:
     applier = new_applier(Ancestry(1, 1, 1, 1))
     meta = raft.SnapshotMeta(7, 2, raft.Configuration(), 0)
@@ -54,13 +55,28 @@ def test_records_match_unless_their_forks_or_first_revisions_differ(other, is_sa
 
 
 def test_revisions_need_raising_only_until_they_are_raised_or_a_member_has_started() -> None:
-    restored = RESTORED._replace(known_revision=9)
-    assert new_applier(None).revision_to_exceed == 0
-    assert new_applier(restored._replace(first_revision=100)).revision_to_exceed == 0
+    restored = RESTORED.requesting(Bump(3, 9))
+    assert new_applier(None).pending_bump is None
+    assert new_applier(restored._replace(first_revision=100)).pending_bump is None
     applier = new_applier(restored)
-    assert applier.revision_to_exceed == 9
+    assert applier.pending_bump == Bump(3, 9)
     applier.cluster.publish(min(applier.cluster.members), "a", ("http://a:2",), COMMAND_VERSION)
-    assert applier.revision_to_exceed == 0
+    assert applier.pending_bump is None
+
+
+def test_release_1_4_is_asked_to_jump_only_if_the_floor_is_needed() -> None:
+    bumps = Bump(3, 9), Bump(3, 9, asks_for_floor=True), Bump(3, 6 * 10**12)
+    assert [RESTORED.requesting(bump).known_revision for bump in bumps] == [0, 9, 6 * 10**12]
+
+
+def test_directory_that_release_1_4_restored_gets_the_floor_that_it_was_promised() -> None:
+    assert Ancestry.decode([1, 7, 2, 5, 0, 9]).requested_bump == Bump(9, 9, asks_for_floor=True)
+    assert Ancestry.decode([1, 7, 2, 5, 0, 0]).requested_bump is None
+
+
+def test_branches_with_the_same_first_revision_differ_by_their_start_times() -> None:
+    first, second, unknown = (RESTORED._replace(first_revision=9, started_at=n) for n in (1, 2, 0))
+    assert (first.matches(first), first.matches(second), first.matches(unknown)) == (1, 0, 1)
 
 
 def test_truncated_record_is_an_error() -> None:

@@ -10,7 +10,13 @@ from hypothesis import strategies as st
 
 from pyetcd.scheduler import SLICE_SECONDS
 from pyetcd.server import apply
-from pyetcd.server.apply import FEATURE_FORMAT, SNAPSHOT_FORMAT, decode_head, encode_head
+from pyetcd.server.apply import (
+    FEATURE_FORMAT,
+    MAX_OLD_FLOOR,
+    SNAPSHOT_FORMAT,
+    decode_head,
+    encode_head,
+)
 from pyetcd.server.commands import (
     COMMAND_VERSION,
     DECLARED,
@@ -19,6 +25,7 @@ from pyetcd.server.commands import (
     Command,
     MemberChange,
     Publish,
+    RaiseRevisions,
     RemoveMember,
     SetVersion,
     StartBranch,
@@ -35,7 +42,7 @@ from pyetcd.server.membership import (
     Membership,
     PeerUrlExists,
 )
-from pyetcd.server.revision_floor import MAX_FLOOR
+from pyetcd.server.revision_floor import Bump
 from pyetcd.server.waiters import PermissionsChanged
 from pyetcd.v2.commands import (
     CompareAndSwap,
@@ -181,8 +188,17 @@ def test_unknown_command_stops_the_member():
         (NORMAL, encode(1, StartBranch(-1, 1, 0)), "invalid clock, revision or term"),
         (NORMAL, encode(1, StartBranch(2**63, 1, 0)), "invalid clock, revision or term"),
         (NORMAL, encode(1, StartBranch(NOW, 0, 0)), "invalid clock, revision or term"),
-        (NORMAL, encode(1, StartBranch(NOW, MAX_FLOOR + 1, 0)), "invalid clock, revision or term"),
+        (
+            NORMAL,
+            encode(1, StartBranch(NOW, MAX_OLD_FLOOR + 1, 0)),
+            "invalid clock, revision or term",
+        ),
         (NORMAL, encode(1, StartBranch(NOW, 1, 1)), "invalid clock, revision or term"),
+        (NORMAL, encode(1, RaiseRevisions(Bump(step=-1), 0, NOW, 0)), "invalid revision bump"),
+        (NORMAL, encode(1, RaiseRevisions(Bump(1, 2**62), 0, NOW, 0)), "invalid revision bump"),
+        (NORMAL, encode(1, RaiseRevisions(Bump(), 2**62, NOW, 0)), "invalid clock, floor or term"),
+        (NORMAL, encode(1, RaiseRevisions(Bump(), 0, 2**63, 0)), "invalid clock, floor or term"),
+        (NORMAL, encode(1, RaiseRevisions(Bump(), 0, NOW, 1)), "invalid clock, floor or term"),
         (CONFIG, b"?", "invalid configuration change"),
         (CONFIG, encode_change(ConfigChange(())), "invalid command"),
         (
@@ -204,7 +220,7 @@ def test_proposal_that_members_could_not_apply_is_refused(kind: int, data: bytes
 
 def test_valid_proposals_are_accepted():
     applier = World().applier
-    for command in (PUT, StartBranch(0, MAX_FLOOR, 0), UpdateMember(1, ("http://a:1",))):
+    for command in (PUT, StartBranch(0, MAX_OLD_FLOOR, 0), UpdateMember(1, ("http://a:1",))):
         applier.check_proposal(NORMAL, encode(1, command))
     for change in (RemoveMember(5), AddMember(5, "", ("http://a:1",))):
         applier.check_proposal(CONFIG, encode_change(config_change(1, change)))

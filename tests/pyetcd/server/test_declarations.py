@@ -15,6 +15,7 @@ from pyetcd.server.commands import (
     DECLARED,
     Command,
     Publish,
+    RaiseRevisions,
     ReportDigest,
     StartBranch,
     Sync,
@@ -37,7 +38,12 @@ from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client, RecordedCall, set_quota
 from tests.releases.record import MEMBERS, Replica, commands
 
-EXAMPLES = [*commands(0), ReportDigest(1, 1, 1000, 0), StartBranch(18 * 10**17, 5, 0)]
+EXAMPLES = [
+    *commands(0),
+    ReportDigest(1, 1, 1000, 0),
+    StartBranch(18 * 10**17, 5, 0),
+    RaiseRevisions((5, 5, 0, False), 0, 18 * 10**17, 0),
+]
 
 # What each obstacle rejects among the commands of version 3. Members of all releases must agree on
 # the alarms of the v3 API, so these lists never change.

@@ -74,7 +74,6 @@ def read_best(listed: Sequence[Branches], goal: Goal) -> Restored:
         restored.problems.extend(_doubts(restored, listed, others, goal.moment))
     return restored._replace(
         later_revisions=max(branches.revisions_after(*state) for branches in listed),
-        known_revision=max(branches.highest_revision() for branches in listed),
     )
 
 

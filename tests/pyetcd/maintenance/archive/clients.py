@@ -1,8 +1,9 @@
 """Clients that remember every revision and v2 index, and check that none gets a second meaning.
 
-The rule comes from the manual, not from the product's code. A new branch must stay above an
-earlier one if the clock has passed that branch's revisions, or if the recovery can see any backup
-or disk of it. With correct clocks, the first condition covers every branch.
+The rules come from the manual, not from the product's code. A new branch must stay above an earlier
+one if the recovery can see any backup or disk of it. If the operator asks for the clock, or such
+evidence shows an earlier jump, it must also exceed every branch that the clock has passed, which
+with correct clocks means all of them. Otherwise, it must not jump.
 """
 
 from collections.abc import Callable, Collection
@@ -20,6 +21,9 @@ from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
 from tests.pyetcd.maintenance.archive.machines import BackedUpSite, clock_of, content_of
 
 REVISION, INDEX = "revision", "v2 index"
+BILLION = 10**9
+# Revisions this high are the result of a jump, and a clock that leads to LUA_LIMIT is ignored.
+JUMPED, LUA_LIMIT = 10**12, 10**14
 
 
 def revision_at(unix_seconds: float) -> float:
@@ -72,18 +76,29 @@ class Clients:
         self.branches = [Branch(0, min(map(clock_of, site.machines)))]
         # Whether the clocks had passed all earlier revisions when the current branch began
         self._is_on_time = True
+        # The revision below which the current branch must stay
+        self._limit: float = BILLION
 
     @property
     def branch(self) -> Branch:
         return self.branches[-1]
 
-    def begin_branch(self, evidence: Collection[Branch]) -> None:
-        """Expect a new branch, whose recovery can see backups or disks of `evidence`."""
-        now = min(map(clock_of, self._site.machines))
-        passed = [branch for branch in self.branches if branch.highest < revision_at(now)]
+    def begin_branch(
+        self, evidence: Collection[Branch], starting: list[Machine], *, asks_for_clock: bool
+    ) -> None:
+        """Expect a new branch on `starting`, whose recovery can see traces of `evidence`."""
+        floors = [revision_at(clock_of(machine)) for machine in starting]
+        floor = min((floor for floor in floors if 0 < floor < LUA_LIMIT), default=0)
+        jumps = asks_for_clock or any(branch.highest >= JUMPED for branch in evidence)
+        passed = [branch for branch in self.branches if jumps and branch.highest < floor]
         bound = max(branch.highest for branch in [*passed, *evidence])
         exceeds = [branch for branch in self.branches if branch.highest <= bound]
         self._is_on_time = passed == self.branches
+        # A branch that is lost before it serves clients can still leave a backup, and a member that
+        # is forced twice takes two steps.
+        highest = max(branch.highest for branch in self.branches)
+        self._limit = LUA_LIMIT if jumps else highest + 4 * BILLION
+        now = min(map(clock_of, self._site.machines))
         self.branches.append(Branch(len(self.branches), now, exceeds=exceeds))
 
     async def write(self) -> None:
@@ -120,8 +135,8 @@ class Clients:
                     self._fail(f"a member shows a lower {write.kind} than clients have seen")
                 if write.key not in kept and not _refuses_to_resume(v2, v3, write):
                     self._fail(f"a watch resumes from a lost {write.kind} without an error")
-        if branch.highest >= 2**53:
-            self._fail(f"JSON clients cannot represent {branch.highest}")
+        if branch.highest >= self._limit:
+            self._fail(f"revision {branch.highest} is needlessly high")
         # Otherwise, a branch could excuse its successors from the rule by running ahead.
         if self._is_on_time and branch.highest > max(revision_at(branch.ended), 0) + 1000:
             self._fail(f"{branch} is ahead of the clock for no reason")

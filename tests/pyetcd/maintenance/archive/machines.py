@@ -16,6 +16,7 @@ from pyetcd.server.commands import Command
 from pyetcd.sim.bootstrap.machine import Machine
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import RangeRequest
+from raft import DiskStorage, StorageConfig
 from raft.testing.network import MemoryNetwork
 
 HOUR = 3600
@@ -137,6 +138,13 @@ class BackedUpSite:
         await self.until(
             lambda: self.leader and all(started.is_voter for started in only or self.machines)
         )
+
+    async def force_outdated(self) -> None:
+        """Force a sole member, which takes a sign that it has lost writes."""
+        (machine,) = self.machines
+        await machine.kill()
+        DiskStorage.mark_outdated(StorageConfig(machine.directory))
+        await self.start("--force-new-cluster")
 
     async def propose(self, command: Command) -> Any:
         await self.until(lambda: self.leader)

@@ -1,7 +1,8 @@
 """One recovery after another, with the default backup intervals; see `life.py`.
 
-The seed determines whether the members share a backup directory, and what is wrong with their
-clocks. A branch may be lost within a second, before any of its members has saved a backup.
+The seed determines whether the members share a backup directory, what is wrong with their clocks,
+and how often the operator asks for the clock's floor. A branch may be lost within a second, before
+any of its members has saved a backup.
 """
 
 import asyncio
@@ -39,6 +40,10 @@ CLOCK_ERRORS = {
     "ahead": [HOUR, 200 * YEAR],
 }
 
+# For each kind of life, the share of recoveries in which the operator asks for the clock's floor.
+# Asking now and then resembles a cluster that has jumped under release 1.4.
+CLOCK_REQUESTS = [0, 0.15, 1, 0, 0.15]
+
 
 class Moment(NamedTuple):
     """A state to which the operator can return."""
@@ -61,6 +66,9 @@ class Recoveries:
         self._reported: set[tuple[Branch, str]] = set()
         self._clocks = list(CLOCK_ERRORS)[seed % len(CLOCK_ERRORS)]
         self._errors = dict.fromkeys(site.machines, 0.0)
+        self._clock_requests = CLOCK_REQUESTS[seed % len(CLOCK_REQUESTS)]
+        # Whether the operator asks for the clock's floor in the current recovery
+        self._asks_for_clock = False
         is_shared = seed % 3 == 0
         self._locations = [
             Location(site.location / name) for name in "abc"[: 1 if is_shared else 3]
@@ -125,7 +133,7 @@ class Recoveries:
         file, branch = self._file
         for _ in range(2):
             await self._lose_all_disks()
-            manual = self._manual(self.site, [file])
+            manual = self._manual(self.site, [file], *self._bump("--bump-revision"))
             outcome = manual.restore_first(self.site.machines[0])
             assert outcome.status == 0, outcome.err
             await self._finish_restore(manual, [branch])
@@ -135,7 +143,7 @@ class Recoveries:
         manual = self._restore_first(self._locations)
         for machine in self.site.machines[1:]:
             manual.restore_other(machine)
-        self._expect_restored_branch(branches_in(self._locations))
+        self._expect_restored_branch(branches_in(self._locations), self.site.machines)
         await self._start_briefly(self.site.machines)
         await self.restore_by_the_manual()
 
@@ -144,7 +152,8 @@ class Recoveries:
         if not self._is_choice_evident(self._locations):
             await self._restore(self._locations)
             return
-        self.clients.begin_branch(branches_in(self._locations))
+        evidence = branches_in(self._locations)
+        self.clients.begin_branch(evidence, self.site.machines, asks_for_clock=False)
         await self._start(self.site.machines, "--if-backups-exist=restore")
         self.branch.keys = keys_on(self.site.leader)
         self._check_newest(self.branch.keys, self._locations)
@@ -179,6 +188,7 @@ class Recoveries:
         # Once a clock has been far off, times no longer identify a state.
         moment = None if CLOCK_ERRORS[self._clocks] else moment
         flags = [f"--at=@{moment.second}"] if moment else []
+        flags += self._bump("--bump-revision")
         manual = self._manual(self.site, paths, *flags)
         outcome = manual.restore_first(first)
         if "choose one with" in outcome.err:
@@ -211,13 +221,17 @@ class Recoveries:
         for machine in others:
             if machine is not unrestored:
                 manual.restore_other(machine)
-        self._expect_restored_branch(evidence)
+        starting = [machine for machine in self.site.machines if machine is not late]
+        self._expect_restored_branch(evidence, starting)
         self._unfinished = [partial(start_late, late)] if late else []
-        await self._start_branch([machine for machine in self.site.machines if machine is not late])
+        await self._start_branch(starting)
         await self._serve()
 
-    def _expect_restored_branch(self, evidence: list[Branch]) -> None:
-        self.clients.begin_branch(evidence)
+    def _expect_restored_branch(self, evidence: list[Branch], starting: list[Machine]) -> None:
+        saved = branches_in([self._location_of[machine] for machine in starting])
+        self.clients.begin_branch(
+            [*evidence, *saved], starting, asks_for_clock=self._asks_for_clock
+        )
         self.branch.keys = keys_of(*read(self.site.machines[0].directory)[1:])
 
     async def _force(self, survivor: Machine, disk: Path, moment: Moment) -> bool:
@@ -228,12 +242,15 @@ class Recoveries:
         saved = branches_in([location])
         missing = set(location.certain_keys(saved[-1])) - set(moment.keys)
         is_behind = missing and self._is_choice_evident([location])
-        self.clients.begin_branch([moment.branch, *saved])
+        self.clients.begin_branch(
+            [moment.branch, *saved], [survivor], asks_for_clock=self._asks_for_clock
+        )
         self.branch.keys = list(moment.keys)
         log, handler = logging.getLogger("pyetcd"), BufferingHandler(capacity=10**6)
         log.addHandler(handler)
         try:
-            await self._start_branch([survivor], "--force-new-cluster")
+            bump = self._bump("--force-new-cluster-bump-revision")
+            await self._start_branch([survivor], "--force-new-cluster", *bump)
         finally:
             log.removeHandler(handler)
         says_so = any("behind its own backups" in record.getMessage() for record in handler.buffer)
@@ -261,6 +278,9 @@ class Recoveries:
         await self._start([machine])
 
     # --------------------------------------------------------------------------------------- steps
+
+    def _bump(self, flag: str) -> list[str]:
+        return [f"{flag}=clock"] if self._asks_for_clock else []
 
     def _launch(self, machines: list[Machine], *flags: str) -> None:
         for machine in machines:
@@ -367,6 +387,7 @@ class Recoveries:
         self.clients.read()
         await self.site.lose_all_disks()
         self._unfinished = []
+        self._asks_for_clock = self.rng.random() < self._clock_requests
         self._list_files()
         await asyncio.sleep(self.rng.choice([0.1, 2]))
         errors = CLOCK_ERRORS[self._clocks]

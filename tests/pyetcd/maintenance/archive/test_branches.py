@@ -310,7 +310,7 @@ def test_log_index_breaks_a_tie_between_locations_with_the_same_revision() -> No
         (499, 1000, (1000, "salt")),
         (990, 1000, (2000, "salt+2")),
         (1499, 1000, (2000, "salt+2")),
-        (5000, 0, (0, "salt")),
+        (5000, 0, (0, "salt+0")),
     ],
 )
 def test_restore_skips_revisions_in_whole_steps_with_a_margin(

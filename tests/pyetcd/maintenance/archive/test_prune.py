@@ -69,8 +69,7 @@ def three_branches(tmp_path_factory: pytest.TempPathFactory) -> Path:
             await live(b"first")
             await restore(site)
             await live(b"restored")
-            await site.machines[0].kill()
-            await site.start("--force-new-cluster")
+            await site.force_outdated()
             await live(b"forced")
 
     with without_threads():
@@ -222,7 +221,7 @@ def test_unreadable_forced_branch_is_not_deleted_with_its_predecessor(tmp_path: 
             await write(site, b"first")
             await site.machines[0].kill()
             site.step_clocks(60)
-            await site.start("--force-new-cluster")
+            await site.force_outdated()
             await write(site, b"forced")
             site.step_clocks(60)
             await restore(site)

@@ -102,7 +102,7 @@ def test_each_shipped_entry_that_a_state_lacks_counts_as_a_revision(
     branches = branches_of(saved)
     name = file_name([Entry(index, 1, NORMAL, b"", index) for index in (11, 30)])
     branches.location.content[f"{saved.name.folder}/{name}"] = b""
-    assert branches.highest_revision() == 29
+    assert branches.highest_revisions(0).revision == 29
     assert branches.revisions_after(cluster, raft_index, revision) == ahead
 
 
@@ -187,11 +187,10 @@ def test_survivor_is_warned_only_of_backups_that_are_ahead_of_it(
     ancestry: Ancestry | None,
     raft_index: int,
     lead: str,
-    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     saved = changed(backup(9, cluster=cluster), position=Position(raft_index, 1), ancestry=ancestry)
-    monkeypatch.setattr(survivor.Catalog, "read", lambda _: listing_of(saved))
-    advice = survivor.compare_with_log(Storage(), Survivor(1, FORCED, 60)).advice
+    branches = Branches(Storage(), listing_of(saved))
+    advice = survivor.compare_with_log(branches, Survivor(1, FORCED, 60)).advice
     assert f"which hold {lead}" in advice if lead else advice == ""
 
 

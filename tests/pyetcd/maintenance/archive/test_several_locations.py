@@ -318,10 +318,9 @@ async def test_same_as_tells_a_forced_branch_from_its_parent(
     assert set(content_of(read(Path("b.etcd"))[2])) == {b"good", b"parent"}
 
 
-def test_help_describes_the_revision_jump() -> None:
+def test_help_describes_the_revision_options() -> None:
     text = " ".join(ctl("snapshot", "restore", "--help").out.split())
-    assert "revision jumps above all earlier ones" in text
-    assert "billion" not in text
+    assert '(default: a billion), 0 for a planned move, or "clock"' in text
 
 
 @pytest.mark.usefixtures("times")

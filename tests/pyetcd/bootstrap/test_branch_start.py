@@ -10,10 +10,11 @@ from pathlib import Path
 import pytest
 
 import raft
+from pyetcd.maintenance import forecast
 from pyetcd.maintenance.archive.catalog import Catalog
 from pyetcd.maintenance.archive.directory import Directory
-from pyetcd.server.commands import StartBranch
-from pyetcd.server.revision_floor import REVISIONS_PER_SECOND, SKIPPED_REVISIONS, floor_at
+from pyetcd.server.commands import RaiseRevisions
+from pyetcd.server.revision_floor import REVISIONS_PER_SECOND, SKIPPED_REVISIONS, Bump, floor_at
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.commands import GrantLease
@@ -31,6 +32,10 @@ from tests.virtual_time import virtual
 
 WRONG_CLOCK = "is ahead of the clock"
 BEHIND = "is behind its own backups"
+IGNORED = "ignoring --force-new-cluster"
+FORCE = "--force-new-cluster"
+CLOCK = "--bump-revision=clock"
+USUAL_BUMP = "--bump-revision=1000000000", "--mark-compacted"
 
 
 @pytest.fixture(autouse=True)
@@ -56,10 +61,13 @@ async def write(site: BackedUpSite) -> tuple[int, int]:
     return site.leader.state.revision, event.etcd_index
 
 
-async def restore(site: BackedUpSite, *flags: str, source: Path | None = None) -> None:
+async def restore(site: BackedUpSite, *flags: str, source: Path | None = None) -> str:
+    """Restore and start all members, and return what the first command printed to stderr."""
     await site.lose_all_disks()
-    assert {outcome.status for outcome in site.restore(*flags, source=source)} == {0}
+    outcomes = site.restore(*flags, source=source)
+    assert {outcome.status for outcome in outcomes} == {0}
     await site.start()
+    return outcomes[0].err
 
 
 def assert_lost(site: BackedUpSite, seen: tuple[int, int]) -> None:
@@ -75,28 +83,121 @@ def assert_at_floor(site: BackedUpSite) -> None:
     assert floor - 10 * REVISIONS_PER_SECOND < site.leader.state.revision <= floor
 
 
-@pytest.mark.parametrize(
-    ("unix_seconds", "floor"),
-    [(0, 0), (1_735_689_600, 0), (1_735_689_610, 1_000_000), (253_402_300_799, 0)],
-)
-def test_revision_floor_counts_from_2025_and_ignores_absurd_clocks(
-    unix_seconds: int, floor: int
-) -> None:
-    assert floor_at(unix_seconds * 10**9) == floor
+def assert_one_step_above(site: BackedUpSite, seen: tuple[int, int]) -> None:
+    assert_lost(site, seen)
+    assert abs(site.leader.state.revision - seen[0] - SKIPPED_REVISIONS) < 100
 
 
 @pytest.mark.slow
 @virtual
-async def test_restores_in_quick_succession_start_at_increasing_revisions(
+async def test_restore_continues_one_step_above_the_backups_of_its_members(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        file = await begin(site)
+        for number, source in enumerate((file, file, None, file)):
+            seen = await write(site)
+            await site.back_up()
+            remarks = await restore(site, source=source)
+            assert_one_step_above(site, seen)
+            assert (forecast.NO_EVIDENCE in remarks) == (source is file)
+            # The third step crosses 2^31, and only a restore from the location can foresee that.
+            assert (forecast.TOO_LARGE in remarks) == (number == 2)
+            assert ("exceed 2^31" in caplog.text) == (number >= 2)
+        assert not site.metric("restore_ambiguous")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("place", range(3))
+@virtual
+async def test_any_members_backups_count_as_evidence(tmp_path: Path, place: int) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        file = await begin(site)
+        await restore(site, source=file)
+        seen = await write(site)
+        await site.back_up()
+        await site.lose_all_disks()
+        site.restore(source=file)
+        for number, machine in enumerate(site.machines):
+            machine.flags = site.flags * (number == place)
+            machine.start()
+        await site.until(lambda: all(machine.is_voter for machine in site.machines))
+        assert_one_step_above(site, seen)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("recovery", ["file", "location", "force"])
+@virtual
+async def test_v2_index_exceeds_the_backups_even_if_it_is_ahead_of_the_revision(
+    tmp_path: Path, recovery: str
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        (machine,), file = site.machines, await begin(site)
+        old_disk = await machine.save_disk()
+        await site.start()
+        machine.server.applier.states[0].store.skip_to(5 * SKIPPED_REVISIONS)
+        seen = await write(site)
+        site.step_clocks(HOUR)
+        await site.back_up()
+        if recovery == "force":
+            await machine.mount(old_disk)
+            await site.start(FORCE)
+        else:
+            await restore(site, source=file if recovery == "file" else None)
+        assert_one_step_above(site, seen)
+
+
+@pytest.mark.slow
+@virtual
+async def test_one_wrong_clock_does_not_decide_the_floor(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        file = await begin(site)
+        site.flags = []
+        for machine in site.machines:  # The clocks do not affect who leads, so try each.
+            await site.lose_all_disks()
+            site.restore(CLOCK, source=file)
+            machine.wall_offset += 10 * YEAR
+            await site.start()
+            machine.wall_offset -= 10 * YEAR
+            assert_at_floor(site)
+
+
+@pytest.mark.slow
+@virtual
+async def test_planned_move_keeps_revisions_and_history_even_with_the_force_flag(
+    tmp_path: Path,
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await begin(site)
+        revision, index = await write(site)
+        await site.back_up()
+        await site.lose_all_disks()
+        site.move()
+        (outcome,) = site.restore("--bump-revision=0")
+        assert f"at revision {revision}," in outcome.out
+        assert "Warning" not in outcome.err
+        await site.start(FORCE)
+        assert not site.leader.state.store.range(RangeRequest(b"key", revision=2)).kvs
+        # As in etcd, the members' own announcements raise the v2 index.
+        assert await write(site) == (revision + 1, index + 3)
+        await site.back_up()
+        assert not site.metric("restore_ambiguous")
+        oldest = min(site.location.glob("*.db"))
+        assert forecast.REUSES in await restore(site, "--bump-revision=0", source=oldest)
+
+
+@pytest.mark.slow
+@virtual
+async def test_cluster_that_has_jumped_stays_at_the_floor(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     """The margin that a location adds must not carry a branch past the next restore of a file."""
     async with BackedUpSite(tmp_path, 3) as site:
         file = await begin(site)
-        for source in (file, file, None, None, file):
+        for source, flags in ((file, [CLOCK]), (file, []), (None, []), (None, []), (file, [])):
             seen = await write(site)
             await site.back_up()
-            await restore(site, source=source)
+            await restore(site, *flags, source=source)
             assert_lost(site, seen)
             assert_at_floor(site)
             assert len({machine.state.revision for machine in site.machines}) == 1
@@ -113,7 +214,7 @@ async def test_backups_bound_the_revision_if_a_clock_is_wrong(
 ) -> None:
     async with BackedUpSite(tmp_path, 1) as site:
         await begin(site)
-        await restore(site)
+        await restore(site, CLOCK)
         for step in (error, -error):
             await site.back_up()
             seen = await write(site)  # The backups never get this write.
@@ -121,16 +222,23 @@ async def test_backups_bound_the_revision_if_a_clock_is_wrong(
             site.step_clocks(step)
             await restore(site)
             assert_lost(site, seen)
-        assert site.leader.state.revision < 2**53
+        assert site.leader.state.revision < 10**14
         assert WRONG_CLOCK in caplog.text
 
 
 @pytest.mark.slow
 @virtual
-async def test_explicit_bump_is_exact(tmp_path: Path) -> None:
-    async with BackedUpSite(tmp_path, 3) as site:
-        await restore(site, "--bump-revision=500", "--mark-compacted", source=await begin(site))
+async def test_explicit_bump_is_exact_unless_the_backups_show_more(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        file, flags, site.flags = await begin(site), site.flags, []
+        await restore(site, "--bump-revision=500", "--mark-compacted", source=file)
         assert site.leader.state.revision == 502
+        site.flags = flags
+        await restore(site, CLOCK, source=file)
+        seen = await write(site)
+        await site.back_up()
+        await restore(site, *USUAL_BUMP, source=file)
+        assert_lost(site, seen)
 
 
 @pytest.mark.slow
@@ -138,7 +246,7 @@ async def test_explicit_bump_is_exact(tmp_path: Path) -> None:
 async def test_late_member_and_restarts_keep_the_revision(tmp_path: Path) -> None:
     async with BackedUpSite(tmp_path, 3) as site:
         await begin(site)
-        await restore(site)
+        await restore(site, CLOCK)
         await site.back_up()
         await site.lose_all_disks()
         site.restore()  # The directories are now ahead of the floor.
@@ -158,7 +266,7 @@ async def test_late_member_and_restarts_keep_the_revision(tmp_path: Path) -> Non
 async def test_lease_expires_only_after_the_revision_is_chosen(tmp_path: Path) -> None:
     async with BackedUpSite(tmp_path, 3) as site:
         await begin(site)
-        await restore(site)
+        await restore(site, CLOCK)
         await site.propose(GrantLease(7, 2))
         await site.propose(PutRequest(b"leased", lease=7))
         await site.back_up()
@@ -207,9 +315,8 @@ async def test_forced_survivor_skips_the_revisions_that_it_missed(
             await machine.wipe()
         if backups == "lost":
             shutil.rmtree(site.location)
-        await site.start("--force-new-cluster", only=[survivor])
-        assert_lost(site, seen)
-        assert_at_floor(site)
+        await site.start(FORCE, only=[survivor])
+        assert_one_step_above(site, seen)
         assert (BEHIND in caplog.text) == (backups == "ahead")
         assert ("cannot tell whether the backups" in caplog.text) == (backups == "lost")
         if backups == "ahead":
@@ -232,12 +339,12 @@ async def test_forcing_a_disk_of_a_cluster_that_was_restored_since_warns(
     async with BackedUpSite(tmp_path, 1) as site:
         await begin(site)
         old_disk = await site.machines[0].save_disk()
-        await restore(site)
+        await restore(site, CLOCK)
         seen = await write(site)
         await site.back_up()
         await site.machines[0].mount(old_disk)
         site.step_clocks(-YEAR)
-        await site.start("--force-new-cluster")
+        await site.start(FORCE)
         assert_lost(site, seen)
         assert site.leader.state.revision > seen[0] + SKIPPED_REVISIONS // 2
         assert "which was restored from this one" in caplog.text
@@ -259,53 +366,101 @@ async def test_forcing_a_disk_of_any_earlier_branch_warns(
         for recovery in recoveries:
             if recovery == "force":
                 await machine.mount(shorter_log)
-                await site.start("--force-new-cluster")
+                await site.start(FORCE)
             else:
                 await restore(site, source=file if recovery == "file" else None)
             await site.back_up()
         await machine.mount(old_disk)
         caplog.clear()
-        await site.start("--force-new-cluster")
-        assert f"{BEHIND}, which hold a later branch" in caplog.text
+        await site.start(FORCE)
+        lead = "a later branch"
+        assert f"{BEHIND}, which hold {lead}" in caplog.text
 
 
 @pytest.mark.slow
 @virtual
-async def test_earlier_branch_with_higher_revisions_is_not_ahead_of_the_survivor(
+async def test_other_cluster_in_the_location_is_not_ahead_of_a_sole_member(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     async with BackedUpSite(tmp_path, 1) as site:
-        file = await begin(site)
-        for step in (HOUR, -HOUR):
-            await site.lose_all_disks()
-            site.step_clocks(step)
-            await restore(site, source=file)
-            await site.back_up()
-        await site.machines[0].kill()
-        await site.start("--force-new-cluster")
+        file, (original,) = await begin(site), site.machines
+        site.move()
+        await restore(site, source=file)  # A staging copy, with higher revisions
+        await site.back_up()
+        site.move()
+        revision, _ = await write(site)
+        await site.back_up()
+        await original.kill()
+        await site.start(FORCE)
         assert BEHIND not in caplog.text
+        assert original.state.revision == revision
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("bump", ["", "7", "clock"])
+@virtual
+async def test_forced_cluster_takes_a_step_or_the_clock(tmp_path: Path, bump: str) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        site.flags = []
+        site.step_clocks(IN_2026 - site.now)
+        await site.start()
+        revision, index = await write(site)
+        survivor = site.leader
+        for machine in site.machines:
+            await machine.kill()
+        await site.start(FORCE, f"{FORCE}-bump-revision={bump}", only=[survivor])
+        if bump == "clock":
+            assert_at_floor(site)
+        else:
+            step = int(bump or SKIPPED_REVISIONS) + 1
+            # As in etcd, changes to the members raise the v2 index.
+            assert await write(site) == (revision + step, pytest.approx(index + step + 5, abs=5))
 
 
 @pytest.mark.slow
 @virtual
-async def test_leftover_force_flag_forces_again_only_if_writes_were_lost(tmp_path: Path) -> None:
+async def test_force_flag_on_a_sole_member_acts_only_if_writes_were_lost(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     async with BackedUpSite(tmp_path, 1) as site:
         await begin(site)
         (machine,) = site.machines
-        await machine.kill()
-        await site.start("--force-new-cluster")
-        assert_at_floor(site)
         revision, _ = await write(site)
         await site.back_up()
         old_disk = await machine.save_disk()
-        await site.start("--force-new-cluster")
-        assert (machine.state.revision, machine.state.store.compact_revision + 1) == (revision,) * 2
+        await site.start(FORCE)
+        assert (machine.state.revision, IGNORED in caplog.text) == (revision, True)
+        assert machine.state.store.range(RangeRequest(b"old", revision=2)).kvs
         seen = await write(site)
         await site.back_up()
         await machine.mount(old_disk)
         await asyncio.sleep(1)
-        await site.start("--force-new-cluster")
-        assert_lost(site, seen)
+        await site.start(FORCE)
+        assert_one_step_above(site, seen)
+        revision, _ = await write(site)
+        await machine.kill()
+        await site.start(FORCE)
+        assert machine.state.revision == revision
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("sign", ["outdated", "copy"])
+@virtual
+async def test_sole_member_without_backups_is_forced_if_its_data_is_known_to_be_old(
+    tmp_path: Path, sign: str
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        site.flags, (machine,) = [], site.machines
+        await site.start()
+        seen = await write(site)
+        old_disk = await machine.save_disk()
+        if sign == "copy":
+            await machine.wipe()
+            ctl("backup", "--data-dir", old_disk, "--backup-dir", machine.directory)
+        else:
+            raft.DiskStorage.mark_outdated(raft.StorageConfig(machine.directory))
+        await site.start(FORCE)
+        assert_one_step_above(site, seen)
 
 
 @pytest.mark.slow
@@ -313,7 +468,7 @@ async def test_leftover_force_flag_forces_again_only_if_writes_were_lost(tmp_pat
 async def test_writes_before_the_last_member_starts_get_the_right_time(tmp_path: Path) -> None:
     async with BackedUpSite(tmp_path, 3) as site:
         await begin(site)
-        await restore(site)
+        await restore(site, CLOCK)
         await site.back_up()
         await site.lose_all_disks()
         site.step_clocks(600)
@@ -340,7 +495,7 @@ async def test_forced_cluster_never_continues_the_backups_of_the_lost_one(tmp_pa
         for machine in site.machines:
             await machine.kill()
         away = site.location.rename(tmp_path / "unmounted")
-        await site.start("--force-new-cluster", only=[survivor])
+        await site.start(FORCE, only=[survivor])
         await asyncio.sleep(20)
         for _ in range(50):  # The log and its snapshot pass the lost cluster's last backup.
             await write(site)
@@ -354,15 +509,19 @@ async def test_forced_cluster_never_continues_the_backups_of_the_lost_one(tmp_pa
 
 @pytest.mark.slow
 @virtual
-async def test_leader_does_not_propose_the_revision_jump_alongside_an_older_release(
+async def test_leader_proposes_only_what_the_other_releases_understand(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with BackedUpSite(tmp_path, 3) as site:
         file = await begin(site)
-        monkeypatch.setattr("pyetcd.member.introduce", lambda _: "1.3.0")
-        await restore(site, source=file)
-        assert site.leader.state.revision == SKIPPED_REVISIONS + 2
-        assert caplog.text.count("runs an older release") == 3
+        for release, flags in (("1.3.0", [CLOCK]), ("1.4.0 branches", [])):
+            caplog.clear()
+            monkeypatch.setattr("pyetcd.member.introduce", lambda _, text=release: text)
+            await restore(site, *flags, source=file)
+            assert site.leader.state.revision == SKIPPED_REVISIONS + 2
+            assert caplog.text.count("runs an older release") == 3
+        await restore(site, CLOCK, source=file)
+        assert_at_floor(site)
 
 
 @pytest.mark.slow
@@ -373,13 +532,13 @@ async def test_member_serves_only_after_a_snapshot_has_compacted_the_branch_entr
     async with BackedUpSite(tmp_path, 1) as site:
         await begin(site)
         (machine,) = site.machines
-        await machine.kill()
+        await site.lose_all_disks()
+        site.restore(CLOCK)
         with monkeypatch.context() as busy:
             busy.setattr(raft.Node, "save_snapshot", lambda *_: False)
-            machine.flags = [*site.flags, "--force-new-cluster"]
             machine.start()
             await asyncio.sleep(10)
-            assert machine.state.revision > SKIPPED_REVISIONS
+            assert machine.state.revision > 10**12
             assert not machine.is_voter
         await site.until(lambda: machine.is_voter)
         await machine.kill()
@@ -395,26 +554,27 @@ async def test_member_serves_only_after_a_snapshot_has_compacted_the_branch_entr
 async def test_own_revision_bounds_a_forced_member_with_a_slow_clock_and_no_backups(
     tmp_path: Path,
 ) -> None:
-    async with BackedUpSite(tmp_path, 1) as site:
+    async with BackedUpSite(tmp_path, 3) as site:
         await begin(site)
-        await restore(site)
-        seen = await write(site)
-        await site.machines[0].kill()
+        await restore(site, CLOCK)
+        seen, survivor = await write(site), site.leader
+        for machine in site.machines:
+            await machine.kill()
         shutil.rmtree(site.location)
         site.step_clocks(-HOUR)
-        await site.start("--force-new-cluster")
-        assert min(await write(site)) > max(seen) + SKIPPED_REVISIONS // 2
+        await site.start(FORCE, only=[survivor])
+        assert_one_step_above(site, seen)
 
 
 @pytest.mark.slow
 @virtual
-async def test_duplicate_start_branch_command_changes_nothing(tmp_path: Path) -> None:
+async def test_duplicate_command_changes_nothing(tmp_path: Path) -> None:
     """A leader proposes the command again if its first proposal times out."""
     async with BackedUpSite(tmp_path, 1) as site:
         await begin(site)
         await restore(site)
         revision, index = await write(site)
-        await site.propose(StartBranch(site.leader.server.wall_clock(), 2, 0))
+        await site.propose(RaiseRevisions(Bump(2, 2), 0, site.leader.server.wall_clock(), 0))
         assert await write(site) == (revision + 1, index + 1)
 
 
@@ -451,36 +611,15 @@ async def test_automatic_restore_exceeds_a_replaced_branch_that_is_ahead_of_the_
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("is_copy", [True, False])
-@virtual
-async def test_second_force_starts_a_branch_unless_the_flag_was_just_left_on(
-    tmp_path: Path, is_copy: bool
-) -> None:
-    async with BackedUpSite(tmp_path, 1) as site:
-        await begin(site)
-        (machine,) = site.machines
-        await machine.kill()
-        site.flags = []  # No backups reveal the lost writes.
-        await site.start("--force-new-cluster")
-        old_disk = await machine.save_disk()
-        await site.start()
-        seen = await write(site)
-        await (machine.mount(old_disk) if is_copy else machine.kill())
-        await asyncio.sleep(1)
-        await site.start("--force-new-cluster")
-        assert_lost(site, seen)
-
-
-@pytest.mark.slow
 @virtual
 async def test_forcing_a_restored_directory_that_never_ran_starts_at_the_floor(
     tmp_path: Path,
 ) -> None:
     async with BackedUpSite(tmp_path, 3) as site:
         await begin(site)
-        await restore(site)
+        await restore(site, CLOCK)
         await site.back_up()
         await site.lose_all_disks()
         site.restore()  # The directories are now ahead of the floor.
-        await site.start("--force-new-cluster", only=site.machines[:1])
+        await site.start(FORCE, only=site.machines[:1])
         assert_at_floor(site)

@@ -28,7 +28,7 @@ from pyetcd.maintenance.archive.wrong_path import reject_parent, require_empty
 from pyetcd.maintenance.backup import digest_of, new_identities, skip_past
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.etcd.files import Data
-from pyetcd.maintenance.reading import read
+from pyetcd.maintenance.reading import read_with_origin
 from pyetcd.parsers.backup_location import S3Url, parse_backup_location
 from pyetcd.parsers.moment import parse_moment, show_moment, show_with_offset
 from pyetcd.parsers.urls import UrlsMap
@@ -159,13 +159,13 @@ def read_source(
     elif source.is_dir() and not _is_one_backup(source):
         reject_parent(open_location(source))
     with local_path(source) as path, progress("reading", path) as reading:
-        data = read(
+        data, cluster_id = read_with_origin(
             path,
             skip_hash_check=goal.skip_hash_check,
             keeps_history=goal.keeps_history,
             progress=reading,
         )
-        return _with_evidence(source, Found(source, data, digest_of(path), 0, 0))
+        return _with_evidence(source, Found(source, data, digest_of(path), cluster_id, 0))
 
 
 def _with_evidence(source: Path | S3Url, found: Found) -> Found:

@@ -18,6 +18,7 @@ from pyetcd.maintenance.etcd.files import (
     Data,
     ignore,
     is_snapshot_file,
+    open_snapshot_file,
     read_data_dir,
     read_snapshot_file,
 )
@@ -26,6 +27,7 @@ from pyetcd.server.apply import Applier
 from pyetcd.server.consistency_check import Diverged
 from pyetcd.server.membership import Member, Membership
 from pyetcd.v2.state import V2State
+from pyetcd.v3.machine.database import read_cluster_id
 from pyetcd.v3.machine.state import V3State
 
 log = logging.getLogger(__name__)
@@ -59,13 +61,24 @@ class MemberData(NamedTuple):
     v3: V3State
 
 
-def read(
+class Source(NamedTuple):
+    data: Data
+    # The cluster that wrote the data, or 0 for etcd and for snapshots of releases up to 1.4
+    cluster_id: int = 0
+
+
+def read(path: Path, *, skip_hash_check: bool = False, progress: Progress = ignore) -> Data:
+    """Return only the data of `read_with_origin`."""
+    return read_with_origin(path, skip_hash_check=skip_hash_check, progress=progress).data
+
+
+def read_with_origin(
     path: Path,
     *,
     skip_hash_check: bool = False,
     keeps_history: bool = True,
     progress: Progress = ignore,
-) -> Data:
+) -> Source:
     """Read a backup file or data directory written by pyetcd or etcd.
 
     Unless `skip_hash_check` is set, an etcd snapshot must end with a valid checksum. Without
@@ -88,12 +101,14 @@ def read(
         raise BackupError(f"{path} is empty; copy it again, or restore another backup")
     try:
         if is_snapshot_file(path):
-            return read_snapshot_file(
+            data = read_snapshot_file(
                 path,
                 skip_hash_check=skip_hash_check,
                 keeps_history=keeps_history,
                 progress=progress,
             )
+            with open_snapshot_file(path, skip_hash_check=True) as database:
+                return Source(data, read_cluster_id(database))
     except (raft.UnknownFormat, ValueError) as error:
         raise unreadable(path, error) from None
     try:
@@ -103,10 +118,18 @@ def read(
         raise unreadable(path, error) from None
 
 
-def _load(meta: raft.SnapshotMeta, chunks: Iterator[bytes]) -> Data:
+def _load(meta: raft.SnapshotMeta, chunks: Iterator[bytes]) -> Source:
     v2, v3 = V2State(), V3State()
-    Applier([v2, v3], Membership(0), NoObserver()).restore(meta, chunks)
-    return meta, v2, v3
+    applier = Applier([v2, v3], Membership(0), NoObserver())
+    applier.restore(meta, chunks)
+    return Source((meta, v2, v3), _origin(applier, meta.index))
+
+
+def _origin(applier: Applier, last_index: int) -> int:
+    """Return the cluster's ID, or its predecessor's if the data is a copy that never ran."""
+    ancestry = applier.ancestry
+    is_copy = ancestry is not None and ancestry.raft_index == last_index
+    return ancestry.cluster_id if ancestry is not None and is_copy else applier.cluster.id
 
 
 def with_progress(chunks: Iterator[bytes], progress: Progress) -> Iterator[bytes]:
@@ -127,16 +150,17 @@ def unreadable(path: Path, error: Exception) -> BackupError:
     )
 
 
-def _read_directory(path: Path, progress: Progress, *, keeps_history: bool) -> Data:
+def _read_directory(path: Path, progress: Progress, *, keeps_history: bool) -> Source:
     directory = _find_member(path)
     storage = raft.StorageConfig(directory)
     if _has_files(storage.wal_path, "*.wal", _LOG):
-        _, last, _, v2, v3 = read_member(storage, progress)
-        return raft.SnapshotMeta(last.index, last.term, raft.Configuration(), last.time), v2, v3
+        _, last, applier, v2, v3 = read_member(storage, progress)
+        meta = raft.SnapshotMeta(last.index, last.term, raft.Configuration(), last.time)
+        return Source((meta, v2, v3), _origin(applier, last.index))
     if _has_files(storage.snapshot_path, "*.snap", _SNAPSHOT):
         return despite_deletions(lambda: _read_without_log(storage, progress))
     try:
-        return read_data_dir(directory, progress, keeps_history=keeps_history)
+        return Source(read_data_dir(directory, progress, keeps_history=keeps_history))
     except (raft.UnknownFormat, ValueError) as error:
         raise BackupError(f"cannot read {directory}: {error}") from None
 
@@ -169,7 +193,7 @@ def _has_files(directory: Path, pattern: str, beginning: bytes) -> bool:
     )
 
 
-def _read_without_log(storage: raft.StorageConfig, progress: Progress) -> Data:
+def _read_without_log(storage: raft.StorageConfig, progress: Progress) -> Source:
     snapshots = raft.inspect_storage(storage).snapshots
     if not snapshots:
         raise BackupError(f"{storage.directory} has no log, and only damaged snapshots")

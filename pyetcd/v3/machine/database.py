@@ -3,7 +3,8 @@
     key      revision (8 bytes), "_", sub-revision (8 bytes), and "t" if it is a deletion;
              the value is a `KeyValue`
     lease    lease ID (8 bytes); the value is a `Lease`
-    meta     the index and term of the last applied entry, and the compacted revision
+    meta     the index and term of the last applied entry, the compacted revision, and the
+             ID of the pyetcd cluster that saved the file
     auth, authUsers, authRoles
              whether auth is enabled, and its revision; a `User` or `Role` by name
     members, members_removed
@@ -53,6 +54,7 @@ _LEASE_ID: Final = Struct(">q")
 _MAX_NUMBER: Final = 2**62
 # The keys in the `meta` bucket that hold the compacted revision
 _COMPACTIONS: Final = (b"scheduledCompactRev", b"finishedCompactRev")
+_CLUSTER_ID: Final = b"pyetcdClusterID"
 _mod_revision: Final = attrgetter("mod_revision")
 # The number of keys to sort or merge per step (about 1 ms of work)
 _SORTED_KEYS: Final[StepSize] = 2000
@@ -111,6 +113,8 @@ class DatabaseFile:
             b"alarm": [],
             b"cluster": [],
         }
+        if v2 is not None:
+            buckets[b"meta"].append((_CLUSTER_ID, _NUMBER.pack(cluster.id)))
         sources: dict[bytes, Callable[[], Iterable[Row]]] = {
             name: partial(sorted, rows) for name, rows in buckets.items()
         }
@@ -234,6 +238,11 @@ def read_applied(database: Database) -> tuple[int, int]:
     rows = dict(database.rows(b"meta"))
     index, term = (rows.get(name, b"") for name in (b"consistent_index", b"term"))
     return _read_number(index), _read_number(term)
+
+
+def read_cluster_id(database: Database) -> int:
+    """Return the ID of the pyetcd cluster that the data came from, or 0 if none is recorded."""
+    return int.from_bytes(dict(database.rows(b"meta")).get(_CLUSTER_ID, b"")[: _NUMBER.size])
 
 
 def read_compact_revision(database: Database) -> int:

@@ -373,7 +373,7 @@ async def test_forcing_a_disk_of_any_earlier_branch_warns(
         await machine.mount(old_disk)
         caplog.clear()
         await site.start(FORCE)
-        lead = "a later branch"
+        lead = "cluster" if recoveries == ("file",) else "a later branch"
         assert f"{BEHIND}, which hold {lead}" in caplog.text
 
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
-from pyetcd.maintenance.reading import read
+from pyetcd.maintenance.reading import read, read_member
 from pyetcd.server.apply import Applier
 from pyetcd.server.revision_floor import SKIPPED_REVISIONS
 from pyetcd.v2 import commands as v2_commands
@@ -23,8 +23,10 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
 )
 from pyetcd.v3.store.watch import RangeWatcher
+from raft import StorageConfig
 from tests.pyetcd.maintenance import sources
 from tests.pyetcd.maintenance.archive.machines import ctl, without_threads
+from tests.pyetcd.maintenance.sample_member import IDENTITY
 
 # The flags of each revision option, and how far it raises the revision at least
 OPTIONS = {
@@ -186,3 +188,14 @@ def test_members_with_and_without_history_are_different_clusters(tmp_path: Path)
         for name, flags in {"moved": ["--bump-revision=0"], "restored": []}.items()
     }
     assert len(first_lines) == 2
+
+
+@pytest.mark.parametrize("save", sources.SOURCES, ids=lambda save: save.__name__)
+def test_restore_records_the_cluster_that_its_source_came_from(save, tmp_path: Path) -> None:
+    """A copy that never ran passes on the ID of its own source."""
+    source = save(tmp_path / "source", sources.log_of(SAMPLE))
+    for target in (tmp_path / "first", tmp_path / "second"):
+        assert ctl("snapshot", "restore", source, "--data-dir", target).status == 0
+        source = target
+    ancestry = read_member(StorageConfig(source)).applier.ancestry
+    assert ancestry.cluster_id == (0 if save.__name__.startswith("etcd") else IDENTITY.cluster_id)

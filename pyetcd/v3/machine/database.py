@@ -54,7 +54,9 @@ _LEASE_ID: Final = Struct(">q")
 _MAX_NUMBER: Final = 2**62
 # The keys in the `meta` bucket that hold the compacted revision
 _COMPACTIONS: Final = (b"scheduledCompactRev", b"finishedCompactRev")
-_CLUSTER_ID: Final = b"pyetcdClusterID"
+# The key and the value for the saving cluster's ID, log index and revision
+_ORIGIN_KEY: Final = b"pyetcdOrigin"
+_ORIGIN: Final = Struct(">QQQ")
 _mod_revision: Final = attrgetter("mod_revision")
 # The number of keys to sort or merge per step (about 1 ms of work)
 _SORTED_KEYS: Final[StepSize] = 2000
@@ -114,7 +116,9 @@ class DatabaseFile:
             b"cluster": [],
         }
         if v2 is not None:
-            buckets[b"meta"].append((_CLUSTER_ID, _NUMBER.pack(cluster.id)))
+            buckets[b"meta"].append(
+                (_ORIGIN_KEY, _ORIGIN.pack(cluster.id, raft_index, store.revision))
+            )
         sources: dict[bytes, Callable[[], Iterable[Row]]] = {
             name: partial(sorted, rows) for name, rows in buckets.items()
         }
@@ -241,8 +245,14 @@ def read_applied(database: Database) -> tuple[int, int]:
 
 
 def read_cluster_id(database: Database) -> int:
-    """Return the ID of the pyetcd cluster that the data came from, or 0 if none is recorded."""
-    return int.from_bytes(dict(database.rows(b"meta")).get(_CLUSTER_ID, b"")[: _NUMBER.size])
+    """Return the ID of the pyetcd cluster that saved a file, or 0. Raises ValueError if corrupt."""
+    row = dict(database.rows(b"meta")).get(_ORIGIN_KEY, b"")
+    if len(row) != _ORIGIN.size:
+        return 0
+    cluster_id, raft_index, revision = _ORIGIN.unpack(row)
+    # etcd keeps the row when it continues from the file, although its history is then its own.
+    is_current = (raft_index, revision) == (read_applied(database)[0], read_revision(database))
+    return int(cluster_id) if is_current else 0
 
 
 def read_compact_revision(database: Database) -> int:

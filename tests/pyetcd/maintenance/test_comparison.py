@@ -8,12 +8,13 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from pyetcd.maintenance.etcd.files import open_snapshot_file
 from pyetcd.maintenance.reading import read, read_member
 from pyetcd.server.apply import Applier
 from pyetcd.server.revision_floor import SKIPPED_REVISIONS
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v2.state import V2State
-from pyetcd.v3.machine import commands
+from pyetcd.v3.machine import commands, database
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import (
     DeleteRangeRequest,
@@ -199,3 +200,14 @@ def test_restore_records_the_cluster_that_its_source_came_from(save, tmp_path: P
         source = target
     ancestry = read_member(StorageConfig(source)).applier.ancestry
     assert ancestry.cluster_id == (0 if save.__name__.startswith("etcd") else IDENTITY.cluster_id)
+
+
+@pytest.mark.parametrize("moved_on", ["read_applied", "read_revision"])
+def test_file_that_etcd_has_continued_no_longer_identifies_its_first_cluster(
+    moved_on: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise, `snapshot prune` takes that cluster's later writes for restored ones."""
+    file = sources.snapshot_file(tmp_path / "file", sources.log_of(SAMPLE))
+    monkeypatch.setattr(database, moved_on, lambda _: (99, 1) if "applied" in moved_on else 99)
+    with open_snapshot_file(file) as opened:
+        assert database.read_cluster_id(opened) == 0

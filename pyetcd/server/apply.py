@@ -51,6 +51,7 @@ from pyetcd.server.membership import Member, Membership, MembershipError
 from pyetcd.server.readers import Pin
 from pyetcd.server.request_ids import peek_request_id
 from pyetcd.server.revision_floor import (
+    MAX_FLOOR,
     SKIPPED_REVISIONS,
     Bump,
     Revisions,
@@ -423,7 +424,7 @@ class Applier:
         if not self._may_start_branch(command.forced_term):
             return
         bump, floor = Bump(*command.bump), command.floor
-        current = Revisions(self.states[0].revision, self.states[1].revision)
+        current = Revisions(*(state.revision for state in self.states))
         if command.forced_term:
             pending = self.pending_bump
             bump = bump.above(current) if pending is None else bump.merge(pending)
@@ -467,8 +468,8 @@ class Applier:
         return bool(forced_term) or self._is_unused()
 
     def _continue_at(self, first: Revisions, now: int, clock: int, *, started_at: int) -> None:
-        self.states[0].start_branch(first.v2_index, now, clock)
-        self.states[1].start_branch(first.revision, now, clock)
+        for state, revision in zip(self.states, first, strict=False):
+            state.start_branch(revision, now, clock)
         if self.ancestry is not None:
             record = self.ancestry.requesting(None)
             self.ancestry = record._replace(first_revision=first.revision, started_at=started_at)
@@ -632,7 +633,7 @@ def _check_member(command: Any) -> None:
 def _check_raise(command: Any) -> None:
     Bump.decode(command.bump)
     # `--force-new-cluster` writes its entry directly, so a proposal is never forced.
-    is_in_range = 0 <= command.clock < 2**63 and 0 <= command.floor <= MAX_OLD_FLOOR
+    is_in_range = 0 <= command.clock < 2**63 and 0 <= command.floor <= MAX_FLOOR
     if command.forced_term or not is_in_range:
         raise BadCommand(f"{command} has an invalid clock, floor or term")
 

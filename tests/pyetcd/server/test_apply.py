@@ -5,7 +5,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 import msgpack
 import pytest
-from hypothesis import given, settings
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from pyetcd.scheduler import SLICE_SECONDS
@@ -259,6 +259,8 @@ COMMANDS = st.one_of(
 @pytest.mark.every_build
 @settings(deadline=None, max_examples=200)
 @given(st.lists(COMMANDS, max_size=8))
+@example([RaiseRevisions((1, 1, 0, True), 5, 5, 0)])
+@example([StartBranch(5, 1, 0)])
 def test_every_accepted_proposal_can_be_applied(commands: list[Command]):
     """Whatever its fields contain. The resulting state can be restored, too."""
     world = World()

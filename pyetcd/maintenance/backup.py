@@ -222,10 +222,10 @@ def skip_past(later_revisions: int, salt: str, step: int = SKIPPED_REVISIONS) ->
     rounded to a multiple of `step` so that all machines agree on it, even if the old cluster is
     still backing up changes while they restore.
     """
-    if not step:
-        # Other IDs keep these members apart from any that were restored with a compacted history.
-        return 0, f"{salt}+0"
-    steps = (later_revisions + step // 2) // step + 1
+    steps = (later_revisions + step // 2) // step + 1 if step else 0
+    # Members that skip different amounts must get different IDs, or their revisions would diverge.
+    if step != SKIPPED_REVISIONS:
+        return steps * step, f"{salt}+{steps}x{step}"
     return steps * step, salt if steps == 1 else f"{salt}+{steps}"
 
 

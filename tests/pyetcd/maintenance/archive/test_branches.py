@@ -306,11 +306,12 @@ def test_log_index_breaks_a_tie_between_locations_with_the_same_revision() -> No
 @pytest.mark.parametrize(
     ("later", "step", "expected"),
     [
-        (0, 1000, (1000, "salt")),
-        (499, 1000, (1000, "salt")),
-        (990, 1000, (2000, "salt+2")),
-        (1499, 1000, (2000, "salt+2")),
-        (5000, 0, (0, "salt+0")),
+        (0, 10**9, (10**9, "salt")),
+        (10**9, 10**9, (2 * 10**9, "salt+2")),
+        (499, 1000, (1000, "salt+1x1000")),
+        (990, 1000, (2000, "salt+2x1000")),
+        (1499, 1000, (2000, "salt+2x1000")),
+        (5000, 0, (0, "salt+0x0")),
     ],
 )
 def test_restore_skips_revisions_in_whole_steps_with_a_margin(

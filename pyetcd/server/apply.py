@@ -444,6 +444,11 @@ class Applier:
                 "revisions now exceed 2^31, so clients that keep them in 32 bits will fail; see"
                 " docs/restore.md"
             )
+        elif exceeds_32_bits(max(first), max(first) + SKIPPED_REVISIONS):
+            log.warning(
+                "the next restore or forced start will take revisions past 2^31 unless it uses a"
+                " smaller step, which matters to clients that keep them in 32 bits"
+            )
         self._continue_at(first, now, command.clock, started_at=command.clock)
 
     def _start_branch(self, command: StartBranch, now: int, user: str) -> None:

@@ -103,6 +103,7 @@ async def test_restore_continues_one_step_above_the_backups_of_its_members(
             assert (forecast.NO_EVIDENCE in remarks) == (source is file)
             # The third step crosses 2^31, and only a restore from the location can foresee that.
             assert (forecast.TOO_LARGE in remarks) == (number == 2)
+            assert ("will take revisions past 2^31" in caplog.text) == (number >= 1)
             assert ("exceed 2^31" in caplog.text) == (number >= 2)
         assert not site.metric("restore_ambiguous")
 

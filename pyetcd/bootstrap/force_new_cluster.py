@@ -17,7 +17,7 @@ from pyetcd.server import commands
 from pyetcd.server.ancestry import FORCED, Ancestry, find_ancestry
 from pyetcd.server.apply import decode_head
 from pyetcd.server.membership import Membership
-from pyetcd.server.revision_floor import Bump, floor_at
+from pyetcd.server.revision_floor import JUMPED, Bump, floor_at
 
 log = logging.getLogger(__name__)
 
@@ -34,9 +34,9 @@ async def force_new_cluster(
 ) -> None:
     """Remove the other members and start a new branch, in the log and in `recovered`.
 
-    A sole member stays as it is unless something shows that it has lost writes. `was_outdated` says
-    that the log was marked as an old copy. Raises BootstrapError if another member is running, or
-    if the log lacks this member.
+    A sole member stays as it is, unless something shows that it has lost writes or `bump` asks for
+    its first jump to the floor. `was_outdated` says that the log was marked as an old copy. Raises
+    BootstrapError if another member is running, or if the log lacks this member.
     """
     alone = stand_alone(recovered, identity.member_id)
     if alone is not None:
@@ -53,7 +53,8 @@ async def force_new_cluster(
     if backups.advice:
         log.error("--force-new-cluster: %s", backups.advice)
     has_lost_writes = was_outdated or backups.needs_branch or _is_unused_copy(ancestry, last.index)
-    if alone is None and not has_lost_writes:
+    awaits_floor = bump.asks_for_floor and (ancestry is None or ancestry.first_revision < JUMPED)
+    if alone is None and not has_lost_writes and not awaits_floor:
         # Do not cancel every watch and drop the history just because the flag was left on.
         log.warning(
             "ignoring --force-new-cluster, because this is the only member and nothing shows that"

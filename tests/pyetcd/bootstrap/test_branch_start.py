@@ -624,3 +624,17 @@ async def test_forcing_a_restored_directory_that_never_ran_starts_at_the_floor(
         site.restore()  # The directories are now ahead of the floor.
         await site.start(FORCE, only=site.machines[:1])
         assert_at_floor(site)
+
+
+@pytest.mark.slow
+@virtual
+async def test_sole_member_jumps_to_the_floor_on_request_but_only_once(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await begin(site)
+        revisions = set()
+        for _ in range(2):
+            await site.machines[0].kill()
+            await site.start(FORCE, f"{FORCE}-bump-revision=clock")
+            revisions.add(site.leader.state.revision)
+        assert_at_floor(site)
+        assert len(revisions) == 1

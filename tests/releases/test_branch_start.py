@@ -38,13 +38,13 @@ def test_older_release_joins_and_takes_over_restored_and_forced_clusters(
             member.command = command
             member.start()
 
-    def restore() -> None:
+    def restore(*options: str) -> None:
         urls = ",".join(f"{member.name}={member.peer_url}" for member in cluster.members)
         for member in cluster.members:
             member.kill()
             shutil.rmtree(member.data_dir)
             target = ["--name", member.name, "--data-dir", str(member.data_dir)]
-            flags = ["--initial-cluster", urls, "--bump-revision=clock"]
+            flags = ["--initial-cluster", urls, *options]
             assert run(["snapshot", "restore", snapshot, *flags, *target]) == 0
 
     def write_everywhere() -> int:
@@ -59,7 +59,7 @@ def test_older_release_joins_and_takes_over_restored_and_forced_clusters(
         assert run(["--endpoints", first.client_url, "snapshot", "save", snapshot]) == 0
 
         # Of the members that take part in the first start, one of 1.3 prevents the jump.
-        restore()
+        restore("--bump-revision=clock")
         start(old, third)
         start(COMMAND, first)
         first.wait_serving()
@@ -72,7 +72,7 @@ def test_older_release_joins_and_takes_over_restored_and_forced_clusters(
         first.wait_serving()
         second.wait_serving()
         start(old, third)
-        assert write_everywhere() > ABOVE_THE_CLOCK_OF_2026
+        assert 10**9 < write_everywhere() < 2 * 10**9
         first.kill()
         second.kill()
         start(old, first, second)

@@ -95,7 +95,7 @@ class Machine:
         """Stop the machine, copy its data directory, and return the path to the copy."""
         await self.kill()
         copy = self.directory.with_suffix(f".{self._rng.getrandbits(32):x}")
-        return shutil.copytree(self.directory, copy)
+        return shutil.copytree(self.directory, copy, symlinks=True)
 
     async def mount(self, copy: Path) -> None:
         """Stop the machine and replace its data directory with an earlier copy."""

@@ -638,3 +638,57 @@ async def test_sole_member_jumps_to_the_floor_on_request_but_only_once(tmp_path:
             revisions.add(site.leader.state.revision)
         assert_at_floor(site)
         assert len(revisions) == 1
+
+
+@pytest.mark.slow
+@virtual
+async def test_leader_waits_briefly_for_the_evidence_of_a_late_member(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        file = await begin(site)
+        await restore(site, source=file)
+        seen = await write(site)
+        await site.back_up()
+        await site.lose_all_disks()
+        site.restore(source=file)
+        *early, late = site.machines
+        for machine in early:
+            machine.flags = []
+            machine.start()
+        await site.until(lambda: any(each.server and each.server.is_leader for each in early))
+        await asyncio.sleep(0.5)
+        await site.start(only=[late])
+        await site.until(lambda: all(machine.is_voter for machine in early))
+        assert_one_step_above(site, seen)
+
+
+@pytest.mark.slow
+@virtual
+async def test_forcing_a_restored_member_that_never_ran_exceeds_its_lost_peers(
+    tmp_path: Path,
+) -> None:
+    async with BackedUpSite(tmp_path, 3) as site:
+        file, site.flags = await begin(site), []
+        await site.lose_all_disks()
+        site.restore(source=file)
+        await site.start(only=site.machines[:2])
+        seen = await write(site)
+        for machine in site.machines[:2]:
+            await machine.wipe()
+        await site.start(FORCE, only=site.machines[2:])
+        assert_one_step_above(site, seen)
+
+
+@pytest.mark.slow
+@virtual
+async def test_sole_member_is_forced_if_only_change_files_are_ahead_of_it(tmp_path: Path) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await begin(site)
+        await restore(site)
+        await site.back_up()
+        old_disk = await site.machines[0].save_disk()
+        await site.start()
+        seen = await write(site)
+        await site.back_up()
+        await site.machines[0].mount(old_disk)
+        await site.start(FORCE)
+        assert_one_step_above(site, seen)

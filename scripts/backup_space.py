@@ -1,8 +1,9 @@
 """Checks that backups never stop the writes of a cluster whose disks are small.
 
 Three members run with the settings of `pyetcd init`, each with its data and backups on one tmpfs.
-A client overwrites a few keys until it has written several times the size of a disk. The members are
-then killed, and each one's backups must restore the last second of writes. Requires root.
+A client overwrites a few keys until it has written several times the size of a disk.
+The members are then killed, and each one's backups must restore the last second of writes.
+Requires root.
 """
 
 import argparse

@@ -396,8 +396,11 @@ def test_proxy_and_members_expose_the_documented_metrics(reader: Reader, tmp_pat
     }
     named = set(re.findall(r"\b(?:pyetcd|etcd|process)_[a-z_]+[a-z]\b", MONITORING))
     assert len(named) >= 3
-    # This one requires --backup-dir.
-    assert named - shown <= {"pyetcd_backup_restore_ambiguous"}
+    # These require --backup-dir.
+    assert named - shown <= {
+        "pyetcd_backup_restore_ambiguous",
+        "pyetcd_backup_shortened_to_timestamp_seconds",
+    }
 
 
 @pytest.mark.slow

@@ -163,8 +163,9 @@ fix: $(TOOLS)
 golden: $(TOOLS)
 	$(PYTEST) -q -m "not slow" --rewrite
 
-# Simulates raft alone, then whole clusters, then locks, leases and watches, then bootstraps. With SEED=8812, each of
-# these three targets replays one run and prints what happens. See tests/faults.md.
+# Simulates raft alone, then whole clusters, then locks, leases and watches, then bootstraps.
+# With SEED=8812, each of these three targets replays one run and prints what happens.
+# See tests/faults.md.
 sim: $(RUNTIME)
 	$(BIN)/python -m raft.sim $(if $(SEED),$(SEED),--seeds 200)
 	$(if $(SEED),,$(BIN)/python -m tests.raft.consensus.link_patterns)

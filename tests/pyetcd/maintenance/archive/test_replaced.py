@@ -67,6 +67,15 @@ def test_only_a_successor_on_other_machines_postpones_the_deletion_by_five_minut
     assert (bool(plan.kept), bool(plan.deletions)) == (is_postponed, not is_postponed)
 
 
+def test_damaged_branch_is_kept_unless_the_records_show_that_it_is_an_ancestor() -> None:
+    # `skip_replays` makes every branch appear damaged. Only its address relates this one to OLD.
+    current = [recorded(backup(5000, cluster=2), OLD[-1], parent=9)]
+    plan = plan_deletions(Branches(Storage(), Listing([OLD, current], {})), [], math.inf)
+    ((kept, reason),) = plan.kept
+    assert (kept, plan.deletions) == (OLD, [])
+    assert "nothing shows that the current cluster descends from it" in reason
+
+
 def test_new_successor_does_not_postpone_the_deletion_if_an_older_one_exists() -> None:
     earlier = [recorded(backup(3000, cluster=2, url="b"), OLD[-1], parent=1)]
     current = [recorded(backup(5000, cluster=3, url="c"), OLD[-1], earlier[-1], parent=2)]

@@ -151,6 +151,12 @@ def test_ancestor_never_replaces_a_branch_of_release_1_3_whose_clock_was_behind(
     assert current(parent, restored("b", 3, 100, parent=2, first_revision=0)) == ["b", "a"]
 
 
+def test_cluster_that_release_1_3_forced_twice_is_not_mistaken_for_its_own_ancestor() -> None:
+    first = restored("a", 1, 300, ancestry=Ancestry(1, 4, 2, 0))
+    second = restored("b", 1, 400, ancestry=Ancestry(1, 15, 3, 0))
+    assert current(first, second) == ["b"]
+
+
 def test_recorded_order_overrides_a_wrong_clock_unless_the_old_cluster_kept_running() -> None:
     seen, new = OLD._replace(location="new"), restored("new", 2, 50, follows=(OLD.file,))
     assert current(OLD, seen, new) == ["new"]

@@ -100,18 +100,20 @@ class MemoryGuard:
             text = f"the memory of this machine is {plan.machine >> 20} MiB"
         else:
             text = f"the memory limit of this container is {plan.limit >> 20} MiB"
-        text += f", which leaves %d MiB for --%s: %s; raise {budget.memory_setting}"
-        text += ", or remove the flag"
+        text += ", which leaves %d MiB for --%s: %s, or remove the flag"
+        remedy = f"raise {budget.memory_setting}"
         if config.is_quota_given and plan.limit < UNLIMITED and capacity < budget.configured_quota:
             effect = (
                 "the data can exhaust the memory" if plan.machine else "the lower quota applies"
             )
-            log.warning(text, capacity >> 20, "quota-backend-bytes", effect)
+            advice = f"{effect}; {remedy}"
+            if budget.configured_quota == UNLIMITED:  # No amount of memory would be enough.
+                advice = f"{effect}; replace {config.quota_bytes} (no limit) with a quota that fits"
+            log.warning(text, capacity >> 20, "quota-backend-bytes", advice)
         left = plan.connections + max(capacity - budget.quota, 0)
         if config.is_connection_quota_given and left < config.connection_quota_bytes:
-            log.warning(
-                text, left >> 20, "quota-connection-bytes", "clients can exhaust the memory"
-            )
+            advice = f"clients can exhaust the memory; {remedy}"
+            log.warning(text, left >> 20, "quota-connection-bytes", advice)
 
     def _follow_initial_size(self) -> None:
         self._initial.update(self._data_size(), self._plan, has_alarm=self._budget.has_alarm)

@@ -10,7 +10,7 @@ from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.errors import NO_SPACE
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
 from pyetcd.v3.services.quota import CHECK_SECONDS
-from tests.pyetcd.server.cluster import SimulatedCluster
+from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 from tests.pyetcd.server.container import Container
 from tests.pyetcd.v3.services.clients import Client
 
@@ -90,12 +90,19 @@ def test_large_machine_changes_nothing(tmp_path, caplog):
     assert not any((tmp_path / "member").iterdir())
 
 
-@pytest.mark.parametrize("quota", ["2GiB", "-1"])
-def test_log_explains_the_plan_and_warns_of_a_quota_that_does_not_fit(quota, caplog):
+@pytest.mark.parametrize(
+    ("quota", "remedy"),
+    [
+        ("2GiB", "raise the machine's memory"),
+        ("-1", "replace -1 (no limit) with a quota that fits"),
+    ],
+)
+def test_log_explains_the_plan_and_warns_of_a_quota_that_does_not_fit(quota, remedy, caplog):
     caplog.set_level(logging.INFO, memory_guard.__name__)
     Container(SimulatedCluster(1).leader, None, f"--quota-backend-bytes={quota}", machine=350 * MIB)
     assert "plan for a machine with 350 MiB, less 128 MiB for the system" in caplog.text
     assert "machine is 350 MiB, which leaves 134 MiB for --quota-backend-bytes" in caplog.text
+    assert f"the data can exhaust the memory; {remedy}, or remove the flag" in caplog.text
 
 
 @pytest.mark.slow
@@ -151,6 +158,15 @@ def test_member_that_catches_up_accepts_the_data_if_its_machine_holds_it(
     cluster.run(5)
     assert (client.ask("KV.Put", PutRequest(b"a")) != NO_SPACE) == fits
     assert caplog.text.count("because this member already had") == 1
+
+
+def test_existing_data_stays_writable_if_the_quota_overcounts_its_v2_strings(run_on):
+    client = client_with(160_000)
+    propose(client.member, put("/a", "é" + "x" * 10_000))
+    budget = run_on(client.member).budget
+    budget.update()
+    assert budget.quota - budget.size == 12_500
+    assert client.ask("KV.Put", PutRequest(b"a")) != NO_SPACE
 
 
 def test_unusable_record_is_measured_again(run_on, tmp_path, caplog):

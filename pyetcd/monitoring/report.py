@@ -79,6 +79,8 @@ class Report:
     is_backup_missing: bool = False
     # The start of the restorable period, if a lack of space has shortened it
     backups_shortened_to: float = 0.0
+    # Whether a lack of space prevents further backups
+    are_backups_paused: bool = False
 
     @property
     def relays(self) -> dict[int, int]:
@@ -202,4 +204,5 @@ class Reporter:
             is_restore_ambiguous=bool(backup("restore_ambiguous")),
             is_backup_missing=bool(backup("missing")),
             backups_shortened_to=backup("shortened_to_timestamp_seconds"),
+            are_backups_paused=bool(backup("paused")),
         )

@@ -362,16 +362,20 @@ def _backup_issues(name: str, report: Report) -> Iterator[Issue]:
         if is_overdue(report.changes_time, 60 + 2 * report.changes_interval):
             text = f"{name} has backed up no changes {since(report.changes_time)}."
             yield Issue(WARNING, "backup", text, remedy)
-    if report.backups_shortened_to:
+    remedy = (
+        "If the backups of replaced branches take the space, delete them with `pyetcdctl snapshot"
+        " prune`. Otherwise, enlarge the disk, or move --backup-dir to another one."
+    )
+    if report.are_backups_paused:
+        text = f"{name} has paused its backups for lack of disk space."
+        yield Issue(WARNING, "backup_space", text, remedy)
+    elif report.backups_shortened_to:
         period = _duration(max(report.now - report.backups_shortened_to, 0))
-        yield Issue(
-            WARNING,
-            "backup_space",
+        text = (
             f"{name} deletes backups early for lack of disk space, so its restorable period"
-            f" starts only {period} ago.",
-            "Enlarge the disk, or move --backup-dir to another one."
-            " `pyetcdctl snapshot prune` deletes the backups of replaced branches.",
+            f" starts only {period} ago."
         )
+        yield Issue(WARNING, "backup_space", text, remedy)
 
 
 def _restore_issues(members: Sequence[Observed]) -> Iterator[Issue]:

@@ -398,6 +398,7 @@ def test_proxy_and_members_expose_the_documented_metrics(reader: Reader, tmp_pat
     assert len(named) >= 3
     # These require --backup-dir.
     assert named - shown <= {
+        "pyetcd_backup_paused",
         "pyetcd_backup_restore_ambiguous",
         "pyetcd_backup_shortened_to_timestamp_seconds",
     }

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from pyetcd.bootstrap.data_dir import UNFINISHED
-from pyetcd.maintenance.errors import BackupError
+from pyetcd.maintenance.errors import NotEnoughSpace
 from pyetcd.system.files import create_private, flush_directory, flush_file
 
 # How many bytes are written between fsyncs. We sync as we go because a single large fsync at the
@@ -52,9 +52,10 @@ class Directory:
         unfinished.unlink(missing_ok=True)
         free = shutil.disk_usage(self.path).free
         if free < size + reserve:
-            raise BackupError(
+            raise NotEnoughSpace(
                 f"the disk has {free / 1e6:.1f} MB left, but {size / 1e6:.1f} MB and a reserve of"
-                f" {reserve / 1e6:.1f} MB are needed; free some space, or use a larger disk"
+                f" {reserve / 1e6:.1f} MB are needed; backups are paused until you free some space"
+                " or use a larger disk"
             )
         for folder in reversed(Path(name).parents[:-1]):
             with suppress(FileExistsError):

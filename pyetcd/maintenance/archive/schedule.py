@@ -173,6 +173,11 @@ class ScheduledBackups:
             "Start of the restorable period if a lack of space has shortened it; otherwise 0.",
             self._space.shortage.shortened_to,
         )
+        yield gauge(
+            "pyetcd_backup_paused",
+            "1 if --backup-dir has no space for the next full backup or the next changes.",
+            int(self._failures.lacks_space or self._shipper.failures.lacks_space),
+        )
         if self._config.changes_seconds:
             yield gauge(
                 "pyetcd_backup_changes_last_success_timestamp_seconds",
@@ -200,6 +205,7 @@ class ScheduledBackups:
             is_needed = is_needed and clock() - self._saved_at >= _SPACING_SECONDS
             if slot == finished_slot and not is_needed and not self._space.needs_full_backup:
                 due_since = None
+                self._failures.clear()  # An extra backup that failed is no longer needed.
             else:
                 try:
                     if (due_since is None or self._is_missing) and not self._server.is_leader:
@@ -379,7 +385,7 @@ class ScheduledBackups:
         reserve = await self._space.make_room(self._worker, backup=size)
 
         def begin() -> Upload:
-            upload = self._location.upload(name.file, size, reserve)
+            upload = self._space.upload(name.file, size, reserve)
             # Register this in the worker, because the task may be cancelled before it resumes.
             unfinished.callback(upload.abort)
             return upload

@@ -246,7 +246,7 @@ class Shipper:
 
     def _write(self, backup: Backup, changes: Changes, size: int, reserve: int) -> None:
         name = f"{backup.name.folder}/{file_name(changes.entries)}"
-        write_file(self._location.upload(name, size, reserve), encode(changes))
+        write_file(self._space.upload(name, size, reserve), encode(changes))
 
     async def _catch_up(self) -> None:
         if not self._is_stopping:

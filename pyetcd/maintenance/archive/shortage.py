@@ -8,6 +8,7 @@ from typing import Final
 from pyetcd.maintenance.archive.catalog import History
 from pyetcd.maintenance.archive.eviction import Inventory
 from pyetcd.maintenance.archive.location import Location
+from pyetcd.maintenance.archive.others import OtherBranches
 from pyetcd.parsers.sizes import size_text
 
 log = logging.getLogger(__name__)
@@ -21,8 +22,9 @@ class Shortage:
     A *capacity* is the free space plus what the member's data and backups occupy, in bytes.
     """
 
-    def __init__(self, location: Location, retention_seconds: float) -> None:
+    def __init__(self, location: Location, others: OtherBranches, retention_seconds: float) -> None:
         self._location = location
+        self._others = others
         self._retention_seconds = retention_seconds
         self._clock = asyncio.get_running_loop().time
         self._evicted_at = -math.inf
@@ -42,9 +44,10 @@ class Shortage:
         if not self.shortened_to:
             log.warning(
                 "deleting the oldest backups in %s early, because it has room for only %s of"
-                " them; enlarge the disk, or move --backup-dir to another one",
+                " them; enlarge the disk, or move --backup-dir to another one%s",
                 self._location,
                 size_text(budget),
+                self._others.advice(inventory.newest),
             )
         self._start_time, self._history = inventory.restorable_since, inventory.history
         self._evicted_at, self._capacity_at_eviction = self._clock(), capacity

@@ -16,10 +16,12 @@ from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.archive.catalog import Backup, Catalog, History, Name
 from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.archive.eviction import Inventory
-from pyetcd.maintenance.archive.location import Location
+from pyetcd.maintenance.archive.location import Location, Upload
+from pyetcd.maintenance.archive.others import OtherBranches
 from pyetcd.maintenance.archive.reserve import DataFiles, Reserve, Sizes
 from pyetcd.maintenance.archive.shortage import Shortage
 from pyetcd.maintenance.archive.worker import Failures, Worker
+from pyetcd.maintenance.errors import NotEnoughSpace
 from pyetcd.maintenance.etcd.files import check_digest
 from pyetcd.server.server import MemberServer
 from raft import StorageConfig
@@ -78,6 +80,7 @@ class Space:
         self._server = server
         self._directory = location if isinstance(location, Directory) else None
         self._catalog = Catalog(location)
+        self._other_branches = OtherBranches(location)
         self._storage = storage
         self._data_files: DataFiles | None = None
         # Full backups and changes are saved by different threads.
@@ -93,7 +96,9 @@ class Space:
         self._kept_free = 0
         # Whether there has been room for a full backup since the member started
         self._has_had_room = False
-        self.shortage = Shortage(location, config.max_files * config.interval_seconds)
+        self.shortage = Shortage(
+            location, self._other_branches, config.max_files * config.interval_seconds
+        )
         # Whether a new full backup would allow more of the older files to be deleted
         self.needs_full_backup = False
         self.failures = Failures(f"could not free space in {location}")
@@ -123,6 +128,16 @@ class Space:
             return 0
         sizes = Sizes.of(self._server)
         return await worker.run(partial(self._make_room, directory, sizes, changes, backup))
+
+    def upload(self, name: str, size: int, reserve: int) -> Upload:
+        """Like `Location.upload`, but an error also says if other branches take the space."""
+        try:
+            return self._catalog.location.upload(name, size, reserve)
+        except NotEnoughSpace as error:
+            # Until this history has a backup, nothing in the location shows what it has replaced.
+            if (last := self._last) is None:
+                raise
+            raise NotEnoughSpace(f"{error}{self._other_branches.advice(last)}") from None
 
     def follow(self, history: History) -> None:
         """Record the member's own history, which is the only one whose backups are evicted."""

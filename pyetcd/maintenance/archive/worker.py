@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final, Protocol, TypeVar
 
 from pyetcd.errors import EtcdError
-from pyetcd.maintenance.errors import BackupError
+from pyetcd.maintenance.errors import BackupError, NotEnoughSpace
 from pyetcd.server.server import MemberServer
 
 log = logging.getLogger(__name__)
@@ -89,6 +89,8 @@ class Failures:
 
     def __init__(self, message: str) -> None:
         self.count = 0
+        # Whether the last attempt failed for lack of space
+        self.lacks_space = False
         self._message = message
         self._reason = ""
 
@@ -98,6 +100,7 @@ class Failures:
 
     def add(self, error: Exception) -> None:
         self.count += 1
+        self.lacks_space = isinstance(error, NotEnoughSpace)
         reason = str(error) or type(error).__name__
         if isinstance(error, OSError) and error.strerror:
             reason = error.strerror[0].lower() + error.strerror[1:]
@@ -108,6 +111,7 @@ class Failures:
 
     def clear(self) -> None:
         """Record a success."""
+        self.lacks_space = False
         if self._reason:
             self._reason = ""
             log.info("resolved: %s", self._message)

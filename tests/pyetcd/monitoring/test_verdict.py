@@ -85,6 +85,7 @@ BACKUPS = {"backup_interval": 3600.0, "backup_time": NOW - 60, "changes_interval
         ("backup", BACKUPS | {"changes_time": NOW - 5}, {"changes_time": NOW - 70}),
         ("backup", {"backup_interval": 60.0}, {"is_backup_missing": True}),
         ("backup_space", {}, {"backups_shortened_to": NOW - 600}),
+        ("backup_space", {}, {"are_backups_paused": True}),
         ("ambiguous_restore", {}, {"is_restore_ambiguous": True}),
         ("mixed_versions", {}, {"version": "1.3.0"}),
         ("disk_stalled", {}, {"stalled": [3], "disk_seconds": 3.0}),

@@ -128,6 +128,7 @@ def test_small_volume_keeps_all_small_backups_despite_a_large_quota(
     assert len(volume.backups) <= 7
     assert volume.backups[-1].summary.kept_changes
     assert volume.metric(SHORTENED) == volume.metric("failures_total") == 0
+    assert not volume.metric("paused")
 
 
 def test_backups_give_way_to_growing_data(new_volume: NewVolume, tmp_path: Path) -> None:
@@ -186,6 +187,19 @@ def test_nothing_is_deleted_if_that_gains_nothing(new_volume: NewVolume) -> None
     backups, volume.size = volume.backups, volume.used
     volume.cluster.write(10)
     assert volume.backups == backups
+
+
+def test_backups_pause_rather_than_take_the_space_that_the_log_needs(
+    new_volume: NewVolume, caplog: pytest.LogCaptureFixture
+) -> None:
+    volume = new_volume(has_data=True, interval=4, log_file=8 * MB)
+    assert volume.is_complete()
+    used = volume.used
+    volume.size = used + 10 * MB
+    volume.cluster.write(5)
+    assert volume.used == used
+    assert "backups are paused" in caplog.text
+    assert "prune" not in caplog.text
 
 
 def test_changes_that_filled_the_volume_before_an_upgrade_are_replaced(
@@ -255,7 +269,9 @@ def test_daily_backups_outlast_a_burst_of_changes(new_volume: NewVolume) -> None
     assert volume.metric(SHORTENED) == volume.backups[1].name.time
 
 
-def test_backups_of_another_history_are_never_deleted(new_volume: NewVolume) -> None:
+def test_backups_of_another_history_are_never_deleted(
+    new_volume: NewVolume, caplog: pytest.LogCaptureFixture
+) -> None:
     earlier = new_volume(has_data=True, interval=4)
     earlier.overwrite(10)
     earlier.cluster.kill(earlier.cluster.leader)
@@ -265,6 +281,44 @@ def test_backups_of_another_history_are_never_deleted(new_volume: NewVolume) -> 
     volume.overwrite(30)
     assert volume.metric(SHORTENED)
     assert files <= set(volume.path.rglob("*"))
+    assert "to another one; the backups of other branches take" in caplog.text
+
+
+def test_backups_that_another_history_crowds_out_are_reported_as_paused_until_it_is_deleted(
+    new_volume: NewVolume, caplog: pytest.LogCaptureFixture
+) -> None:
+    earlier = new_volume(has_data=False)
+    earlier.overwrite(10)
+    assert earlier.is_complete()
+    earlier.cluster.kill(earlier.cluster.leader)
+    files = {path for path in earlier.path.rglob("*") if path.is_file()}
+    volume = new_volume(has_data=False, seed=2)
+    volume.size = volume.used + 50_000
+    assert not volume.metric("paused")
+    volume.overwrite(5)
+    assert volume.metric("paused")
+    taken = sum(file.stat().st_size for file in files) / MB
+    assert f"take {taken:.1f} MB, so run `pyetcdctl snapshot prune {volume.path}`" in caplog.text
+    for file in files:
+        file.unlink()
+    volume.size *= 2
+    assert volume.is_complete()
+    assert not volume.metric("paused")
+
+
+def test_pause_is_over_once_an_extra_backup_that_did_not_fit_is_no_longer_needed(
+    new_volume: NewVolume,
+) -> None:
+    volume = new_volume(has_data=False)
+    volume.overwrite(5)
+    assert volume.is_complete()
+    backups, volume.size = volume.backups, volume.used
+    volume.cluster.run(5)
+    assert volume.metric("paused")
+    volume.size = 10**12
+    volume.cluster.run(10)
+    assert volume.backups == backups
+    assert not volume.metric("paused")
 
 
 def test_folder_that_may_belong_to_a_cluster_with_the_same_id_is_kept(

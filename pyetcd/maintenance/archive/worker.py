@@ -100,6 +100,8 @@ class Failures:
 
     def add(self, error: Exception) -> None:
         self.count += 1
+        if self.lacks_space and isinstance(error, NotEnoughSpace):
+            return  # Only the sizes in the message have changed.
         self.lacks_space = isinstance(error, NotEnoughSpace)
         reason = str(error) or type(error).__name__
         if isinstance(error, OSError) and error.strerror:

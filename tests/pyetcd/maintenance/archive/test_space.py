@@ -297,6 +297,7 @@ def test_backups_that_another_history_crowds_out_are_reported_as_paused_until_it
     assert not volume.metric("paused")
     volume.overwrite(5)
     assert volume.metric("paused")
+    assert caplog.text.count("could not ship changes") == 1
     taken = sum(file.stat().st_size for file in files) / MB
     assert f"take {taken:.1f} MB, so run `pyetcdctl snapshot prune {volume.path}`" in caplog.text
     for file in files:

@@ -136,6 +136,7 @@ _DEPENDENT: Final = {
         "if-backups-exist backup-interval backup-changes-interval max-backups max-daily-backups"
         " max-weekly-backups"
     ),
+    ("force-new-cluster",): "force-new-cluster-bump-revision",
     ("auto-tls", "peer-auto-tls"): "self-signed-cert-validity",
     ("auto-compaction-retention",): "auto-compaction-mode",
     ("enable-log-rotation",): "log-rotation-config-json",

@@ -353,8 +353,8 @@ force-new-cluster SWITCH false
     start a single-member cluster from this member's data, removing all other members. Acknowledged
     writes that it has not received are lost, so use this only if quorum is lost for good
 force-new-cluster-bump-revision TEXT
-    how far --force-new-cluster raises the revision above all known ones: a number, which defaults
-    to a billion, or "clock" to derive the revision from the time
+    how far --force-new-cluster raises the revision above all known ones: a positive number, which
+    defaults to a billion, or "clock" to derive the revision from the time
 """)
 
 _APIS = read_rows("""

@@ -192,7 +192,8 @@ def _read_bump(text: str, *, mark_compacted: bool) -> tuple[int, BumpOption]:
     except ValueError as error:
         raise bad_arguments(f'invalid argument "{text}" for --bump-revision: {error}') from None
     if mark_compacted != bool(option.step) and not option.asks_for_floor:
-        raise bad_arguments("--mark-compacted required if --revision-bump > 0")
+        hint = "add --mark-compacted" if option.step else "omit --mark-compacted"
+        raise bad_arguments("--mark-compacted required if --revision-bump > 0", hint)
     is_move = bool(text) and option == DEFAULT_BUMP
     return 0 if is_move else option.step or SKIPPED_REVISIONS, option
 

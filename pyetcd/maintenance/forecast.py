@@ -5,7 +5,8 @@ from typing import Final
 from pyetcd.server.revision_floor import Bump, Revisions, exceeds_32_bits
 
 PROVISIONAL: Final = (
-    "the revision is provisional: at its first start, the cluster moves above all earlier revisions"
+    "the revision is provisional: at its first start, the cluster jumps to a revision in the"
+    " trillions, which it derives from the clock"
 )
 NO_EVIDENCE: Final = (
     "if this cluster was restored or forced after the backup was saved, revisions may be reused,"
@@ -13,7 +14,12 @@ NO_EVIDENCE: Final = (
 )
 TOO_LARGE: Final = (
     "Warning: the revision will exceed 2^31, which breaks clients that keep it in 32 bits and"
-    " cannot be undone once the cluster has started; a smaller --bump-revision may avoid that"
+    " cannot be undone once the cluster has started; to choose a smaller step, restore again with"
+    " --bump-revision=N --mark-compacted"
+)
+UNCHECKED_MOVE: Final = (
+    "if the old cluster took any write after this source was saved, watches will silently miss"
+    " changes; in that case, restore again without --bump-revision=0"
 )
 REUSES: Final = (
     "Warning: the backups show later revisions, which the new cluster will reuse; omit"
@@ -30,12 +36,14 @@ def forecast(
     higher if its members' backups show more.
     """
     if not skipped:
+        if not has_evidence:
+            return source.revision, [UNCHECKED_MOVE]
         return source.revision, [REUSES] if bump.known_revision > source.revision else []
     first = Revisions(source.v2_index + skipped, source.revision + skipped)
     if bump.needs_floor:
-        remarks, is_too_large = [PROVISIONAL], max(source) < 2**31
+        remarks, is_too_large = [PROVISIONAL], max(bump.known) < 2**31
     else:
         first = bump.apply(0, first)
         remarks = [] if has_evidence else [NO_EVIDENCE]
-        is_too_large = any(map(exceeds_32_bits, source, first))
+        is_too_large = any(map(exceeds_32_bits, bump.known, first))
     return first.revision, [*remarks, TOO_LARGE] if is_too_large else remarks

@@ -21,5 +21,5 @@ def parse_bump(text: str) -> BumpOption:
         return BumpOption(asks_for_floor=True)
     digits = text.lstrip("0") or "0"
     if not (digits.isascii() and digits.isdigit() and len(digits) <= _MAX_DIGITS):
-        raise ValueError(f'expected an integer of up to {_MAX_DIGITS} digits, or "{CLOCK}"')
+        raise ValueError(f'expected an integer from 0 to {10**_MAX_DIGITS - 1}, or "{CLOCK}"')
     return BumpOption(int(digits))

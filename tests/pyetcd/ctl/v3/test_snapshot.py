@@ -209,6 +209,8 @@ def test_several_members_can_be_restored_side_by_side(saved: Path, tmp_path: Pat
     [
         (["--bump-revision", "5"], 128, "--mark-compacted required if --revision-bump > 0"),
         (["--mark-compacted"], 128, "--mark-compacted required if --revision-bump > 0"),
+        (["--bump-revision", "5"], 128, "add --mark-compacted"),
+        (["--bump-revision", "0", "--mark-compacted"], 128, "omit --mark-compacted"),
         (["--bump-revision", "-5", "--mark-compacted"], 128, "expected an integer"),
         (["--initial-cluster", "a"], 128, '--initial-cluster: "a" is not of the form NAME=URL'),
         (["--initial-cluster", CLUSTER, "--name", "c"], 1, "c is not in the initial cluster"),

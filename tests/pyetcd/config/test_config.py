@@ -343,7 +343,10 @@ def test_questionable_value_that_etcd_accepts_only_causes_a_warning(
 @pytest.mark.parametrize(
     ("argv", "line"),
     [
-        ("-force-new-cluster-bump-revision 5", "has no effect without --force-new-cluster"),
+        (
+            "-force-new-cluster-bump-revision 5",
+            "--force-new-cluster-bump-revision has no effect without --force-new-cluster",
+        ),
         ("-discovery-user u", "--discovery-user has no effect without --discovery-endpoints"),
         (
             "-proxy-read-timeout 1",

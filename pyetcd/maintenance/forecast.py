@@ -22,8 +22,8 @@ UNCHECKED_MOVE: Final = (
     " changes; in that case, restore again without --bump-revision=0"
 )
 REUSES: Final = (
-    "Warning: the backups show later revisions, which the new cluster will reuse; omit"
-    " --bump-revision=0 unless no client has seen them"
+    "Warning: the backups extend beyond this state; if they hold later writes that clients have"
+    " seen, restore again without --bump-revision=0, or their revisions will be reused"
 )
 
 

@@ -75,17 +75,19 @@ class Branches:
     ) -> Revisions:
         """Estimate how far the location reaches, counting one revision for each shipped entry.
 
-        The estimate is better for the cluster `cluster_id`, if the `revision` that it had at
-        `raft_index` is known.
+        Counting starts at the last entry whose revision is known: that of a full backup, a recorded
+        fork, or `raft_index` of the cluster `cluster_id`, where it had `revision`.
         """
+        forks = (ancestry.fork for ancestry in map(ancestry_of, self.listing.histories) if ancestry)
+        known = [(cluster_id, raft_index, revision), *((id, at, had) for id, at, _, had in forks)]
         highest = Revisions(0, revision)
         for history in self.listing.histories:
             newest, end = history[-1].summary, self.end_of(history).raft_index
             index, reached = newest.position.index, newest.revision
             v2_index = (reached if newest.v2_index is None else newest.v2_index) + end - index
-            is_own = history[-1].name.cluster_id == cluster_id
-            if is_own and index <= raft_index and reached <= revision:
-                index, reached = raft_index, revision
+            for known_id, at, had in known:
+                if known_id == history[-1].name.cluster_id and index <= at and reached <= had:
+                    index, reached = at, had
             highest = highest.merge(Revisions(v2_index, reached + end - index))
         # A cluster with no readable full backup may itself have come from a restore, which skips
         # revisions, so leave a margin for each such cluster.

@@ -692,3 +692,17 @@ async def test_sole_member_is_forced_if_only_change_files_are_ahead_of_it(tmp_pa
         await site.machines[0].mount(old_disk)
         await site.start(FORCE)
         assert_one_step_above(site, seen)
+
+
+@pytest.mark.slow
+@virtual
+async def test_second_move_does_not_take_the_first_clusters_entries_for_writes(
+    tmp_path: Path,
+) -> None:
+    async with BackedUpSite(tmp_path, 1) as site:
+        await begin(site)
+        for lease in range(1, 10):
+            await site.propose(GrantLease(lease, HOUR))
+        for _ in range(2):
+            await site.back_up()
+            assert forecast.REUSES not in await restore(site, "--bump-revision=0")

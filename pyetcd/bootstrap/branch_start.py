@@ -15,6 +15,7 @@ import json
 import logging
 from collections.abc import Callable
 from itertools import cycle
+from operator import ge
 from typing import Final, NamedTuple
 
 from pyetcd.bootstrap.founding import Backups
@@ -24,7 +25,7 @@ from pyetcd.http import JSON_HEAD, Request, not_found
 from pyetcd.server.commands import Command, RaiseRevisions, StartBranch
 from pyetcd.server.leader_priority import RAISES_REVISIONS, STARTS_BRANCHES
 from pyetcd.server.membership import Member
-from pyetcd.server.revision_floor import Bump, agreed_floor, floor_at
+from pyetcd.server.revision_floor import Bump, agreed_floor
 from pyetcd.server.server import MemberServer
 from pyetcd.server.waiters import Result
 
@@ -128,7 +129,10 @@ class BranchStart:
         if self._all_understand(RAISES_REVISIONS):
             floor = agreed_floor([now, *(answer.clock for answer in answers)])
             return RaiseRevisions(bump, floor, now, 0)
-        if self._all_understand(STARTS_BRANCHES) and bump.uses(floor_at(now)):
+        # Release 1.4 can only jump to the floor, which is better than repeating revisions.
+        skipped = (state.revision for state in server.applier.states)
+        would_repeat = any(map(ge, bump.known, skipped))
+        if self._all_understand(STARTS_BRANCHES) and (bump.needs_floor or would_repeat):
             return StartBranch(now, max(bump.known), 0)
         return None
 

@@ -516,12 +516,16 @@ async def test_leader_proposes_only_what_the_other_releases_understand(
     async with BackedUpSite(tmp_path, 3) as site:
         file = await begin(site)
         for release, flags in (("1.3.0", [CLOCK]), ("1.4.0 branches", [])):
+            await site.lose_all_disks()
+            shutil.rmtree(site.location)
+            site.location.mkdir()
             caplog.clear()
             monkeypatch.setattr("pyetcd.member.introduce", lambda _, text=release: text)
             await restore(site, *flags, source=file)
             assert site.leader.state.revision == SKIPPED_REVISIONS + 2
             assert caplog.text.count("runs an older release") == 3
-        await restore(site, CLOCK, source=file)
+        await site.back_up()
+        await restore(site, source=file)  # The backups show that the same step is not enough.
         assert_at_floor(site)
 
 

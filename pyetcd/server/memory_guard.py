@@ -96,24 +96,23 @@ class MemoryGuard:
     def _warn_of_flags(self) -> None:
         budget, config, plan = self._budget, self._config, self._plan
         capacity = plan.capacity + self._overcounted
-        if plan.machine:
-            text = f"the memory of this machine is {plan.machine >> 20} MiB"
-        else:
-            text = f"the memory limit of this container is {plan.limit >> 20} MiB"
-        text += ", which leaves %d MiB for --%s: %s, or remove the flag"
-        remedy = f"raise {budget.memory_setting}"
+        host = "machine" if plan.machine else "container"
+        memory = (plan.machine or plan.limit) >> 20
+        text = f"--%s is %s, but this {host} ({memory} MiB) fits at most %d MiB; %s"
+        more_memory = "add memory" if plan.machine else "raise the memory limit"
+        remedy = f"lower or remove the flag, or {more_memory}"
         if config.is_quota_given and plan.limit < UNLIMITED and capacity < budget.configured_quota:
-            effect = (
-                "the data can exhaust the memory" if plan.machine else "the lower quota applies"
-            )
-            advice = f"{effect}; {remedy}"
+            value, advice = f"{budget.configured_quota >> 20} MiB", remedy
             if budget.configured_quota == UNLIMITED:  # No amount of memory would be enough.
-                advice = f"{effect}; replace {config.quota_bytes} (no limit) with a quota that fits"
-            log.warning(text, capacity >> 20, "quota-backend-bytes", advice)
+                value = f"{config.quota_bytes} (no limit)"
+                advice = "set a quota that fits, or remove the flag"
+            if not plan.machine:
+                advice = f"the lower quota applies until you {advice}"
+            log.warning(text, "quota-backend-bytes", value, capacity >> 20, advice)
         left = plan.connections + max(capacity - budget.quota, 0)
         if config.is_connection_quota_given and left < config.connection_quota_bytes:
-            advice = f"clients can exhaust the memory; {remedy}"
-            log.warning(text, left >> 20, "quota-connection-bytes", advice)
+            value = f"{config.connection_quota_bytes >> 20} MiB"
+            log.warning(text, "quota-connection-bytes", value, left >> 20, remedy)
 
     def _follow_initial_size(self) -> None:
         self._initial.update(self._data_size(), self._plan, has_alarm=self._budget.has_alarm)

@@ -91,18 +91,18 @@ def test_large_machine_changes_nothing(tmp_path, caplog):
 
 
 @pytest.mark.parametrize(
-    ("quota", "remedy"),
+    ("quota", "value", "remedy"),
     [
-        ("2GiB", "raise the machine's memory"),
-        ("-1", "replace -1 (no limit) with a quota that fits"),
+        ("2GiB", "2048 MiB", "lower or remove the flag, or add memory"),
+        ("-1", "-1 (no limit)", "set a quota that fits, or remove the flag"),
     ],
 )
-def test_log_explains_the_plan_and_warns_of_a_quota_that_does_not_fit(quota, remedy, caplog):
+def test_log_explains_the_plan_and_warns_of_a_quota_that_does_not_fit(quota, value, remedy, caplog):
     caplog.set_level(logging.INFO, memory_guard.__name__)
     Container(SimulatedCluster(1).leader, None, f"--quota-backend-bytes={quota}", machine=350 * MIB)
     assert "plan for a machine with 350 MiB, less 128 MiB for the system" in caplog.text
-    assert "machine is 350 MiB, which leaves 134 MiB for --quota-backend-bytes" in caplog.text
-    assert f"the data can exhaust the memory; {remedy}, or remove the flag" in caplog.text
+    problem = f"--quota-backend-bytes is {value}, but this machine (350 MiB) fits at most 134 MiB"
+    assert f"{problem}; {remedy}" in caplog.messages
 
 
 @pytest.mark.slow

@@ -62,20 +62,21 @@ def test_limit_is_read_from_cgroup_files(tmp_path, groups, files, limit):
 )
 def test_budgets_are_derived_from_the_limit_unless_flags_set_them(limit, flags, budgets, caplog):
     assert Container(SimulatedCluster(1).leader, limit, *flags).mebibytes == budgets
-    assert "memory limit" not in caplog.text
+    assert "fits at most" not in caplog.text
 
 
 @pytest.mark.parametrize(
-    ("flag", "warning"),
+    ("flag", "value", "most"),
     [
-        ("--quota-backend-bytes=-1", "leaves 168 MiB for --quota-backend-bytes"),
-        ("--quota-backend-bytes=2147483648", "leaves 168 MiB for --quota-backend-bytes"),
-        ("--quota-connection-bytes=536870912", "leaves 32 MiB for --quota-connection-bytes"),
+        ("--quota-backend-bytes=-1", "-1 (no limit)", 168),
+        ("--quota-backend-bytes=2147483648", "2048 MiB", 168),
+        ("--quota-connection-bytes=536870912", "512 MiB", 32),
     ],
 )
-def test_flag_that_cannot_fit_is_reported(flag, warning, caplog):
+def test_flag_that_cannot_fit_is_reported(flag, value, most, caplog):
     Container(SimulatedCluster(1).leader, 256 * MIB, flag)
-    assert f"the memory limit of this container is 256 MiB, which {warning}" in caplog.text
+    limit = f"this container (256 MiB) fits at most {most} MiB"
+    assert f"{flag.partition('=')[0]} is {value}, but {limit}" in caplog.text
 
 
 def test_plan_follows_a_changing_limit_and_is_logged_once_each_time(caplog):

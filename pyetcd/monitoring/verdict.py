@@ -364,7 +364,7 @@ def _backup_issues(name: str, report: Report) -> Iterator[Issue]:
             yield Issue(WARNING, "backup", text, remedy)
     remedy = (
         "If the backups of replaced branches take the space, delete them with `pyetcdctl snapshot"
-        " prune`. Otherwise, enlarge the disk, or move --backup-dir to another one."
+        " prune DIR`. Otherwise, enlarge the disk, or move --backup-dir to another one."
     )
     if report.are_backups_paused:
         text = f"{name} has paused its backups for lack of disk space."
@@ -372,8 +372,8 @@ def _backup_issues(name: str, report: Report) -> Iterator[Issue]:
     elif report.backups_shortened_to:
         period = _duration(max(report.now - report.backups_shortened_to, 0))
         text = (
-            f"{name} deletes backups early for lack of disk space, so its restorable period"
-            f" starts only {period} ago."
+            f"{name} deletes backups early for lack of disk space, so it can restore only the"
+            f" last {period}."
         )
         yield Issue(WARNING, "backup_space", text, remedy)
 

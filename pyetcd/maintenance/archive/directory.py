@@ -52,10 +52,12 @@ class Directory:
         unfinished.unlink(missing_ok=True)
         free = shutil.disk_usage(self.path).free
         if free < size + reserve:
+            needed = f"the file needs {size / 1e6:.1f} MB"
+            if megabytes := round(reserve / 1e6, 1):
+                needed += f", and {megabytes} MB must stay free for the member's next files"
             raise NotEnoughSpace(
-                f"the disk has {free / 1e6:.1f} MB left, but {size / 1e6:.1f} MB and a reserve of"
-                f" {reserve / 1e6:.1f} MB are needed; backups are paused until you free some space"
-                " or use a larger disk"
+                f"the disk has {free / 1e6:.1f} MB left, but {needed}; backups are paused until you"
+                " free some space or use a larger disk"
             )
         for folder in reversed(Path(name).parents[:-1]):
             with suppress(FileExistsError):

@@ -96,7 +96,8 @@ class Shipper:
             self._wake.clear()
             try:
                 await self._ship()
-                self.failures.clear()
+                if not self.needs_full_backup:  # Until then, nothing can be shipped.
+                    self.failures.clear()
             except Exception as error:
                 self.failures.add(error)
                 await asyncio.sleep(self._interval)

@@ -58,6 +58,6 @@ class Shortage:
             return
         if capacity > _RELIEF_FACTOR * self._capacity_at_eviction:
             self._evicted_at = -math.inf
-            log.info("resolved: %s has room for more backups", self._location)
+            log.info("resolved: deleting the oldest backups in %s early", self._location)
         elif inventory.history != self._history:
             self._start_time, self._history = inventory.restorable_since, inventory.history

@@ -50,6 +50,15 @@ def test_leftover_of_a_crashed_upload_is_deleted_even_if_the_disk_is_full(tmp_pa
     assert not [*tmp_path.iterdir()]
 
 
+@pytest.mark.parametrize(("reserve", "is_shown"), [(0, False), (40_000, False), (10**6, True)])
+def test_lack_of_space_shows_the_reserve_unless_it_rounds_to_zero(
+    tmp_path: Path, reserve: int, is_shown: bool
+) -> None:
+    with pytest.raises(BackupError) as raised:
+        Directory(tmp_path).upload("a", 2**60, reserve)
+    assert ("must stay free" in str(raised.value)) == is_shown
+
+
 def test_missing_directory_is_an_error_but_a_missing_folder_is_empty(tmp_path: Path) -> None:
     assert Directory(tmp_path).files("changes") == {}
     unmounted = Directory(tmp_path / "unmounted")

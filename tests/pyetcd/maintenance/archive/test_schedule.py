@@ -132,8 +132,9 @@ def test_each_failed_upload_is_aborted(step: str) -> None:
 
 @pytest.mark.slow
 def test_long_outage_keeps_memory_bounded_and_ends_with_a_full_backup(
-    monkeypatch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
+    caplog.set_level("INFO", "pyetcd.maintenance.archive")
     monkeypatch.setattr(recent_entries, "MAX_BYTES", 5000)
     with BackedUpCluster(1) as cluster:
         cluster.write(2)
@@ -143,8 +144,10 @@ def test_long_outage_keeps_memory_bounded_and_ends_with_a_full_backup(
         cluster.storage.is_down = False
         cluster.run(3)
         assert cluster.metric(cluster.leader, COVERED) <= down_at
+        assert "resolved: could not ship" not in caplog.text
         cluster.run(20)
         assert_all_restorable(cluster)
+        assert "resolved: could not ship" in caplog.text
         assert cluster.metric(cluster.leader, COVERED) > cluster.now - 2
 
 

@@ -37,7 +37,7 @@ def prune(text: str, branch: tuple[str, ...], yes: bool) -> None:
     """
     from pyetcd.ctl.archive import is_file, parse_source
     from pyetcd.maintenance.archive.choice.best_copy import list_locations
-    from pyetcd.maintenance.archive.choice.replaced import plan_deletions
+    from pyetcd.maintenance.archive.choice.replaced import RULES_OUT_ANOTHER, plan_deletions
     from pyetcd.maintenance.archive.location import open_location
     from pyetcd.maintenance.errors import BackupError
 
@@ -52,6 +52,8 @@ def prune(text: str, branch: tuple[str, ...], yes: bool) -> None:
             _show(plan, "keeping", plan.current, "it is current")
             for history, reason in plan.kept:
                 _show(plan, "keeping", history, reason)
+                if reason == RULES_OUT_ANOTHER:
+                    click.echo("  to delete it, first delete that branch with --branch", err=True)
             for deletion in plan.deletions:
                 if yes:
                     deletion.run(branches.location)
@@ -91,7 +93,8 @@ def _describe_writes(contents: "Contents") -> str:
         return f"all after {point}"
     parts = []
     if revisions := writes.revisions:
-        details = [f"revisions {revisions[0]} to {revisions[-1]}"]
+        first, last = revisions[0], revisions[-1]
+        details = [f"revision {first}" if first == last else f"revisions {first} to {last}"]
         if writes.since:
             details.append(f"since {show_moment(writes.since)}")
         if writes.keys:

@@ -44,7 +44,8 @@ class AmbiguityCheck:
         if others and not self.is_ambiguous:
             log.warning(
                 "a restore from %s would not choose this cluster, because it also holds the backups"
-                " of another one: %s; pyetcdctl snapshot status lists them",
+                " of another one: %s; pyetcdctl snapshot status lists them, and snapshot prune"
+                " --branch FILE deletes those that you do not need",
                 branches.location,
                 " ".join(others),
             )

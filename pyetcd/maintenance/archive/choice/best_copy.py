@@ -125,7 +125,7 @@ def _choose_branch(survey: Survey, goal: Goal, only: Location | None) -> Branch:
         if only:  # Within a location, generations give a better order than clocks.
             found = sorted(found, key=lambda branch: survey.source_of(branch[0])[1][0].history_id)
         flags = " or ".join(
-            _describe_choice(*survey.source_of(branch[0]), not only) for branch in found
+            describe_choice("--from", *survey.source_of(branch[0]), not only) for branch in found
         )
         subject = f"{only} has" if only else "the locations have"
         raise BackupError(f"{subject} backups of several clusters; choose one with {flags}")
@@ -139,9 +139,9 @@ def _choose_branch(survey: Survey, goal: Goal, only: Location | None) -> Branch:
     return found[0]
 
 
-def _describe_choice(branches: Branches, history: History, show_location: bool) -> str:
-    """Return the `--from` flag that selects a history, followed by a summary of its last state."""
-    flag = f"--from {history[-1].name.file}"
+def describe_choice(flag: str, branches: Branches, history: History, show_location: bool) -> str:
+    """Return `flag` with the file that selects a history, and a summary of its last state."""
+    flag += f" {history[-1].name.file}"
     try:
         _, v2, v3, _ = replay_to(branches, history)
     except (BackupError, PermissionError):

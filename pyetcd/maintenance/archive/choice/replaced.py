@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 from pyetcd.maintenance.archive.branches import Branches, began_at
 from pyetcd.maintenance.archive.catalog import Backup, History, Name, list_files, list_folders
 from pyetcd.maintenance.archive.changes import list_changes
-from pyetcd.maintenance.archive.choice.best_copy import read_best
+from pyetcd.maintenance.archive.choice.best_copy import describe_choice, read_best
 from pyetcd.maintenance.archive.choice.descent import Contents, find_forks, read_contents
 from pyetcd.maintenance.archive.choice.survey import Survey, current_histories
 from pyetcd.maintenance.archive.location import Location
@@ -20,6 +20,8 @@ from pyetcd.maintenance.errors import BackupError
 
 # An idle cluster needs up to this long to notice a copy of itself, and to show that it still runs.
 _NOTICE_SECONDS: Final = 300
+# The reason to keep a branch whose records show that a remaining one was replaced
+RULES_OUT_ANOTHER: Final = "a restore needs it to rule out another branch"
 
 
 class Deletion(NamedTuple):
@@ -65,6 +67,12 @@ def plan_deletions(branches: Branches, named: list[str], now: float) -> Plan:
     """
     histories = branches.listing.histories
     named = [_surviving_file(branches, file) for file in named]
+    for file in named:
+        if not any(_holds(history, [file]) for history in histories):
+            raise BackupError(
+                f"{branches.location} has no readable full backup named {file}; pass --branch one"
+                " of the .db files that `pyetcdctl snapshot status` lists"
+            )
     choice = _Choice(branches)
     current = _restorable_history(branches, choice.current, named)
     others = sorted((history for history in histories if history is not current), key=began_at)
@@ -96,14 +104,20 @@ def plan_deletions(branches: Branches, named: list[str], now: float) -> Plan:
         plan.deletions.append(_list_files(branches, history, current))
         pending.remove(history)
         choice.remove(history)
-    reason = "a restore needs it to rule out another branch"
-    plan.kept.extend((history, reason) for history in pending)
+    plan.kept.extend((history, RULES_OUT_ANOTHER) for history in pending)
     return plan
 
 
 def _restorable_history(branches: Branches, candidates: list[History], named: list[str]) -> History:
     """Return the history that a restore chooses, once the `named` rivals have been deleted."""
     left = [history for history in candidates if not _holds(history, named)]
+    if len(candidates) > 1 and len(left) != 1:
+        choices = [describe_choice("--branch", branches, history, False) for history in candidates]
+        problem = (
+            f"{branches.location} holds backups of several clusters, so nothing is deleted; select"
+            " all but the one to keep with --branch FILE:"
+        )
+        raise BackupError("\n  ".join([problem, *choices]))
     try:
         if len(left) == 1:
             restored = read_history(branches, left[0], left[0][::-1], Goal())
@@ -113,10 +127,7 @@ def _restorable_history(branches: Branches, candidates: list[History], named: li
         if restored.problems:
             raise BackupError("; ".join(restored.problems))
     except BackupError as error:
-        advice = "; to delete the others, name each with --branch FILE" if len(left) > 1 else ""
-        raise BackupError(
-            f"nothing is deleted, because a restore would fail: {error}{advice}"
-        ) from None
+        raise BackupError(f"nothing is deleted, because a restore would fail: {error}") from None
     return next(history for history in branches.listing.histories if restored.backup in history)
 
 

@@ -153,6 +153,7 @@ async def test_cluster_that_may_be_running_alongside_a_copy_is_kept(tmp_path: Pa
 
 
 def test_branch_is_kept_while_it_proves_that_another_is_superseded(
+    tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     root = recorded(backup(HOUR))
@@ -164,6 +165,8 @@ def test_branch_is_kept_while_it_proves_that_another_is_superseded(
     skip_replays(monkeypatch)
     plan = plan_deletions(branches, [link.name.file], math.inf)
     assert (plan.deletions, [history for history, _ in plan.kept]) == ([], [[link]])
+    with patch("pyetcd.maintenance.archive.choice.replaced.plan_deletions", return_value=plan):
+        assert "first delete that branch with --branch" in ctl("snapshot", "prune", tmp_path).err
     named = [saved.name.file for saved in (root, link, cousin, parent)]
     order = [deletion.history for deletion in plan_deletions(branches, named, math.inf).deletions]
     assert order == [[root], [cousin], [link], [parent]]
@@ -284,9 +287,14 @@ async def test_rival_of_the_current_cluster_is_deleted_by_name_once_it_has_stopp
     async with BackedUpSite(tmp_path, 1) as site:
         (trial,) = await run_beside_a_copy(site)
         await write(site, b"later")
-        assert "name each with --branch FILE" in prune_later(site, "--yes").err
         both = f"--branch={trial}", f"--branch={files_of(site)[0]}"
-        assert "nothing is deleted" in prune_later(site, "--yes", *both).err
+        for refused in prune_later(site, "--yes"), prune_later(site, "--yes", *both):
+            problem, *choices = refused.err.splitlines()
+            assert (refused.status, refused.out) == (1, "")
+            assert "several clusters, so nothing is deleted" in problem
+            assert [choice.split()[0] for choice in choices] == ["--branch"] * 2
+            assert f"--branch {trial.name} (keys: " in refused.err
+        assert "no readable full backup named 1f" in prune_later(site, "--branch=1f").err
         flags = "snapshot", "prune", site.location, "--yes", "--branch", trial
         assert "may still be running" in site.ctl(*flags).out
         site.step_clocks(HOUR)
@@ -338,7 +346,7 @@ async def test_listing_shows_the_writes_that_repeated_restores_have_undone(tmp_p
         assert [line.split()[0] for line in listing.out.splitlines()] == ["keeping"] * 2 + ["would"]
         abandoned, undone = unique_writes(listing)
         assert abandoned == "possibly all"
-        assert re.fullmatch(r"1 \(revisions 3 to 3, since .*, to 1 key: accident\)", undone)
+        assert re.fullmatch(r"1 \(revision 3, since .*, to 1 key: accident\)", undone)
         first.unlink()
         assert unique_writes(prune_later(site))[1] == "all after revision 2"
 

@@ -52,7 +52,7 @@ def test_changes_of_a_forced_branch_within_the_dates_of_the_deleted_one_are_kept
     ["typo", *(saved.name.file for saved in (backup(999), backup(2001), backup(1500, cluster=9)))],
 )
 def test_unknown_backup_does_not_select_a_branch(file: str) -> None:
-    with pytest.raises(BackupError, match="is not a backup of a replaced branch"):
+    with pytest.raises(BackupError, match="has no readable full backup named"):
         plan_deletions(Branches(Storage(), Listing([OLD, CURRENT], {})), [file], math.inf)
 
 

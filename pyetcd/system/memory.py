@@ -63,9 +63,11 @@ def machine_memory(root: Path = Path("/")) -> int | None:
         found = None
     if found:
         return int(found[1]) * 1024 or None
+    if sys.platform == "win32":
+        return None
     try:
         return max(os.sysconf("SC_PHYS_PAGES"), 0) * mmap.PAGESIZE or None
-    except (AttributeError, ValueError, OSError):
+    except (ValueError, OSError):
         return None
 
 

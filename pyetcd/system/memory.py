@@ -67,7 +67,7 @@ def machine_memory(root: Path = Path("/")) -> int | None:
         return None
     try:
         return max(os.sysconf("SC_PHYS_PAGES"), 0) * mmap.PAGESIZE or None
-    except (ValueError, OSError):
+    except (AttributeError, ValueError, OSError):
         return None
 
 

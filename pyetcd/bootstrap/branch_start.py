@@ -21,7 +21,7 @@ from typing import Final, NamedTuple
 from pyetcd.bootstrap.founding import Backups
 from pyetcd.bootstrap.identity import BootstrapError
 from pyetcd.bootstrap.remote import Get, Unreachable
-from pyetcd.http import JSON_HEAD, Request, not_found
+from pyetcd.http import JSON_HEAD, Request
 from pyetcd.server.commands import Command, RaiseRevisions, StartBranch
 from pyetcd.server.leader_priority import RAISES_REVISIONS, STARTS_BRANCHES
 from pyetcd.server.membership import Member
@@ -82,7 +82,7 @@ class BranchStart:
                 request.respond(200, JSON_HEAD, json.dumps(content).encode())
 
         if server.is_ready:
-            not_found(request)
+            request.respond(410, JSON_HEAD, b"null")
         else:
             self._read_backups().add_done_callback(respond)
 

@@ -14,7 +14,7 @@ from typing import Final, assert_never
 from raft.consensus.cluster_time import ClusterTime
 from raft.consensus.lag import OVERDUE_SECONDS
 from raft.consensus.leadership_transfer import LeadershipTransfer
-from raft.consensus.linearizable_reads import ReadQueue
+from raft.consensus.linearizable_reads import ReadQueue, is_confirmed_by_request
 from raft.consensus.log import ENTRY_OVERHEAD
 from raft.consensus.progress import Progress, ProgressState
 from raft.consensus.quorum import has_quorum, joint_committed_index
@@ -581,13 +581,16 @@ class Leader:
             self.needs_flush = True
             deferred, self.deferred_reads = self.deferred_reads, []
             for requester, context in deferred:
-                self.reads.add(requester, context, raft_index)
+                self._add_read(requester, context)
 
     def _add_read(self, requester: int, context: int) -> None:
-        commit_index = self.state.log.commit_index
+        state = self.state
+        commit_index = state.log.commit_index
         if commit_index < self.noop_index:
             # The commit index may be stale until an entry from this term commits (thesis 6.4).
             self.deferred_reads.append((requester, context))
+        elif is_confirmed_by_request(state.configuration, state.config.server_id, requester):
+            state.send(requester, ReadIndexResponse(context, commit_index))
         else:
             self.reads.add(requester, context, commit_index)
             self.needs_flush = True

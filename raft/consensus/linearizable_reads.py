@@ -8,13 +8,36 @@ heartbeats in rounds:
    sent before the read began.
 2. The leader begins a round and includes its number in the heartbeats. The responses echo it.
 3. Once a quorum has responded, the leader confirms all reads that were waiting for this round.
+
+A follower's read needs no round if it and the leader form a quorum; see `is_confirmed_by_request`.
 """
 
 from collections import deque
 from typing import NamedTuple
 
-from raft.consensus.quorum import joint_committed_index
+from raft.consensus.quorum import has_quorum, joint_committed_index
 from raft.types import Configuration
+
+
+def is_confirmed_by_request(configuration: Configuration, own_id: int, requester: int) -> bool:
+    """Return whether a leader can respond to another server's `ReadIndex` without a round.
+
+    A round proves that each server of a quorum was still in the leader's term at some moment after
+    the read began. A newer leader needs a vote from one of them, so it cannot have acknowledged a
+    write before the read. The request proves the same of its sender, because it was sent after the
+    read began and carries the sender's term, which `Elections` has compared with the leader's. The
+    leader is in that term right now. No clock is involved, and the special cases need no new rule:
+
+    - A learner has no vote, and neither has a leader that was removed. `has_quorum` ignores them,
+      and in a joint configuration it requires a majority of both the old and the new voters.
+    - In a leadership transfer, servers enter the new term before they vote, as in any election.
+      From then on, they send this leader no request in its term.
+    - A delayed or repeated request says nothing about later reads, but it only confirms those of
+      its own context, which had all begun when it was first sent. Contexts are never reused, and a
+      request never counts towards anyone else's reads.
+    - Older releases send the same request under the same rules, and accept the same response.
+    """
+    return requester != own_id and has_quorum(configuration, (own_id, requester))
 
 
 class ConfirmedRead(NamedTuple):

@@ -24,9 +24,14 @@ def test_key_expires_on_all_members_when_its_ttl_has_passed():
     cluster = SimulatedCluster()
     put_ttl(cluster, 3600, "/later")
     put_ttl(cluster, 2)
-    cluster.run(1.99)
+    # The time that the disks take for these writes also delays the expiration.
+    writing = 0.0
+    while keys(cluster.leader) < 2 and writing < 1:
+        cluster.run(0.01)
+        writing += 0.01
+    cluster.run(1.99 - writing)
     assert [keys(member) for member in cluster.running()] == [2, 2, 2]
-    cluster.run(0.01 + SOON)
+    cluster.run(writing + 0.01 + SOON)
     assert [keys(member) for member in cluster.running()] == [1, 1, 1]
 
 

@@ -18,6 +18,7 @@ from raft.messages import (
     InstallSnapshot,
     PreVote,
     PreVoteResponse,
+    ReadIndexResponse,
     Vote,
 )
 from raft.sim.checkers import Facts
@@ -74,8 +75,13 @@ class CheckedCore(Core):
             if not fits and self.log.last_id != last:
                 problem = f"{self.log.last_id} was appended after the wrong entry"
         else:
+            self._facts.heard(envelope)
+            already_sent = len(state.messages)
             super().step(envelope)
             self._check()
+            for sent in state.messages[already_sent:]:
+                if isinstance(sent.message, ReadIndexResponse):
+                    self._facts.confirmed(self, sent.recipient, sent.message.context)
             problem = self._find_term_fault(envelope, *before)
         if problem:
             raise Unsafe(f"{self.server_id:x} at {before} got {envelope}: {problem}")
@@ -129,6 +135,11 @@ class CheckedCore(Core):
             return f"{self.log.commit_index} may differ from the leader (thesis figure 3.1)"
         return ""
 
+    def read_index(self, context: int) -> None:
+        self._facts.asked(self.server_id, context)
+        super().read_index(context)
+        self._check()
+
     def propose(self, data: bytes) -> None:
         log = self.log
         before, waiting = log.last_index, log.size_since(log.commit_index)
@@ -153,7 +164,6 @@ def _checked(name: str) -> Callable[..., object]:
 
 for _name in (
     "propose_config",
-    "read_index",
     "transfer_leadership",
     "campaign",
     "report_leader_lost",

@@ -4,6 +4,7 @@
   Matching, Leader Completeness and State Machine Safety.
 - A server's votes and acknowledgements are on its disk before it sends them.
 - A committed entry is on the disks of a quorum.
+- A leader confirms a read only if it has heard from a quorum since the read began.
 - A restarted server recovers everything that was durable.
 - Cluster time never runs faster than real time.
 
@@ -69,6 +70,10 @@ class Facts:
         self.configuration = Configuration()
         self.configuration_index = 0
         self.steps = 0
+        # The step in which each (server, context) asked for a read index.
+        self._asked: dict[tuple[int, int], int] = {}
+        # The step of the latest message for each (recipient, sender, term).
+        self._heard: dict[tuple[int, int, int], int] = {}
 
     @property
     def last_committed(self) -> int:
@@ -187,6 +192,28 @@ class Facts:
             raise Unsafe(
                 f"{core.server_id:x} commits {raft_index}@{term}, which only {holders} have on "
                 f"disk, in {core.configuration}"
+            )
+
+    # ----------------------------------------------------------------------------------- reads
+
+    def asked(self, server_id: int, context: int) -> None:
+        self._asked[server_id, context] = self.steps
+
+    def heard(self, envelope: Envelope) -> None:
+        self._heard[envelope.recipient, envelope.sender, envelope.term] = self.steps
+
+    def confirmed(self, core: Core, requester: int, context: int) -> None:
+        """Check the evidence for a read, because a read that lacks it is only rarely stale."""
+        own, began = core.server_id, self._asked[requester, context]
+        witnesses = [
+            server_id
+            for server_id in core.configuration.servers
+            if server_id == own or self._heard.get((own, server_id, core.term), -1) >= began
+        ]
+        if not has_quorum(core.configuration, witnesses):
+            raise Unsafe(
+                f"{own:x} confirms a read of {requester:x}, but has heard only from {witnesses}"
+                f" since it began, in {core.configuration}"
             )
 
     # --------------------------------------------------------------------------------- the disk

@@ -2,6 +2,7 @@
 
 from typing import Any
 
+from raft.consensus import leader
 from raft.consensus.leader import Leader
 from raft.consensus.linearizable_reads import ConfirmedRead, ReadQueue
 from raft.lab.mutants.mutant import RAFT, replaces
@@ -23,6 +24,31 @@ def confirm_reads_by_earlier_heartbeats(
 ) -> None:
     """Only responses to heartbeats that were sent after a read began can confirm it."""
     reads._reads.append((reads.round, ConfirmedRead(requester, context, commit_index)))
+
+
+@replaces(RAFT, leader, "is_confirmed_by_request")
+def let_a_learner_confirm_its_read(
+    is_confirmed: Any, configuration: Configuration, own_id: int, requester: int
+) -> Any:
+    """The request of a learner does not count towards the quorum that confirms its read."""
+    is_learner = requester != own_id and requester in configuration.learners
+    return is_learner or is_confirmed(configuration, own_id, requester)
+
+
+@replaces(RAFT, leader, "is_confirmed_by_request")
+def let_any_voter_confirm_its_read(
+    _is_confirmed: Any, configuration: Configuration, own_id: int, requester: int
+) -> bool:
+    """A follower's request confirms its read only if the follower and the leader are a quorum."""
+    return requester != own_id and requester in configuration.voters
+
+
+@replaces(RAFT, leader, "is_confirmed_by_request")
+def confirm_a_read_without_the_old_voters(
+    is_confirmed: Any, configuration: Configuration, own_id: int, requester: int
+) -> Any:
+    """In a joint configuration, a read also needs a majority of the old voters."""
+    return is_confirmed(Configuration(voters=configuration.voters), own_id, requester)
 
 
 @replaces(RAFT, Driver, "_ask_reads")

@@ -18,7 +18,7 @@ from typing import Final
 
 from pyetcd.version import IS_COMPILED, VERSION
 from scripts import raft_bench
-from scripts.bench import kubernetes, large, v2, v3
+from scripts.bench import distance, kubernetes, large, v2, v3
 from scripts.bench.load import Refused
 from scripts.bench.options import (
     etcd_program,
@@ -33,7 +33,10 @@ from tests.cluster.processes import COMMAND, OTHER_SERVER
 
 CHECKOUT: Final = Path(__file__).resolve().parents[2]
 V2_FLAG: Final = "--enable-v2"
-TABLES: Final = {"v3": (*v3.WORKLOADS, kubernetes.WORKLOAD, large.WORKLOAD), "v2": v2.WORKLOADS}
+TABLES: Final = {
+    "v3": (*v3.WORKLOADS, distance.WORKLOAD, kubernetes.WORKLOAD, large.WORKLOAD),
+    "v2": v2.WORKLOADS,
+}
 QUICK: Final = Sizes(
     0.1,
     keys=2_000,

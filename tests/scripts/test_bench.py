@@ -11,7 +11,7 @@ from pyetcd.http import frames
 from pyetcd.testing import Server
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import PutRequest
-from scripts.bench import http1, http2, kubernetes, large, v2, v3
+from scripts.bench import distance, http1, http2, kubernetes, large, v2, v3
 from scripts.bench.__main__ import QUICK
 from scripts.bench.load import Refused, run
 from scripts.bench.members import address
@@ -41,6 +41,13 @@ def test_workload_prints_a_figure(workloads, name):
     _, _, *rows = table([workload], {"pyetcd": pyetcd}, QUICK, rounds=1)
     assert [row.split(" | ")[0].removeprefix("| ") for row in rows] == workload.rows(QUICK)
     assert not [row for row in rows if row.split(" | ")[1].startswith("0/s")]
+
+
+@pytest.mark.slow
+def test_every_request_between_distant_members_takes_a_round_trip_or_more():
+    figures = list(distance.measure([sys.executable, "-m", "pyetcd"], QUICK))
+    assert len(figures) == len(distance.WORKLOAD.names)
+    assert min(figure.value for figure in figures) >= 1e3 * distance.ROUND_TRIP_SECONDS
 
 
 def test_table_has_latencies_and_the_ratio_of_each_build():

@@ -1,0 +1,43 @@
+"""The effect of the commands that start a branch. That of release 1.4 must never change."""
+
+import pytest
+
+import raft
+from pyetcd.maintenance.reading import NoObserver
+from pyetcd.server.ancestry import FORCED, Ancestry
+from pyetcd.server.apply import Applier
+from pyetcd.server.commands import RaiseRevisions, StartBranch, encode
+from pyetcd.server.membership import Membership
+from pyetcd.server.revision_floor import SKIPPED_REVISIONS as STEP
+from pyetcd.server.revision_floor import Bump, floor_at
+from pyetcd.v2.state import V2State
+from pyetcd.v3.machine.state import V3State
+
+IN_2026, IN_2065 = 1_770_000_000 * 10**9, 3_000_000_000 * 10**9
+FLOOR = floor_at(IN_2026)
+RESTORED = Ancestry(1, 7, 2, 5, known_revision=5)
+
+
+@pytest.mark.parametrize(
+    ("ancestry", "v2_index", "command", "first"),
+    [
+        (None, 50, StartBranch(IN_2026, 0, 3), (FLOOR, FLOOR)),
+        (None, 50, StartBranch(IN_2065, 0, 3), (126_431_040_000_000,) * 2),
+        (None, 50, StartBranch(0, 0, 3), (50 + STEP,) * 2),
+        (None, 50, StartBranch(0, 70, 3), (70 + STEP,) * 2),
+        (None, FLOOR, StartBranch(IN_2026, 0, 3), (FLOOR + STEP,) * 2),
+        (RESTORED, FLOOR + 1, StartBranch(IN_2026, 5, 0), (FLOOR, FLOOR)),
+        (RESTORED, 3 * STEP, StartBranch(0, 5, 0), (3 * STEP,) * 2),
+        (None, 50, RaiseRevisions(Bump(), FLOOR, IN_2026, 3), (50 + STEP, 1 + STEP)),
+        (None, FLOOR - 1, RaiseRevisions(Bump(), FLOOR, IN_2026, 3), (FLOOR, FLOOR)),
+        (None, FLOOR, RaiseRevisions(Bump(), FLOOR, IN_2026, 3), (FLOOR + STEP, 1 + STEP)),
+    ],
+)
+def test_branch_starts_above_both_the_revision_and_the_v2_index(
+    ancestry: Ancestry | None, v2_index: int, command, first: tuple[int, int]
+) -> None:
+    applier = Applier([V2State(), V3State()], Membership(1), NoObserver())
+    applier.ancestry = ancestry
+    applier.states[0].store.skip_to(v2_index)
+    applier.apply([raft.Entry(8, 3, raft.NORMAL, encode(FORCED, command), 0)])
+    assert tuple(state.revision for state in applier.states) == first

@@ -7,7 +7,7 @@ from pyetcd.bootstrap.remote import RemoteCluster
 from pyetcd.config import Config
 from pyetcd.config.flags import AUTO
 from pyetcd.parsers.urls import Urls, format_urls_map, is_secure
-from pyetcd.server.membership import Member
+from pyetcd.server.cluster.membership import Member
 
 _AUTO: Final = "--initial-cluster-state auto, so that the member replaces itself"
 

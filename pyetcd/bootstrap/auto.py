@@ -3,7 +3,7 @@
 The member polls its peers until it obtains an identity. There are three cases:
 
 - **The cluster lists a member with the same URLs.** That entry was this member before it lost its
-  data. The leader replaces the entry; see `pyetcd/server/replacement.py`.
+  data. The leader replaces the entry; see `pyetcd/server/startup/replacement.py`.
 - **The member was added with `pyetcdctl member add`** and is starting for the first time, so it
   joins.
 - **All members of `--initial-cluster` are running and none has data.** They bootstrap a new
@@ -35,8 +35,8 @@ from pyetcd.bootstrap.remote import (
 from pyetcd.bootstrap.without_data import Waiting, WithoutData
 from pyetcd.config import Config
 from pyetcd.server.commands import COMMAND_VERSION
-from pyetcd.server.membership import Member, Membership, cluster_id
-from pyetcd.server.replacement import ACCEPTED, LATER, REFUSED, ReplaceRequest, hash_token
+from pyetcd.server.cluster.membership import Member, Membership, cluster_id
+from pyetcd.server.startup.replacement import ACCEPTED, LATER, REFUSED, ReplaceRequest, hash_token
 from pyetcd.system.logs import NOTICE
 from raft import DirectoryOutdated, MemberRemoved, PeerRejected
 from raft.transport.handshake import Hello

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Sequence
 from itertools import product
 from typing import Any, NamedTuple, TypeAlias
 
-from pyetcd.server.ancestry import Ancestry
-from pyetcd.server.revision_floor import JUMPED, SKIPPED_REVISIONS
+from pyetcd.server.branches.ancestry import Ancestry
+from pyetcd.server.branches.revision_floor import JUMPED, SKIPPED_REVISIONS
 
 
 class Mark(NamedTuple):

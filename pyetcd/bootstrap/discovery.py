@@ -30,7 +30,7 @@ from pyetcd.parsers.urls import (
     parse_urls_map,
     without_credentials,
 )
-from pyetcd.server.membership import member_id
+from pyetcd.server.cluster.membership import member_id
 from pyetcd.system.logs import NOTICE
 
 log = logging.getLogger(__name__)

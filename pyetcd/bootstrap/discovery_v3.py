@@ -19,7 +19,7 @@ from pyetcd.client.errors import BadSetting, NoEndpoints, Refused
 from pyetcd.client.v3 import AsyncClient, KeyValue
 from pyetcd.config import DiscoveryV3
 from pyetcd.parsers.urls import UrlError, Urls, UrlsMap, format_urls_map, parse_urls_map
-from pyetcd.server.membership import member_id
+from pyetcd.server.cluster.membership import member_id
 
 log = logging.getLogger(__name__)
 

@@ -14,10 +14,10 @@ from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.new_cluster import ASK_SECONDS
 from pyetcd.bootstrap.remote import Network, running_clusters
 from pyetcd.server import commands
-from pyetcd.server.ancestry import FORCED, Ancestry, find_ancestry
 from pyetcd.server.apply import decode_head
-from pyetcd.server.membership import Membership
-from pyetcd.server.revision_floor import JUMPED, Bump, floor_at
+from pyetcd.server.branches.ancestry import FORCED, Ancestry, find_ancestry
+from pyetcd.server.branches.revision_floor import JUMPED, Bump, floor_at
+from pyetcd.server.cluster.membership import Membership
 
 log = logging.getLogger(__name__)
 

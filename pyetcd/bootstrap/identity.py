@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 import msgpack
 
 from pyetcd.config import Config
-from pyetcd.server.membership import BadMembers, Member, Membership
+from pyetcd.server.cluster.membership import BadMembers, Member, Membership
 
 # The encoding version, stored as the first field. Increment it if the layout changes.
 FORMAT: Final = 2

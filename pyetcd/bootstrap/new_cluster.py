@@ -23,7 +23,7 @@ from pyetcd.bootstrap.remote import (
 from pyetcd.bootstrap.without_data import Waiting
 from pyetcd.config import Config
 from pyetcd.parsers.urls import format_urls_map
-from pyetcd.server.membership import Member, Membership
+from pyetcd.server.cluster.membership import Member, Membership
 
 log = logging.getLogger(__name__)
 

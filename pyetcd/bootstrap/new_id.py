@@ -10,7 +10,7 @@ from random import Random
 from typing import Final
 
 from pyetcd.config import Config
-from pyetcd.server.membership import MAX_EXACT_ID
+from pyetcd.server.cluster.membership import MAX_EXACT_ID
 from pyetcd.system.files import flush_directory
 
 NAME: Final = "new-member-id"

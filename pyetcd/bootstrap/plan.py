@@ -15,7 +15,7 @@ from pyetcd.bootstrap.remote import Network
 from pyetcd.bootstrap.srv import srv_cluster
 from pyetcd.config import AUTO, Config
 from pyetcd.parsers.urls import Urls, UrlsMap, duplicate_url, format_urls_map, two_schemes
-from pyetcd.server.membership import Member, Membership, MembershipError
+from pyetcd.server.cluster.membership import Member, Membership, MembershipError
 
 if TYPE_CHECKING:
     from pyetcd.bootstrap.discovery import Discovery

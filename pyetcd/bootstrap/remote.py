@@ -20,7 +20,7 @@ from pyetcd.bootstrap.identity import Identity
 from pyetcd.bootstrap.without_data import NewestBackup, Waiting, WithoutData
 from pyetcd.config import Config
 from pyetcd.parsers.urls import Urls
-from pyetcd.server.membership import MAX_ID, BadMembers, Member, members_from_peer_json
+from pyetcd.server.cluster.membership import MAX_ID, BadMembers, Member, members_from_peer_json
 from raft.transport import Network as PeerNetwork
 from raft.transport.addresses import address_text, describe, dialed, is_path, parse_url
 from raft.transport.connection import dial as dial_member

@@ -12,10 +12,10 @@ from typing import Final
 
 from pyetcd.bootstrap.remote import Get, Unreachable
 from pyetcd.http import JSON_HEAD, Request
-from pyetcd.server.ancestry import Ancestry
-from pyetcd.server.membership import Member
-from pyetcd.server.readiness import COMPLAINT_SECONDS
+from pyetcd.server.branches.ancestry import Ancestry
+from pyetcd.server.cluster.membership import Member
 from pyetcd.server.server import MemberServer
+from pyetcd.server.startup.readiness import COMPLAINT_SECONDS
 
 log = logging.getLogger(__name__)
 

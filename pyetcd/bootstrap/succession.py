@@ -14,7 +14,7 @@ from typing import Final
 from pyetcd.bootstrap.identity import BootstrapError, Identity
 from pyetcd.bootstrap.remote import Network, RemoteCluster, look, same_urls
 from pyetcd.config import Config
-from pyetcd.server.membership import MAX_EXACT_ID, Member, Membership
+from pyetcd.server.cluster.membership import MAX_EXACT_ID, Member, Membership
 from pyetcd.system.files import flush_directory
 from raft.transport.handshake import Hello
 

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 
 from pyetcd.bootstrap.branch_choice import Copy
 from pyetcd.parsers.urls import Urls
-from pyetcd.server.membership import Member
+from pyetcd.server.cluster.membership import Member
 
 NO_DATA: Final = "this member has no data and is looking for its cluster"
 

@@ -16,8 +16,8 @@ from pyetcd.maintenance.archive.worker import ThreadWorker
 from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.newest import find_newest, restore_newest
-from pyetcd.server.ancestry import Ancestry
-from pyetcd.server.revision_floor import Revisions
+from pyetcd.server.branches.ancestry import Ancestry
+from pyetcd.server.branches.revision_floor import Revisions
 
 T = TypeVar("T")
 

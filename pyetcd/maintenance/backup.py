@@ -36,10 +36,10 @@ from pyetcd.maintenance.reading import (
 )
 from pyetcd.parsers.revision_bump import DEFAULT_BUMP, BumpOption
 from pyetcd.parsers.urls import UrlsMap
-from pyetcd.server.ancestry import Ancestry
 from pyetcd.server.apply import Applier, decode_head
-from pyetcd.server.membership import IdExists, Membership
-from pyetcd.server.revision_floor import Bump, Revisions
+from pyetcd.server.branches.ancestry import Ancestry
+from pyetcd.server.branches.revision_floor import Bump, Revisions
+from pyetcd.server.cluster.membership import IdExists, Membership
 from pyetcd.system.files import create_private, descriptor_of, flush_directory, flush_file
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.database import EXTRA

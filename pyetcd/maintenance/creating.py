@@ -15,7 +15,7 @@ from typing import Final
 from pyetcd.bootstrap.data_dir import SET_ASIDE, UNFINISHED
 from pyetcd.bootstrap.new_id import NAME as NEW_MEMBER_ID
 from pyetcd.maintenance.errors import BackupError
-from pyetcd.server import revision_floor
+from pyetcd.server.branches import revision_floor
 from pyetcd.step_size import StepSize
 from pyetcd.system.files import flush_directory
 from raft import DiskStorage, Entry, HardState, Recovered, StorageConfig, Write

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from pyetcd.server.revision_floor import Bump, Revisions, exceeds_32_bits
+from pyetcd.server.branches.revision_floor import Bump, Revisions, exceeds_32_bits
 
 PROVISIONAL: Final = (
     "the revision is provisional: at its first start, the cluster jumps to a revision in the"

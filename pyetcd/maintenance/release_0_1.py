@@ -30,7 +30,7 @@ from pyetcd.server.commands import (
     decode,
     encode,
 )
-from pyetcd.server.membership import Membership
+from pyetcd.server.cluster.membership import Membership
 from pyetcd.v3.machine.state import V3State
 from pyetcd.version import STORAGE_VERSION
 

@@ -23,7 +23,7 @@ from pyetcd.monitoring.report import Report, Reporter
 from pyetcd.monitoring.shared_rounds import SharedRounds
 from pyetcd.monitoring.verdict import judge
 from pyetcd.parsers.urls import Urls
-from pyetcd.server.membership import Member
+from pyetcd.server.cluster.membership import Member
 from pyetcd.server.server import MemberServer
 from raft import STALL_SECONDS
 from raft.transport.dialing import StepTimeout, step_timeout

@@ -13,7 +13,7 @@ from pyetcd.errors import go_escapes
 from pyetcd.http import JSON_HEAD, TEXT_PLAIN, Request
 from pyetcd.http.json_body import BadBody, answer_message, read_field, to_text
 from pyetcd.parsers.redaction import redacted_command_line
-from pyetcd.server.cluster_version import cluster_version
+from pyetcd.server.cluster.cluster_version import cluster_version
 from pyetcd.server.server import MemberServer
 from pyetcd.system.logs import NOTICE, PACKAGES, LevelsError, parse_level
 from pyetcd.system.process import descriptor_limit

@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 
 from pyetcd.monitoring.metric import Collect, Metric
 from pyetcd.monitoring.tolerance import observe_members
-from pyetcd.server.budget import UNLIMITED
+from pyetcd.server.memory.budget import UNLIMITED
 from pyetcd.server.server import MemberServer
 from pyetcd.system.memory import anonymous_memory
 from pyetcd.version import VERSION

@@ -2,25 +2,25 @@
 
 A write passes through these modules:
 
-    server.py       `MemberServer.propose` receives a command from an API handler
-    proposals.py    assigns the command an ID, proposes it to Raft, and tracks the waiting request
-    held_writes.py  delays the proposal until `budget.py` admits the write
-    apply.py        applies the committed entry to the replicated state, and returns the result
+    server.py                `MemberServer.propose` receives a command from an API handler
+    requests/proposals.py    assigns it an ID, proposes it to Raft, and tracks the waiting request
+    requests/held_writes.py  delays the proposal until `memory/budget.py` admits the write
+    apply.py                 applies the committed entry to the state, and returns the result
 
 Each API version keeps its keys and users in an `ApiState` (see `apply.py` and `pyetcd/v2`). The
-modules here are shared by all versions:
+code here is shared by all versions. The folders contain the parts from which `server.py` is built:
 
-    core         server, apply, interfaces, consistency_check
-    commands     commands, declarations, used_feature
-    requests     proposals, waiters, request_ids, timeouts, permission_changes
-    memory       budget, held_writes, initial_size, memory_guard, memory_plan, readers, sizes
-    membership   membership, reconfiguration, replacement, removal, refusals
-    startup      readiness, first_election
-    leadership   leader_priority, leader_changes
-    expiry       expiry, expiration_queue
-    snapshots    snapshots, chunks, tables
-    branches     ancestry, revision_floor
-    statistics   traffic, slow_requests
+    requests/    proposals and reads that wait for Raft
+    memory/      the memory limit, and the budgets for data and history
+    cluster/     the members, and the rules for changing them
+    startup/     the first election, catching up, and replacing a lost member
+    leadership/  leader priorities, and the record of leader changes
+    branches/    where a restored or forced cluster continues
+
+The other modules define the commands (`commands`, `declarations`, `used_feature`), expire keys
+(`expiry`, `expiration_queue`), write snapshots (`snapshots`, `chunks`, `tables`), compare states
+(`consistency_check`) and count peer traffic (`traffic`). `memory_guard` and `permission_changes`
+work on top of a running server.
 
 Start reading at `server.py`.
 """

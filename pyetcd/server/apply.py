@@ -17,7 +17,15 @@ from typing import Any, Final, Protocol
 import msgpack
 
 from pyetcd.scheduler import SLICE_SECONDS, Steps, finish
-from pyetcd.server.ancestry import FORCED, Ancestry, capture_ancestry, take_ancestry
+from pyetcd.server.branches.ancestry import FORCED, Ancestry, capture_ancestry, take_ancestry
+from pyetcd.server.branches.revision_floor import (
+    MAX_FLOOR,
+    SKIPPED_REVISIONS,
+    Bump,
+    Revisions,
+    exceeds_32_bits,
+    floor_at,
+)
 from pyetcd.server.chunks import join, split
 from pyetcd.server.commands import (
     COMMAND_VERSION,
@@ -47,20 +55,12 @@ from pyetcd.server.commands import (
 )
 from pyetcd.server.consistency_check import ConsistencyCheck
 from pyetcd.server.declarations import NO_ALARM, CommandRow
-from pyetcd.server.membership import Member, Membership, MembershipError
-from pyetcd.server.readers import Pin
-from pyetcd.server.request_ids import peek_request_id
-from pyetcd.server.revision_floor import (
-    MAX_FLOOR,
-    SKIPPED_REVISIONS,
-    Bump,
-    Revisions,
-    exceeds_32_bits,
-    floor_at,
-)
-from pyetcd.server.sizes import SizedState
+from pyetcd.server.cluster.membership import Member, Membership, MembershipError
+from pyetcd.server.memory.readers import Pin
+from pyetcd.server.memory.sizes import SizedState
+from pyetcd.server.requests.request_ids import peek_request_id
+from pyetcd.server.requests.waiters import PermissionsChanged, Proposal, Result
 from pyetcd.server.used_feature import UsedFeature
-from pyetcd.server.waiters import PermissionsChanged, Proposal, Result
 from raft import (
     NORMAL,
     ConfigChange,

@@ -16,8 +16,8 @@ from pyetcd.errors import EtcdError
 from pyetcd.server.apply import Applier
 from pyetcd.server.commands import Sync
 from pyetcd.server.interfaces import RaftNode
-from pyetcd.server.proposals import Pending
-from pyetcd.server.waiters import Result
+from pyetcd.server.requests.proposals import Pending
+from pyetcd.server.requests.waiters import Result
 from pyetcd.step_size import StepSize
 
 CHECK_SECONDS: Final = 0.25

@@ -11,8 +11,8 @@ from functools import partial
 from pyetcd.errors import RaftInternal
 from pyetcd.scheduler import Client
 from pyetcd.server.commands import Command
+from pyetcd.server.requests.waiters import Done, Result
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiters import Done, Result
 
 
 class PermissionChanges:

@@ -16,7 +16,6 @@ from pyetcd.errors import EtcdError, RaftInternal
 from pyetcd.parsers.urls import Urls
 from pyetcd.scheduler import Client, Scheduler
 from pyetcd.server.apply import ApiState, Applier
-from pyetcd.server.budget import StateBudget
 from pyetcd.server.commands import (
     COMMAND_VERSION,
     DECLARED,
@@ -36,11 +35,10 @@ from pyetcd.server.commands import (
 )
 from pyetcd.server.declarations import ANY_ALARM, NOSPACE
 from pyetcd.server.expiry import Expiry
-from pyetcd.server.first_election import FirstElection
 from pyetcd.server.interfaces import Peers, RaftNode, RaftObserver
-from pyetcd.server.leader_changes import LeaderChanges
-from pyetcd.server.leader_priority import LeaderPriority
-from pyetcd.server.membership import (
+from pyetcd.server.leadership.leader_changes import LeaderChanges
+from pyetcd.server.leadership.leader_priority import LeaderPriority
+from pyetcd.server.cluster.membership import (
     MAX_REMOVED,
     IdNotFound,
     LastMember,
@@ -50,15 +48,17 @@ from pyetcd.server.membership import (
     TooManyRemoved,
     member_id,
 )
-from pyetcd.server.proposals import Pending, ReadDone
-from pyetcd.server.readiness import Readiness
-from pyetcd.server.reconfiguration import check_change, check_relay
-from pyetcd.server.refusals import CLUSTER_MISMATCH, name_flags
-from pyetcd.server.removal import REMOVAL_SECONDS, Removal
-from pyetcd.server.replacement import Replacements, request_promotion
+from pyetcd.server.cluster.reconfiguration import check_change, check_relay
+from pyetcd.server.cluster.refusals import CLUSTER_MISMATCH, name_flags
+from pyetcd.server.cluster.removal import REMOVAL_SECONDS, Removal
+from pyetcd.server.memory.budget import StateBudget
+from pyetcd.server.requests.proposals import Pending, ReadDone
+from pyetcd.server.requests.waiters import Done, Result
 from pyetcd.server.snapshots import MemberSnapshots
+from pyetcd.server.startup.first_election import FirstElection
+from pyetcd.server.startup.readiness import Readiness
+from pyetcd.server.startup.replacement import Replacements, request_promotion
 from pyetcd.server.traffic import Traffic
-from pyetcd.server.waiters import Done, Result
 from pyetcd.system import real_time as time
 from pyetcd.version import STORAGE_VERSION
 from raft import (

@@ -6,8 +6,8 @@
 from typing import Final
 
 from pyetcd.server.apply import Applier
-from pyetcd.server.budget import StateBudget
 from pyetcd.server.interfaces import RaftNode
+from pyetcd.server.memory.budget import StateBudget
 from pyetcd.step_size import StepSize
 from raft import SnapshotPolicy
 

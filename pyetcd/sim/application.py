@@ -34,7 +34,7 @@ from random import Random
 from typing import Final
 
 from pyetcd.bootstrap import first_entries
-from pyetcd.server.membership import Member
+from pyetcd.server.cluster.membership import Member
 from pyetcd.sim.auth_admin import PASSWORDS, ROOT, USERS, AuthAdmin
 from pyetcd.sim.clients import Client
 from pyetcd.sim.link import do_nothing

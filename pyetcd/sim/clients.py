@@ -5,7 +5,7 @@ from functools import partial
 from random import Random
 from typing import Final
 
-from pyetcd.server.readiness import PATIENCE_SECONDS
+from pyetcd.server.startup.readiness import PATIENCE_SECONDS
 from pyetcd.sim.actor import Actor
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.request_checker import REGISTERS, Entry, RequestChecker, Session

@@ -5,7 +5,7 @@ from itertools import count
 from typing import Final
 
 from pyetcd.server.commands import COMMAND_VERSION
-from pyetcd.server.replacement import ReplaceRequest
+from pyetcd.server.startup.replacement import ReplaceRequest
 from pyetcd.sim.member import SimulatedMember
 from raft.sim import MILLISECOND, SECOND, SimulatedCluster, World
 

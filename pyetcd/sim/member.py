@@ -17,7 +17,7 @@ from pyetcd.config import AUTO, Config, parse
 from pyetcd.http import Listener, Router
 from pyetcd.server.commands import decode
 from pyetcd.server.interfaces import Peers, RaftNode
-from pyetcd.server.membership import Member, Membership
+from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.server.server import MemberServer
 from pyetcd.sim.fingerprint import Fingerprint
 from pyetcd.sim.history import History

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Final
 
-from pyetcd.server.request_ids import peek_request_id
+from pyetcd.server.requests.request_ids import peek_request_id
 from pyetcd.server.server import MemberServer
 from raft import ConfigChange, Core, DiskDurations, Leadership, Stopped
 from raft.sim import SECOND, Process, Unsafe
@@ -13,7 +13,7 @@ from raft.transport import MemberRemoved, PeerStats
 # How often a member dials its peers. Dialing lets even an idle member learn of its own removal.
 _DIAL_US: Final = SECOND
 # The maximum delay between receiving a request and proposing it for a client that has disconnected,
-# in timeout sweeps (see `pyetcd.server.proposals`). Some delay is allowed because a client may
+# in timeout sweeps (see `pyetcd.server.requests.proposals`). Some delay is allowed because a client may
 # disconnect while its password is being checked.
 _SWEEPS_OF_PASSWORDS: Final = 1
 

@@ -40,7 +40,7 @@ PACKAGES: Final = {
     "pyetcd.bootstrap": "etcdserver",
     "pyetcd.bootstrap.discovery": "discovery",
     "pyetcd.bootstrap.srv": "discovery",
-    "pyetcd.server.membership": "etcdserver",
+    "pyetcd.server.cluster.membership": "etcdserver",
     "pyetcd.config": "flags",
     "pyetcd.http": "etcdhttp",
     "pyetcd.monitoring": "etcdhttp",

@@ -16,7 +16,7 @@ from pyetcd.member import Environment, RunningMember
 from pyetcd.server.apply import ApiState
 from pyetcd.server.commands import Command, Sync, encode
 from pyetcd.server.expiry import SYNC_LIMIT
-from pyetcd.server.waiters import Result
+from pyetcd.server.requests.waiters import Result
 from pyetcd.step_size import StepSize
 from pyetcd.testing import gateway
 from pyetcd.testing.lease_holders import LeaseHolders

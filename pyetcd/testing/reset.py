@@ -8,7 +8,7 @@ from pyetcd.scheduler import Steps, finish
 from pyetcd.server.apply import ApiState
 from pyetcd.server.commands import Command, declare
 from pyetcd.server.declarations import NO_ALARM, CommandRow
-from pyetcd.server.readers import Pin
+from pyetcd.server.memory.readers import Pin
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 

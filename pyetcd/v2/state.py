@@ -13,8 +13,8 @@ from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Steps
 from pyetcd.server.commands import BadCommand, declare
 from pyetcd.server.declarations import NO_ALARM, NOSPACE, CommandRow
-from pyetcd.server.readers import Pin
-from pyetcd.server.sizes import text_size
+from pyetcd.server.memory.readers import Pin
+from pyetcd.server.memory.sizes import text_size
 from pyetcd.v2 import commands
 from pyetcd.v2.commands import Ttl, ttl_expiration
 from pyetcd.v2.store import Event, Expiration, Store

@@ -9,10 +9,10 @@ On each member, the unused budget also caps the old nodes that slow clients may 
 
 import logging
 
-from pyetcd.server.budget import excess
 from pyetcd.server.commands import SetVersion
+from pyetcd.server.memory.budget import excess
+from pyetcd.server.requests.waiters import Result
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiters import Result
 from pyetcd.system.throttled_log import ThrottledLog
 from pyetcd.v2.store import Store
 

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, NamedTuple, TypeVar
 
-from pyetcd.server.sizes import text_size
+from pyetcd.server.memory.sizes import text_size
 from pyetcd.server.tables import Table, pack_in_steps
 from pyetcd.v2.commands import Names, Permissions
 

@@ -10,7 +10,7 @@ because a deletion frees as much of the quota as it adds to the history.
 
 Compacted versions stay in memory while a reader needs them. A backup needs all of them, whereas a
 large response needs only those that it has pinned. If writes are waiting for that memory, the
-readers are asked to release it; see `pyetcd/server/readers.py`.
+readers are asked to release it; see `pyetcd/server/memory/readers.py`.
 """
 
 import logging
@@ -19,9 +19,9 @@ from typing import Final
 
 from pyetcd.config import Config
 from pyetcd.scheduler import Work
-from pyetcd.server.budget import UNLIMITED, excess
+from pyetcd.server.memory.budget import UNLIMITED, excess
+from pyetcd.server.requests.waiters import Result
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiters import Result
 from pyetcd.step_size import StepSize
 from pyetcd.system.throttled_log import ThrottledLog
 from pyetcd.v3.machine.commands import Compact

@@ -6,7 +6,7 @@ import time
 from functools import partial
 from typing import Final
 
-from pyetcd.server.membership import NotLearner
+from pyetcd.server.cluster.membership import NotLearner
 from pyetcd.v3.errors import USER_NAME_EMPTY, V3Error
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.cluster import MemberAddRequest, MemberPromoteRequest

@@ -6,9 +6,9 @@ python -m tests.cluster.broken PLAN FLAG...
 import itertools
 
 from pyetcd.server.commands import Command
-from pyetcd.server.proposals import ReadDone
+from pyetcd.server.requests.proposals import ReadDone
+from pyetcd.server.requests.waiters import Client, Done
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiters import Client, Done
 from pyetcd.v2.commands import Set
 from pyetcd.v2.store import Event
 from pyetcd.v2.store.node import KeyNode

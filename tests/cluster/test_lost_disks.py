@@ -14,7 +14,7 @@ import pytest
 from pyetcd.bootstrap.remote import ask_member
 from pyetcd.ctl.main import run
 from pyetcd.server.commands import COMMAND_VERSION
-from pyetcd.server.replacement import ReplaceRequest
+from pyetcd.server.startup.replacement import ReplaceRequest
 from raft.transport.handshake import Hello
 from tests.cluster.processes import NO_ANSWER, OTHER_SERVER, Cluster, Member, wait_for
 from tests.cluster.tls import Files, secure

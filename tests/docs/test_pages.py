@@ -27,7 +27,7 @@ from pyetcd.client import Client, Put
 from pyetcd.config import parse
 from pyetcd.errors import BY_CODE
 from pyetcd.http.budget import ConnectionBudget
-from pyetcd.server.budget import StateBudget
+from pyetcd.server.memory.budget import StateBudget
 from pyetcd.system.log_outputs import JOURNAL
 from pyetcd.testing import ClientLink, Cluster, Server
 from pyetcd.v3 import errors

@@ -7,7 +7,7 @@ import pytest
 from pyetcd.server.apply import Applier
 from pyetcd.server.commands import Command, Sync
 from pyetcd.server.expiration_queue import ExpirationQueue
-from pyetcd.server.proposals import Pending, ReadDone
+from pyetcd.server.requests.proposals import Pending, ReadDone
 from pyetcd.server.server import MemberServer
 from pyetcd.v2.api import sessions
 from pyetcd.v2.api.keys import Keys

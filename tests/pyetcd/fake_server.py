@@ -5,11 +5,11 @@ from dataclasses import dataclass, field
 
 from pyetcd.parsers.urls import Urls
 from pyetcd.scheduler import Scheduler
-from pyetcd.server.budget import StateBudget
-from pyetcd.server.membership import Member, Membership
+from pyetcd.server.cluster.membership import Member, Membership
+from pyetcd.server.memory.budget import StateBudget
+from pyetcd.server.requests.waiters import Client, Done
 from pyetcd.server.server import ReadDone
 from pyetcd.server.traffic import Traffic
-from pyetcd.server.waiters import Client, Done
 from pyetcd.v2.store import Store
 from pyetcd.v2.users import V2Auth
 from raft import Status

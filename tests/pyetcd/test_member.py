@@ -313,7 +313,7 @@ async def test_restarted_member_logs_how_much_it_has_to_apply(
 async def test_write_rejected_without_quorum_is_known_not_to_be_applied(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
-    monkeypatch.setattr("pyetcd.server.readiness.PATIENCE_SECONDS", 0.01)
+    monkeypatch.setattr("pyetcd.server.startup.readiness.PATIENCE_SECONDS", 0.01)
     world = World(tmp_path, 3)
     member = await world.start()
     async with AsyncClient(f"http://127.0.0.1:{world.client_ports[0]}") as client:

@@ -36,8 +36,8 @@ from pyetcd.server.commands import (
     config_change,
     encode,
 )
-from pyetcd.server.membership import Member, Membership, MembershipError
-from pyetcd.server.waiters import PermissionsChanged, Result
+from pyetcd.server.cluster.membership import Member, Membership, MembershipError
+from pyetcd.server.requests.waiters import PermissionsChanged, Result
 from pyetcd.v2 import commands as v2
 from pyetcd.v2.state import V2State
 from pyetcd.v2.users import AuthError

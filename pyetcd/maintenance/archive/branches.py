@@ -10,8 +10,8 @@ from pyetcd.maintenance.archive.catalog import History, Listing, list_folders, n
 from pyetcd.maintenance.archive.changes import ChangeFile, read_changes
 from pyetcd.maintenance.archive.full_backup import UNREADABLE, Beginning, End
 from pyetcd.maintenance.archive.location import Location
-from pyetcd.server.ancestry import Ancestry
-from pyetcd.server.revision_floor import SKIPPED_REVISIONS, Revisions
+from pyetcd.server.branches.ancestry import Ancestry
+from pyetcd.server.branches.revision_floor import SKIPPED_REVISIONS, Revisions
 
 
 def ancestry_of(history: History) -> Ancestry | None:

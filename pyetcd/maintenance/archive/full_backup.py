@@ -21,9 +21,9 @@ from pyetcd.maintenance.archive.changes import Position
 from pyetcd.maintenance.etcd.files import open_snapshot_file
 from pyetcd.maintenance.reading import NoObserver, Progress, read, unreadable
 from pyetcd.scheduler import finish
-from pyetcd.server.ancestry import Ancestry
 from pyetcd.server.apply import Applier, decode_head, encode_head
-from pyetcd.server.membership import Membership
+from pyetcd.server.branches.ancestry import Ancestry
+from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.server import MemberServer
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.alarms import decode_alarms, encode_alarms

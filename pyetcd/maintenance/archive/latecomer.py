@@ -11,7 +11,7 @@ from pyetcd.maintenance.archive.catalog import History
 from pyetcd.maintenance.archive.choice.survey import Survey
 from pyetcd.maintenance.archive.replay import newest_members
 from pyetcd.maintenance.errors import BackupError
-from pyetcd.server.revision_floor import SKIPPED_REVISIONS
+from pyetcd.server.branches.revision_floor import SKIPPED_REVISIONS
 
 
 def find_awaiting(

@@ -34,7 +34,7 @@ from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.etcd.files import Data, ignore
 from pyetcd.maintenance.reading import Progress, apply_entry
 from pyetcd.parsers.moment import show_moment, show_with_offset
-from pyetcd.server.membership import Member
+from pyetcd.server.cluster.membership import Member
 
 log = logging.getLogger(__name__)
 

@@ -39,7 +39,7 @@ from pyetcd.maintenance.archive.worker import Failures, ThreadWorker, Worker, ca
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.monitoring.metric import Metric, counter, gauge
 from pyetcd.scheduler import Work
-from pyetcd.server.readers import BACKUP_SECONDS, KEEPS_HISTORY
+from pyetcd.server.memory.readers import BACKUP_SECONDS, KEEPS_HISTORY
 from pyetcd.server.server import MemberServer
 from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.database import DatabaseFile

@@ -18,9 +18,9 @@ from pyetcd.http.long_form import decode_first, is_long
 from pyetcd.http.response import TOO_MANY_REQUESTS
 from pyetcd.scheduler import Client, Scheduler
 from pyetcd.server.commands import Command
-from pyetcd.server.proposals import ReadDone
-from pyetcd.server.sizes import text_size
-from pyetcd.server.waiters import Done, PermissionsChanged, Result
+from pyetcd.server.memory.sizes import text_size
+from pyetcd.server.requests.proposals import ReadDone
+from pyetcd.server.requests.waiters import Done, PermissionsChanged, Result
 from pyetcd.step_size import StepSize
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.long_answer import answer_in_pieces

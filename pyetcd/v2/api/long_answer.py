@@ -5,7 +5,7 @@ from itertools import chain
 
 from pyetcd.http import Request, StreamedResponse
 from pyetcd.scheduler import Scheduler, Work, in_pieces
-from pyetcd.server.readers import Pin, must_give_way
+from pyetcd.server.memory.readers import Pin, must_give_way
 
 
 def answer_in_pieces(

@@ -13,7 +13,7 @@ from typing import Final
 from pyetcd.http import JSON_HEAD, Request, error
 from pyetcd.http.json_body import BadBody, answer_message, read_field, to_texts
 from pyetcd.parsers.urls import UrlError, Urls, parse_urls
-from pyetcd.server.membership import (
+from pyetcd.server.cluster.membership import (
     IdExists,
     IdNotFound,
     IdRemoved,
@@ -22,8 +22,8 @@ from pyetcd.server.membership import (
     RelayNeeded,
     TooManyRemoved,
 )
+from pyetcd.server.requests.waiters import Result
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiters import Result
 
 log = logging.getLogger(__name__)
 

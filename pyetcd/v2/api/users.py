@@ -15,10 +15,10 @@ from pyetcd.authentication.open_access import GUESTS_ARE_ADMITTED, V3_IS_OPEN
 from pyetcd.errors import go_json
 from pyetcd.http import JSON_HEAD, FormError, Handler, Request, method_not_allowed, read_form
 from pyetcd.http.json_body import BadBody, answer_message, fields_of, read_value, to_text, to_texts
-from pyetcd.server.budget import OverBudget
+from pyetcd.server.memory.budget import OverBudget
 from pyetcd.server.permission_changes import PermissionChanges
+from pyetcd.server.requests.waiters import PermissionsChanged, Result
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiters import PermissionsChanged, Result
 from pyetcd.system.logs import NOTICE
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.long_answer import answer_in_pieces

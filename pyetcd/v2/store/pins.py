@@ -9,7 +9,7 @@ size of the nodes being read.
 import math
 import sys
 
-from pyetcd.server.readers import KEEPS_HISTORY, Pin
+from pyetcd.server.memory.readers import KEEPS_HISTORY, Pin
 
 
 class Pins:

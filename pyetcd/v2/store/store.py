@@ -23,7 +23,7 @@ from pyetcd.errors import (
     RootReadOnly,
 )
 from pyetcd.scheduler import Steps, finish
-from pyetcd.server.readers import Pin
+from pyetcd.server.memory.readers import Pin
 from pyetcd.step_size import StepSize
 from pyetcd.v2.store.event import (
     COMPARE_AND_DELETE,

@@ -29,7 +29,7 @@ import msgpack
 from pyetcd.bbolt import Database, DatabaseWriter, Row
 from pyetcd.scheduler import finish
 from pyetcd.server.apply import SNAPSHOT_FORMAT
-from pyetcd.server.membership import Membership
+from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.tables import Table
 from pyetcd.step_size import StepSize
 from pyetcd.v3.machine.users import Permission, User, V3Auth

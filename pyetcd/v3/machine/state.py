@@ -12,7 +12,7 @@ import msgpack
 from pyetcd.scheduler import Steps
 from pyetcd.server.commands import declare
 from pyetcd.server.declarations import ANY_ALARM, CORRUPT, NO_ALARM, CommandRow
-from pyetcd.server.readers import Pin
+from pyetcd.server.memory.readers import Pin
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import INVALID_ARGUMENT, V3Error
 from pyetcd.v3.machine import commands

@@ -10,7 +10,7 @@ from itertools import starmap
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from pyetcd.server.sizes import text_size
+from pyetcd.server.memory.sizes import text_size
 from pyetcd.server.tables import Table, pack_in_steps
 from pyetcd.v3.errors import (
     INVALID_AUTH_CHANGE,

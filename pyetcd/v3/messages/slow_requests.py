@@ -9,7 +9,7 @@ class SlowRequestsRequest(RareMessage):
 
 
 class SlowRequest(RareMessage):
-    """One slow request. `pyetcd.server.slow_requests.SlowRequest` explains the fields."""
+    """One slow request. `pyetcd.server.requests.slow_requests.SlowRequest` explains the fields."""
 
     ended_at: str = field(1, str)  # such as "2026-12-22T20:30:01.234Z"
     seconds: float = field(2, float)
@@ -21,7 +21,7 @@ class SlowRequest(RareMessage):
 
 
 class LeaderChange(RareMessage):
-    """The start of a leader's term; see `pyetcd.server.leader_changes`."""
+    """The start of a leader's term; see `pyetcd.server.leadership.leader_changes`."""
 
     at: str = field(1, str)
     term: int = field(2, UINT64)

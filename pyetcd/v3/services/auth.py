@@ -11,7 +11,7 @@ from typing import Any, Final
 from pyetcd.authentication.passwords import VISIBLE_BYTES, Passwords, hash_and_requester
 from pyetcd.server.commands import Command
 from pyetcd.server.permission_changes import PermissionChanges
-from pyetcd.server.waiters import Done
+from pyetcd.server.requests.waiters import Done
 from pyetcd.system.logs import NOTICE
 from pyetcd.v3.errors import (
     AUTH_FAILED,

@@ -4,8 +4,8 @@ from functools import partial
 from typing import Final
 
 from pyetcd.parsers.urls import UrlError, Urls, parse_urls
-from pyetcd.server import membership
-from pyetcd.server.waiters import Done, Result
+from pyetcd.server.cluster import membership
+from pyetcd.server.requests.waiters import Done, Result
 from pyetcd.v3.errors import (
     FAILED_PRECONDITION,
     INVALID_ARGUMENT,

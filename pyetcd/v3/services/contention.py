@@ -25,7 +25,7 @@ from functools import partial
 from typing import Any, Final, NamedTuple
 
 from pyetcd.scheduler import Scheduler, Work
-from pyetcd.server.waiters import Result
+from pyetcd.server.requests.waiters import Result
 from pyetcd.v3.errors import UNKNOWN, V3Error
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.lease import LeaseGrantRequest

@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Final, TypeAlias
 
-from pyetcd.server.waiters import PermissionsChanged, Result
+from pyetcd.server.requests.waiters import PermissionsChanged, Result
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.commands import RenewLeases
 from pyetcd.v3.messages.rpc import (

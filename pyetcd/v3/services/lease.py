@@ -3,8 +3,8 @@
 import math
 from operator import itemgetter
 
-from pyetcd.server.membership import MAX_EXACT_ID
-from pyetcd.server.request_ids import RequestIds
+from pyetcd.server.cluster.membership import MAX_EXACT_ID
+from pyetcd.server.requests.request_ids import RequestIds
 from pyetcd.v3.errors import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, V3Error
 from pyetcd.v3.machine.commands import GrantLease, RevokeLease
 from pyetcd.v3.messages import Message

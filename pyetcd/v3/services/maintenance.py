@@ -5,7 +5,7 @@ from collections import deque
 from functools import partial
 from typing import Final
 
-from pyetcd.server.cluster_version import cluster_version
+from pyetcd.server.cluster.cluster_version import cluster_version
 from pyetcd.v3.errors import (
     BAD_TRANSFEREE,
     INVALID_ARGUMENT,

@@ -8,10 +8,10 @@ from mypy_extensions import mypyc_attr
 
 from pyetcd.config import Config
 from pyetcd.errors import EtcdError, NotSent
-from pyetcd.server.budget import OverBudget
 from pyetcd.server.commands import Command
+from pyetcd.server.memory.budget import OverBudget
+from pyetcd.server.requests.waiters import PermissionsChanged, Result
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiters import PermissionsChanged, Result
 from pyetcd.v3.errors import (
     NOT_SENT,
     OLD_AUTH_REVISION,

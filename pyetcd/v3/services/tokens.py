@@ -8,8 +8,8 @@ from hashlib import blake2b
 from typing import Final, NamedTuple, Protocol
 
 from pyetcd.config import Config, JwtConfig
+from pyetcd.server.requests.waiters import Result
 from pyetcd.server.server import MemberServer
-from pyetcd.server.waiters import Result
 from pyetcd.v3.errors import INVALID_TOKEN, ONLY_PUBLIC_KEY, V3Error
 from pyetcd.v3.machine.commands import AddToken, RenewToken
 from pyetcd.v3.machine.users import V3Auth

@@ -9,7 +9,7 @@ from typing import Any, Final
 
 from pyetcd.scheduler import Work
 from pyetcd.server.commands import DECLARED, Command
-from pyetcd.server.waiters import Done, PermissionsChanged, Result
+from pyetcd.server.requests.waiters import Done, PermissionsChanged, Result
 from pyetcd.v3.errors import PERMISSION_REFUSED, V3Error, unavailable
 from pyetcd.v3.machine.permissions import any_user
 from pyetcd.v3.messages import Message

@@ -15,7 +15,7 @@ from typing import Final, Protocol
 from pyetcd.errors import EtcdError
 from pyetcd.http.reservation import Reservation
 from pyetcd.scheduler import Retry, Work
-from pyetcd.server.readers import Pin, with_cleanup
+from pyetcd.server.memory.readers import Pin, with_cleanup
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages import Encoded, Parts

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from pyetcd.server.readers import Pin
+from pyetcd.server.memory.readers import Pin
 from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import Keys
 from pyetcd.v3.store.leases import Leases

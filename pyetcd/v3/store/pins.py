@@ -13,7 +13,7 @@ from heapq import heappop, heappush
 from itertools import count
 from operator import attrgetter, itemgetter
 
-from pyetcd.server.readers import KEEPS_HISTORY, KEEPS_REPLACED_KEYS, Pin
+from pyetcd.server.memory.readers import KEEPS_HISTORY, KEEPS_REPLACED_KEYS, Pin
 from pyetcd.v3.store.kept import Kept, Replaced
 from pyetcd.v3.store.keys import PAGE_KEYS, is_between
 from pyetcd.v3.store.version import Version

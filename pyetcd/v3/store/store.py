@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from typing import Final
 
 from pyetcd.scheduler import Steps, finish
-from pyetcd.server.readers import Pin
+from pyetcd.server.memory.readers import Pin
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import (
     COMPACTED,

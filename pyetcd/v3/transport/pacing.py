@@ -7,7 +7,7 @@ from typing import Final
 from pyetcd.http.outbox import Outbox
 from pyetcd.http.reservation import Reservation
 from pyetcd.scheduler import Retry, Work
-from pyetcd.server.readers import with_cleanup
+from pyetcd.server.memory.readers import with_cleanup
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.parts import release_pins

@@ -4,7 +4,7 @@ import asyncio
 from dataclasses import dataclass, field
 
 from pyetcd.bootstrap.remote import Answer, Network, Unreachable
-from pyetcd.server.membership import Membership
+from pyetcd.server.cluster.membership import Membership
 from raft.transport.handshake import Hello
 
 

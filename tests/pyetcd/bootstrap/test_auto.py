@@ -14,8 +14,8 @@ from pyetcd.bootstrap.remote import Answer, Unreachable
 from pyetcd.bootstrap.without_data import Dialer
 from pyetcd.config import parse
 from pyetcd.parsers.urls import parse_urls_map
-from pyetcd.server.membership import Member, Membership, cluster_id
-from pyetcd.server.replacement import ReplaceRequest
+from pyetcd.server.cluster.membership import Member, Membership, cluster_id
+from pyetcd.server.startup.replacement import ReplaceRequest
 from raft import DirectoryOutdated
 from raft.testing import virtual_time
 from raft.transport.handshake import Hello

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from pyetcd.bootstrap.branch_choice import Copy, Locations, Mark
-from pyetcd.server.ancestry import Ancestry
+from pyetcd.server.branches.ancestry import Ancestry
 
 FLOOR = 10**12
 

@@ -13,8 +13,13 @@ import raft
 from pyetcd.maintenance import forecast
 from pyetcd.maintenance.archive.catalog import Catalog
 from pyetcd.maintenance.archive.directory import Directory
+from pyetcd.server.branches.revision_floor import (
+    REVISIONS_PER_SECOND,
+    SKIPPED_REVISIONS,
+    Bump,
+    floor_at,
+)
 from pyetcd.server.commands import RaiseRevisions
-from pyetcd.server.revision_floor import REVISIONS_PER_SECOND, SKIPPED_REVISIONS, Bump, floor_at
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.commands import GrantLease

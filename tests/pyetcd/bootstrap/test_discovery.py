@@ -21,7 +21,7 @@ from pyetcd.bootstrap.discovery import (
 )
 from pyetcd.bootstrap.remote import Unreachable
 from pyetcd.config import parse
-from pyetcd.server.membership import member_id
+from pyetcd.server.cluster.membership import member_id
 from tests.pyetcd.bootstrap.network import FakeNetwork
 
 pytestmark = pytest.mark.asyncio

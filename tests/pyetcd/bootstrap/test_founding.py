@@ -14,7 +14,7 @@ from pyetcd.bootstrap.remote import Answer, Finding, look
 from pyetcd.bootstrap.without_data import Waiting
 from pyetcd.config import parse
 from pyetcd.parsers.urls import parse_urls_map
-from pyetcd.server.membership import Membership, cluster_id
+from pyetcd.server.cluster.membership import Membership, cluster_id
 from raft.testing import virtual_time
 from tests.pyetcd.bootstrap.network import FakeNetwork
 from tests.pyetcd.bootstrap.world import FLAGS_ID, PEERS, A, B, C, World

@@ -9,7 +9,7 @@ from pyetcd.bootstrap import BadIdentity, Identity
 from pyetcd.bootstrap.identity import FORMAT, ignored_flags
 from pyetcd.config import parse
 from pyetcd.parsers.urls import parse_urls_map
-from pyetcd.server.membership import Membership
+from pyetcd.server.cluster.membership import Membership
 
 GUIDE = "infra0=http://127.0.0.1:2380,infra1=http://127.0.0.1:3380,infra2=http://127.0.0.1:4380"
 TOKEN = "etcd-cluster-1"

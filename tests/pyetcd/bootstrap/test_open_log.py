@@ -12,7 +12,7 @@ from pyetcd.config import Config, parse
 from pyetcd.initial_root import locking_commands
 from pyetcd.parsers.urls import parse_urls_map
 from pyetcd.server import commands
-from pyetcd.server.membership import Membership
+from pyetcd.server.cluster.membership import Membership
 from raft.testing import virtual_time
 from tests.pyetcd.bootstrap.world import NAMES, PEERS, World
 

@@ -5,7 +5,7 @@ import pytest
 from pyetcd.bootstrap import BootstrapError, Identity, Plan, Start, plan
 from pyetcd.config import parse
 from pyetcd.parsers.urls import parse_urls_map
-from pyetcd.server.membership import Member, Membership
+from pyetcd.server.cluster.membership import Member, Membership
 from tests.pyetcd.bootstrap.network import FakeNetwork
 
 pytestmark = pytest.mark.asyncio

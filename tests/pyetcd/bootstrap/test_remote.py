@@ -21,7 +21,7 @@ from pyetcd.bootstrap.remote import (
     same_urls,
 )
 from pyetcd.certificates.clients import system_context
-from pyetcd.server.membership import Member, Membership
+from pyetcd.server.cluster.membership import Member, Membership
 from tests.pyetcd.bootstrap.network import FakeNetwork
 
 pytestmark = pytest.mark.asyncio

@@ -10,9 +10,9 @@ import pytest
 from pyetcd.bootstrap.remote import Answer
 from pyetcd.bootstrap.restored_peers import RestoredPeers
 from pyetcd.parsers.urls import parse_urls_map
-from pyetcd.server.ancestry import Ancestry
-from pyetcd.server.membership import Membership
-from pyetcd.server.readiness import COMPLAINT_SECONDS
+from pyetcd.server.branches.ancestry import Ancestry
+from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.startup.readiness import COMPLAINT_SECONDS
 from raft.testing import virtual_time
 from tests.pyetcd.bootstrap.network import FakeNetwork
 

@@ -11,7 +11,7 @@ from pyetcd.bootstrap.identity import Identity
 from pyetcd.bootstrap.succession import find_rival, is_superseded
 from pyetcd.bootstrap.succession_watch import SuccessionWatch
 from pyetcd.config import parse
-from pyetcd.server.membership import MAX_ID, Member, Membership
+from pyetcd.server.cluster.membership import MAX_ID, Member, Membership
 from raft.testing import virtual_time
 from raft.transport.handshake import Hello
 from tests.pyetcd.bootstrap.network import FakeNetwork

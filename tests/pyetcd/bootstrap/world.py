@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from pyetcd.bootstrap.remote import Answer, Network
 from pyetcd.bootstrap.without_data import Dialer, Waiting
 from pyetcd.parsers.urls import parse_urls_map
-from pyetcd.server.membership import Member, Membership
+from pyetcd.server.cluster.membership import Member, Membership
 from raft import MemberRemoved
 from raft.transport.handshake import Hello
 from tests.pyetcd.bootstrap.network import FakeNetwork

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from crc32c import crc32c
 
-from pyetcd.server.membership import Membership
+from pyetcd.server.cluster.membership import Membership
 from pyetcd.v3.machine.database import DatabaseFile
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.messages import Message

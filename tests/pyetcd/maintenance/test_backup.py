@@ -17,10 +17,10 @@ from pyetcd.maintenance.creating import SKIPPED_REVISIONS, Target
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.reading import NoObserver
 from pyetcd.maintenance.status import Status, read_status
-from pyetcd.server.ancestry import Ancestry
 from pyetcd.server.apply import Applier
-from pyetcd.server.membership import Membership, member_id
-from pyetcd.server.revision_floor import Bump
+from pyetcd.server.branches.ancestry import Ancestry
+from pyetcd.server.branches.revision_floor import Bump
+from pyetcd.server.cluster.membership import Membership, member_id
 from pyetcd.v2.state import V2State
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.database import DatabaseFile

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from pyetcd.maintenance.etcd.files import open_snapshot_file
 from pyetcd.maintenance.reading import read, read_member
 from pyetcd.server.apply import Applier
-from pyetcd.server.revision_floor import SKIPPED_REVISIONS
+from pyetcd.server.branches.revision_floor import SKIPPED_REVISIONS
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine import commands, database

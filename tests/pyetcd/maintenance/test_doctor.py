@@ -19,7 +19,7 @@ from pyetcd.maintenance.doctor import (
 )
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.server.commands import encode
-from pyetcd.server.membership import Member
+from pyetcd.server.cluster.membership import Member
 from pyetcd.v2.commands import Set
 from raft import (
     NOOP,

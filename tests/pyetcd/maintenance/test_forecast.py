@@ -3,8 +3,8 @@
 import pytest
 
 from pyetcd.maintenance import forecast
-from pyetcd.server.revision_floor import JUMPED, Bump, Revisions
-from pyetcd.server.revision_floor import SKIPPED_REVISIONS as STEP
+from pyetcd.server.branches.revision_floor import JUMPED, Bump, Revisions
+from pyetcd.server.branches.revision_floor import SKIPPED_REVISIONS as STEP
 
 
 @pytest.mark.parametrize(

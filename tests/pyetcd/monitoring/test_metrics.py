@@ -10,7 +10,7 @@ import pyetcd.monitoring.exposition  # noqa: F401 (otherwise the first page come
 from pyetcd.monitoring import metrics
 from pyetcd.monitoring.metrics import server_metrics
 from pyetcd.monitoring.prometheus import MetricsPage
-from pyetcd.server.membership import Membership
+from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.traffic import Traffic
 from pyetcd.v2.api.metrics import v2_metrics
 from pyetcd.v2.stats import KeyRequests

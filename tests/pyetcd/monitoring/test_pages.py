@@ -10,7 +10,7 @@ from pyetcd.http import Router
 from pyetcd.monitoring.health_checks import HealthChecks
 from pyetcd.monitoring.pages import Pages
 from pyetcd.pages import Ports, routes
-from pyetcd.server.membership import members_from_peer_json
+from pyetcd.server.cluster.membership import members_from_peer_json
 from pyetcd.system import logs
 from raft import Status
 from raft.consensus.progress import ProgressState

@@ -4,7 +4,7 @@ from hypothesis import strategies as st
 
 from pyetcd.config import ConfigError, parse
 from pyetcd.parsers.revision_bump import parse_bump
-from pyetcd.server.revision_floor import MAX_KNOWN
+from pyetcd.server.branches.revision_floor import MAX_KNOWN
 
 
 @pytest.mark.parametrize(

@@ -9,7 +9,7 @@ import pytest
 
 from pyetcd.proxy.cluster_file import ClusterFile
 from pyetcd.proxy.endpoints import MemberEndpoints
-from pyetcd.server.membership import Member, Membership
+from pyetcd.server.cluster.membership import Member, Membership
 from tests.pyetcd.bootstrap.network import FakeNetwork
 
 pytestmark = pytest.mark.asyncio

@@ -6,8 +6,8 @@ import msgpack
 
 from pyetcd.server.apply import Applier
 from pyetcd.server.commands import AddMember, Command, RemoveMember, Sync, config_change, encode
-from pyetcd.server.membership import Member, Membership
-from pyetcd.server.waiters import Done, Proposal, Result
+from pyetcd.server.cluster.membership import Member, Membership
+from pyetcd.server.requests.waiters import Done, Proposal, Result
 from pyetcd.v2.state import V2State
 from pyetcd.v2.store import Event, Store
 from pyetcd.v2.users import V2Auth

@@ -17,6 +17,7 @@ from pyetcd.server.apply import (
     decode_head,
     encode_head,
 )
+from pyetcd.server.branches.revision_floor import Bump
 from pyetcd.server.commands import (
     COMMAND_VERSION,
     DECLARED,
@@ -34,7 +35,7 @@ from pyetcd.server.commands import (
     config_change,
     encode,
 )
-from pyetcd.server.membership import (
+from pyetcd.server.cluster.membership import (
     IdExists,
     IdNotFound,
     IdRemoved,
@@ -42,8 +43,7 @@ from pyetcd.server.membership import (
     Membership,
     PeerUrlExists,
 )
-from pyetcd.server.revision_floor import Bump
-from pyetcd.server.waiters import PermissionsChanged
+from pyetcd.server.requests.waiters import PermissionsChanged
 from pyetcd.v2.commands import (
     CompareAndSwap,
     CreateUser,

@@ -9,9 +9,10 @@ import msgpack
 import pytest
 
 from pyetcd.scheduler import finish
-from pyetcd.server import apply, budget, tables
+from pyetcd.server import apply, tables
 from pyetcd.server.chunks import join, split
 from pyetcd.server.commands import DECLARED
+from pyetcd.server.memory import budget
 from pyetcd.sim import Load
 from pyetcd.system.throttled_log import INTERVAL_SECONDS
 from pyetcd.v2 import commands as v2

@@ -20,7 +20,7 @@ from pyetcd.server.commands import (
     decode,
     encode,
 )
-from pyetcd.server.request_ids import peek_request_id
+from pyetcd.server.requests.request_ids import peek_request_id
 from pyetcd.v2.commands import (
     CompareAndDelete,
     CompareAndSwap,

@@ -13,7 +13,7 @@ from pyetcd.server.consistency_check import (
     ConsistencyCheck,
     Diverged,
 )
-from pyetcd.server.membership import Member, Membership
+from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.v2.commands import Delete, Set
 from pyetcd.v2.state import V2State
 from raft import CONFIG, NOOP, NORMAL, Configuration, Entry, SnapshotMeta, encode_change

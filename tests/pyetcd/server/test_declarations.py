@@ -9,7 +9,6 @@ import pytest
 
 from pyetcd.member import first_entries
 from pyetcd.server import commands as server_commands
-from pyetcd.server.budget import NO_SPACE
 from pyetcd.server.commands import (
     COMMAND_VERSION,
     DECLARED,
@@ -22,6 +21,7 @@ from pyetcd.server.commands import (
     declare,
 )
 from pyetcd.server.declarations import ANY_ALARM, NO_ALARM, NOSPACE, CommandRow
+from pyetcd.server.memory.budget import NO_SPACE
 from pyetcd.testing.reset import Reset
 from pyetcd.v2.commands import Set, Ttl
 from pyetcd.v3.errors import CORRUPT

@@ -5,8 +5,8 @@ from typing import cast
 
 import pytest
 
-from pyetcd.server.first_election import CHECKS_APART, FirstElection
 from pyetcd.server.interfaces import Peers, RaftNode
+from pyetcd.server.startup.first_election import CHECKS_APART, FirstElection
 from raft import Leadership
 
 pytestmark = pytest.mark.asyncio

@@ -4,9 +4,9 @@ import re
 from types import SimpleNamespace
 
 from pyetcd.errors import EtcdError
-from pyetcd.server import budget
-from pyetcd.server.held_writes import HeldWrites
-from pyetcd.server.proposals import SWEEP_SECONDS
+from pyetcd.server.memory import budget
+from pyetcd.server.requests.held_writes import HeldWrites
+from pyetcd.server.requests.proposals import SWEEP_SECONDS
 from pyetcd.v2 import commands as v2
 from pyetcd.v3.errors import TOO_MANY_REQUESTS, UNAVAILABLE
 from pyetcd.v3.messages.rpc import (

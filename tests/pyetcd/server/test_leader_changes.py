@@ -1,4 +1,4 @@
-from pyetcd.server.leader_changes import FIRST, REPLACED, UNREACHABLE, LeaderChanges
+from pyetcd.server.leadership.leader_changes import FIRST, REPLACED, UNREACHABLE, LeaderChanges
 from tests.pyetcd.server.cluster import SimulatedCluster
 
 

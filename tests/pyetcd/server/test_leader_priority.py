@@ -7,7 +7,7 @@ from typing import Any, cast
 
 import pytest
 
-from pyetcd.server.leader_priority import LeaderPriority, introduce
+from pyetcd.server.leadership.leader_priority import LeaderPriority, introduce
 from raft import Configuration, Leadership
 from raft.consensus.progress import ProgressState
 from raft.consensus.state import FollowerStatus

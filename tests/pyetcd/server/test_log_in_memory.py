@@ -3,7 +3,7 @@
 import pytest
 
 from pyetcd.server import snapshots
-from pyetcd.server.budget import UNLIMITED
+from pyetcd.server.memory.budget import UNLIMITED
 from pyetcd.sim import Load
 from pyetcd.sim.loop import ProcessLoop
 from pyetcd.sim.member import SimulatedMember

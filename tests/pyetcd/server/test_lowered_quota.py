@@ -2,7 +2,8 @@
 
 from pyetcd.config import parse
 from pyetcd.http.budget import ConnectionBudget
-from pyetcd.server import memory_guard, memory_plan
+from pyetcd.server import memory_guard
+from pyetcd.server.memory import plan as memory_plan
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.errors import NO_SPACE
 from pyetcd.v3.messages.rpc import PutRequest

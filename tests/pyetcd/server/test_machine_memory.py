@@ -5,7 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.server import initial_size, memory_guard, memory_plan
+from pyetcd.server import memory_guard
+from pyetcd.server.memory import initial_size
+from pyetcd.server.memory import plan as memory_plan
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.errors import NO_SPACE
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest

@@ -3,13 +3,13 @@
 import pytest
 
 from pyetcd.errors import RaftInternal
-from pyetcd.server.membership import (
+from pyetcd.server.cluster.membership import (
     IdNotFound,
     LastMember,
     NotEnoughStartedMembers,
     PeerUrlExists,
 )
-from pyetcd.server.removal import LAST_RESULTS_SECONDS
+from pyetcd.server.cluster.removal import LAST_RESULTS_SECONDS
 from pyetcd.sim import Load
 from pyetcd.sim.member import SimulatedMember
 from raft import PeerRejected

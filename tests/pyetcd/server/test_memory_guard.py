@@ -3,7 +3,9 @@ import logging
 import pytest
 
 from pyetcd.scheduler import finish
-from pyetcd.server import budget, memory_guard, memory_plan
+from pyetcd.server import memory_guard
+from pyetcd.server.memory import budget
+from pyetcd.server.memory import plan as memory_plan
 from pyetcd.system.memory import container_limit
 from pyetcd.v2.commands import Delete
 from pyetcd.v3.errors import NO_SPACE

@@ -5,8 +5,10 @@ from dataclasses import replace
 import pytest
 
 from pyetcd.config import parse
-from pyetcd.server import budget, memory_guard, memory_plan
-from pyetcd.server.budget import CHECK_SECONDS
+from pyetcd.server import memory_guard
+from pyetcd.server.memory import budget
+from pyetcd.server.memory import plan as memory_plan
+from pyetcd.server.memory.budget import CHECK_SECONDS
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.machine.alarms import Alarm
 from pyetcd.v3.messages.maintenance import AlarmType

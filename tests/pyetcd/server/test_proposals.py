@@ -4,10 +4,10 @@ import pytest
 
 from pyetcd.errors import EtcdError, KeyNotFound, NotSent, RaftInternal
 from pyetcd.scheduler import Scheduler
-from pyetcd.server import proposals
 from pyetcd.server.commands import COMMAND_VERSION, ReplaceMember
-from pyetcd.server.membership import LearnerNotReady
-from pyetcd.server.proposals import SWEEP_SECONDS
+from pyetcd.server.cluster.membership import LearnerNotReady
+from pyetcd.server.requests import proposals
+from pyetcd.server.requests.proposals import SWEEP_SECONDS
 from pyetcd.sim import Load
 from pyetcd.sim.loop import ProcessLoop
 from pyetcd.v2.commands import Delete

@@ -5,7 +5,7 @@ import gc
 import pytest
 
 from pyetcd.scheduler import finish
-from pyetcd.server import budget
+from pyetcd.server.memory import budget
 from pyetcd.v2.commands import Delete
 from pyetcd.v2.store.node import KeyNode
 from pyetcd.v2.trimming import EventTrimming

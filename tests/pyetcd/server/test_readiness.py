@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyetcd.server.readiness import COMPLAINT_SECONDS, PATIENCE_SECONDS
+from pyetcd.server.startup.readiness import COMPLAINT_SECONDS, PATIENCE_SECONDS
 from pyetcd.sim import Load
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.wire import Answer, Call, json_request

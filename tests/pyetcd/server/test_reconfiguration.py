@@ -12,14 +12,14 @@ from pyetcd.server.commands import (
     RemoveMember,
     ReplaceMember,
 )
-from pyetcd.server.membership import (
+from pyetcd.server.cluster.membership import (
     Member,
     MembershipError,
     NotEnoughStartedMembers,
     RelayNeeded,
     UnhealthyCluster,
 )
-from pyetcd.server.reconfiguration import check_change, check_relay
+from pyetcd.server.cluster.reconfiguration import check_change, check_relay
 
 URLS = ("http://new:1",)
 ADD = AddMember(99, "", URLS)

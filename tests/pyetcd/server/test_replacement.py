@@ -6,8 +6,8 @@ import pytest
 
 from pyetcd.errors import RaftInternal
 from pyetcd.server.commands import COMMAND_VERSION
-from pyetcd.server.membership import LearnerNotReady
-from pyetcd.server.replacement import (
+from pyetcd.server.cluster.membership import LearnerNotReady
+from pyetcd.server.startup.replacement import (
     ACCEPTED,
     RETRY_SECONDS,
     VOTE_SECONDS,

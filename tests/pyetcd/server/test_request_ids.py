@@ -1,6 +1,6 @@
 """Request ids."""
 
-from pyetcd.server.request_ids import RequestIds
+from pyetcd.server.requests.request_ids import RequestIds
 
 
 def test_request_ids_have_etcds_layout() -> None:

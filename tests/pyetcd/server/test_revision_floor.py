@@ -2,7 +2,7 @@
 
 import pytest
 
-from pyetcd.server.revision_floor import (
+from pyetcd.server.branches.revision_floor import (
     JUMPED,
     SKIPPED_REVISIONS,
     Bump,

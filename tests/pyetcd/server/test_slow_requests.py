@@ -4,8 +4,8 @@ import gc
 
 import pytest
 
-from pyetcd.server.slow_requests import MAX_PER_SECOND, Cause, SlowRequest
-from pyetcd.server.waiters import Waiter
+from pyetcd.server.requests.slow_requests import MAX_PER_SECOND, Cause, SlowRequest
+from pyetcd.server.requests.waiters import Waiter
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from raft.sim import SECOND

@@ -1,6 +1,6 @@
 """Whole members with `auto`, in virtual time.
 
-The tests of the first section follow the scenarios listed in pyetcd/server/replacement.py.
+The tests of the first section follow the scenarios listed in pyetcd/server/startup/replacement.py.
 """
 
 import asyncio

@@ -4,10 +4,10 @@ import pytest
 
 from pyetcd.bbolt import Database
 from pyetcd.scheduler import in_pieces
-from pyetcd.server import budget
-from pyetcd.server.budget import CHECK_SECONDS
 from pyetcd.server.commands import DECLARED
-from pyetcd.server.readers import PACING_SECONDS
+from pyetcd.server.memory import budget
+from pyetcd.server.memory.budget import CHECK_SECONDS
+from pyetcd.server.memory.readers import PACING_SECONDS
 from pyetcd.v3.compaction import PROTECTED_SECONDS
 from pyetcd.v3.errors import RESOURCE_EXHAUSTED, UNAVAILABLE
 from pyetcd.v3.machine.commands import Compact

@@ -7,7 +7,7 @@ from pyetcd.maintenance.archive.catalog import History
 from pyetcd.maintenance.archive.full_backup import State, count_keys
 from pyetcd.maintenance.archive.replay import replay_to
 from pyetcd.maintenance.errors import BackupError
-from pyetcd.server.ancestry import Ancestry
+from pyetcd.server.branches.ancestry import Ancestry
 from pyetcd.v3.machine.revision_times import RevisionTimes
 from pyetcd.v3.messages.rpc import RangeRequest
 

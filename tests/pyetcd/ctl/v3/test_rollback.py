@@ -6,7 +6,7 @@ import pytest
 
 from pyetcd.ctl.main import run
 from pyetcd.monitoring import rollback
-from pyetcd.server import leader_priority
+from pyetcd.server.leadership import leader_priority
 from pyetcd.testing import Cluster, Server
 from pyetcd.version import PREVIOUS_RELEASE, VERSION, major_minor
 from tests.cluster.processes import Cluster as Processes

@@ -6,7 +6,7 @@ from pyetcd.maintenance.archive.catalog import Backup, Name
 from pyetcd.maintenance.archive.changes import Position
 from pyetcd.maintenance.archive.choice import replaced
 from pyetcd.maintenance.archive.full_backup import Beginning, End, Summary
-from pyetcd.server.ancestry import Ancestry
+from pyetcd.server.branches.ancestry import Ancestry
 
 
 def backup(time: int, keys: int = 100, *, cluster: int = 1, revision: int = 9, url="a") -> Backup:

@@ -15,7 +15,7 @@ from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.backup import skip_past
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 from pyetcd.maintenance.reading import read
-from pyetcd.server.ancestry import Ancestry
+from pyetcd.server.branches.ancestry import Ancestry
 from pyetcd.sim.bootstrap.machine import Machine
 from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.maintenance.archive.branching import (

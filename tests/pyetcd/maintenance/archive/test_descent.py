@@ -6,7 +6,7 @@ from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Listing
 from pyetcd.maintenance.archive.changes import Position
 from pyetcd.maintenance.archive.choice.descent import find_forks
-from pyetcd.server.ancestry import Ancestry
+from pyetcd.server.branches.ancestry import Ancestry
 from tests.pyetcd.maintenance.archive.sample_backups import backup, changed, recorded
 from tests.pyetcd.maintenance.archive.simulated import Storage
 

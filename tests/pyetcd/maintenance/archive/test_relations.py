@@ -21,7 +21,7 @@ from pyetcd.maintenance.archive.full_backup import UNREADABLE, End
 from pyetcd.maintenance.archive.overview import describe_origin
 from pyetcd.maintenance.archive.recent_entries import RecentEntries
 from pyetcd.server import commands
-from pyetcd.server.ancestry import Ancestry
+from pyetcd.server.branches.ancestry import Ancestry
 from pyetcd.v3.machine.commands import SetClock
 from raft import NORMAL, Entry
 from tests.pyetcd.maintenance.archive.sample_backups import backup, changed, recorded

@@ -6,7 +6,7 @@ import pytest
 
 from pyetcd.maintenance.archive import recent_entries
 from pyetcd.maintenance.errors import BackupError
-from pyetcd.server import budget
+from pyetcd.server.memory import budget
 from pyetcd.v3.machine.commands import Compact
 from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage, restored_content

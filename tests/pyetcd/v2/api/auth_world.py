@@ -9,10 +9,10 @@ from pyetcd.authentication.passwords import Requester
 from pyetcd.errors import RaftInternal
 from pyetcd.http import Request, Route, Router
 from pyetcd.scheduler import Scheduler
-from pyetcd.server.budget import StateBudget
 from pyetcd.server.commands import Command, encode
-from pyetcd.server.proposals import ReadDone
-from pyetcd.server.waiters import Client, Done
+from pyetcd.server.memory.budget import StateBudget
+from pyetcd.server.requests.proposals import ReadDone
+from pyetcd.server.requests.waiters import Client, Done
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.keys import Keys
 from pyetcd.v2.api.users import ROLES, USERS, Accounts

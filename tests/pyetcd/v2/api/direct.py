@@ -10,9 +10,9 @@ from pyetcd.http import Route, Router
 from pyetcd.scheduler import Scheduler
 from pyetcd.server.apply import Applier
 from pyetcd.server.commands import Command, encode
-from pyetcd.server.membership import Membership
-from pyetcd.server.proposals import ReadDone
-from pyetcd.server.waiters import Client, Done
+from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.requests.proposals import ReadDone
+from pyetcd.server.requests.waiters import Client, Done
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.keys import PREFIX, Keys
 from pyetcd.v2.state import V2State

@@ -13,9 +13,9 @@ from pyetcd.http.budget import WINDOW_BYTES
 from pyetcd.maintenance.reading import NoObserver
 from pyetcd.scheduler import SLICE_SECONDS, Scheduler
 from pyetcd.server.apply import Applier
-from pyetcd.server.membership import Membership
-from pyetcd.server.proposals import ReadDone
-from pyetcd.server.waiters import Client
+from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.requests.proposals import ReadDone
+from pyetcd.server.requests.waiters import Client
 from pyetcd.v2.api.backup import MAX_BACKUPS, Backups
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State

@@ -12,7 +12,7 @@ from pyetcd.errors import RaftInternal
 from pyetcd.http.form import FORM_BYTES
 from pyetcd.scheduler import SLICE_SECONDS
 from pyetcd.server.commands import Command
-from pyetcd.server.waiters import PermissionsChanged
+from pyetcd.server.requests.waiters import PermissionsChanged
 from pyetcd.v2.commands import (
     CompareAndDelete,
     CompareAndSwap,

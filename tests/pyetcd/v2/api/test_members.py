@@ -6,7 +6,7 @@ import pytest
 
 from pyetcd.errors import RaftInternal
 from pyetcd.http import Route, Router
-from pyetcd.server.membership import (
+from pyetcd.server.cluster.membership import (
     IdExists,
     IdNotFound,
     IdRemoved,

@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from pyetcd.bbolt import Database, DatabaseWriter, Row
 from pyetcd.scheduler import finish
-from pyetcd.server.membership import Member, Membership
+from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.v3.machine.commands import AddRole, AddUser, EnableAuth, GrantPermission, GrantRole
 from pyetcd.v3.machine.database import (
     BadDatabase,

@@ -7,7 +7,7 @@ from typing import Any
 from pyetcd.config import parse
 from pyetcd.http.budget import WINDOW_BYTES, ConnectionBudget
 from pyetcd.http.outbox import UNREAD_SECONDS
-from pyetcd.server.budget import UNLIMITED
+from pyetcd.server.memory.budget import UNLIMITED
 from pyetcd.sim.member import SimulatedMember, SlowPasswords
 from pyetcd.v3.errors import UNAVAILABLE, V3Error
 from pyetcd.v3.messages import Message

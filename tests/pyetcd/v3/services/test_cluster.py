@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from pyetcd.server import server
-from pyetcd.server.membership import (
+from pyetcd.server.cluster.membership import (
     LearnerNotReady,
     NotEnoughStartedMembers,
     NotLearner,

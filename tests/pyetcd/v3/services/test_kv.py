@@ -3,7 +3,7 @@ from typing import Any
 import pytest
 
 from pyetcd.scheduler import finish
-from pyetcd.server import proposals
+from pyetcd.server.requests import proposals
 from pyetcd.v3.errors import (
     INVALID_ARGUMENT,
     NO_LEADER,

@@ -8,7 +8,7 @@ import pytest
 
 from pyetcd.config import parse
 from pyetcd.scheduler import finish
-from pyetcd.server.proposals import ReadDone
+from pyetcd.server.requests.proposals import ReadDone
 from pyetcd.v3 import api
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.errors import RESTORING

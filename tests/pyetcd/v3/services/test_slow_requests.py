@@ -6,7 +6,7 @@ from urllib.request import Request, urlopen
 
 import pytest
 
-from pyetcd.server.slow_requests import Cause, SlowRequest
+from pyetcd.server.requests.slow_requests import Cause, SlowRequest
 from pyetcd.testing import Server
 
 PATH = "/v3/maintenance/slow"

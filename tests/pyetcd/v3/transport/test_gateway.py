@@ -9,7 +9,7 @@ import pytest
 
 from pyetcd.http import Router
 from pyetcd.scheduler import SLICE_SECONDS, Scheduler
-from pyetcd.server.readers import Pin
+from pyetcd.server.memory.readers import Pin
 from pyetcd.v3.errors import CANCELED, INVALID_ARGUMENT, LEASE_NOT_FOUND, OK, UNAVAILABLE, V3Error
 from pyetcd.v3.messages import Encoded, Message, Parts
 from pyetcd.v3.messages.kv import KeyValue

@@ -44,10 +44,10 @@ from pyetcd.config import Config
 from pyetcd.server.apply import Applier
 from pyetcd.server.commands import ReplaceMember
 from pyetcd.server.interfaces import Peers
-from pyetcd.server.membership import IdNotFound, LearnerNotReady, Membership, member_id
-from pyetcd.server.waiters import Done, Result
+from pyetcd.server.cluster.membership import IdNotFound, LearnerNotReady, Membership, member_id
+from pyetcd.server.requests.waiters import Done, Result
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("pyetcd.server.replacement")
 
 # Prefixes of the responses to a replacement request. LATER and REFUSED are followed by a reason.
 ACCEPTED: Final = "accepted"

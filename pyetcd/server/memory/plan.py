@@ -9,7 +9,7 @@ The top quarter of the limit is headroom. The process, its data and its history 
 from typing import Final, NamedTuple
 
 from pyetcd.config import Config
-from pyetcd.server.budget import UNLIMITED
+from pyetcd.server.memory.budget import UNLIMITED
 
 # The minimum headroom, needed because even small containers get large requests. The headroom never
 # exceeds half the memory limit, however, or a container below 96 MiB could hold no data.

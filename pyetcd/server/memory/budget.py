@@ -30,11 +30,11 @@ from typing import Final
 
 from pyetcd.errors import RaftInternal
 from pyetcd.scheduler import CallLater, Client
-from pyetcd.server.readers import PACING_SECONDS
-from pyetcd.server.sizes import SizedState
+from pyetcd.server.memory.readers import PACING_SECONDS
+from pyetcd.server.memory.sizes import SizedState
 from pyetcd.system.throttled_log import ThrottledLog
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("pyetcd.server.budget")
 
 # Clients compare these messages, so they must match etcd's.
 NO_SPACE: Final = "etcdserver: mvcc: database space exceeded"

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.version import VERSION
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("pyetcd.server.leader_priority")
 
 # A member must be healthy for this many election timeouts before it is made the leader.
 WAIT_ELECTION_TIMEOUTS: Final = 5

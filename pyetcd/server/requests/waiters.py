@@ -5,8 +5,8 @@ from enum import Enum
 from typing import Any, TypeAlias
 
 from pyetcd.scheduler import Client
-from pyetcd.server.budget import StateBudget
 from pyetcd.server.commands import Command
+from pyetcd.server.memory.budget import StateBudget
 
 # What a request completes with: the result of `ApiState.execute`, None or a MembershipError for a
 # membership change, PermissionsChanged, or an EtcdError if the request timed out.
@@ -28,7 +28,7 @@ class PermissionsChanged:
 
 
 class Waiter:
-    """A request that is waiting for Raft; see `pyetcd/server/proposals.py`."""
+    """A request that is waiting for Raft; see `pyetcd/server/requests/proposals.py`."""
 
     __slots__ = ("_on_bug", "client", "done", "last_sweep", "request")
 

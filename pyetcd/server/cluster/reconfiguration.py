@@ -16,10 +16,15 @@ from pyetcd.server.commands import (
     RemoveMember,
     ReplaceMember,
 )
-from pyetcd.server.membership import Member, NotEnoughStartedMembers, RelayNeeded, UnhealthyCluster
+from pyetcd.server.cluster.membership import (
+    Member,
+    NotEnoughStartedMembers,
+    RelayNeeded,
+    UnhealthyCluster,
+)
 from raft.transport.relay_removal import Links, find_essential_link
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("pyetcd.server.reconfiguration")
 
 
 def check_change(change: MemberChange, members: Iterable[Member], connected: Set[int]) -> None:

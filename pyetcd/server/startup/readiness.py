@@ -15,10 +15,10 @@ from typing import Final
 
 from pyetcd.errors import EtcdError, RaftInternal
 from pyetcd.server.interfaces import Peers, RaftNode
-from pyetcd.server.membership import Membership
-from pyetcd.server.proposals import Pending, ReadDone
+from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.requests.proposals import Pending, ReadDone
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("pyetcd.server.readiness")
 
 # How long a request waits for readiness. It is shorter than most client timeouts, so that clients
 # receive the error that explains the delay.

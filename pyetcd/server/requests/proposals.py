@@ -29,15 +29,15 @@ from typing import Final, TypeVar, cast
 
 from pyetcd.errors import EtcdError, NotSent, RaftInternal
 from pyetcd.scheduler import Client, Scheduler
-from pyetcd.server.budget import OverBudget, StateBudget
 from pyetcd.server.commands import Command, MemberChange, config_change, encode
-from pyetcd.server.held_writes import HeldWrites
 from pyetcd.server.interfaces import Peers, RaftNode
-from pyetcd.server.membership import NOT_UNDERSTOOD, LearnerNotReady, MembershipError
-from pyetcd.server.request_ids import RequestIds, peek_request_id
-from pyetcd.server.slow_requests import SlowRequests
-from pyetcd.server.timeouts import Timeouts
-from pyetcd.server.waiters import Done, Place, Proposal, Result, Waiter
+from pyetcd.server.cluster.membership import NOT_UNDERSTOOD, LearnerNotReady, MembershipError
+from pyetcd.server.memory.budget import OverBudget, StateBudget
+from pyetcd.server.requests.held_writes import HeldWrites
+from pyetcd.server.requests.request_ids import RequestIds, peek_request_id
+from pyetcd.server.requests.slow_requests import SlowRequests
+from pyetcd.server.requests.timeouts import Timeouts
+from pyetcd.server.requests.waiters import Done, Place, Proposal, Result, Waiter
 from pyetcd.system import real_time as time
 from raft import (
     CONFIG,
@@ -52,7 +52,7 @@ from raft import (
     encode_change,
 )
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("pyetcd.server.proposals")
 
 SWEEP_SECONDS: Final = 0.25
 # How long requests wait on a member that has lost its quorum. Long enough to cover an election.

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 import msgpack
 
-from pyetcd.server.revision_floor import Bump
+from pyetcd.server.branches.revision_floor import Bump
 
 # The request ID that marks log entries written by --force-new-cluster. Release 1.2 ignores it.
 FORCED: Final = int.from_bytes(b"force")

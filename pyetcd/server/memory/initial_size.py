@@ -9,9 +9,9 @@ from contextlib import suppress
 from typing import Final
 
 from pyetcd.config import Config
-from pyetcd.server.memory_plan import Plan
+from pyetcd.server.memory.plan import Plan
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("pyetcd.server.initial_size")
 
 NAME: Final = "initial-size"
 

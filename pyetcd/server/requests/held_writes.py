@@ -9,9 +9,9 @@ from collections import deque
 from collections.abc import Callable
 
 from pyetcd.scheduler import Client
-from pyetcd.server.budget import TOO_MANY_REQUESTS, OverBudget, StateBudget
 from pyetcd.server.commands import encode
-from pyetcd.server.waiters import Proposal
+from pyetcd.server.memory.budget import TOO_MANY_REQUESTS, OverBudget, StateBudget
+from pyetcd.server.requests.waiters import Proposal
 
 
 class HeldWrites:

@@ -6,7 +6,7 @@ from typing import Final
 
 from pyetcd.server.interfaces import Peers, RaftNode
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("pyetcd.server.removal")
 
 # How long a removed member keeps running. The wait is repeated until a peer knows of the removal.
 REMOVAL_SECONDS: Final = 1.0

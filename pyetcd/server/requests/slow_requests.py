@@ -14,10 +14,10 @@ from typing import Final, NamedTuple
 from pyetcd.http import Request
 from pyetcd.scheduler import Client
 from pyetcd.server.interfaces import RaftNode
-from pyetcd.server.request_ids import RequestIds
-from pyetcd.server.waiters import Done, Proposal, Result, Waiter
+from pyetcd.server.requests.request_ids import RequestIds
+from pyetcd.server.requests.waiters import Done, Proposal, Result, Waiter
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("pyetcd.server.slow_requests")
 
 # The maximum and minimum scan interval. A request is only tracked after waiting a whole interval.
 LOOK_SECONDS: Final = 0.1

@@ -21,7 +21,7 @@ from pyetcd.server.used_feature import UNRECORDED_VERSION, UsedFeature
 from pyetcd.system.logs import NOTICE
 from pyetcd.version import major_minor
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("pyetcd.server.membership")
 
 MAX_ID: Final = 2**64 - 1
 # The largest ID that JavaScript, and jq before 1.7, can read from JSON without losing precision.

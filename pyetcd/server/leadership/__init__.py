@@ -1,0 +1,1 @@
+"""Which member should lead, and the record of leader changes."""

@@ -1,0 +1,1 @@
+"""Client requests that wait for Raft. Start reading at `proposals.py`."""

@@ -1,0 +1,1 @@
+"""What a member does between its start and its first client request."""

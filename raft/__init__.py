@@ -31,7 +31,7 @@ testing and membership changes.
 
 **2. `Node`** is for programs with thousands of concurrent requests, such as pyetcd. It does not
 create a future per proposal. Instead, your `raft.interfaces.StateMachine` receives every committed
-entry and matches it to the waiting client, as `raft.runtime.replicated_state` does. To set it up:
+entry and matches it to the waiting client, as `raft.runtime.state.replicated_state` does. To set it up:
 
 1. Open the disk with `DiskStorage.open`. For a new server, use `DiskStorage.create`, and
    also call `bootstrap` if the whole cluster is new.
@@ -119,7 +119,7 @@ from raft.membership import (
 from raft.messages import Append, AppendResponse, Envelope, PreVoteResponse, VoteResponse
 from raft.runtime.node import Leadership, Node
 from raft.runtime.peer_events import PeerEvents
-from raft.runtime.snapshot_policy import SnapshotPolicy
+from raft.runtime.snapshots.snapshot_policy import SnapshotPolicy
 from raft.storage.disk import DirectoryInUse, DiskStorage, StorageConfig, bootstrap
 from raft.storage.format_1 import read_snapshot_1, read_storage_1
 from raft.storage.inspection import (
@@ -147,7 +147,7 @@ from raft.types import (
 if TYPE_CHECKING:
     from raft.runtime.application import Application, ApplicationWithContext, Context, Frozen
     from raft.runtime.blocking import BlockingServer
-    from raft.runtime.force_new_cluster import force_new_cluster, remove_others
+    from raft.runtime.membership.force_new_cluster import force_new_cluster, remove_others
     from raft.runtime.server import Server
     from raft.runtime.status import PeerStatus, ServerStatus
     from raft.runtime.tls import TLS

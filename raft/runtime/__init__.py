@@ -6,17 +6,14 @@
 - `server` is the high-level API: a node with its own storage and transport, whose `propose` returns
   the state machine's result.
 
-The modules by topic:
+A node also uses `batching`, `disk_threads` and `peer_events`. A server calls the program through
+`application`, and `run` builds it from these folders:
 
-    node         driver, node, batching, disk_threads, peer_events, snapshot_policy
-    server       server, run, blocking, status, environment, real_time, urls, tls
-    application  application, replicated_state
-    proposals    proposals, window, parts
-    membership   members, directories, force_new_cluster
-    snapshots    server_snapshots, capture, backup
-    upgrades     versions (of the application), releases (of this library)
-    divergence   outcomes, consistency_check, state_check, state_digest, state_formats,
-                 state_records
+    state/       the replicated state
+    requests/    proposals that wait for their results
+    membership/  the servers of the cluster, and the versions that they run
+    snapshots/   snapshots and backups
+    divergence/  comparisons of results and states across servers
 
 This package depends on `raft.consensus`, `raft.storage` and `raft.transport`.
 """

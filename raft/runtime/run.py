@@ -12,23 +12,29 @@ from raft.consensus.config import CoreConfig
 from raft.errors import InvalidRequest, PeerRejected, ProposalDropped, RaftError, Stopped
 from raft.interfaces import Recovered
 from raft.runtime.application import Runner
-from raft.runtime.backup import copy_newest_snapshot, find_checksum, write_backup
-from raft.runtime.consistency_check import CHECK_KEY, ConsistencyCheck
-from raft.runtime.directories import LOST, KnownDirectories
+from raft.runtime.divergence.consistency_check import CHECK_KEY, ConsistencyCheck
+from raft.runtime.divergence.outcomes import REPORT_KEY, Outcomes
+from raft.runtime.divergence.state_check import StateCheck
 from raft.runtime.environment import Environment
-from raft.runtime.members import Members, answer_question, find_objection, find_release, introduce
+from raft.runtime.membership.directories import LOST, KnownDirectories
+from raft.runtime.membership.members import (
+    Members,
+    answer_question,
+    find_objection,
+    find_release,
+    introduce,
+)
+from raft.runtime.membership.releases import KnownReleases, Release
+from raft.runtime.membership.versions import Versions
 from raft.runtime.node import Leadership, Node
-from raft.runtime.outcomes import REPORT_KEY, Outcomes
-from raft.runtime.parts import KEY_BYTES, PART_KEY, RELEASE_KEY
 from raft.runtime.peer_events import PeerEvents
-from raft.runtime.proposals import Proposals
-from raft.runtime.releases import KnownReleases, Release
-from raft.runtime.replicated_state import ReplicatedState, encode_urls
-from raft.runtime.server_snapshots import ServerSnapshots
-from raft.runtime.state_check import StateCheck
+from raft.runtime.requests.proposals import Proposals
+from raft.runtime.snapshots.backup import copy_newest_snapshot, find_checksum, write_backup
+from raft.runtime.snapshots.server_snapshots import ServerSnapshots
+from raft.runtime.state.parts import KEY_BYTES, PART_KEY, RELEASE_KEY
+from raft.runtime.state.replicated_state import ReplicatedState, encode_urls
 from raft.runtime.status import PeerStatus, ServerStatus
 from raft.runtime.tls import Certificates
-from raft.runtime.versions import Versions
 from raft.storage.disk import DiskStorage, StorageConfig, bootstrap
 from raft.transport import MemberRemoved, Transport, Tuning
 from raft.transport.handshake import Hello

@@ -17,7 +17,7 @@ from typing import Any, Final, Generic, Self, TypeVar, cast
 from raft.errors import InvalidRequest, OutcomeUnknown, Stopped, TimedOut
 from raft.runtime.application import Application, ApplicationWithContext, Runner
 from raft.runtime.environment import Environment
-from raft.runtime.members import OnProgress
+from raft.runtime.membership.members import OnProgress
 from raft.runtime.run import Repaired, Run, Settings
 from raft.runtime.status import PeerStatus as PeerStatus
 from raft.runtime.status import ServerStatus

@@ -7,7 +7,7 @@ from typing import Any, Final, Generic, Self, TypeVar
 
 from raft.errors import RaftError, Stopped
 from raft.runtime.blocking import BlockingServer
-from raft.runtime.consistency_check import StatesDiffer
+from raft.runtime.divergence.consistency_check import StatesDiffer
 from raft.runtime.server import Server
 from raft.testing.computer import Computer
 from raft.testing.mistakes import Disturbed, State, find_difference

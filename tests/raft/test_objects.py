@@ -13,7 +13,7 @@ import pytest
 
 import raft
 from raft.objects import Counter, Dict, Lock, Objects, Queue
-from raft.runtime.releases import Release
+from raft.runtime.membership.releases import Release
 from raft.testing import Cluster, virtual_time
 from tests.raft.runtime import applications
 from tests.raft.runtime.old_releases import restart_as

@@ -9,7 +9,7 @@ from pyetcd.server.server import PUBLISH_SECONDS
 from pyetcd.sim import Load
 from pyetcd.v2.commands import Create
 from pyetcd.version import STORAGE_VERSION
-from raft.runtime.snapshot_policy import RETRY_SECONDS
+from raft.runtime.snapshots.snapshot_policy import RETRY_SECONDS
 from tests.pyetcd.server.cluster import SimulatedCluster, propose, put
 
 # Of `SimulatedCluster`.

@@ -3,7 +3,7 @@
 import json
 from dataclasses import dataclass
 
-from raft.runtime.state_digest import StateDigester, StateDigests
+from raft.runtime.divergence.state_digest import StateDigester, StateDigests
 
 
 @dataclass

@@ -5,8 +5,9 @@ from typing import Any
 import pytest
 
 from raft import Server
-from raft.runtime import members, run
-from raft.runtime.releases import Release
+from raft.runtime import run
+from raft.runtime.membership import members
+from raft.runtime.membership.releases import Release
 from raft.testing import Cluster
 from raft.transport import Transport
 

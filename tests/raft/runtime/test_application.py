@@ -9,7 +9,7 @@ from raft import Context, Frozen, InvalidRequest
 from raft.errors import CaptureFailed, RaftError
 from raft.runtime import application
 from raft.runtime.application import MAX_COMMAND_BYTES, Runner
-from raft.runtime.capture import Capture
+from raft.runtime.state.capture import Capture
 from raft.testing import virtual_time
 from raft.types import NORMAL, Entry
 from tests.raft.runtime.applications import Counter, LazyCounter

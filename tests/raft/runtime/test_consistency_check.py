@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from raft import RaftError
-from raft.runtime import consistency_check
-from raft.runtime.releases import Release
-from raft.runtime.state_check import StateCheck
+from raft.runtime.divergence import consistency_check
+from raft.runtime.divergence.state_check import StateCheck
+from raft.runtime.membership.releases import Release
 from raft.testing import Cluster, virtual_time
 from tests.raft.runtime.applications import Counter
 from tests.raft.runtime.old_releases import restart_as

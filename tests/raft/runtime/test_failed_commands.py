@@ -8,7 +8,7 @@ import pytest
 
 from raft import CommandFailed, RaftError, Stopped
 from raft.codec import pack
-from raft.runtime.outcomes import REPORT_KEY, Outcomes
+from raft.runtime.divergence.outcomes import REPORT_KEY, Outcomes
 from raft.testing import Cluster, virtual_time
 from raft.types import NORMAL, Entry
 from tests.raft.runtime.applications import Counter

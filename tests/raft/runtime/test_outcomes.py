@@ -3,7 +3,7 @@
 import pytest
 
 from raft.codec import pack
-from raft.runtime.outcomes import REPORT_KEY, Outcomes
+from raft.runtime.divergence.outcomes import REPORT_KEY, Outcomes
 from raft.types import NORMAL, Entry
 
 COMMAND = 5

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from raft import CommandFailed, ProposalDropped
-from raft.runtime.parts import KEY_BYTES, PART_BYTES, PART_KEY, Parts, divide
+from raft.runtime.state.parts import KEY_BYTES, PART_BYTES, PART_KEY, Parts, divide
 from raft.testing import Cluster, virtual_time
 from raft.types import NORMAL, Entry
 from tests.raft.runtime.applications import Counter

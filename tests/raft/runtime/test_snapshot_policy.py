@@ -7,8 +7,8 @@ from typing import Any
 import pytest
 
 from raft import ProposalDropped
-from raft.runtime.server_snapshots import ServerSnapshots
-from raft.runtime.snapshot_policy import RETRY_SECONDS
+from raft.runtime.snapshots.server_snapshots import ServerSnapshots
+from raft.runtime.snapshots.snapshot_policy import RETRY_SECONDS
 from raft.testing import Cluster, virtual_time
 from tests.raft.runtime.applications import Counter
 

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 import msgpack
 import pytest
 
-from raft.runtime.state_digest import StateDigests
+from raft.runtime.divergence.state_digest import StateDigests
 from tests.raft.runtime.digests import Account, as_json, digests
 
 EQUAL, REPORTED, STOPS = "equal", "reported", "stops"

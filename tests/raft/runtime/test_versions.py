@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from raft import CommandFailed, Context, InvalidRequest, OutcomeUnknown, RaftError, Server
-from raft.runtime.releases import Release
+from raft.runtime.membership.releases import Release
 from raft.testing import Cluster, virtual_time
 from tests.raft.runtime.applications import Counter
 from tests.raft.runtime.old_releases import restart_as

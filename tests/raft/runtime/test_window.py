@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from raft import ProposalDropped
-from raft.runtime.window import MAX_BYTES, MAX_PROPOSALS, Window
+from raft.runtime.requests.window import MAX_BYTES, MAX_PROPOSALS, Window
 from raft.testing import virtual_time
 
 PATIENCE_SECONDS = 2

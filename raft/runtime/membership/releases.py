@@ -11,12 +11,12 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Final
 
-from raft.runtime.directories import KnownDirectories
+from raft.runtime.membership.directories import KnownDirectories
 from raft.storage.filesystem import Files
 
 _NAME: Final = re.compile(r"release-([0-9]+)-([0-3])")
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("raft.runtime.releases")
 
 
 class Release(IntEnum):
@@ -24,7 +24,7 @@ class Release(IntEnum):
 
     # Treats every entry as a command.
     FIRST = 0
-    # Understands the failure reports defined in `raft.runtime.outcomes`.
+    # Understands the failure reports defined in `raft.runtime.divergence.outcomes`.
     REPORTS = 1
     # Release 1.1: understands versions and consistency checks.
     VERSIONS = 2

@@ -15,7 +15,7 @@ from raft.storage.filesystem import Files
 LOST: Final = "has lost its directory"
 _NAME: Final = re.compile(r"peer-([0-9]+)-([0-9a-f]+)")
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("raft.runtime.directories")
 
 
 class KnownDirectories:

@@ -7,9 +7,9 @@ from typing import Final
 
 from raft.errors import OutcomeUnknown, ProposalDropped, Stopped
 from raft.runtime.node import Node
-from raft.runtime.parts import KEY_BYTES, PART_BYTES, PART_KEY, divide
-from raft.runtime.replicated_state import Proposal, ReplicatedState
-from raft.runtime.window import Window
+from raft.runtime.requests.window import Window
+from raft.runtime.state.parts import KEY_BYTES, PART_BYTES, PART_KEY, divide
+from raft.runtime.state.replicated_state import Proposal, ReplicatedState
 from raft.transport import Transport
 
 _RETRY_SECONDS: Final = 0.05

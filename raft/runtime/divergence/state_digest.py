@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
-from raft.runtime.state_formats import (
+from raft.runtime.divergence.state_formats import (
     MAX_DECODED_BYTES,
     Node,
     decompress,
@@ -20,7 +20,7 @@ from raft.runtime.state_formats import (
     is_worth_caching,
     parse,
 )
-from raft.runtime.state_records import RecordDigester
+from raft.runtime.divergence.state_records import RecordDigester
 
 _MAX_DEPTH: Final = 100
 _PRIME: Final = 2**61 - 1

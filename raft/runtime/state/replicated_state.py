@@ -28,11 +28,11 @@ from raft.errors import (
 from raft.interfaces import Rejected
 from raft.membership import REMOVE, ConfigChange, decode_change
 from raft.runtime.application import MAX_COMMAND_BYTES, Runner, join_chunks
-from raft.runtime.capture import Capture
-from raft.runtime.consistency_check import CHECK_KEY, ConsistencyCheck, Digests
-from raft.runtime.outcomes import Outcomes
-from raft.runtime.parts import KEY_BYTES, PART_KEY, RELEASE_KEY, Parts, find_key
-from raft.runtime.state_check import STATE_KEY, StateCheck
+from raft.runtime.divergence.consistency_check import CHECK_KEY, ConsistencyCheck, Digests
+from raft.runtime.divergence.outcomes import Outcomes
+from raft.runtime.divergence.state_check import STATE_KEY, StateCheck
+from raft.runtime.state.capture import Capture
+from raft.runtime.state.parts import KEY_BYTES, PART_KEY, RELEASE_KEY, Parts, find_key
 from raft.types import CONFIG, NORMAL, Configuration, Entry, SnapshotMeta
 
 # The command version is stored as an extra row among the URLs, with this marker as its "URL". The
@@ -47,7 +47,7 @@ FORCED_KEY: Final = b"raft.Server:lost"
 # The key prefix for the library's own entries. Commands have random keys, so none starts with it.
 _OWN_KEYS: Final = b"raft.Server:"
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("raft.runtime.replicated_state")
 
 
 class Proposal(NamedTuple):

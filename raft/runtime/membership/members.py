@@ -30,12 +30,12 @@ from raft.membership import (
     apply_change,
     decode_change,
 )
-from raft.runtime.directories import KnownDirectories
+from raft.runtime.membership.directories import KnownDirectories
+from raft.runtime.membership.releases import Release
 from raft.runtime.node import Node
-from raft.runtime.parts import KEY_BYTES
-from raft.runtime.proposals import Proposals
-from raft.runtime.releases import Release
-from raft.runtime.replicated_state import (
+from raft.runtime.requests.proposals import Proposals
+from raft.runtime.state.parts import KEY_BYTES
+from raft.runtime.state.replicated_state import (
     ReplicatedState,
     decode_urls,
     encode_urls,
@@ -60,7 +60,7 @@ _STEP_SECONDS: Final = 0.5
 
 OnProgress: TypeAlias = Callable[[int, int], object]
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("raft.runtime.members")
 
 
 def introduce(recovered: Recovered) -> str:

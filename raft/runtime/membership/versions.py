@@ -15,8 +15,8 @@ from typing import Final
 from raft.errors import ProposalDropped, Stopped
 from raft.membership import ADD_VOTER, Change, ConfigChange
 from raft.runtime.node import Node
-from raft.runtime.parts import KEY_BYTES
-from raft.runtime.replicated_state import ReplicatedState, encode_urls
+from raft.runtime.state.parts import KEY_BYTES
+from raft.runtime.state.replicated_state import ReplicatedState, encode_urls
 from raft.transport import Transport
 
 # How often the leader retries a version change, which is dropped while another change is pending.

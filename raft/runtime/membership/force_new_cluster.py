@@ -16,7 +16,7 @@ from raft.membership import (
     decode_change,
     encode_change,
 )
-from raft.runtime.replicated_state import FORCED_KEY, encode_urls
+from raft.runtime.state.replicated_state import FORCED_KEY, encode_urls
 from raft.storage.disk import DiskStorage, StorageConfig
 from raft.storage.filesystem import Files
 from raft.types import CONFIG, Configuration, Entry, HardState

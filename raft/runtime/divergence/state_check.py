@@ -25,7 +25,7 @@ from typing import Any, Final, NamedTuple, cast
 
 from raft.codec import pack, unpack
 from raft.errors import CaptureFailed
-from raft.runtime.consistency_check import (
+from raft.runtime.divergence.consistency_check import (
     ADVICE,
     CHECK_KEY,
     INCOMPLETE_CAPTURE,
@@ -34,8 +34,8 @@ from raft.runtime.consistency_check import (
     StatesDiffer,
     digests_differ,
 )
-from raft.runtime.state_digest import StateDigester, StateDigests
-from raft.runtime.state_formats import hash_value
+from raft.runtime.divergence.state_digest import StateDigester, StateDigests
+from raft.runtime.divergence.state_formats import hash_value
 from raft.types import Entry
 
 # The prefix for this module's entries. Release 1.1 parses them as server 0's answer to question -1
@@ -54,7 +54,7 @@ _POLL_SECONDS: Final = 1
 _BATCH_BYTES: Final = 256 * 1024
 _BATCH_CHUNKS: Final = 1_000
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("raft.runtime.state_check")
 
 
 class _Answer(NamedTuple):

@@ -6,12 +6,12 @@ from typing import Final
 
 from raft.errors import RaftError
 from raft.runtime.node import Node
-from raft.runtime.replicated_state import ReplicatedState
-from raft.runtime.snapshot_policy import SnapshotPolicy
+from raft.runtime.snapshots.snapshot_policy import SnapshotPolicy
+from raft.runtime.state.replicated_state import ReplicatedState
 
 _LOOK_SECONDS: Final = 0.01
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("raft.runtime.server_snapshots")
 
 
 class ServerSnapshots(SnapshotPolicy):

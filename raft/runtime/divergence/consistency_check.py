@@ -26,7 +26,7 @@ import msgpack
 from raft.codec import pack, unpack
 from raft.errors import CaptureFailed, RaftError
 from raft.runtime.application import Runner
-from raft.runtime.state_digest import ByteSum
+from raft.runtime.divergence.state_digest import ByteSum
 from raft.types import Entry
 
 # The 16-byte key that marks questions and answers. Its last character is the digest format version.
@@ -51,7 +51,7 @@ INCOMPLETE_CAPTURE: Final = (
     "that is not intended, `capture` omits part of the state"
 )
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("raft.runtime.consistency_check")
 
 # A pair of checksums.
 # - For results, the first covers all commands, and is None after restoring an earlier release's

@@ -16,7 +16,7 @@ never stops a server. Release 1.3 compares the same digest, so the algorithm mus
 import re
 from typing import Final
 
-from raft.runtime.state_formats import Node, contents, hash_value, is_worth_caching
+from raft.runtime.divergence.state_formats import Node, contents, hash_value, is_worth_caching
 
 _PRIME: Final = 2**61 - 1
 # A chunk or line with more items or keys than this is treated as a batch rather than a record.

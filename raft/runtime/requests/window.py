@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Final
 
 from raft.errors import ProposalDropped
-from raft.runtime.replicated_state import ReplicatedState
+from raft.runtime.state.replicated_state import ReplicatedState
 
 # The limit on proposals in flight. A larger window would not increase throughput, and would delay
 # responses beyond their timeouts.

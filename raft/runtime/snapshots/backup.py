@@ -8,7 +8,7 @@ from zlib import crc32
 
 from raft.codec import DecodeError, pack
 from raft.errors import InvalidRequest
-from raft.runtime.replicated_state import SnapshotHeader, decode_urls, encode_urls
+from raft.runtime.state.replicated_state import SnapshotHeader, decode_urls, encode_urls
 from raft.storage.disk import DiskStorage
 from raft.storage.filesystem import DiskFiles, Files
 from raft.storage.snapshots import Snapshots, read_snapshot

@@ -1,0 +1,1 @@
+"""The proposals of a `Server` that wait for their results."""

@@ -1,0 +1,1 @@
+"""When and how a server saves snapshots, and the backups that are made from them."""

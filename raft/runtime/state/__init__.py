@@ -1,0 +1,1 @@
+"""The replicated state of a `Server`. Start reading at `replicated_state.py`."""

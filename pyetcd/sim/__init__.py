@@ -8,23 +8,15 @@ exchange raw bytes with the members and check every response.
     outcome = simulate_world(world)
     assert outcome.verdict is Verdict.PASSED, outcome.problem
 
-    application.py                                connects everything; start here
-    member.py, node.py, loop.py                   a member and its environment
-    clients.py, watchers.py, auth_admin.py        send requests to the v2 API
-    requests.py, wire.py                          requests, responses and their encoding
-    request_checker.py, history.py, rights.py,
-    ttl_checker.py                                check the v2 responses
-    v3_load.py, v3_process.py                     start the v3 clients, stall and disconnect them
-    v3_clients.py, v3_watchers.py, v3_users.py,
-    v3_writer.py, v3_downloads.py                 send requests to the v3 API
-    v3_bystanders.py                              a greedy client and well-behaved ones
-    v3_channel.py, v3_member_channel.py           v3 calls, retries and watch streams
-    v3_protocols.py, http2_client.py              the gRPC and JSON wire formats
-    v3_history.py, v3_rights.py                   check the v3 responses
-    verdicts.py                                   checks the health verdict under known faults
-    link.py                                       TCP with delay, bandwidth and buffers
-    coordination/                                 a separate run for locks, leases and watches
-    links/                                        a separate run for broken links
+    application.py               connects everything; start here
+    member.py, node.py, loop.py  a member and its environment
+    v2/, v3/                     the clients of each API
+    records/                     what was committed, against which responses are checked
+    network/                     TCP, HTTP/1.1 and HTTP/2 between clients and members
+    verdicts.py                  checks the health verdict under known faults
+    coordination/                a separate run for locks, leases and watches
+    links/                       a separate run for broken links
+    bootstrap/                   a separate run for lost and damaged disks
 """
 
 from pyetcd.sim.application import simulate_world

@@ -35,20 +35,20 @@ from typing import Final
 
 from pyetcd.bootstrap import first_entries
 from pyetcd.server.cluster.membership import Member
-from pyetcd.sim.auth_admin import PASSWORDS, ROOT, USERS, AuthAdmin
-from pyetcd.sim.clients import Client
-from pyetcd.sim.link import do_nothing
+from pyetcd.sim.records.v3 import V3History
 from pyetcd.sim.lost_disks import LostDisks
 from pyetcd.sim.member import SimulatedMember, WallClock, peer_url
+from pyetcd.sim.network.link import do_nothing
+from pyetcd.sim.network.wire import Answer, Call, Credential, json_request
 from pyetcd.sim.node import Directory
 from pyetcd.sim.options import Load, World
-from pyetcd.sim.request_checker import Entry, RequestChecker, Session
-from pyetcd.sim.requests import KeyRequest
-from pyetcd.sim.v3_history import V3History
-from pyetcd.sim.v3_load import V3Load
+from pyetcd.sim.v2.auth_admin import PASSWORDS, ROOT, USERS, AuthAdmin
+from pyetcd.sim.v2.clients import Client
+from pyetcd.sim.v2.request_checker import Entry, RequestChecker, Session
+from pyetcd.sim.v2.requests import KeyRequest
+from pyetcd.sim.v2.watchers import V2Watcher
+from pyetcd.sim.v3.load import V3Load
 from pyetcd.sim.verdicts import VerdictCheck
-from pyetcd.sim.watchers import V2Watcher
-from pyetcd.sim.wire import Answer, Call, Credential, json_request
 from pyetcd.v2.store import Store
 from raft import Entry as LogEntry
 from raft.sim import MILLISECOND, SECOND, Outcome, Process, Say, SimulatedCluster, Unsafe, simulate

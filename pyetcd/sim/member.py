@@ -20,14 +20,14 @@ from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.server.server import MemberServer
 from pyetcd.sim.fingerprint import Fingerprint
-from pyetcd.sim.history import History
-from pyetcd.sim.link import Link
+from pyetcd.sim.records.v2 import History
+from pyetcd.sim.records.v2_rights import Rights, hash_of
+from pyetcd.sim.records.v3 import V3History
 from pyetcd.sim.loop import ProcessLoop, running
+from pyetcd.sim.network.link import Link
+from pyetcd.sim.network.wire import Call
 from pyetcd.sim.node import Directory, SimulatedNode, SimulatedPeers
 from pyetcd.sim.options import Load
-from pyetcd.sim.rights import Rights, hash_of
-from pyetcd.sim.v3_history import V3History
-from pyetcd.sim.wire import Call
 from pyetcd.v2.api import V2Api
 from pyetcd.v2.state import V2State
 from pyetcd.v3.api import V3Api

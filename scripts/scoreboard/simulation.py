@@ -9,10 +9,11 @@ import logging
 import sys
 from typing import Any, Final
 
-from pyetcd.sim import simulate_world, v3_bystanders
+from pyetcd.sim import simulate_world
 from pyetcd.sim.actor import Actor
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.options import draw_bystanders
+from pyetcd.sim.v3 import bystanders as v3_bystanders
 from raft.sim import MILLISECOND
 
 SAMPLE_US: Final = 5 * MILLISECOND

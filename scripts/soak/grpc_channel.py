@@ -9,7 +9,7 @@ from typing import Any, Final, TypeAlias
 
 import grpc
 
-from pyetcd.sim.v3_channel import OnAnswer
+from pyetcd.sim.v3.channel import OnAnswer
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.auth_service import AuthenticateRequest
@@ -69,7 +69,7 @@ class RealClock(Clock):
 
 
 class GrpcChannel:
-    """Implements `pyetcd.sim.v3_channel.Channel` for a real member."""
+    """Implements `pyetcd.sim.v3.channel.Channel` for a real member."""
 
     def __init__(
         self,

@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from pyetcd.sim.link import do_nothing
+from pyetcd.sim.network.link import do_nothing
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest

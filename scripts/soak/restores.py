@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
 
-from pyetcd.sim.v3_history import ALL
+from pyetcd.sim.records.v3 import ALL
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest
 from raft.sim.clock import Clock

@@ -7,9 +7,9 @@ import time
 from collections import Counter
 from typing import Any, Final
 
-from pyetcd.sim.v3_clients import V3Client
-from pyetcd.sim.v3_history import ALL, V3History
-from pyetcd.sim.v3_watchers import EVERYTHING, RANGES, V3Watcher
+from pyetcd.sim.records.v3 import ALL, V3History
+from pyetcd.sim.v3.clients import V3Client
+from pyetcd.sim.v3.watchers import EVERYTHING, RANGES, V3Watcher
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseLeasesRequest
 from pyetcd.v3.messages.lock import LockRequest, UnlockRequest

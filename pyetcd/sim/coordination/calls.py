@@ -5,10 +5,10 @@ from typing import Any
 
 from pyetcd.http.frames import DEFAULT_WINDOW
 from pyetcd.sim.coordination.machine import ClientMachine
-from pyetcd.sim.http2_client import Http2Client
-from pyetcd.sim.link import UNLIMITED
 from pyetcd.sim.member import SimulatedMember
-from pyetcd.sim.v3_protocols import NO_RESPONSE, GrpcRpc
+from pyetcd.sim.network.http2_client import Http2Client
+from pyetcd.sim.network.link import UNLIMITED
+from pyetcd.sim.v3.protocols import NO_RESPONSE, GrpcRpc
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages import Message
 

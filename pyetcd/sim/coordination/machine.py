@@ -9,8 +9,8 @@ from typing import Any, Final
 
 from pyetcd.sim.coordination.availability import Availability
 from pyetcd.sim.coordination.loop import ClientLoop
-from pyetcd.sim.link import Link
 from pyetcd.sim.member import SimulatedMember
+from pyetcd.sim.network.link import Link
 from raft.sim import MILLISECOND, SECOND, World
 
 # The delay before the kernel first repeats a connection attempt. It doubles each time.

@@ -16,7 +16,7 @@ from pyetcd.client.endpoints import Ranked
 from pyetcd.client.transport import Address
 from pyetcd.sim.coordination.loop import now
 from pyetcd.sim.coordination.machine import ClientMachine
-from pyetcd.sim.link import UNLIMITED, Link
+from pyetcd.sim.network.link import UNLIMITED, Link
 from pyetcd.system import real_time
 from raft.sim import World
 

@@ -5,7 +5,7 @@ import pytest
 from pyetcd.server.startup.readiness import COMPLAINT_SECONDS, PATIENCE_SECONDS
 from pyetcd.sim import Load
 from pyetcd.sim.member import SimulatedMember
-from pyetcd.sim.wire import Answer, Call, json_request
+from pyetcd.sim.network.wire import Answer, Call, json_request
 from pyetcd.v3.errors import UNAVAILABLE, UNKNOWN_SERVICE, USER_NAME_EMPTY
 from pyetcd.v3.messages.auth_service import (
     AuthEnableRequest,

@@ -2,7 +2,7 @@
 
 from unittest.mock import Mock, call
 
-from pyetcd.sim.link import UNLIMITED, Link, do_nothing
+from pyetcd.sim.network.link import UNLIMITED, Link, do_nothing
 from raft.sim import MILLISECOND, SECOND, Options, Simulation
 
 

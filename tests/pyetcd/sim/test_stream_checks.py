@@ -6,11 +6,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyetcd.sim.link import Capacity, Link
-from pyetcd.sim.v3_channel import is_retried
-from pyetcd.sim.v3_downloads import require_list, require_snapshot
-from pyetcd.sim.v3_history import ALL, V3History
-from pyetcd.sim.v3_protocols import GrpcRpc, JsonRpc
+from pyetcd.sim.records.v3 import ALL, V3History
+from pyetcd.sim.network.link import Capacity, Link
+from pyetcd.sim.v3.channel import is_retried
+from pyetcd.sim.v3.downloads import require_list, require_snapshot
+from pyetcd.sim.v3.protocols import GrpcRpc, JsonRpc
 from pyetcd.v3 import errors
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages.kv import Event, KeyValue

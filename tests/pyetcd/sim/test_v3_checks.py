@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from pyetcd.sim.v3_channel import OnAnswer
-from pyetcd.sim.v3_clients import V3Client
-from pyetcd.sim.v3_history import V3History, V3Lease
-from pyetcd.sim.v3_rights import PRIVATE, USER, V3Rights
-from pyetcd.sim.v3_watchers import EVERYTHING, V3Watcher
+from pyetcd.sim.records.v3 import V3History, V3Lease
+from pyetcd.sim.records.v3_rights import PRIVATE, USER, V3Rights
+from pyetcd.sim.v3.channel import OnAnswer
+from pyetcd.sim.v3.clients import V3Client
+from pyetcd.sim.v3.watchers import EVERYTHING, V3Watcher
 from pyetcd.v3.errors import COMPACTED, LEASE_EXISTS, V3Error
 from pyetcd.v3.machine.users import Permission, User, V3Auth
 from pyetcd.v3.messages import Message

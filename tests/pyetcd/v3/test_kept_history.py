@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 import pytest
 
-from pyetcd.sim.link import Capacity, Link
-from pyetcd.sim.v3_member_channel import Dialect, MemberChannel, Profile
+from pyetcd.sim.network.link import Capacity, Link
+from pyetcd.sim.v3.member_channel import Dialect, MemberChannel, Profile
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.maintenance import HashKVRequest, SnapshotRequest
 from pyetcd.v3.messages.rpc import (

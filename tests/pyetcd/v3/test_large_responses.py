@@ -5,8 +5,8 @@ import tracemalloc
 import pytest
 
 from pyetcd.http.budget import STALLED_SECONDS
-from pyetcd.sim.link import Capacity
-from pyetcd.sim.v3_member_channel import Dialect, MemberChannel, Profile
+from pyetcd.sim.network.link import Capacity
+from pyetcd.sim.v3.member_channel import Dialect, MemberChannel, Profile
 from pyetcd.v3.messages.maintenance import SnapshotRequest
 from pyetcd.v3.messages.rpc import (
     DeleteRangeRequest,

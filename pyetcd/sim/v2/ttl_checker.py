@@ -6,7 +6,7 @@ and their clocks. If there is a leader, the key must expire soon after the TTL h
 
 from typing import Final
 
-from pyetcd.sim.requests import KeyRequest
+from pyetcd.sim.v2.requests import KeyRequest
 from pyetcd.v2.store import Event
 from raft.sim import SECOND, Unsafe, World
 

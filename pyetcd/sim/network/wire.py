@@ -5,7 +5,7 @@ from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
 from typing import Final
 
-from pyetcd.sim.link import UNLIMITED, Capacity, Link, do_nothing
+from pyetcd.sim.network.link import UNLIMITED, Capacity, Link, do_nothing
 from raft.sim import MILLISECOND, World
 
 Credential = tuple[str, str]

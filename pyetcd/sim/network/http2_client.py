@@ -14,7 +14,7 @@ from pyetcd.http import frames
 from pyetcd.http.frames import CONNECTION, frame, number
 from pyetcd.http.hpack import Decoder, Encoder
 from pyetcd.http.streams import STREAM_WINDOW
-from pyetcd.sim.link import Capacity, Link
+from pyetcd.sim.network.link import Capacity, Link
 from raft.sim import Unsafe, World
 
 CANCEL: Final = 8

@@ -10,8 +10,8 @@ from typing import Any, Final, TypeAlias
 from urllib.parse import unquote
 
 from pyetcd.http.frames import REFUSED_STREAM
-from pyetcd.sim.http2_client import CANCEL, Headers, Http2Client
-from pyetcd.sim.link import do_nothing
+from pyetcd.sim.network.http2_client import CANCEL, Headers, Http2Client
+from pyetcd.sim.network.link import do_nothing
 from pyetcd.v3.errors import CANCELED, NOT_SENT, UNAVAILABLE, V3Error
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.services import SERVICES

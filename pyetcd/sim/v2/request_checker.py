@@ -15,17 +15,17 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import count
 
-from pyetcd.sim.history import History
+from pyetcd.sim.records.v2 import History
 from pyetcd.sim.member import SimulatedMember
-from pyetcd.sim.requests import (
+from pyetcd.sim.network.wire import Answer
+from pyetcd.sim.v2.requests import (
     COMPARE_FAILED,
     KEY_NOT_FOUND,
     RAFT_INTERNAL,
     UNAUTHORIZED,
     KeyRequest,
 )
-from pyetcd.sim.ttl_checker import TtlChecker
-from pyetcd.sim.wire import Answer
+from pyetcd.sim.v2.ttl_checker import TtlChecker
 from pyetcd.v2.store import Event
 from raft.sim import PUT, READ, SWAP, Operation, Unsafe, World, require_linearizable
 

@@ -8,9 +8,9 @@ from typing import Final
 from pyetcd.server.startup.readiness import PATIENCE_SECONDS
 from pyetcd.sim.actor import Actor
 from pyetcd.sim.member import SimulatedMember
-from pyetcd.sim.request_checker import REGISTERS, Entry, RequestChecker, Session
-from pyetcd.sim.requests import KeyRequest
-from pyetcd.sim.wire import Answer, Call, Credential
+from pyetcd.sim.network.wire import Answer, Call, Credential
+from pyetcd.sim.v2.request_checker import REGISTERS, Entry, RequestChecker, Session
+from pyetcd.sim.v2.requests import KeyRequest
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
 # How much longer than the member's request timeout a client waits for a response

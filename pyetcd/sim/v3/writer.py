@@ -4,9 +4,9 @@ from functools import partial
 from typing import Final
 
 from pyetcd.sim.actor import Actor
-from pyetcd.sim.v3_channel import MAX_ATTEMPTS, RETRY_US, is_retried
-from pyetcd.sim.v3_history import ONCE, V3History
-from pyetcd.sim.v3_process import ClientProcess
+from pyetcd.sim.records.v3 import ONCE, V3History
+from pyetcd.sim.v3.channel import MAX_ATTEMPTS, RETRY_US, is_retried
+from pyetcd.sim.v3.process import ClientProcess
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RequestOp, TxnRequest
 from raft.sim import MILLISECOND, SECOND
 

@@ -9,7 +9,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from pyetcd.sim.rights import Rights
+from pyetcd.sim.records.v2_rights import Rights
 from pyetcd.v2.store import Event, Expiration, Store
 from raft.sim import Unsafe
 

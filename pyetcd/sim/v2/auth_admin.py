@@ -6,9 +6,9 @@ from random import Random
 from typing import Final
 
 from pyetcd.sim.actor import Actor
-from pyetcd.sim.clients import Find
-from pyetcd.sim.request_checker import RequestChecker
-from pyetcd.sim.wire import Answer, Call, Credential, json_request
+from pyetcd.sim.network.wire import Answer, Call, Credential, json_request
+from pyetcd.sim.v2.clients import Find
+from pyetcd.sim.v2.request_checker import RequestChecker
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
 
 ROOT: Final[Credential] = ("root", "toor")

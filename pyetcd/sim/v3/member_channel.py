@@ -8,12 +8,12 @@ from functools import partial
 from itertools import count
 from typing import Final, NamedTuple
 
-from pyetcd.sim.http2_client import LOST, Http2Client
-from pyetcd.sim.link import Capacity, Link, do_nothing
 from pyetcd.sim.member import SimulatedMember
-from pyetcd.sim.v3_channel import MAX_ATTEMPTS, RETRY_US, OnAnswer, is_retried
-from pyetcd.sim.v3_protocols import METHODS, NO_RESPONSE, GrpcRpc, JsonRpc, OnEnd, OnMessage
-from pyetcd.sim.wire import Call, json_request
+from pyetcd.sim.network.http2_client import LOST, Http2Client
+from pyetcd.sim.network.link import Capacity, Link, do_nothing
+from pyetcd.sim.network.wire import Call, json_request
+from pyetcd.sim.v3.channel import MAX_ATTEMPTS, RETRY_US, OnAnswer, is_retried
+from pyetcd.sim.v3.protocols import METHODS, NO_RESPONSE, GrpcRpc, JsonRpc, OnEnd, OnMessage
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.rpc import (

@@ -9,9 +9,9 @@ from itertools import pairwise
 from typing import Final, TypeVar
 
 from pyetcd.sim.actor import Actor
-from pyetcd.sim.v3_history import ALL, V3History
-from pyetcd.sim.v3_member_channel import MemberChannel
-from pyetcd.sim.v3_process import ClientProcess
+from pyetcd.sim.records.v3 import ALL, V3History
+from pyetcd.sim.v3.member_channel import MemberChannel
+from pyetcd.sim.v3.process import ClientProcess
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages.maintenance import SnapshotRequest, SnapshotResponse
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, RangeStreamResponse

@@ -6,18 +6,18 @@ from itertools import count
 from typing import Final
 
 from pyetcd.sim.actor import Actor
-from pyetcd.sim.auth_admin import ROOT
+from pyetcd.sim.records.v3 import V3History
+from pyetcd.sim.records.v3_rights import PRIVATE, USER
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.options import Load
-from pyetcd.sim.v3_bystanders import Bystanders
-from pyetcd.sim.v3_clients import V3Client
-from pyetcd.sim.v3_downloads import V3Downloader
-from pyetcd.sim.v3_history import V3History
-from pyetcd.sim.v3_process import ClientProcess
-from pyetcd.sim.v3_rights import PRIVATE, USER
-from pyetcd.sim.v3_users import V3Admin, V3User
-from pyetcd.sim.v3_watchers import EVERYTHING, RANGES, KeyRange, V3Watcher
-from pyetcd.sim.v3_writer import V3Writer
+from pyetcd.sim.v2.auth_admin import ROOT
+from pyetcd.sim.v3.bystanders import Bystanders
+from pyetcd.sim.v3.clients import V3Client
+from pyetcd.sim.v3.downloads import V3Downloader
+from pyetcd.sim.v3.process import ClientProcess
+from pyetcd.sim.v3.users import V3Admin, V3User
+from pyetcd.sim.v3.watchers import EVERYTHING, RANGES, KeyRange, V3Watcher
+from pyetcd.sim.v3.writer import V3Writer
 from raft.sim import World
 
 # The number of revisions that compactions retain

@@ -6,10 +6,10 @@ from functools import partial
 from typing import Final
 
 from pyetcd.http.frames import DEFAULT_WINDOW
-from pyetcd.sim.link import UNLIMITED, Capacity, Link
 from pyetcd.sim.member import SimulatedMember
+from pyetcd.sim.network.link import UNLIMITED, Capacity, Link
 from pyetcd.sim.options import Load
-from pyetcd.sim.v3_member_channel import Dialect, MemberChannel, Profile
+from pyetcd.sim.v3.member_channel import Dialect, MemberChannel, Profile
 from raft.sim import MILLISECOND, SECOND, Clock, World
 
 # The mean interval between faults

@@ -1,0 +1,1 @@
+"""Simulated connections between clients and members."""

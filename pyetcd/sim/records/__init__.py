@@ -1,0 +1,1 @@
+"""Records of everything that was committed, against which responses are checked."""

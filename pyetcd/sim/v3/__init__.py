@@ -1,0 +1,1 @@
+"""Simulated clients of the v3 API. `load.py` starts them."""

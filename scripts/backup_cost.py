@@ -23,7 +23,7 @@ from scripts.bench.members import address, find_leader, running_cluster
 from scripts.bench.options import parse, positive
 from scripts.bench.table import Figure
 from scripts.bench.workloads import VALUE_BYTES, rate, some_keys
-from tests.cluster.processes import COMMAND, Member, wait_for
+from scripts.harness.processes import COMMAND, Member, wait_for
 
 CONNECTIONS: Final = 4
 KEYS: Final = 10_000

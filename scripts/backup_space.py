@@ -27,8 +27,8 @@ from pyetcd.client.v3 import AsyncClient
 from pyetcd.maintenance.archive.choice.best_copy import read_archive
 from pyetcd.maintenance.archive.directory import Directory
 from scripts.bench.options import positive
-from tests.cluster.processes import wait_for
-from tests.cluster.small_disk import small_disk
+from scripts.harness.processes import wait_for
+from scripts.harness.small_disk import small_disk
 
 HOSTS: Final = {f"node{number}": f"127.0.0.{number}" for number in (1, 2, 3)}
 CONCURRENT_PUTS: Final = 10

@@ -30,12 +30,12 @@ from typing import Any, Final, NamedTuple
 
 from pyetcd.testing.certificates import certificates
 from pyetcd.testing.gateway import call, member_and_leader
-from scripts.bad_disk import HAS_STRACE, HUNG_SECONDS, delayed_flushes
 from scripts.bench.members import find_leader
 from scripts.bench.options import etcd_program, is_chosen, parse, positive, require_rows
 from scripts.failover_links import BROKEN_LINKS, print_table
-from tests.cluster.load import Load
-from tests.cluster.processes import COMMAND, Cluster, Member, wait_for
+from scripts.harness.bad_disk import HAS_STRACE, HUNG_SECONDS, delayed_flushes
+from scripts.harness.load import Load
+from scripts.harness.processes import COMMAND, Cluster, Member, wait_for
 
 # How long the clients write before the leader ends, and after a new one leads
 BEFORE_SECONDS: Final = (0.1, 0.4)

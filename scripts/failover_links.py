@@ -1,7 +1,7 @@
 """The rows of `scripts.failover` for broken links: what etcd's Go client notices of them.
 
 Three members run in the network namespaces of the fault tests, and their clients in
-`tests/cluster/go_client/meter`. Clients can always reach all members.
+`scripts/harness/go_client/meter`. Clients can always reach all members.
 """
 
 import json
@@ -13,9 +13,9 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from scripts import go_programs
-from scripts.bad_disk import HUNG_SECONDS, delayed_flushes
 from scripts.bench.members import find_leader, new_cluster
+from scripts.harness import go_programs
+from scripts.harness.bad_disk import HUNG_SECONDS, delayed_flushes
 from scripts.soak.namespaces import CLIENTS, Network, why_not
 from scripts.soak.switch import CLEAR, CUT, FIREWALL, Link
 

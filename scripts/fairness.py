@@ -46,7 +46,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.messages.services import SERVICES
 from scripts.bench.options import etcd_program, is_chosen, parse, positive, require_rows
-from tests.cluster.processes import COMMAND, Cluster, Member, free_port
+from scripts.harness.processes import COMMAND, Cluster, Member, free_port
 
 KEYS: Final = 100_000
 VALUE: Final = b"v" * 100

@@ -15,7 +15,7 @@ from pyetcd.v3.messages.rpc import WatchCreateRequest, WatchRequest
 from scripts.bench.members import cpu_seconds, memory_bytes, running_cluster
 from scripts.bench.options import etcd_program, parse, positive
 from scripts.fairness import END, FIRST, LARGE, Target
-from tests.cluster.processes import COMMAND, Cluster
+from scripts.harness.processes import COMMAND, Cluster
 
 READERS: Final = 8
 ROUNDS: Final = 5

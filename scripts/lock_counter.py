@@ -28,11 +28,11 @@ from pyetcd.v3.messages.lease import LeaseGrantRequest
 from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
 from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest
 from raft.sim.clock import Clock
+from scripts.harness.processes import IMPORT_PATH, Cluster, wait_for
 from scripts.soak.coordination.stage import patience
 from scripts.soak.grpc_channel import Channels
 from scripts.soak.names import PEER_PORT, PORT
 from scripts.soak.namespaces import leave_network, why_not
-from tests.cluster.processes import IMPORT_PATH, Cluster, wait_for
 
 HOSTS: Final = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
 ENDPOINTS: Final = [f"{host}:{PORT}" for host in HOSTS]

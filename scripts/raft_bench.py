@@ -22,7 +22,7 @@ import uvloop
 
 import raft
 from raft.transport import Transport
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 
 WINDOW = 1_000
 WARM_UP_SECONDS = 1.0

@@ -24,7 +24,7 @@ from scripts.bench.load import close, run, run_part
 from scripts.bench.members import address, cpu_seconds, find_leader, running_cluster
 from scripts.bench.options import parse
 from scripts.bench.workloads import rate
-from tests.cluster.processes import COMMAND, Cluster
+from scripts.harness.processes import COMMAND, Cluster
 
 PICTURE: Final = Path(__file__).parent.parent / "build" / "scaling.png"
 SECONDS: Final = 1.0

@@ -16,7 +16,7 @@ from scripts.bench.http2 import Calls, Watches, framed, headers
 from scripts.bench.load import close, run, run_part
 from scripts.bench.members import address, disk_bytes, memory_bytes, running_cluster
 from scripts.bench.options import parse
-from tests.cluster.processes import COMMAND, Member
+from scripts.harness.processes import COMMAND, Member
 
 SIZES: Final = (10_000, 100_000, 1_000_000)
 # The default --quota-connection-bytes allows one connection about this many.

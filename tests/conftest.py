@@ -11,7 +11,7 @@ from hypothesis import HealthCheck, settings
 from pyetcd.testing import Server
 
 pytest_plugins = ["pyetcd.pytest_plugin", "pytester"]
-pytest.register_assert_rewrite("tests.cluster.greedy_clients")
+pytest.register_assert_rewrite("scripts.harness.greedy_clients")
 
 # By default, a property test fails if one example takes 200 ms, which happens on a busy machine.
 settings.register_profile(

@@ -1,4 +1,4 @@
-"""Gives input to the parsers, for `scripts/fuzz.py`. An exception means that a parser is broken."""
+"""Gives input to the parsers, for `tests/fuzz.py`. An exception means that a parser is broken."""
 
 import json
 from collections.abc import Callable

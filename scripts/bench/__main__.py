@@ -29,7 +29,7 @@ from scripts.bench.options import (
     version_of,
 )
 from scripts.bench.table import Sizes, Workload, table
-from tests.cluster.processes import COMMAND, OTHER_SERVER
+from scripts.harness.processes import COMMAND, OTHER_SERVER
 
 CHECKOUT: Final = Path(__file__).resolve().parents[2]
 V2_FLAG: Final = "--enable-v2"

@@ -14,7 +14,7 @@ from scripts.bench.load import Refused, run, run_part
 from scripts.bench.members import address, find_leader, new_cluster
 from scripts.bench.table import Figure, Sizes, Workload
 from scripts.bench.workloads import Values, check, some_keys, write_once
-from tests.cluster.processes import Cluster, free_port
+from scripts.harness.processes import Cluster, free_port
 
 ROUND_TRIP_SECONDS: Final = 0.020
 

@@ -32,7 +32,7 @@ from scripts.bench.members import address, cpu_seconds, new_cluster
 from scripts.bench.table import Figure, Sizes, Workload
 from scripts.bench.v3 import RANGE, TXN, timed
 from scripts.bench.workloads import SEED, rate
-from tests.cluster.processes import Cluster
+from scripts.harness.processes import Cluster
 
 PREFIX: Final = b"/registry/pods/"
 PREFIX_END: Final = b"/registry/pods0"

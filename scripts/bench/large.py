@@ -12,7 +12,7 @@ from scripts.bench.load import Refused, run
 from scripts.bench.members import address, disk_bytes, memory_bytes, running_cluster
 from scripts.bench.table import Figure, Sizes, Workload
 from scripts.bench.workloads import seconds_until_answer, some_keys
-from tests.cluster.processes import Member
+from scripts.harness.processes import Member
 
 SNAPSHOT: Final = "/etcdserverpb.Maintenance/Snapshot"
 VALUE_BYTES: Final = 4_000

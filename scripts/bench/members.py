@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 
 from pyetcd.testing.gateway import member_and_leader
 from scripts.bench.load import Address
-from tests.cluster.processes import START_SECONDS, Cluster, Member, wait_for
+from scripts.harness.processes import START_SECONDS, Cluster, Member, wait_for
 
 
 @contextmanager

@@ -21,7 +21,7 @@ from scripts.bench.workloads import (
     starting,
     throughput,
 )
-from tests.cluster.processes import Member
+from scripts.harness.processes import Member
 
 READ_SECONDS: Final = 60.0
 # An etcd ends a stream whose client is 100 events behind.

@@ -36,7 +36,7 @@ from scripts.bench.workloads import (
     starting,
     throughput,
 )
-from tests.cluster.processes import Member
+from scripts.harness.processes import Member
 
 PUT: Final = "/etcdserverpb.KV/Put"
 RANGE: Final = "/etcdserverpb.KV/Range"

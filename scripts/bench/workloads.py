@@ -17,7 +17,7 @@ from scripts.bench.members import (
     running_cluster,
 )
 from scripts.bench.table import Figure, Measure, Sizes
-from tests.cluster.processes import Cluster, Member
+from scripts.harness.processes import Cluster, Member
 
 SEED: Final = 1
 VALUE_BYTES: Final = 256

@@ -10,14 +10,14 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any, Final
 
+from scripts.harness.real_etcd import ETCDCTL as REAL_ETCDCTL
+from scripts.harness.s3_server import s3_server
 from scripts.kubernetes import chart, kubeadm
 from scripts.kubernetes.api import Api
 from scripts.kubernetes.host import Host
 from scripts.kubernetes.kubelet import POD_NODES, Kubelet
 from scripts.kubernetes.workload import CONFIG_MAPS, PODS, Workload
 from scripts.soak.namespaces import CLIENTS, Network, address, why_not
-from tests.real_etcd import ETCDCTL as REAL_ETCDCTL
-from tests.s3_server import s3_server
 
 NODES: Final = (11, 12, 13)
 S3_PORT: Final = 8333

@@ -9,8 +9,8 @@ from typing import Any, Final, TypeVar
 
 import yaml
 
+from scripts.harness.processes import NO_ANSWER, request
 from scripts.kubernetes.host import Host
-from tests.cluster.processes import NO_ANSWER, request
 
 # Enough for the controllers to elect new leaders, on a busy machine.
 PATIENCE_SECONDS: Final = 240.0

@@ -7,11 +7,11 @@ import sys
 from collections.abc import Callable
 from typing import Final
 
+from scripts.harness.page import blocks
+from scripts.harness.real_etcd import ETCDCTL as REAL_ETCDCTL
 from scripts.kubernetes.api import Api, wait_for
 from scripts.kubernetes.host import ROOT, Host
 from scripts.kubernetes.kubelet import NAMESPACE, OBJECTS, Kubelet
-from tests.docs.page import blocks
-from tests.real_etcd import ETCDCTL as REAL_ETCDCTL
 
 
 def recipes(page: str) -> list[str]:

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 import yaml
 
+from scripts.harness.real_etcd import ETCD
 from scripts.soak.namespaces import Network, address
-from tests.real_etcd import ETCD
 
 ROOT: Final = Path(__file__).resolve().parents[2]
 BINARIES: Final = [str(ROOT / "build" / name / "bin") for name in ("kubernetes", "helm")]

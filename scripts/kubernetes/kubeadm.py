@@ -4,9 +4,9 @@ import secrets
 import shutil
 from typing import Final
 
+from scripts.harness.page import blocks
 from scripts.kubernetes.api import Api, wait_for
 from scripts.kubernetes.host import ROOT, Host
-from tests.docs.page import blocks
 
 _BLOCKS: Final = blocks((ROOT / "docs" / "containers.md").read_text().partition("kubeadm\n")[2])
 PATCH, STOP_API_SERVER, SAVE_SNAPSHOT, REPLACE_MEMBER = (block.text for block in _BLOCKS)

@@ -17,11 +17,11 @@ import time
 from pathlib import Path
 from typing import Any, Final, Self
 
+from scripts.harness.processes import NO_ANSWER, request
 from scripts.kubernetes.api import Api
 from scripts.kubernetes.host import IMAGE_USER, IMAGE_VARIABLES, PRIVATE_FILES, ROOT
 from scripts.kubernetes.workload import NODE_COUNT, NODES, node, send_heartbeats
 from scripts.soak.namespaces import Network, address
-from tests.cluster.processes import NO_ANSWER, request
 
 # The nodes of the network that pods use in turn, so that a new pod has a new address.
 POD_NODES: Final = range(21, 37)

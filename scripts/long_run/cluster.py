@@ -14,11 +14,11 @@ from pyetcd.client import Client, tls_context
 from pyetcd.testing.certificates import Authority
 from pyetcd.v3.messages.maintenance import StatusRequest
 from raft.sim.clock import Clock
+from scripts.harness.processes import Member
 from scripts.soak.grpc_channel import Channels
 from scripts.soak.members import RECOVERY_SECONDS
 from scripts.soak.names import PASSWORD, USER
 from scripts.soak.namespaces import Network, address
-from tests.cluster.processes import Member
 
 NODES: Final = (11, 12, 13)
 HOSTS: Final = [address(node) for node in NODES]

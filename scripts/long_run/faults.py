@@ -9,9 +9,9 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Final
 
+from scripts.harness.processes import Member
 from scripts.long_run.cluster import NODES, Cluster
 from scripts.soak.switch import CUT
-from tests.cluster.processes import Member
 
 
 @asynccontextmanager

@@ -12,9 +12,9 @@ from typing import Any, Final
 
 from scripts import large_lists
 from scripts.fairness import LARGE, Target
+from scripts.harness import greedy_clients as greedy
 from scripts.scoreboard.meter import Meter, Scenario
 from scripts.scoreboard.score import Score
-from tests.cluster import greedy_clients as greedy
 
 SMALL_BUDGET: Final = f"--quota-connection-bytes={8 << 20}"
 LIST_MEGABYTES: Final = 40

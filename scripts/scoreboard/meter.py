@@ -13,9 +13,9 @@ from typing import Final
 import grpc
 import pytest
 
+from scripts.harness.greedy_clients import peak_memory
+from scripts.harness.processes import COMMAND, Cluster, Member
 from scripts.scoreboard.score import Score
-from tests.cluster.greedy_clients import peak_memory
-from tests.cluster.processes import COMMAND, Cluster, Member
 
 ROOT: Final = Path(__file__).parents[2]
 
@@ -56,7 +56,7 @@ class Meter:
             (self.directory / "proc/self").mkdir(parents=True)
             (self.directory / "proc/self/cgroup").write_text("0::/\n")
             self.set_limit("memory.max", limit_mib)
-            command = [sys.executable, "-m", "tests.cluster.capped_member", str(self.directory)]
+            command = [sys.executable, "-m", "scripts.harness.capped_member", str(self.directory)]
         with Cluster(self.directory, size=1, flags=flags, command=command) as cluster:
             yield cluster.members[0]
 

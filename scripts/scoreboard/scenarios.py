@@ -21,10 +21,10 @@ from pyetcd.v3.messages.rpc import (
     WatchResponse,
 )
 from scripts.fairness import END, FIRST, LARGE, Target
+from scripts.harness.processes import Member, wait_for
+from scripts.harness.s3_server import isolate_aws
 from scripts.scoreboard.meter import Meter, Scenario
 from scripts.scoreboard.slow_peers import slow_link, stalled_bucket
-from tests.cluster.processes import Member, wait_for
-from tests.s3_server import isolate_aws
 
 # A deadline for calls that must not hang the scoreboard
 PATIENCE_SECONDS: Final = 60

@@ -8,11 +8,11 @@ from typing import Final
 
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseTimeToLiveRequest
+from scripts.harness.processes import key_path
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.http import NoAnswer
 from scripts.soak.kills import end
 from scripts.soak.members import Member
-from tests.cluster.processes import key_path
 
 # Enough elections for a certain member to win one.
 ELECTIONS: Final = 12

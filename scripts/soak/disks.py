@@ -9,13 +9,13 @@ from itertools import groupby
 from pathlib import Path
 from typing import Final
 
+from scripts.harness.processes import key_path
 from scripts.soak import damage
 from scripts.soak.disk import Plan
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.http import NoAnswer, ask_once
 from scripts.soak.members import Member, Unhealthy
 from scripts.soak.verdicts import check_verdict
-from tests.cluster.processes import key_path
 
 # Marks the log line with the reason for which a process ends.
 CRITICAL: Final = " C | "

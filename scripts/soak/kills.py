@@ -5,12 +5,12 @@ from functools import partial
 from itertools import count
 from typing import Final
 
+from scripts.harness.processes import key_path
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.http import Http, NoAnswer
 from scripts.soak.members import Member
 from scripts.soak.switch import Link
 from scripts.soak.verdicts import check_verdict
-from tests.cluster.processes import key_path
 
 # More than the entries that a member keeps before its snapshot, plus one snapshot interval.
 BULK_ENTRIES: Final = 6_500

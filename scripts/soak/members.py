@@ -13,12 +13,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from scripts.harness.processes import IMPORT_PATH, without_ttl
+from scripts.harness.processes import Member as Process
 from scripts.soak.disk import Plan
 from scripts.soak.http import NoAnswer, ask_once
 from scripts.soak.names import PASSWORD, USER
 from scripts.soak.namespaces import Network, address
-from tests.cluster.processes import IMPORT_PATH, without_ttl
-from tests.cluster.processes import Member as Process
 
 # The module that runs a member. `tests/cluster/broken_soak.py` changes it.
 ENTRY_POINT = "scripts.soak.start"

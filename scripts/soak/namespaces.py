@@ -15,9 +15,9 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from scripts.harness.processes import Member
 from scripts.soak.names import PEER_PORT, PORT
 from scripts.soak.switch import CLEAR, Link, Table, encode_table
-from tests.cluster.processes import Member
 
 TUN: Final = Path("/dev/net/tun")
 TOOLS: Final = {"ip": "iproute2", "nsenter": "util-linux", "setpriv": "util-linux"}

@@ -21,10 +21,10 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
     WatchCreateRequest,
 )
+from scripts.harness.processes import key_path
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.http import NoAnswer, ask_once
 from scripts.soak.members import Member, Unhealthy
-from tests.cluster.processes import key_path
 
 QUITTERS: Final = 24
 SECONDS: Final = 4.0

@@ -12,14 +12,14 @@ from pyetcd.sim.records.v3 import ALL
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest
 from raft.sim.clock import Clock
+from scripts.harness.processes import IMPORT_PATH, key_path
+from scripts.harness.processes import Member as Process
 from scripts.soak import checks
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.grpc_channel import Channels
 from scripts.soak.http import NoAnswer, ask_once
 from scripts.soak.names import PASSWORD, PORT, USER
 from scripts.soak.namespaces import address
-from tests.cluster.processes import IMPORT_PATH, key_path
-from tests.cluster.processes import Member as Process
 
 # The restored cluster uses the same nodes.
 NEW_PORT: Final = 3379

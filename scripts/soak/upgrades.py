@@ -4,11 +4,11 @@ import os
 from pathlib import Path
 from typing import Final
 
+from scripts.harness.processes import IMPORT_PATH
+from scripts.harness.releases import RELEASES, extract
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.kills import end
 from scripts.soak.members import Cluster
-from tests.cluster.processes import IMPORT_PATH
-from tests.releases.sources import RELEASES, extract
 
 
 def use_last_release(cluster: Cluster, directory: Path) -> None:

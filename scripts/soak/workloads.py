@@ -19,10 +19,10 @@ from typing import Any, Final, Protocol
 from aiohttp import ClientError
 
 from raft.sim.linearizability import NEVER, PUT, READ, SWAP, Operation
+from scripts.harness.processes import key_path
 from scripts.soak import checks
 from scripts.soak.checks import SECOND_NS, Hold, Job, Lease, Segment
 from scripts.soak.http import Answer, Http, NoAnswer, NotSent, etcd_index
-from tests.cluster.processes import key_path
 
 REGISTERS: Final = 4
 CLIENTS_PER_REGISTER: Final = 3

@@ -19,7 +19,7 @@ from typing import NamedTuple
 import pytest
 
 from pyetcd.testing.certificates import Authority
-from tests.cluster.processes import COMMAND, Cluster, wait_for
+from scripts.harness.processes import COMMAND, Cluster, wait_for
 
 ETCD, ETCDCTL = shutil.which("etcd") or "", shutil.which("etcdctl") or ""
 PROGRAMS = {"etcdctl": [ETCDCTL], "pyetcdctl": [sys.executable, "-m", "pyetcd.ctl"]}

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.testing.certificates import Authority
-from tests.cluster.processes import Cluster
+from scripts.harness.processes import Cluster
 from tests.dns_server import DnsServer
 
 ETCDCTL = shutil.which("etcdctl") or ""

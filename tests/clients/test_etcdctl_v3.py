@@ -14,8 +14,8 @@ from itertools import islice
 import pytest
 
 from pyetcd.testing import Cluster, Server
-from tests.cluster.processes import wait_for
-from tests.real_etcd import ETCDCTL, needs_etcd
+from scripts.harness.processes import wait_for
+from scripts.harness.real_etcd import ETCDCTL, needs_etcd
 
 SECONDS = 20
 # Those of etcdctl are too short for a busy machine.

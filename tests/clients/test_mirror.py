@@ -13,8 +13,8 @@ import pytest
 
 from pyetcd.client import ClientError, Delete, Event, Put
 from pyetcd.testing import Server
-from tests.cluster.processes import wait_for
-from tests.real_etcd import ETCD, needs_etcd
+from scripts.harness.processes import wait_for
+from scripts.harness.real_etcd import ETCD, needs_etcd
 
 KEY = "pyetcdctl/mirror/"
 WRITES = 100

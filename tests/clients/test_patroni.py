@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from pyetcd.testing import Server
-from tests.cluster.processes import wait_for
+from scripts.harness.processes import wait_for
 
 dcs = pytest.importorskip("patroni.dcs", reason="patroni is not installed")
 

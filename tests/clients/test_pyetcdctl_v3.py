@@ -22,8 +22,8 @@ import pytest
 from pyetcd.authentication.open_access import V2_IS_OPEN
 from pyetcd.ctl.main import run
 from pyetcd.testing import Server
-from tests.cluster.processes import wait_for
-from tests.real_etcd import ETCD, ETCDCTL, ETCDUTL, needs_etcd
+from scripts.harness.processes import wait_for
+from scripts.harness.real_etcd import ETCD, ETCDCTL, ETCDUTL, needs_etcd
 
 SECONDS = 50
 # Those of etcdctl are too short for a busy machine.

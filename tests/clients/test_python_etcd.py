@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from pyetcd.testing import Cluster, Server
-from tests.cluster.processes import wait_for
+from scripts.harness.processes import wait_for
 
 etcd = pytest.importorskip("etcd", reason="python-etcd is not installed")
 # Not imported by `etcd` itself.

@@ -14,7 +14,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from threading import Thread
 
-from tests.cluster.processes import Cluster, Member
+from scripts.harness.processes import Cluster, Member
 
 
 class Cables:

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from itertools import count
 
 from pyetcd.client import AsyncClient, LeaseLost, Unavailable, v2
-from tests.cluster.processes import START_SECONDS, Member, wait_for
+from scripts.harness.processes import START_SECONDS, Member, wait_for
 
 # A watcher of the v2 API can miss 1,000 events while its member restarts.
 PAUSE_SECONDS = 0.1

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tests.cluster.processes import Cluster, Member
+from scripts.harness.processes import Cluster, Member
 
 # "" if it is not installed.
 LIBFAKETIME = next(map(str, Path("/usr/lib").glob("*/faketime/libfaketime.so.1")), "")

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.cluster.processes import IMPORT_PATH, free_port, reserve_port, wait_for
+from scripts.harness.processes import IMPORT_PATH, free_port, reserve_port, wait_for
 
 SCRIPT = Path(__file__).parents[2] / "scripts" / "local_cluster.py"
 

@@ -1,6 +1,6 @@
 """Adds and lists members through the v2 API."""
 
-from tests.cluster.processes import Member
+from scripts.harness.processes import Member
 
 
 def add(through: Member, joining: Member):

@@ -10,8 +10,8 @@ from pyetcd.maintenance.backup import backup, check, save
 from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.parsers.urls import parse_urls
-from tests.cluster.load import Load
-from tests.cluster.processes import OTHER_SERVER, Cluster, Member, wait_for
+from scripts.harness.load import Load
+from scripts.harness.processes import OTHER_SERVER, Cluster, Member, wait_for
 from tests.pyetcd.maintenance.restoring import restore
 
 pytestmark = [

@@ -10,7 +10,7 @@ import pytest
 
 from pyetcd.ctl.main import run
 from pyetcd.server.commands import COMMAND_VERSION
-from tests.cluster.processes import OTHER_SERVER, Cluster, Member, wait_for
+from scripts.harness.processes import OTHER_SERVER, Cluster, Member, wait_for
 
 pytestmark = [
     pytest.mark.slow,

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import Cluster, Member
+from scripts.harness.processes import Cluster, Member
 from tests.pyetcd.v2.api.random_requests import random_request
 
 pytestmark = pytest.mark.slow

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from scripts.harness.processes import OTHER_SERVER, Cluster, Member, wait_for
 from tests.cluster.clocks import LIBFAKETIME, Clocks
-from tests.cluster.processes import OTHER_SERVER, Cluster, Member, wait_for
 
 TTL_SECONDS = 2
 # An election or a busy machine can extend a TTL by this much.

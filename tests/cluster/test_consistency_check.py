@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from pyetcd.server.consistency_check import BLOCK_ENTRIES
-from tests.cluster.load import Load
-from tests.cluster.processes import COMMAND, IMPORT_PATH, OTHER_SERVER, Cluster, wait_for
+from scripts.harness.load import Load
+from scripts.harness.processes import COMMAND, IMPORT_PATH, OTHER_SERVER, Cluster, wait_for
 
 pytestmark = [
     pytest.mark.slow,

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.load import OFTEN, Load, compact_logs
-from tests.cluster.processes import OTHER_SERVER, Cluster, wait_for
+from scripts.harness.load import OFTEN, Load, compact_logs
+from scripts.harness.processes import OTHER_SERVER, Cluster, wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 

@@ -6,8 +6,8 @@ import pytest
 
 from pyetcd.client import Client
 from pyetcd.ctl.main import run
+from scripts.harness.processes import wait_for
 from tests.cluster.cables import cabled_cluster
-from tests.cluster.processes import wait_for
 
 pytestmark = pytest.mark.slow
 

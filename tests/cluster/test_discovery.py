@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.testing.certificates import Authority
-from tests.cluster.processes import (
+from scripts.harness.processes import (
     COMMAND,
     NO_ANSWER,
     OTHER_SERVER,

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.load import Load
-from tests.cluster.processes import IMPORT_PATH, OTHER_SERVER, REQUEST_SECONDS, Cluster
+from scripts.harness.load import Load
+from scripts.harness.processes import IMPORT_PATH, OTHER_SERVER, REQUEST_SECONDS, Cluster
 
 pytestmark = [
     pytest.mark.slow,

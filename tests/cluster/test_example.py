@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from scripts.harness.processes import NO_ANSWER, free_port, request, wait_for
 from tests.cluster.local_cluster import three_free_ports
-from tests.cluster.processes import NO_ANSWER, free_port, request, wait_for
 
 _PROGRAM = Path(__file__).parents[2] / "examples" / "counter.py"
 _EMBEDDED = _PROGRAM.with_name("embedded.py")

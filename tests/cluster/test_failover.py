@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from scripts.bad_disk import HAS_STRACE, HUNG_SECONDS, delayed_flushes
 from scripts.failover import WAYS, check, run
-from tests.cluster.processes import COMMAND, OTHER_SERVER, Cluster
+from scripts.harness.bad_disk import HAS_STRACE, HUNG_SECONDS, delayed_flushes
+from scripts.harness.processes import COMMAND, OTHER_SERVER, Cluster
 
 pytestmark = [
     pytest.mark.slow,

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from scripts import failover, failover_links
+from scripts.harness.processes import OTHER_SERVER
 from scripts.soak.namespaces import why_not
-from tests.cluster.processes import OTHER_SERVER
 
 ROOT = Path(__file__).parents[2]
 REASON = why_not()

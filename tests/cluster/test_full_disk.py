@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import OTHER_SERVER, Cluster, Member, wait_for
-from tests.cluster.small_disk import KEY_NUMBERS, MEGABYTES, MOST, VALUE, fill_log, small_disk
+from scripts.harness.processes import OTHER_SERVER, Cluster, Member, wait_for
+from scripts.harness.small_disk import KEY_NUMBERS, MEGABYTES, MOST, VALUE, fill_log, small_disk
 
 pytestmark = [
     pytest.mark.slow,

@@ -1,6 +1,6 @@
 """etcd's Go client receives right data while it is paused, throttled and cut off.
 
-The program in `go_client/` checks what it receives. This test causes the faults.
+The program in `scripts/harness/go_client` checks what it receives. This test causes the faults.
 """
 
 import asyncio
@@ -18,7 +18,8 @@ import pytest
 
 from pyetcd.client import Client, Put
 from pyetcd.testing.relay import Link, Relay, copy, read, write
-from tests.cluster.processes import OTHER_SERVER, Cluster, wait_for
+from scripts.harness.go_programs import MODULE
+from scripts.harness.processes import OTHER_SERVER, Cluster, wait_for
 
 GO = shutil.which("go") or ""
 BYTES_PER_SECOND = 4_000_000
@@ -100,7 +101,7 @@ def running(program: Path, name: str, links: list[BadLink]) -> Iterator[GoClient
 def program(tmp_path: Path) -> Path:
     path = tmp_path / "go_client"
     command = [GO, "build", "-buildvcs=false", "-o", str(path)]
-    subprocess.run(command, cwd=Path(__file__).with_name("go_client"), check=True)
+    subprocess.run(command, cwd=MODULE, check=True)
     return path
 
 

@@ -14,8 +14,8 @@ import pytest
 
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.rpc import PutRequest
-from tests.cluster.greedy_clients import LARGE, SEEDS, Program, check_bystanders, check_survival
-from tests.cluster.processes import OTHER_SERVER, Cluster
+from scripts.harness.greedy_clients import LARGE, SEEDS, Program, check_bystanders, check_survival
+from scripts.harness.processes import OTHER_SERVER, Cluster
 
 pytestmark = [
     pytest.mark.slow,

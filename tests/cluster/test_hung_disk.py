@@ -2,8 +2,8 @@
 
 import pytest
 
-from scripts.bad_disk import HAS_STRACE, HUNG_SECONDS, delayed_flushes
-from tests.cluster.processes import OTHER_SERVER, Cluster, wait_for
+from scripts.harness.bad_disk import HAS_STRACE, HUNG_SECONDS, delayed_flushes
+from scripts.harness.processes import OTHER_SERVER, Cluster, wait_for
 
 pytestmark = [
     pytest.mark.slow,

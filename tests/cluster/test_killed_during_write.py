@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import NO_ANSWER, OTHER_SERVER, Cluster, Member, wait_for
+from scripts.harness.processes import NO_ANSWER, OTHER_SERVER, Cluster, Member, wait_for
 
 BLKIO = Path("/sys/fs/cgroup/blkio")
 ROUNDS = 3

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import OTHER_SERVER, Cluster, Member, wait_for
+from scripts.harness.processes import OTHER_SERVER, Cluster, Member, wait_for
 
 pytestmark = [
     pytest.mark.slow,

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from scripts.harness.processes import IMPORT_PATH, port_is_free, request
 from tests.cluster.local_cluster import LocalCluster
-from tests.cluster.processes import IMPORT_PATH, port_is_free, request
 
 pytestmark = pytest.mark.slow
 

@@ -16,9 +16,9 @@ from pyetcd.ctl.main import run
 from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.server.startup.replacement import ReplaceRequest
 from raft.transport.handshake import Hello
-from tests.cluster.processes import NO_ANSWER, OTHER_SERVER, Cluster, Member, wait_for
+from scripts.harness.processes import NO_ANSWER, OTHER_SERVER, Cluster, Member, wait_for
+from scripts.harness.releases import RELEASES, extract
 from tests.cluster.tls import Files, secure
-from tests.releases.sources import RELEASES, extract
 
 pytestmark = [
     pytest.mark.slow,

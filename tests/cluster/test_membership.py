@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
+from scripts.harness.processes import OTHER_SERVER, Cluster, Member, free_port, wait_for
 from tests.cluster.membership import add, all_names, member_id
-from tests.cluster.processes import OTHER_SERVER, Cluster, Member, free_port, wait_for
 
 pytestmark = pytest.mark.slow
 

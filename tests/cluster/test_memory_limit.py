@@ -6,7 +6,7 @@ from base64 import b64encode
 
 import pytest
 
-from tests.cluster.processes import IMPORT_PATH, OTHER_SERVER, Cluster, Member, wait_for
+from scripts.harness.processes import IMPORT_PATH, OTHER_SERVER, Cluster, Member, wait_for
 
 pytestmark = [
     pytest.mark.slow,
@@ -29,7 +29,7 @@ def test_quota_follows_the_limit_and_refusals_name_it(tmp_path, monkeypatch):
         (tmp_path / name).parent.mkdir(parents=True)
         (tmp_path / name).write_text(f"{content}\n")
     monkeypatch.setenv("PYTHONPATH", IMPORT_PATH)
-    command = [sys.executable, "-m", "tests.cluster.capped_member", str(tmp_path)]
+    command = [sys.executable, "-m", "scripts.harness.capped_member", str(tmp_path)]
     with Cluster(tmp_path, size=1, command=command) as cluster:
         (member,) = cluster.members
         assert "memory plan for a limit of 256 MiB: storage quota 168 MiB" in member.log

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.cluster.processes import Cluster, Member, wait_for
+from scripts.harness.processes import Cluster, Member, wait_for
 
 pytestmark = pytest.mark.slow
 

@@ -10,8 +10,8 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from tests.cluster.processes import OTHER_SERVER, Cluster, Member, wait_for
-from tests.real_etcd import ETCD, ETCDCTL, ETCDUTL
+from scripts.harness.processes import OTHER_SERVER, Cluster, Member, wait_for
+from scripts.harness.real_etcd import ETCD, ETCDCTL, ETCDUTL
 
 pytestmark = [
     pytest.mark.slow,

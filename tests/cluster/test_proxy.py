@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.cluster.processes import NO_ANSWER, OTHER_SERVER, Cluster, Member, wait_for
+from scripts.harness.processes import NO_ANSWER, OTHER_SERVER, Cluster, Member, wait_for
 from tests.cluster.tls import Files, secure, secured
 
 pytestmark = [

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.load import Load
+from scripts.harness.load import Load
+from scripts.harness.processes import OTHER_SERVER, Cluster, wait_for
 from tests.cluster.membership import add, all_names, member_id
-from tests.cluster.processes import OTHER_SERVER, Cluster, wait_for
 
 pytestmark = [
     pytest.mark.slow,

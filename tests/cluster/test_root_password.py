@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pyetcd.ctl.main import run
-from tests.cluster.processes import NO_ANSWER, OTHER_SERVER, START_SECONDS, Member, wait_for
+from scripts.harness.processes import NO_ANSWER, OTHER_SERVER, START_SECONDS, Member, wait_for
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(OTHER_SERVER, reason="etcd lacks the setting")]
 

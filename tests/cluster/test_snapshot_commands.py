@@ -8,7 +8,7 @@ import pytest
 
 from pyetcd.ctl.restore import USUAL_FLAGS
 from pyetcd.maintenance.forecast import NO_EVIDENCE
-from tests.cluster.processes import OTHER_SERVER, Cluster
+from scripts.harness.processes import OTHER_SERVER, Cluster
 
 pytestmark = [
     pytest.mark.slow,

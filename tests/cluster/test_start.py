@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import OTHER_SERVER, Cluster, Member, port_is_free, request, wait_for
+from scripts.harness.processes import OTHER_SERVER, Cluster, Member, port_is_free, request, wait_for
 
 pytestmark = pytest.mark.slow
 

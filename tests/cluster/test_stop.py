@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import NO_ANSWER, OTHER_SERVER, Cluster, Member, free_port, wait_for
+from scripts.harness.processes import NO_ANSWER, OTHER_SERVER, Cluster, Member, free_port, wait_for
 
 pytestmark = [
     pytest.mark.slow,

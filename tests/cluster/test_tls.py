@@ -9,8 +9,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
+from scripts.harness.processes import OTHER_SERVER, Cluster, request, wait_for
 from tests.cluster.membership import add
-from tests.cluster.processes import OTHER_SERVER, Cluster, request, wait_for
 from tests.cluster.tls import Files, secure, secured
 
 pytestmark = [

@@ -10,11 +10,18 @@ import pytest
 
 from pyetcd.client import Client
 from pyetcd.server.commands import COMMAND_VERSION
+from scripts.harness.load import OFTEN, compact_logs
+from scripts.harness.processes import (
+    COMMAND,
+    IMPORT_PATH,
+    OTHER_SERVER,
+    Cluster,
+    key_path,
+    wait_for,
+)
+from scripts.harness.releases import MIXED, PREVIOUS, RELEASES, extract
 from tests.cluster.clients import COUNTER, Clients
-from tests.cluster.load import OFTEN, compact_logs
-from tests.cluster.processes import COMMAND, IMPORT_PATH, OTHER_SERVER, Cluster, key_path, wait_for
 from tests.cluster.upgrades import NEXT_RELEASE, hash_keys, restart, use_during
-from tests.releases.sources import MIXED, PREVIOUS, RELEASES, extract
 
 pytestmark = [
     pytest.mark.slow,

@@ -10,7 +10,7 @@ from urllib.request import urlopen
 
 import pytest
 
-from tests.cluster.processes import NO_ANSWER, Cluster, wait_for
+from scripts.harness.processes import NO_ANSWER, Cluster, wait_for
 
 pytestmark = pytest.mark.slow
 

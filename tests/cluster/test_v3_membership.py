@@ -7,9 +7,9 @@ from typing import Any
 
 import pytest
 
-from tests.cluster.load import Load
-from tests.cluster.processes import Cluster, Member, wait_for
-from tests.real_etcd import ETCDCTL, needs_etcd
+from scripts.harness.load import Load
+from scripts.harness.processes import Cluster, Member, wait_for
+from scripts.harness.real_etcd import ETCDCTL, needs_etcd
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180), needs_etcd]
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import Cluster, Member, wait_for
+from scripts.harness.processes import Cluster, Member, wait_for
 
 pytestmark = pytest.mark.slow
 

@@ -4,7 +4,7 @@ import ssl
 from pathlib import Path
 
 from pyetcd.testing.certificates import Authority
-from tests.cluster.processes import Cluster, Member
+from scripts.harness.processes import Cluster, Member
 
 
 class Files:

@@ -3,8 +3,8 @@
 import asyncio
 from collections.abc import Callable
 
+from scripts.harness.processes import Cluster, Member
 from tests.cluster.clients import Clients
-from tests.cluster.processes import Cluster, Member
 
 # A later release, which has a new command for the deletion of keys.
 NEXT_RELEASE = """

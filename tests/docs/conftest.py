@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import OTHER_SERVER
-from tests.docs.page import Network, Reader
+from scripts.harness.page import Network, Reader
+from scripts.harness.processes import OTHER_SERVER
 
 TOOLS = ("bash", "curl", "ip", "nsenter", "openssl", "unshare")
 

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 import pyetcd
-from tests.docs.page import Network
+from scripts.harness.page import Network
 
 _PYTHON: Final = f"env PYTHONPATH={Path(pyetcd.__file__).parents[1]} {sys.executable}"
 _BOOT: Final = """\

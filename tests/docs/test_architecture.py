@@ -9,8 +9,8 @@ from textwrap import dedent, indent
 import pytest
 
 from pyetcd.server.commands import COMMAND_VERSION, DECLARED
+from scripts.harness.page import Reader
 from tests.docs.manual import ROOT
-from tests.docs.page import Reader
 
 SNIPPET = re.compile(r"^   ```python\n   # (\S+), (.*?)\n(.*?)^   ```$", re.MULTILINE | re.DOTALL)
 IMPORT = re.compile(r"^(?:from|import) .*\n", re.MULTILINE)

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from scripts.harness.page import Reader, blocks
 from tests.docs.machines import Machines
 from tests.docs.manual import README, ROOT
-from tests.docs.page import Reader, blocks
 
 PAGE = (ROOT / "docs" / "deploy.md").read_text()
 COMMANDS = blocks(PAGE)[0].text.splitlines()

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import wait_for
+from scripts.harness.page import Reader, blocks
+from scripts.harness.processes import wait_for
+from scripts.harness.s3_server import needs_s3, s3_server
 from tests.docs.manual import CLUSTER, ROOT
-from tests.docs.page import Reader, blocks
-from tests.s3_server import needs_s3, s3_server
 
 # The most that may be lost: two shipping intervals
 LOST_SECONDS = 6

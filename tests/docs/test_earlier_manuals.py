@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 import trustme
 
+from scripts.harness.page import Reader, blocks
+from scripts.harness.releases import RELEASES
 from tests.docs.manual import ROOT
-from tests.docs.page import Reader, blocks
 from tests.raft.runtime.certificates import issue
-from tests.releases.sources import RELEASES
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
 

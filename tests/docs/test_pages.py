@@ -32,10 +32,10 @@ from pyetcd.system.log_outputs import JOURNAL
 from pyetcd.testing import ClientLink, Cluster, Server
 from pyetcd.v3 import errors
 from pyetcd.v3.services.cluster import _REFUSALS
+from scripts.harness.page import Reader, blocks, missing_lines
+from scripts.harness.real_etcd import ETCD
 from tests.docs.manual import CLUSTER, PROXIES, README, ROOT
-from tests.docs.page import Reader, blocks, missing_lines
 from tests.raft.runtime.certificates import issue
-from tests.real_etcd import ETCD
 
 API = (ROOT / "docs" / "v2-api.md").read_text()
 ERRORS = (ROOT / "docs" / "errors.md").read_text()

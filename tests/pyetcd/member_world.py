@@ -8,7 +8,7 @@ from typing import ParamSpec
 
 from pyetcd.config import Config, parse
 from pyetcd.member import RunningMember
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 from tests.virtual_time import no_loose_errors
 
 P = ParamSpec("P")

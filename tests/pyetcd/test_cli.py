@@ -24,7 +24,7 @@ from pyetcd.system import garbage
 from pyetcd.version import ETCD_VERSION
 from raft import CorruptRecord, RaftError
 from raft.errors import LogLost
-from tests.cluster.processes import OTHER_SERVER, Member
+from scripts.harness.processes import OTHER_SERVER, Member
 
 # A process that takes longer is stuck.
 PROCESS_SECONDS = 30

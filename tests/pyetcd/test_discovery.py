@@ -26,7 +26,7 @@ from pyetcd.discovery.registry import (
 from pyetcd.discovery.service import DiscoveryService
 from pyetcd.http import Listener, bind
 from pyetcd.proxy.forwarding import Relay, TimeLimits
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 from tests.http import read_responses, request
 from tests.upstream import Upstream
 

@@ -16,7 +16,7 @@ from pyetcd.config import ConfigError
 from pyetcd.embed import MemberRemoved, Server
 from pyetcd.server.apply import Applier
 from raft import DiskStorage
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 from tests.raft.transport.members import until
 
 pytestmark = pytest.mark.asyncio

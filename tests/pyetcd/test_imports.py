@@ -9,7 +9,7 @@ import pytest
 
 import pyetcd
 import raft
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 
 PROGRAM = """
 import asyncio, sys

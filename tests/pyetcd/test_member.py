@@ -27,7 +27,7 @@ from raft import CONFIG, NORMAL, DiskStorage, Envelope, StorageConfig
 from raft.codec import encode_envelopes
 from raft.messages import Propose
 from raft.transport.handshake import MAGIC, Hello
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 from tests.pyetcd.bootstrap.network import FakeNetwork
 from tests.pyetcd.member_world import World, in_loop
 

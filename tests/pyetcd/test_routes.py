@@ -12,7 +12,7 @@ import pytest
 from pyetcd.pages import PAGES, Page, Ports
 from pyetcd.testing import Server
 from pyetcd.v3.methods import METHODS
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 
 pytestmark = pytest.mark.slow
 

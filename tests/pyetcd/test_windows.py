@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 
 SCRIPT = Path(__file__).with_name("on_windows.py")
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import raft
 from raft.messages import Envelope
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 
 
 def manual_code(name: str) -> Any:

@@ -22,8 +22,8 @@ from typing import Any, Final
 
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
-from tests.cluster.processes import Cluster, Member
-from tests.releases.sources import ROOT
+from scripts.harness.processes import Cluster, Member
+from scripts.harness.releases import ROOT
 
 ARCHIVES: Final = Path(__file__).with_name("members")
 # Each member has an address of its own, because its log names it.

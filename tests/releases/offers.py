@@ -25,8 +25,8 @@ from pyetcd.config.flags import FLAGS
 from pyetcd.http.router import Router
 from pyetcd.testing import Server
 from pyetcd.v3.messages.services import SERVICES
+from scripts.harness.releases import RELEASES, ROOT, extract
 from tests.releases.outputs import outputs
-from tests.releases.sources import RELEASES, ROOT, extract
 
 OFFERS = Path(__file__).with_name("offers")
 # Between a function and a parameter without a default value.

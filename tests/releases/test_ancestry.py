@@ -14,8 +14,8 @@ from pyetcd.ctl.main import run
 from pyetcd.maintenance.archive.catalog import list_files
 from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.reading import read, read_member
-from tests.cluster.processes import OTHER_SERVER, Cluster, wait_for
-from tests.releases.sources import RELEASES, extract
+from scripts.harness.processes import OTHER_SERVER, Cluster, wait_for
+from scripts.harness.releases import RELEASES, extract
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(OTHER_SERVER, reason="data of pyetcd")]
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from pyetcd.ctl.main import run
-from tests.cluster.processes import COMMAND, OTHER_SERVER, Cluster, Member
-from tests.releases.sources import RELEASES, extract
+from scripts.harness.processes import COMMAND, OTHER_SERVER, Cluster, Member
+from scripts.harness.releases import RELEASES, extract
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(OTHER_SERVER, reason="data of pyetcd")]
 

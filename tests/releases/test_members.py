@@ -10,7 +10,7 @@ from pyetcd.urls import parse_urls
 
 from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.reading import read
-from tests.cluster.processes import OTHER_SERVER, Cluster
+from scripts.harness.processes import OTHER_SERVER, Cluster
 from tests.pyetcd.maintenance.restoring import restore
 from tests.releases.members import ARCHIVES, check_ends, contents, place
 

@@ -12,8 +12,8 @@ import raft.sim
 from pyetcd.ctl.grammar import GoGroup
 from pyetcd.ctl.main import pyetcdctl, pyetcdctl_v2
 from pyetcd.ctl.utl import etcdutl
+from scripts.harness.releases import PREVIOUS
 from tests.releases.offers import NEEDS, OFFERS, offers
-from tests.releases.sources import PREVIOUS
 
 FIRST = OFFERS / "0.1.0.txt"
 RELEASES = sorted(set(OFFERS.glob("*.txt")) - {FIRST})

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from raft.runtime.driver import CATCH_UP_BYTES
-from tests.cluster.processes import free_port, wait_for
-from tests.releases.sources import MIXED, RELEASES, ROOT, extract
+from scripts.harness.processes import free_port, wait_for
+from scripts.harness.releases import MIXED, RELEASES, ROOT, extract
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 

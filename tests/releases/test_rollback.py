@@ -16,8 +16,7 @@ from pyetcd.client import Client
 from pyetcd.ctl.main import run
 from pyetcd.maintenance.reading import read
 from pyetcd.version import PREVIOUS_RELEASE, VERSION, major_minor
-from tests.cluster.clients import COUNTER, Clients
-from tests.cluster.processes import (
+from scripts.harness.processes import (
     COMMAND,
     IMPORT_PATH,
     OTHER_SERVER,
@@ -27,8 +26,9 @@ from tests.cluster.processes import (
     last_number,
     wait_for,
 )
+from scripts.harness.releases import PREVIOUS, RELEASES, extract
+from tests.cluster.clients import COUNTER, Clients
 from tests.cluster.upgrades import NEXT_RELEASE, hash_keys, restart, use_during
-from tests.releases.sources import PREVIOUS, RELEASES, extract
 
 pytestmark = [
     pytest.mark.slow,

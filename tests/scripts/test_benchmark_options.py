@@ -34,7 +34,7 @@ def test_bench_extra_includes_every_package_that_the_scripts_import():
     names = ["failover.py", "fairness.py", "large_lists.py", "scaling.py", "raft_bench.py"]
     paths = [ROOT / "scripts" / name for name in names]
     paths += [*(ROOT / "scripts/bench").glob("*.py"), *(ROOT / "scripts/soak").glob("*.py")]
-    paths += [ROOT / "tests/cluster/processes.py", ROOT / "pyetcd/testing/certificates.py"]
+    paths += [ROOT / "scripts/harness/processes.py", ROOT / "pyetcd/testing/certificates.py"]
     needed = {name for path in paths for name in imported(path)}
     distributions = packages_distributions()
     missing = {

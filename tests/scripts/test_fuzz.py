@@ -1,4 +1,4 @@
-"""The parsers accept or refuse the examples from which `scripts/fuzz.py` starts."""
+"""The parsers accept or refuse the examples from which `tests/fuzz.py` starts."""
 
 import pytest
 

@@ -7,8 +7,8 @@ import pytest
 
 from pyetcd.testing.gateway import call
 from pyetcd.version import VERSION
+from scripts.harness.processes import wait_for
 from tests.cluster.local_cluster import LocalCluster
-from tests.cluster.processes import wait_for
 
 pytestmark = pytest.mark.slow
 

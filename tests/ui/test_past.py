@@ -7,7 +7,7 @@ from datetime import datetime
 import pytest
 
 from pyetcd.testing.gateway import enable_auth
-from tests.cluster.processes import wait_for
+from scripts.harness.processes import wait_for
 from tests.ui.actions import log_in
 from tests.ui.keys import delete, get, put
 

@@ -7,8 +7,8 @@ import subprocess
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
+from scripts.harness.processes import IMPORT_PATH
 from scripts.soak.members import Unhealthy
-from tests.cluster.processes import IMPORT_PATH
 
 
 @asynccontextmanager

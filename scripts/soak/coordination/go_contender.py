@@ -1,8 +1,8 @@
-"""Builds and runs `tests/cluster/go_client/contender`, which uses etcd's `concurrency` package."""
+"""Builds and runs `scripts/harness/go_client/contender`, which uses etcd's `concurrency` package."""
 
 from pathlib import Path
 
-from scripts import go_programs
+from scripts.harness import go_programs
 from scripts.soak.coordination.checks import Hold
 from scripts.soak.coordination.child import running
 from scripts.soak.coordination.stage import Stage

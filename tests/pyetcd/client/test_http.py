@@ -12,7 +12,7 @@ from pyetcd.client.async_stream import Resolver, open_stream
 from pyetcd.client.exchange import complete
 from pyetcd.client.http import BadAnswer, Connection
 from pyetcd.client.transport import Address, split_url
-from tests.cluster.processes import wait_for
+from scripts.harness.processes import wait_for
 from tests.pyetcd.client.scripted import Scripted
 from tests.raft.transport.members import until
 

@@ -19,7 +19,7 @@ from typing import NamedTuple, TypeAlias
 import pytest
 
 from pyetcd.ctl.main import run
-from tests.cluster.processes import COMMAND, Member
+from scripts.harness.processes import COMMAND, Member
 
 ETCD = Path("/usr/bin/etcd")
 ETCDCTL = Path("/usr/bin/etcdctl")

@@ -18,7 +18,7 @@ from pyetcd import monitoring
 from pyetcd.ctl.main import run
 from pyetcd.monitoring.dashboard import PANELS, create_dashboard
 from pyetcd.testing import Cluster
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 
 ALERTS = Path(monitoring.__file__).with_name("alerts.yaml")
 PATIENCE_SECONDS = 40

@@ -12,7 +12,7 @@ from pyetcd.proxy.cluster_file import ClusterFile
 from pyetcd.proxy.endpoints import MemberEndpoints
 from pyetcd.proxy.forwarding import Relay, TimeLimits
 from pyetcd.proxy.proxy import Forwarder
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 from tests.pyetcd.bootstrap.network import FakeNetwork
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\nX-Etcd-Index: 7\r\n\r\nhi"

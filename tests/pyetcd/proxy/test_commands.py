@@ -18,7 +18,7 @@ from pyetcd.embed import Server
 from pyetcd.proxy import Proxy
 from pyetcd.proxy.commands import TcpGateway, start_grpc_proxy
 from pyetcd.testing.certificates import Authority
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 from tests.http import request
 from tests.upstream import exchange
 

@@ -10,7 +10,7 @@ from pyetcd.bootstrap import BootstrapError
 from pyetcd.config import Config, parse
 from pyetcd.http import ListenError
 from pyetcd.proxy import Proxy
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 from tests.http import request
 from tests.upstream import Upstream, answering, exchange
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 
 PROGRAM = """
 import asyncio, dis, sys

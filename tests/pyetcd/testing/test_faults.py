@@ -12,7 +12,7 @@ import pytest
 from pyetcd.client import Delete, Put, Refused, Txn, Unavailable
 from pyetcd.testing import Server
 from pyetcd.testing.faults import Faults
-from tests.cluster.processes import wait_for
+from scripts.harness.processes import wait_for
 
 
 def test_closing_the_fault_injector_closes_connections_to_an_unresponsive_server() -> None:

@@ -23,7 +23,7 @@ from pyetcd.testing import Server, network
 from pyetcd.testing.certificates import Authority
 from pyetcd.testing.gateway import call
 from pyetcd.testing.network import Port
-from tests.cluster.processes import wait_for
+from scripts.harness.processes import wait_for
 from tests.pyetcd.testing.calls import SECONDS, get_v2, put_for, put_v2, stop_clock
 
 

@@ -6,7 +6,7 @@ import pytest
 from pyetcd.testing import Server
 from pyetcd.v3.messages.auth_service import AuthenticateRequest
 from pyetcd.v3.messages.rpc import RangeRequest
-from tests.cluster.processes import wait_for
+from scripts.harness.processes import wait_for
 from tests.pyetcd.v3.transport.grpc_calls import callable_of
 
 TTL_SECONDS = 60

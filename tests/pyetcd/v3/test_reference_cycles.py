@@ -20,7 +20,7 @@ from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
 from pyetcd.v3.messages.lock import LockRequest
 from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, PutRequest
-from tests.cluster.processes import wait_for
+from scripts.harness.processes import wait_for
 from tests.http import request
 from tests.pyetcd.v3.transport.grpc_calls import call, callable_of
 

@@ -16,7 +16,7 @@ from raft.lab.exercise.steps import STEPS, Step
 from raft.lab.mutants import MUTANTS
 from raft.lab.session import Session
 from raft.lab.words import LabError
-from tests.docs.page import blocks, missing_lines
+from scripts.harness.page import blocks, missing_lines
 
 PAGE = Path(__file__).parents[3] / "docs" / "learn-raft.md"
 SOLUTION = Path(__file__).with_name("solution.py").read_text()

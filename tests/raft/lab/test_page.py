@@ -12,7 +12,7 @@ from raft.lab.exercise.mistakes import SECTIONS as SECTIONS_OF_RULES
 from raft.lab.mutants import MUTANTS
 from raft.lab.prompt import PROMPT
 from raft.lab.session import Session
-from tests.docs.page import blocks, missing_lines
+from scripts.harness.page import blocks, missing_lines
 
 DOCS = Path(__file__).parents[3] / "docs"
 PAGES = [DOCS / "learn-raft.md", DOCS / "more-raft.md"]

@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 
 from raft import Server
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 
 
 class Counter:

@@ -14,7 +14,7 @@ import pytest
 
 import raft
 from raft.testing import Cluster, virtual_time
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 from tests.raft.runtime.applications import Counter
 
 

@@ -19,11 +19,11 @@ from raft import (
     StorageConfig,
 )
 from raft.transport import MemberRemoved
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
+from scripts.harness.releases import ROOT
 from tests.raft.runtime import applications
 from tests.raft.runtime.server_cluster import Cluster, running
 from tests.raft.transport.members import until
-from tests.releases.sources import ROOT
 
 
 @pytest.mark.asyncio

@@ -7,7 +7,7 @@ import pytest
 import trustme
 
 from raft import TLS, InvalidRequest, ProposalDropped, Server
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 from tests.raft.runtime.applications import Counter
 from tests.raft.runtime.certificates import issue
 

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from tests.real_etcd import ETCD
+from scripts.harness.real_etcd import ETCD
 
 SERVERS: Final = ("pyetcd", "etcd")
 

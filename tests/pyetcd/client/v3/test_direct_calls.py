@@ -11,7 +11,7 @@ import pytest
 from pyetcd.client import Client, ClientError, Unavailable
 from pyetcd.client.exchange import _SocketStream
 from pyetcd.testing import Server
-from tests.cluster.processes import wait_for
+from scripts.harness.processes import wait_for
 from tests.pyetcd.client.v3.interruption import interrupted
 
 

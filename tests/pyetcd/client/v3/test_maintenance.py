@@ -16,9 +16,9 @@ from pyetcd.client.endpoints import Ranked
 from pyetcd.client.v3 import snapshot
 from pyetcd.client.v3.wire import encoded
 from pyetcd.testing import Cluster, Server
-from tests.cluster.processes import wait_for
+from scripts.harness.processes import wait_for
+from scripts.harness.real_etcd import ETCDUTL
 from tests.pyetcd.client.v2.fake_member import FakeMember
-from tests.real_etcd import ETCDUTL
 
 
 @pytest.mark.slow

@@ -12,7 +12,7 @@ import pytest
 from pyetcd.client import AsyncClient, Client, Compare, Get, Put, v2
 from pyetcd.client.endpoints import Credentials
 from pyetcd.testing import Server
-from tests.cluster.processes import wait_for
+from scripts.harness.processes import wait_for
 from tests.pyetcd.testing.calls import stop_clock
 
 URL = "http://127.0.0.1:1"

@@ -12,7 +12,7 @@ import pytest
 
 from pyetcd.ctl.main import run
 from pyetcd.testing import Server
-from tests.cluster.processes import wait_for
+from scripts.harness.processes import wait_for
 
 pytestmark = pytest.mark.slow
 

@@ -9,9 +9,9 @@ from pyetcd.monitoring import rollback
 from pyetcd.server.leadership import leader_priority
 from pyetcd.testing import Cluster, Server
 from pyetcd.version import PREVIOUS_RELEASE, VERSION, major_minor
-from tests.cluster.processes import Cluster as Processes
-from tests.cluster.processes import free_port, wait_for
-from tests.real_etcd import ETCD, needs_etcd
+from scripts.harness.processes import Cluster as Processes
+from scripts.harness.processes import free_port, wait_for
+from scripts.harness.real_etcd import ETCD, needs_etcd
 
 
 @pytest.fixture

@@ -20,7 +20,7 @@ from pyetcd.maintenance.backup import summarize
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 from pyetcd.maintenance.reading import read
 from pyetcd.testing import Cluster, Server
-from tests.real_etcd import ETCDUTL, needs_etcd
+from scripts.harness.real_etcd import ETCDUTL, needs_etcd
 
 CLUSTER = "a=http://127.0.0.1:1,b=http://127.0.0.2:1"
 

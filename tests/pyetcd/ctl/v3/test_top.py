@@ -10,7 +10,7 @@ from pyetcd.ctl.main import run
 from pyetcd.testing import Cluster, Server
 from pyetcd.testing.gateway import call
 from pyetcd.v3.messages.rpc import PutRequest
-from tests.cluster.processes import wait_for
+from scripts.harness.processes import wait_for
 
 pytestmark = pytest.mark.slow
 

@@ -6,11 +6,11 @@ import pytest
 
 from pyetcd.maintenance.archive.location import open_location, write_file
 from pyetcd.parsers.backup_location import S3Url
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
+from scripts.harness.s3_server import BUCKET, needs_s3, s3_server
 from tests.pyetcd.maintenance.archive.bad_link import BadLink
 from tests.pyetcd.maintenance.archive.machines import ctl
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster
-from tests.s3_server import BUCKET, needs_s3, s3_server
 
 
 @pytest.mark.slow

@@ -21,13 +21,13 @@ from pyetcd.system.logs import NOTICE
 from pyetcd.testing import Server
 from pyetcd.v3.messages.rpc import PutRequest
 from raft import StorageConfig
+from scripts.harness.real_etcd import ETCDUTL, needs_etcd
 from tests.pyetcd.maintenance.archive.waiting import (
     PATIENCE_SECONDS,
     metric,
     until,
     wait_until_shipped,
 )
-from tests.real_etcd import ETCDUTL, needs_etcd
 
 IDENTITY = new_identities({"a": ("http://a:1",)}, "t", "salt")["a"]
 

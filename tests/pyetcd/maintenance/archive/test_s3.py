@@ -18,11 +18,11 @@ from pyetcd.maintenance.archive.location import Location, open_location, write_f
 from pyetcd.maintenance.newest import find_newest
 from pyetcd.parsers.backup_location import S3Url
 from pyetcd.testing import Server
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
+from scripts.harness.s3_server import BUCKET, isolate_aws, needs_s3, s3_server
 from tests.pyetcd.maintenance.archive.bad_link import BadLink
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage
 from tests.pyetcd.maintenance.archive.waiting import metric, until, wait_until_shipped
-from tests.s3_server import BUCKET, isolate_aws, needs_s3, s3_server
 
 pytestmark = pytest.mark.timeout(150)
 

@@ -16,11 +16,11 @@ from pyetcd.maintenance.archive.changes import ChangeFile, Position, read_ahead
 from pyetcd.maintenance.archive.location import Location, open_location
 from pyetcd.maintenance.auto_restore import AutoRestore
 from pyetcd.parsers.backup_location import S3Url
+from scripts.harness.s3_server import isolate_aws
 from tests.pyetcd.maintenance.archive.machines import ctl
 from tests.pyetcd.maintenance.archive.s3_stand_in import Request, Response, StandIn, error
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage
 from tests.pyetcd.maintenance.sample_member import IDENTITY
-from tests.s3_server import isolate_aws
 
 pytestmark = pytest.mark.slow
 

@@ -1,11 +1,11 @@
-"""Builds the programs in `tests/cluster/go_client`, which use etcd's Go client."""
+"""Builds the programs in `go_client`, which use etcd's Go client."""
 
 import shutil
 import subprocess
 from pathlib import Path
 from typing import Final
 
-MODULE: Final = Path(__file__).parents[1] / "tests/cluster/go_client"
+MODULE: Final = Path(__file__).with_name("go_client")
 
 
 class CannotBuild(Exception):

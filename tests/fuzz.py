@@ -1,7 +1,7 @@
 """Looks for input that crashes a parser. `atheris` changes the input to reach new code.
 
     pip install atheris
-    nice python -m scripts.fuzz http1 180       # for 180 seconds
+    nice python -m tests.fuzz http1 180       # for 180 seconds
 
 A crash ends the run with a stack trace and the name of a file with the input: add that to the
 examples in `tests/parsers.py`. The directory build/fuzz keeps the inputs that reached new code, and

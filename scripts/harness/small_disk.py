@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.processes import Member, Response
+from scripts.harness.processes import Member, Response
 
 
 class SmallDisk:

@@ -13,9 +13,9 @@ from typing import Final
 
 import pytest
 
-from tests.cluster.processes import free_port
+from scripts.harness.processes import free_port
 
-_INSTALLED: Final = Path(__file__).parents[1] / "build" / "seaweedfs" / "bin"
+_INSTALLED: Final = Path(__file__).parents[2] / "build" / "seaweedfs" / "bin"
 WEED: Final = shutil.which("weed", path=_INSTALLED) or shutil.which("weed")
 BUCKET: Final = "backups"
 _KEY, _SECRET = "example-key", "example-secret"

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from typing import Self
 from urllib.parse import urlencode, urlsplit
 
-from tests.cluster.processes import NO_ANSWER, Member, last_number, wait_for
+from scripts.harness.processes import NO_ANSWER, Member, last_number, wait_for
 
 # Longer than a healthy member needs, and shorter than an election. So a writer soon tries another
 # member if there is no leader.

@@ -31,7 +31,7 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
-from tests.cluster.processes import IMPORT_PATH, Cluster, Member, key_path, wait_for
+from scripts.harness.processes import IMPORT_PATH, Cluster, Member, key_path, wait_for
 
 SEEDS = int(os.environ.get("PYETCD_GREEDY_SEEDS", "1"))
 CLIENTS = 3
@@ -145,7 +145,7 @@ def capped_command(directory: Path, monkeypatch: pytest.MonkeyPatch) -> list[str
         (directory / name).parent.mkdir(parents=True)
         (directory / name).write_text(f"{content}\n")
     monkeypatch.setenv("PYTHONPATH", IMPORT_PATH)
-    return [sys.executable, "-m", "tests.cluster.capped_member", str(directory)]
+    return [sys.executable, "-m", "scripts.harness.capped_member", str(directory)]
 
 
 def check_survival(tmp_path, monkeypatch, quota, seed):

@@ -1,6 +1,6 @@
 """Runs a member as in a container: with cgroup files of its own, and a hard limit on its memory.
 
-python -m tests.cluster.capped_member ROOT FLAG...
+python -m scripts.harness.capped_member ROOT FLAG...
 """
 
 import resource

@@ -1,0 +1,1 @@
+"""What tests and scripts share: real members as processes, and the programs around them."""

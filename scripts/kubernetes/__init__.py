@@ -1,0 +1,1 @@
+"""Tests with a Kubernetes control plane; see tests/faults.md."""

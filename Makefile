@@ -228,11 +228,11 @@ BESIDE := $(if $(ETCD),--etcd $(ETCD))
 bench: $(WHEEL)
 	build/wheel/bin/python $(PIP) 'pyetcd-server[bench]'
 	$(INSTALLED) -m scripts.bench $(BESIDE)
-	$(INSTALLED) -m scripts.write_floor
-	$(INSTALLED) -m scripts.failover $(BESIDE)
-	$(INSTALLED) -m scripts.fairness $(BESIDE)
-	$(INSTALLED) -m scripts.large_lists $(BESIDE)
-	$(INSTALLED) -m scripts.scaling
+	$(INSTALLED) -m scripts.bench.write_floor
+	$(INSTALLED) -m scripts.bench.failover $(BESIDE)
+	$(INSTALLED) -m scripts.bench.fairness $(BESIDE)
+	$(INSTALLED) -m scripts.bench.large_lists $(BESIDE)
+	$(INSTALLED) -m scripts.bench.scaling
 
 # Measures members under memory pressure. For the options, run `make scoreboard ARGS=--help`.
 scoreboard: $(TOOLS)

@@ -17,8 +17,7 @@ from statistics import median_low
 from typing import Final
 
 from pyetcd.version import IS_COMPILED, VERSION
-from scripts import raft_bench
-from scripts.bench import distance, kubernetes, large, v2, v3
+from scripts.bench import distance, kubernetes, large, raft_bench, v2, v3
 from scripts.bench.load import Refused
 from scripts.bench.options import (
     etcd_program,

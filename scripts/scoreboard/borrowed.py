@@ -10,8 +10,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from scripts import large_lists
-from scripts.fairness import LARGE, Target
+from scripts.bench import large_lists
+from scripts.bench.fairness import LARGE, Target
 from scripts.harness import greedy_clients as greedy
 from scripts.scoreboard.meter import Meter, Scenario
 from scripts.scoreboard.score import Score

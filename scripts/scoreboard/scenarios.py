@@ -20,7 +20,7 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
-from scripts.fairness import END, FIRST, LARGE, Target
+from scripts.bench.fairness import END, FIRST, LARGE, Target
 from scripts.harness.processes import Member, wait_for
 from scripts.harness.s3_server import isolate_aws
 from scripts.scoreboard.meter import Meter, Scenario

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.failover import WAYS, check, run
+from scripts.bench.failover import WAYS, check, run
 from scripts.harness.bad_disk import HAS_STRACE, HUNG_SECONDS, delayed_flushes
 from scripts.harness.processes import COMMAND, OTHER_SERVER, Cluster
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts import failover, failover_links
+from scripts.bench import failover, failover_links
 from scripts.harness.processes import OTHER_SERVER
 from scripts.soak.namespaces import why_not
 
@@ -22,7 +22,7 @@ REASON = why_not()
 @pytest.mark.skipif(not shutil.which("go"), reason="needs Go")
 @pytest.mark.skipif(bool(REASON), reason=REASON or "unused")
 def test_cut_link_loses_no_lease_and_strands_no_client() -> None:
-    command = [sys.executable, "-m", "scripts.failover", "--only", "working disks"]
+    command = [sys.executable, "-m", "scripts.bench.failover", "--only", "working disks"]
     output = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, text=True, check=True).stdout
     row = re.search(r"pyetcd +\S+ s +(\d+) of (\d+) +0 of 9 +(\S+) s", output)
     assert row, output

@@ -10,9 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from scripts import failover, fairness
 from scripts.bench import __main__ as bench
-from scripts.bench import options
+from scripts.bench import failover, fairness, options
 
 ROOT = Path(__file__).parents[2]
 OWN = {"pyetcd", "raft", "scripts", "tests"}
@@ -31,9 +30,7 @@ def test_bench_extra_includes_every_package_that_the_scripts_import():
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
     listed = project["dependencies"] + project["optional-dependencies"]["bench"]
     installed = {re.match(r"[\w-]+", requirement)[0].lower() for requirement in listed}
-    names = ["failover.py", "fairness.py", "large_lists.py", "scaling.py", "raft_bench.py"]
-    paths = [ROOT / "scripts" / name for name in names]
-    paths += [*(ROOT / "scripts/bench").glob("*.py"), *(ROOT / "scripts/soak").glob("*.py")]
+    paths = [*(ROOT / "scripts/bench").glob("*.py"), *(ROOT / "scripts/soak").glob("*.py")]
     paths += [ROOT / "scripts/harness/processes.py", ROOT / "pyetcd/testing/certificates.py"]
     needed = {name for path in paths for name in imported(path)}
     distributions = packages_distributions()

@@ -5,7 +5,7 @@ import socket
 import pytest
 
 from raft.storage.filesystem import DiskFiles
-from scripts.write_floor import REPLY, REQUEST, measure, serve
+from scripts.bench.write_floor import REPLY, REQUEST, measure, serve
 
 
 def test_request_is_acknowledged_only_after_its_durable_write(tmp_path, monkeypatch):

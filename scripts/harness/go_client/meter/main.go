@@ -1,4 +1,4 @@
-// Measures what clients of etcd's Go library notice of a fault, for scripts/failover_links.py.
+// Measures what clients of etcd's Go library notice of a fault, for scripts/bench/failover_links.py.
 //
 //	meter ENDPOINT...
 //

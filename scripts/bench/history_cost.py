@@ -1,6 +1,6 @@
 """Measure what the times and users of revisions cost, for 200,000 keys.
 
-`python scripts/history_cost.py` prints the shares of the memory and of a snapshot. "at once" has
+`python -m scripts.bench.history_cost` prints the shares of the memory and of a snapshot. "at once" has
 five thousand writes a second. "spread" has one, so that no two revisions share their time.
 """
 

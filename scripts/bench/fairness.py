@@ -718,7 +718,7 @@ def run(command: list[str], names: list[str], size: int) -> Iterator[tuple[float
 
 def main() -> None:
     """Measure all kinds of large requests, and print the table."""
-    parser = argparse.ArgumentParser(prog="python -m scripts.fairness", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m scripts.bench.fairness", description=__doc__)
     parser.add_argument(
         "--etcd", type=etcd_program, metavar="PATH", help="an etcd binary to compare with"
     )

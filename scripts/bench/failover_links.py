@@ -1,4 +1,4 @@
-"""The rows of `scripts.failover` for broken links: what etcd's Go client notices of them.
+"""The rows of `scripts.bench.failover` for broken links: what etcd's Go client notices of them.
 
 Three members run in the network namespaces of the fault tests, and their clients in
 `scripts/harness/go_client/meter`. Clients can always reach all members.

@@ -30,9 +30,9 @@ from typing import Any, Final, NamedTuple
 
 from pyetcd.testing.certificates import certificates
 from pyetcd.testing.gateway import call, member_and_leader
+from scripts.bench.failover_links import BROKEN_LINKS, print_table
 from scripts.bench.members import find_leader
 from scripts.bench.options import etcd_program, is_chosen, parse, positive, require_rows
-from scripts.failover_links import BROKEN_LINKS, print_table
 from scripts.harness.bad_disk import HAS_STRACE, HUNG_SECONDS, delayed_flushes
 from scripts.harness.load import Load
 from scripts.harness.processes import COMMAND, Cluster, Member, wait_for
@@ -343,7 +343,7 @@ def _secure(cluster: Cluster) -> None:
 
 def main() -> None:
     """Measure the chosen rows, and print the tables."""
-    parser = argparse.ArgumentParser(prog="python -m scripts.failover", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m scripts.bench.failover", description=__doc__)
     parser.add_argument(
         "--kills", type=positive, default=50, metavar="N", help="in all ways together"
     )

@@ -113,7 +113,7 @@ def measure() -> int:
             directory = Path(root) / str(server_id)
             directory.mkdir()
             words = [str(server_id), str(directory), *map(str, ports)]
-            command = [sys.executable, "-m", "scripts.raft_bench", *words]
+            command = [sys.executable, "-m", "scripts.bench.raft_bench", *words]
             servers.append(subprocess.Popen(command, stdout=writer))
         os.close(writer)
         try:

@@ -26,7 +26,7 @@ from scripts.bench.options import parse
 from scripts.bench.workloads import rate
 from scripts.harness.processes import COMMAND, Cluster
 
-PICTURE: Final = Path(__file__).parent.parent / "build" / "scaling.png"
+PICTURE: Final = Path(__file__).parents[2] / "build" / "scaling.png"
 SECONDS: Final = 1.0
 KEYS: Final = 1_000
 # In requests, which are encoded only once, this stands for the key.
@@ -201,7 +201,7 @@ def draw(results: dict[str, dict[int, Figures]]) -> None:
 
 def main() -> None:
     """Measure everything, and write the picture."""
-    parse(argparse.ArgumentParser(prog="python -m scripts.scaling", description=__doc__))
+    parse(argparse.ArgumentParser(prog="python -m scripts.bench.scaling", description=__doc__))
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     results: dict[str, dict[int, Figures]] = {}

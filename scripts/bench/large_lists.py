@@ -12,9 +12,9 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Final
 
 from pyetcd.v3.messages.rpc import WatchCreateRequest, WatchRequest
+from scripts.bench.fairness import END, FIRST, LARGE, Target
 from scripts.bench.members import cpu_seconds, memory_bytes, running_cluster
 from scripts.bench.options import etcd_program, parse, positive
-from scripts.fairness import END, FIRST, LARGE, Target
 from scripts.harness.processes import COMMAND, Cluster
 
 READERS: Final = 8
@@ -89,7 +89,9 @@ def measure(command: list[str], megabytes: int) -> dict[str, float]:
 
 def main() -> None:
     """Measure the servers one after the other, and print the table."""
-    parser = argparse.ArgumentParser(prog="python -m scripts.large_lists", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="python -m scripts.bench.large_lists", description=__doc__
+    )
     parser.add_argument(
         "--etcd", type=etcd_program, metavar="PATH", help="an etcd binary to compare with"
     )

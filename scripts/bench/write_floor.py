@@ -62,7 +62,9 @@ def _exchange(client: socket.socket) -> None:
 
 def main() -> None:
     """Print the median of several rounds."""
-    parser = argparse.ArgumentParser(prog="python -m scripts.write_floor", description=__doc__)
+    parser = argparse.ArgumentParser(
+        prog="python -m scripts.bench.write_floor", description=__doc__
+    )
     parser.add_argument("--requests", type=positive, default=5000, help="per round")
     requests = parser.parse_args().requests
     with tempfile.TemporaryDirectory() as directory:

@@ -36,10 +36,10 @@ from pyetcd.monitoring.full_disks import FullDisks
 from pyetcd.monitoring.metric import Metric, counters, gauge
 from pyetcd.parsers.urls import Urls, is_loopback, is_secure
 from pyetcd.server.apply import ApiState
-from pyetcd.server.interfaces import Peers, RaftNode
-from pyetcd.server.leadership.leader_priority import introduce
 from pyetcd.server.cluster.cluster_version import ANNOUNCEMENT
 from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.interfaces import Peers, RaftNode
+from pyetcd.server.leadership.leader_priority import introduce
 from pyetcd.server.memory_guard import MemoryGuard
 from pyetcd.server.server import MemberServer
 from pyetcd.server.traffic import CountedTransport

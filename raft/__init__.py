@@ -31,7 +31,8 @@ testing and membership changes.
 
 **2. `Node`** is for programs with thousands of concurrent requests, such as pyetcd. It does not
 create a future per proposal. Instead, your `raft.interfaces.StateMachine` receives every committed
-entry and matches it to the waiting client, as `raft.runtime.state.replicated_state` does. To set it up:
+entry and matches it to the waiting client, as `raft.runtime.state.replicated_state` does. To set
+it up:
 
 1. Open the disk with `DiskStorage.open`. For a new server, use `DiskStorage.create`, and
    also call `bootstrap` if the whole cluster is new.
@@ -253,8 +254,8 @@ if not TYPE_CHECKING:  # Type checkers would accept any name if they saw `__geta
         "Context": "application",
         "Frozen": "application",
         "BlockingServer": "blocking",
-        "force_new_cluster": "force_new_cluster",
-        "remove_others": "force_new_cluster",
+        "force_new_cluster": "membership.force_new_cluster",
+        "remove_others": "membership.force_new_cluster",
         "Server": "server",
         "PeerStatus": "status",
         "ServerStatus": "status",

@@ -13,7 +13,7 @@ with invalid flags has no side effects.
 - `force_new_cluster.py` removes all other members from a log and starts a new branch.
 - `branch_start.py` raises the revisions of a restored cluster at its first start.
 
-This package relies on the flags (`pyetcd.config`) and the member list (`pyetcd.server.cluster.membership`).
+This package relies on the flags (`pyetcd.config`) and the member list (`pyetcd.server.membership`).
 """
 
 from pyetcd.bootstrap.data_dir import Use, needs_conversion, used_as

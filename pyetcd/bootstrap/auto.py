@@ -34,8 +34,8 @@ from pyetcd.bootstrap.remote import (
 )
 from pyetcd.bootstrap.without_data import Waiting, WithoutData
 from pyetcd.config import Config
-from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.server.cluster.membership import Member, Membership, cluster_id
+from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.server.startup.replacement import ACCEPTED, LATER, REFUSED, ReplaceRequest, hash_token
 from pyetcd.system.logs import NOTICE
 from raft import DirectoryOutdated, MemberRemoved, PeerRejected

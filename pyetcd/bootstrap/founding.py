@@ -19,8 +19,8 @@ from pyetcd.bootstrap.without_data import NewestBackup, Waiting, WithoutData
 from pyetcd.config import Config
 from pyetcd.server.branches.ancestry import Ancestry
 from pyetcd.server.branches.revision_floor import Revisions
-from pyetcd.server.commands import Command
 from pyetcd.server.cluster.membership import MAX_EXACT_ID, Member, Membership, cluster_id
+from pyetcd.server.commands import Command
 from pyetcd.system import real_time as time
 from pyetcd.system.logs import NOTICE
 

@@ -16,8 +16,8 @@ from pyetcd.bootstrap.set_aside import has_snapshots, require_space, set_aside
 from pyetcd.bootstrap.succession import check_conflict
 from pyetcd.config import AUTO, Config, ConfigError
 from pyetcd.server.branches.revision_floor import Bump
-from pyetcd.server.commands import AddMember, Command, config_change, encode
 from pyetcd.server.cluster.membership import Member
+from pyetcd.server.commands import AddMember, Command, config_change, encode
 
 log = logging.getLogger(__name__)
 

@@ -24,8 +24,8 @@ from pyetcd.maintenance.etcd.files import (
 )
 from pyetcd.maintenance.live import despite_deletions, inspect_live
 from pyetcd.server.apply import Applier
-from pyetcd.server.consistency_check import Diverged
 from pyetcd.server.cluster.membership import Member, Membership
+from pyetcd.server.consistency_check import Diverged
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.database import read_cluster_id
 from pyetcd.v3.machine.state import V3State

@@ -21,6 +21,7 @@ import pyetcd.v3.machine.state  # noqa: F401
 import raft
 from pyetcd.bootstrap import FIRST_TIME, Identity
 from pyetcd.server.apply import encode_head
+from pyetcd.server.cluster.membership import Membership
 from pyetcd.server.commands import (
     AddMember,
     BadCommand,
@@ -30,7 +31,6 @@ from pyetcd.server.commands import (
     decode,
     encode,
 )
-from pyetcd.server.cluster.membership import Membership
 from pyetcd.v3.machine.state import V3State
 from pyetcd.version import STORAGE_VERSION
 

@@ -27,6 +27,7 @@ from pyetcd.server.branches.revision_floor import (
     floor_at,
 )
 from pyetcd.server.chunks import join, split
+from pyetcd.server.cluster.membership import Member, Membership, MembershipError
 from pyetcd.server.commands import (
     COMMAND_VERSION,
     DECLARED,
@@ -55,7 +56,6 @@ from pyetcd.server.commands import (
 )
 from pyetcd.server.consistency_check import ConsistencyCheck
 from pyetcd.server.declarations import NO_ALARM, CommandRow
-from pyetcd.server.cluster.membership import Member, Membership, MembershipError
 from pyetcd.server.memory.readers import Pin
 from pyetcd.server.memory.sizes import SizedState
 from pyetcd.server.requests.request_ids import peek_request_id

@@ -1,9 +1,9 @@
 """A member's server, which proposes client requests and runs the member's background work.
 
-API handlers call `MemberServer`. `apply.py` produces results, and `proposals.py` matches them to
+API handlers call `MemberServer`. `apply.py` produces results, and `requests/` matches them to
 requests. This module also publishes the member's name and reacts to membership changes. Other
-background work is in `readiness.py`, `first_election.py`, `expiry.py`, `snapshots.py` and
-`removal.py`. Everything runs on the event-loop thread.
+background work is in `startup/`, `expiry.py`, `snapshots.py` and
+`cluster/removal.py`. Everything runs on the event-loop thread.
 """
 
 import asyncio
@@ -16,6 +16,19 @@ from pyetcd.errors import EtcdError, RaftInternal
 from pyetcd.parsers.urls import Urls
 from pyetcd.scheduler import Client, Scheduler
 from pyetcd.server.apply import ApiState, Applier
+from pyetcd.server.cluster.membership import (
+    MAX_REMOVED,
+    IdNotFound,
+    LastMember,
+    Member,
+    Membership,
+    MembershipError,
+    TooManyRemoved,
+    member_id,
+)
+from pyetcd.server.cluster.reconfiguration import check_change, check_relay
+from pyetcd.server.cluster.refusals import CLUSTER_MISMATCH, name_flags
+from pyetcd.server.cluster.removal import REMOVAL_SECONDS, Removal
 from pyetcd.server.commands import (
     COMMAND_VERSION,
     DECLARED,
@@ -38,19 +51,6 @@ from pyetcd.server.expiry import Expiry
 from pyetcd.server.interfaces import Peers, RaftNode, RaftObserver
 from pyetcd.server.leadership.leader_changes import LeaderChanges
 from pyetcd.server.leadership.leader_priority import LeaderPriority
-from pyetcd.server.cluster.membership import (
-    MAX_REMOVED,
-    IdNotFound,
-    LastMember,
-    Member,
-    Membership,
-    MembershipError,
-    TooManyRemoved,
-    member_id,
-)
-from pyetcd.server.cluster.reconfiguration import check_change, check_relay
-from pyetcd.server.cluster.refusals import CLUSTER_MISMATCH, name_flags
-from pyetcd.server.cluster.removal import REMOVAL_SECONDS, Removal
 from pyetcd.server.memory.budget import StateBudget
 from pyetcd.server.requests.proposals import Pending, ReadDone
 from pyetcd.server.requests.waiters import Done, Result

@@ -3,25 +3,26 @@
 It checks these properties in addition to Raft's:
 
 1. Each response to a write contains exactly the event at its index, and each error is correct for
-   the state at its index (`request_checker.py`, `history.py`). In the v3 API, each transaction that
-   writes creates one revision, which is the same on all members (`v3_history.py`).
+   the state at its index (`v2/request_checker.py`, `records/v2.py`). In the v3 API, each
+   transaction that writes creates one revision, which is the same on all members
+   (`records/v3.py`).
 2. Writes, quorum reads and errors are linearizable. Local reads from one member never go back in
    time.
 3. Each accepted request was permitted by the users and roles at that time, and each denied one
-   was not (`rights.py`, `v3_rights.py`).
+   was not (`records/v2_rights.py`, `records/v3_rights.py`).
 4. A watcher receives every matching event exactly once and in order, even if it reads slowly or
-   resumes on another member (`watchers.py`, `v3_watchers.py`).
+   resumes on another member (`v2/watchers.py`, `v3/watchers.py`).
 5. No key or lease expires before its TTL has elapsed, and each expires soon afterwards if there is
-   a leader (`ttl_checker.py`).
+   a leader (`v2/ttl_checker.py`).
 6. A running member responds within the request timeout. It never serves state older than what had
    been committed when it started.
 7. Whatever a v3 client decodes is correct, however it stalls, retries or disconnects. A stream is a
-   gapless prefix of whole messages, and complete if its status is OK (`v3_protocols.py`,
-   `v3_downloads.py`). A watch can resume from the revision in any header (`v3_watchers.py`). A key
+   gapless prefix of whole messages, and complete if its status is OK (`v3/protocols.py`,
+   `v3/downloads.py`). A watch can resume from the revision in any header (`v3/watchers.py`). A key
    that is written once has version 1, and a write that fails with a retryable error is never
-   applied (`v3_writer.py`).
+   applied (`v3/writer.py`).
 8. A greedy client causes no errors or long waits for well-behaved clients, even those that share
-   its connection (`v3_bystanders.py`).
+   its connection (`v3/bystanders.py`).
 9. At the end, all members have identical snapshots, and no watcher, proposal or reservation is
    left over.
 """
@@ -35,13 +36,13 @@ from typing import Final
 
 from pyetcd.bootstrap import first_entries
 from pyetcd.server.cluster.membership import Member
-from pyetcd.sim.records.v3 import V3History
 from pyetcd.sim.lost_disks import LostDisks
 from pyetcd.sim.member import SimulatedMember, WallClock, peer_url
 from pyetcd.sim.network.link import do_nothing
 from pyetcd.sim.network.wire import Answer, Call, Credential, json_request
 from pyetcd.sim.node import Directory
 from pyetcd.sim.options import Load, World
+from pyetcd.sim.records.v3 import V3History
 from pyetcd.sim.v2.auth_admin import PASSWORDS, ROOT, USERS, AuthAdmin
 from pyetcd.sim.v2.clients import Client
 from pyetcd.sim.v2.request_checker import Entry, RequestChecker, Session

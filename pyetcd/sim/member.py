@@ -15,19 +15,19 @@ from typing import Final, Protocol, cast
 from pyetcd.authentication.passwords import Requester
 from pyetcd.config import AUTO, Config, parse
 from pyetcd.http import Listener, Router
+from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.server.commands import decode
 from pyetcd.server.interfaces import Peers, RaftNode
-from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.server.server import MemberServer
 from pyetcd.sim.fingerprint import Fingerprint
-from pyetcd.sim.records.v2 import History
-from pyetcd.sim.records.v2_rights import Rights, hash_of
-from pyetcd.sim.records.v3 import V3History
 from pyetcd.sim.loop import ProcessLoop, running
 from pyetcd.sim.network.link import Link
 from pyetcd.sim.network.wire import Call
 from pyetcd.sim.node import Directory, SimulatedNode, SimulatedPeers
 from pyetcd.sim.options import Load
+from pyetcd.sim.records.v2 import History
+from pyetcd.sim.records.v2_rights import Rights, hash_of
+from pyetcd.sim.records.v3 import V3History
 from pyetcd.v2.api import V2Api
 from pyetcd.v2.state import V2State
 from pyetcd.v3.api import V3Api

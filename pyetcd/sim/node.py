@@ -13,8 +13,8 @@ from raft.transport import MemberRemoved, PeerStats
 # How often a member dials its peers. Dialing lets even an idle member learn of its own removal.
 _DIAL_US: Final = SECOND
 # The maximum delay between receiving a request and proposing it for a client that has disconnected,
-# in timeout sweeps (see `pyetcd.server.requests.proposals`). Some delay is allowed because a client may
-# disconnect while its password is being checked.
+# in timeout sweeps (see `pyetcd.server.requests.proposals`). Some delay is allowed because a client
+# may disconnect while its password is being checked.
 _SWEEPS_OF_PASSWORDS: Final = 1
 
 

@@ -37,7 +37,7 @@ class Load:
     bad_clients: bool = False
     # The length of the longest client stall. `Options.heal_seconds` must include this time.
     stall_seconds: float = 0.0
-    # The number of large responses that a greedy client leaves unread. See `v3_bystanders.py`.
+    # The number of large responses that a greedy client leaves unread. See `v3/bystanders.py`.
     greedy_streams: int = 0
     # How many clients on slow links send a large write in each of the greedy client's cycles
     slow_uploads: int = 0

@@ -17,8 +17,8 @@ from pyetcd.monitoring.metric import (
     gauges,
     histogram,
 )
-from pyetcd.server.commands import Command, Publish, SetVersion
 from pyetcd.server.cluster.cluster_version import cluster_version
+from pyetcd.server.commands import Command, Publish, SetVersion
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import OK
 from pyetcd.v3.machine import commands

@@ -1,7 +1,8 @@
 """Measure what the times and users of revisions cost, for 200,000 keys.
 
-`python -m scripts.bench.history_cost` prints the shares of the memory and of a snapshot. "at once" has
-five thousand writes a second. "spread" has one, so that no two revisions share their time.
+`python -m scripts.bench.history_cost` prints the shares of the memory and of a snapshot.
+"at once" has five thousand writes a second. "spread" has one, so that no two revisions share their
+time.
 """
 
 import sys

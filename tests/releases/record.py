@@ -19,6 +19,7 @@ from pyetcd.errors import EtcdError
 from pyetcd.maintenance.reading import NoObserver
 from pyetcd.member import first_entries
 from pyetcd.server.apply import Applier
+from pyetcd.server.cluster.membership import Member, Membership, MembershipError
 from pyetcd.server.commands import (
     COMMAND_VERSION,
     AddLearner,
@@ -36,7 +37,6 @@ from pyetcd.server.commands import (
     config_change,
     encode,
 )
-from pyetcd.server.cluster.membership import Member, Membership, MembershipError
 from pyetcd.server.requests.waiters import PermissionsChanged, Result
 from pyetcd.v2 import commands as v2
 from pyetcd.v2.state import V2State

@@ -6,8 +6,8 @@ handshake instead, so it drops again when a member is rolled back.
 
 from typing import Final
 
-from pyetcd.server.interfaces import Peers
 from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.interfaces import Peers
 from pyetcd.version import CLUSTER_VERSION, UNDECIDED_CLUSTER_VERSION
 
 # Appended to a member's introduction. Earlier releases ignore it.

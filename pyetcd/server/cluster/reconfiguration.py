@@ -8,6 +8,12 @@ member may also be reachable only through a relay, which must then stay, even if
 import logging
 from collections.abc import Iterable, Mapping, Set
 
+from pyetcd.server.cluster.membership import (
+    Member,
+    NotEnoughStartedMembers,
+    RelayNeeded,
+    UnhealthyCluster,
+)
 from pyetcd.server.commands import (
     AddLearner,
     AddMember,
@@ -15,12 +21,6 @@ from pyetcd.server.commands import (
     PromoteMember,
     RemoveMember,
     ReplaceMember,
-)
-from pyetcd.server.cluster.membership import (
-    Member,
-    NotEnoughStartedMembers,
-    RelayNeeded,
-    UnhealthyCluster,
 )
 from raft.transport.relay_removal import Links, find_essential_link
 

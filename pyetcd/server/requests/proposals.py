@@ -29,9 +29,9 @@ from typing import Final, TypeVar, cast
 
 from pyetcd.errors import EtcdError, NotSent, RaftInternal
 from pyetcd.scheduler import Client, Scheduler
+from pyetcd.server.cluster.membership import NOT_UNDERSTOOD, LearnerNotReady, MembershipError
 from pyetcd.server.commands import Command, MemberChange, config_change, encode
 from pyetcd.server.interfaces import Peers, RaftNode
-from pyetcd.server.cluster.membership import NOT_UNDERSTOOD, LearnerNotReady, MembershipError
 from pyetcd.server.memory.budget import OverBudget, StateBudget
 from pyetcd.server.requests.held_writes import HeldWrites
 from pyetcd.server.requests.request_ids import RequestIds, peek_request_id

@@ -14,8 +14,8 @@ from collections.abc import Callable
 from typing import Final
 
 from pyetcd.errors import EtcdError, RaftInternal
-from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.interfaces import Peers, RaftNode
 from pyetcd.server.requests.proposals import Pending, ReadDone
 
 log = logging.getLogger("pyetcd.server.readiness")

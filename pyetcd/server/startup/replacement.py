@@ -42,9 +42,9 @@ from typing import Final, NamedTuple, Protocol
 
 from pyetcd.config import Config
 from pyetcd.server.apply import Applier
+from pyetcd.server.cluster.membership import IdNotFound, LearnerNotReady, Membership, member_id
 from pyetcd.server.commands import ReplaceMember
 from pyetcd.server.interfaces import Peers
-from pyetcd.server.cluster.membership import IdNotFound, LearnerNotReady, Membership, member_id
 from pyetcd.server.requests.waiters import Done, Result
 
 log = logging.getLogger("pyetcd.server.replacement")

@@ -11,8 +11,8 @@ from typing import Any, Final
 
 from pyetcd.errors import EtcdError
 from pyetcd.sim.coordination.loop import now
-from pyetcd.sim.records.v3 import V3History, kv_of
 from pyetcd.sim.member import SimulatedMember
+from pyetcd.sim.records.v3 import V3History, kv_of
 from pyetcd.v3.machine.commands import RevokeLease
 from pyetcd.v3.messages.kv import Event, EventType, KeyValue
 from pyetcd.v3.messages.rpc import TxnRequest

@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import count
 
-from pyetcd.sim.records.v2 import History
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.network.wire import Answer
+from pyetcd.sim.records.v2 import History
 from pyetcd.sim.v2.requests import (
     COMPARE_FAILED,
     KEY_NOT_FOUND,

@@ -8,8 +8,8 @@ import json
 from dataclasses import dataclass, field
 from typing import Any, Final
 
-from pyetcd.sim.records.v2 import History, Version
 from pyetcd.sim.network.wire import Answer, Credential, form_request
+from pyetcd.sim.records.v2 import History, Version
 from pyetcd.v2.store import Event
 from raft.sim import Unsafe
 

@@ -11,9 +11,9 @@ from functools import partial
 from random import Random
 from typing import Final, NamedTuple
 
-from pyetcd.sim.records.v2 import History
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.network.wire import Answer, Call, form_request, in_lines
+from pyetcd.sim.records.v2 import History
 from pyetcd.sim.v2.clients import DIRECTORIES, FILES, Find
 from pyetcd.sim.v2.request_checker import REGISTERS, RequestChecker
 from pyetcd.v2.store import Event

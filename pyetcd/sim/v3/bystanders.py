@@ -11,9 +11,9 @@ from functools import partial
 from typing import Any, Final
 
 from pyetcd.sim.actor import Actor
-from pyetcd.sim.records.v3 import V3History, kv_of
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.network.link import Capacity, do_nothing
+from pyetcd.sim.records.v3 import V3History, kv_of
 from pyetcd.sim.v2.auth_admin import ROOT
 from pyetcd.sim.v3.member_channel import Dialect, MemberChannel, Profile
 from pyetcd.v3.errors import V3Error

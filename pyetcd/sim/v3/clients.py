@@ -10,8 +10,8 @@ from random import Random
 from typing import Any, Final
 
 from pyetcd.sim.actor import Actor
-from pyetcd.sim.records.v3 import ALL, V3History, V3Lease
 from pyetcd.sim.network.link import do_nothing
+from pyetcd.sim.records.v3 import ALL, V3History, V3Lease
 from pyetcd.sim.v3.channel import Channel, Find, OnAnswer
 from pyetcd.v3.errors import (
     COMPACTED,

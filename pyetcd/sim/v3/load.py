@@ -6,10 +6,10 @@ from itertools import count
 from typing import Final
 
 from pyetcd.sim.actor import Actor
-from pyetcd.sim.records.v3 import V3History
-from pyetcd.sim.records.v3_rights import PRIVATE, USER
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.options import Load
+from pyetcd.sim.records.v3 import V3History
+from pyetcd.sim.records.v3_rights import PRIVATE, USER
 from pyetcd.sim.v2.auth_admin import ROOT
 from pyetcd.sim.v3.bystanders import Bystanders
 from pyetcd.sim.v3.clients import V3Client

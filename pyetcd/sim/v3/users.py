@@ -5,9 +5,9 @@ from random import Random
 from typing import Final
 
 from pyetcd.sim.actor import Actor
+from pyetcd.sim.network.wire import Credential
 from pyetcd.sim.records.v3 import V3History
 from pyetcd.sim.records.v3_rights import PRIVATE, USER
-from pyetcd.sim.network.wire import Credential
 from pyetcd.sim.v3.channel import Find
 from pyetcd.v3.errors import FAILED_PRECONDITION, PERMISSION_REFUSED, V3Error
 from pyetcd.v3.messages import Message

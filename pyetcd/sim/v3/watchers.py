@@ -4,9 +4,9 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, TypeAlias
 
+from pyetcd.sim.network.link import do_nothing
 from pyetcd.sim.records.v3 import ALL, V3History, kv_of
 from pyetcd.sim.records.v3_rights import PRIVATE
-from pyetcd.sim.network.link import do_nothing
 from pyetcd.sim.v3.channel import Find
 from pyetcd.v3.messages.rpc import WatchCreateRequest, WatchResponse
 from raft.sim import MILLISECOND, SECOND, Unsafe, World

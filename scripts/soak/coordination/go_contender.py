@@ -1,4 +1,4 @@
-"""Builds and runs `scripts/harness/go_client/contender`, which uses etcd's `concurrency` package."""
+"""Builds and runs the Go program `contender`, which uses etcd's `concurrency` package."""
 
 from pathlib import Path
 

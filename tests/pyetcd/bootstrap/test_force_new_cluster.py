@@ -5,6 +5,7 @@ import pytest
 from pyetcd.bootstrap import BootstrapError
 from pyetcd.bootstrap.force_new_cluster import require_stopped, stand_alone
 from pyetcd.server.branches.ancestry import FORCED
+from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.server.commands import (
     AddLearner,
     AddMember,
@@ -15,7 +16,6 @@ from pyetcd.server.commands import (
     config_change,
     encode,
 )
-from pyetcd.server.cluster.membership import Member, Membership
 from raft import (
     ADD_VOTER,
     CONFIG,

@@ -3,8 +3,8 @@
 from pyetcd.bootstrap import Identity
 from pyetcd.maintenance.reading import NoObserver
 from pyetcd.server.apply import Applier
-from pyetcd.server.commands import AddMember, config_change, encode
 from pyetcd.server.cluster.membership import Member, Membership, member_id
+from pyetcd.server.commands import AddMember, config_change, encode
 from pyetcd.v2.commands import Set, Ttl
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State

@@ -11,8 +11,8 @@ from pyetcd.maintenance.archive.full_backup import capture_backup, summarize
 from pyetcd.maintenance.creating import write_files
 from pyetcd.maintenance.reading import NoObserver, apply_entry
 from pyetcd.server.apply import Applier
-from pyetcd.server.commands import Command, encode
 from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.commands import Command, encode
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.database import DatabaseFile
 from pyetcd.v3.machine.state import V3State

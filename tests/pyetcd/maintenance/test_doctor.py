@@ -18,8 +18,8 @@ from pyetcd.maintenance.doctor import (
     repair,
 )
 from pyetcd.maintenance.errors import BackupError
-from pyetcd.server.commands import encode
 from pyetcd.server.cluster.membership import Member
+from pyetcd.server.commands import encode
 from pyetcd.v2.commands import Set
 from raft import (
     NOOP,

@@ -5,8 +5,8 @@ from typing import Any
 import msgpack
 
 from pyetcd.server.apply import Applier
-from pyetcd.server.commands import AddMember, Command, RemoveMember, Sync, config_change, encode
 from pyetcd.server.cluster.membership import Member, Membership
+from pyetcd.server.commands import AddMember, Command, RemoveMember, Sync, config_change, encode
 from pyetcd.server.requests.waiters import Done, Proposal, Result
 from pyetcd.v2.state import V2State
 from pyetcd.v2.store import Event, Store

@@ -7,8 +7,8 @@ from pyetcd.maintenance.reading import NoObserver
 from pyetcd.server.apply import Applier
 from pyetcd.server.branches.ancestry import FORCED, Ancestry, capture_ancestry, take_ancestry
 from pyetcd.server.branches.revision_floor import Bump
-from pyetcd.server.commands import COMMAND_VERSION, RemoveMember, config_change
 from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.commands import COMMAND_VERSION, RemoveMember, config_change
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 

@@ -18,6 +18,14 @@ from pyetcd.server.apply import (
     encode_head,
 )
 from pyetcd.server.branches.revision_floor import Bump
+from pyetcd.server.cluster.membership import (
+    IdExists,
+    IdNotFound,
+    IdRemoved,
+    Member,
+    Membership,
+    PeerUrlExists,
+)
 from pyetcd.server.commands import (
     COMMAND_VERSION,
     DECLARED,
@@ -34,14 +42,6 @@ from pyetcd.server.commands import (
     UpdateMember,
     config_change,
     encode,
-)
-from pyetcd.server.cluster.membership import (
-    IdExists,
-    IdNotFound,
-    IdRemoved,
-    Member,
-    Membership,
-    PeerUrlExists,
 )
 from pyetcd.server.requests.waiters import PermissionsChanged
 from pyetcd.v2.commands import (

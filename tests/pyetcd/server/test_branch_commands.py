@@ -8,8 +8,8 @@ from pyetcd.server.apply import Applier
 from pyetcd.server.branches.ancestry import FORCED, Ancestry
 from pyetcd.server.branches.revision_floor import SKIPPED_REVISIONS as STEP
 from pyetcd.server.branches.revision_floor import Bump, floor_at
-from pyetcd.server.commands import RaiseRevisions, StartBranch, encode
 from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.commands import RaiseRevisions, StartBranch, encode
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 

@@ -5,6 +5,7 @@ import pytest
 from pyetcd.errors import KeyExists, KeyNotFound
 from pyetcd.maintenance.reading import NoObserver
 from pyetcd.server.apply import Applier
+from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.server.commands import Command, RemoveMember, ReportDigest, config_change, encode
 from pyetcd.server.consistency_check import (
     BLOCK_ENTRIES,
@@ -13,7 +14,6 @@ from pyetcd.server.consistency_check import (
     ConsistencyCheck,
     Diverged,
 )
-from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.v2.commands import Delete, Set
 from pyetcd.v2.state import V2State
 from raft import CONFIG, NOOP, NORMAL, Configuration, Entry, SnapshotMeta, encode_change

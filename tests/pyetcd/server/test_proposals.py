@@ -4,8 +4,8 @@ import pytest
 
 from pyetcd.errors import EtcdError, KeyNotFound, NotSent, RaftInternal
 from pyetcd.scheduler import Scheduler
-from pyetcd.server.commands import COMMAND_VERSION, ReplaceMember
 from pyetcd.server.cluster.membership import LearnerNotReady
+from pyetcd.server.commands import COMMAND_VERSION, ReplaceMember
 from pyetcd.server.requests import proposals
 from pyetcd.server.requests.proposals import SWEEP_SECONDS
 from pyetcd.sim import Load

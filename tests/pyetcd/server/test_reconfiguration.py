@@ -4,14 +4,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from pyetcd.server.commands import (
-    AddLearner,
-    AddMember,
-    MemberChange,
-    PromoteMember,
-    RemoveMember,
-    ReplaceMember,
-)
 from pyetcd.server.cluster.membership import (
     Member,
     MembershipError,
@@ -20,6 +12,14 @@ from pyetcd.server.cluster.membership import (
     UnhealthyCluster,
 )
 from pyetcd.server.cluster.reconfiguration import check_change, check_relay
+from pyetcd.server.commands import (
+    AddLearner,
+    AddMember,
+    MemberChange,
+    PromoteMember,
+    RemoveMember,
+    ReplaceMember,
+)
 
 URLS = ("http://new:1",)
 ADD = AddMember(99, "", URLS)

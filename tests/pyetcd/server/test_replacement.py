@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 from pyetcd.errors import RaftInternal
-from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.server.cluster.membership import LearnerNotReady
+from pyetcd.server.commands import COMMAND_VERSION
 from pyetcd.server.startup.replacement import (
     ACCEPTED,
     RETRY_SECONDS,

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
+from pyetcd.sim.network.wire import Answer
 from pyetcd.sim.records.v2 import History, Version
 from pyetcd.sim.records.v2_rights import Rights, hash_of
-from pyetcd.sim.network.wire import Answer
 from pyetcd.sim.v2.requests import KeyRequest
 from pyetcd.sim.v2.watchers import Wanted, Watch
 from pyetcd.v2.store import Event, Store

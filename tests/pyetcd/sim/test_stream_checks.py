@@ -6,8 +6,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyetcd.sim.records.v3 import ALL, V3History
 from pyetcd.sim.network.link import Capacity, Link
+from pyetcd.sim.records.v3 import ALL, V3History
 from pyetcd.sim.v3.channel import is_retried
 from pyetcd.sim.v3.downloads import require_list, require_snapshot
 from pyetcd.sim.v3.protocols import GrpcRpc, JsonRpc

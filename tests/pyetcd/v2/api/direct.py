@@ -9,8 +9,8 @@ from pyetcd.authentication.passwords import Bcrypt
 from pyetcd.http import Route, Router
 from pyetcd.scheduler import Scheduler
 from pyetcd.server.apply import Applier
-from pyetcd.server.commands import Command, encode
 from pyetcd.server.cluster.membership import Membership
+from pyetcd.server.commands import Command, encode
 from pyetcd.server.requests.proposals import ReadDone
 from pyetcd.server.requests.waiters import Client, Done
 from pyetcd.v2.api.authentication import Guard

@@ -17,3 +17,39 @@ A node also uses `batching`, `disk_threads` and `peer_events`. A server calls th
 
 This package depends on `raft.consensus`, `raft.storage` and `raft.transport`.
 """
+
+import sys
+from importlib import import_module
+from importlib.machinery import ModuleSpec
+from types import ModuleType
+from typing import Final
+
+# The modules that earlier releases had directly in this package, and their folders.
+_FOLDERS: Final = {
+    f"{__name__}.{module}": f"{__name__}.{folder}.{module}"
+    for folder, modules in {
+        "divergence": "outcomes consistency_check state_check state_digest state_formats"
+        " state_records",
+        "membership": "members directories releases versions force_new_cluster",
+        "requests": "proposals window",
+        "snapshots": "server_snapshots snapshot_policy backup",
+        "state": "replicated_state capture parts",
+    }.items()
+    for module in modules.split()
+}
+
+
+class _EarlierPaths:
+    """An import hook that finds those modules under their earlier names."""
+
+    def find_spec(self, name: str, *rest: object) -> ModuleSpec | None:
+        return ModuleSpec(name, self) if name in _FOLDERS else None  # type: ignore[arg-type]
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        """Let Python create a placeholder."""
+
+    def exec_module(self, placeholder: ModuleType) -> None:
+        sys.modules[placeholder.__name__] = import_module(_FOLDERS[placeholder.__name__])
+
+
+sys.meta_path.append(_EarlierPaths())

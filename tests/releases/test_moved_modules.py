@@ -4,6 +4,7 @@ import pickle
 import subprocess
 import sys
 from importlib import import_module
+from importlib.util import find_spec
 
 import pytest
 
@@ -30,6 +31,53 @@ CONTENTS = {
     "bootstrap.http_errors": "reason_of",
     "bootstrap.waiting": "WaitingPorts",
     "server.waiting": "Waiter",
+    "server.ancestry": "Ancestry",
+    "server.budget": "StateBudget",
+    "server.cluster_version": "cluster_version",
+    "server.first_election": "FirstElection",
+    "server.held_writes": "HeldWrites",
+    "server.initial_size": "InitialSize",
+    "server.leader_changes": "LeaderChanges",
+    "server.leader_priority": "LeaderPriority",
+    "server.membership": "Membership",
+    "server.memory_plan": "Plan",
+    "server.proposals": "Pending",
+    "server.readers": "Pin",
+    "server.readiness": "Readiness",
+    "server.reconfiguration": "check_relay",
+    "server.refusals": "name_flags",
+    "server.removal": "Removal",
+    "server.replacement": "Replacements",
+    "server.request_ids": "RequestIds",
+    "server.revision_floor": "Bump",
+    "server.sizes": "SizedState",
+    "server.slow_requests": "SlowRequests",
+    "server.timeouts": "Timeouts",
+    "server.waiters": "Proposal",
+    "sim.auth_admin": "AuthAdmin",
+    "sim.clients": "Client",
+    "sim.history": "History",
+    "sim.http2_client": "Http2Client",
+    "sim.link": "Link",
+    "sim.request_checker": "RequestChecker",
+    "sim.requests": "KeyRequest",
+    "sim.rights": "Rights",
+    "sim.ttl_checker": "TtlChecker",
+    "sim.v3_bystanders": "Bystanders",
+    "sim.v3_channel": "Channel",
+    "sim.v3_clients": "V3Client",
+    "sim.v3_downloads": "V3Downloader",
+    "sim.v3_history": "V3History",
+    "sim.v3_load": "V3Load",
+    "sim.v3_member_channel": "MemberChannel",
+    "sim.v3_process": "ClientProcess",
+    "sim.v3_protocols": "JsonRpc",
+    "sim.v3_rights": "V3Rights",
+    "sim.v3_users": "V3User",
+    "sim.v3_watchers": "V3Watcher",
+    "sim.v3_writer": "V3Writer",
+    "sim.watchers": "V2Watcher",
+    "sim.wire": "Call",
     "ctl.other_api": "note_on_v2 note_on_v3",
     "ctl.proposals": "proposals",
     "ctl.v3.key_import": "import_",
@@ -85,6 +133,19 @@ def test_objects_of_moved_modules_can_be_unpickled() -> None:
     assert pickle.loads(b"cpyetcd.tls\nTlsFiles\n.") is TlsFiles
 
 
-def test_missing_module_has_the_usual_error() -> None:
-    with pytest.raises(ModuleNotFoundError, match=r"No module named 'pyetcd\.nonsense'"):
-        import_module("pyetcd.nonsense")
+@pytest.mark.parametrize("name", ["pyetcd.nonsense", "raft.runtime.nonsense"])
+def test_missing_module_has_the_usual_error(name: str) -> None:
+    with pytest.raises(ModuleNotFoundError, match=f"No module named '{name}'"):
+        import_module(name)
+
+
+@pytest.mark.parametrize(
+    "name", ["divergence.state_check", "membership.force_new_cluster", "state.replicated_state"]
+)
+def test_module_in_a_folder_of_the_runtime_is_found_without_the_folder(name: str) -> None:
+    old = import_module(f"raft.runtime.{name.partition('.')[2]}")
+    assert old is import_module(f"raft.runtime.{name}")
+
+
+def test_benchmark_runs_under_its_earlier_name() -> None:
+    assert find_spec("scripts.failover").origin == find_spec("scripts.bench.failover").origin

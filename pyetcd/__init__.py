@@ -58,6 +58,7 @@ MOVED: Final = {
     "server.timeouts": "server.requests.timeouts",
     "server.waiters": "server.requests.waiters",
     "sim.auth_admin": "sim.v2.auth_admin",
+    "sim.bootstrap.machine": "sim.machine",
     "sim.clients": "sim.v2.clients",
     "sim.history": "sim.records.v2",
     "sim.http2_client": "sim.network.http2_client",

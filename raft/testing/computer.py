@@ -45,11 +45,13 @@ class Computer:
             rng=random.Random(self._random.getrandbits(64)),
         )
 
-    def kill(self, *, lose_power: bool) -> None:
-        """Kill the process, often in the middle of a write."""
+    def kill(self, *, lose_power: bool, tears_write: bool = True) -> None:
+        """Kill the process. If `tears_write` is true, part of a write in flight may be done."""
         process, self._process = self._process, None
         if process is not None:
-            process.end(self._random)
+            if tears_write:
+                process.tear_write(self._random)
+            process.has_ended = True
         if lose_power:
             self.disk.lose_power()
         else:
@@ -80,15 +82,14 @@ class _Process:
         self._worker = _Worker(self, loop, on_failure)
         return self._worker
 
-    def end(self, rng: random.Random) -> None:
-        """Simulate a kill: perform part of the write in flight, then fail all later operations."""
+    def tear_write(self, rng: random.Random) -> None:
+        """Perform part of the write in flight, if there is one."""
         if self._worker is not None and self._worker.jobs:
             self.computer.disk.operations_left = rng.choice((0, 0, 1, 2, 3))
             try:
                 self._worker.jobs[0][0]()
             except (PowerLoss, OSError):
                 pass
-        self.has_ended = True
 
 
 class _Worker:

@@ -9,8 +9,8 @@ import pytest
 
 from pyetcd.initial_root import LOCKED, InitialRoot, has_only_initial_root, locking_commands
 from pyetcd.server.commands import Command, version_of
-from pyetcd.sim.bootstrap.machine import Machine
 from pyetcd.sim.bootstrap.site import Site
+from pyetcd.sim.machine import Machine
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v2.state import V2State
 from pyetcd.v2.users import V2Auth

@@ -55,6 +55,7 @@ CONTENTS = {
     "server.timeouts": "Timeouts",
     "server.waiters": "Proposal",
     "sim.auth_admin": "AuthAdmin",
+    "sim.bootstrap.machine": "Machine",
     "sim.clients": "Client",
     "sim.history": "History",
     "sim.http2_client": "Http2Client",

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Final
 
 from pyetcd.bootstrap.succession import CONFLICT
-from pyetcd.sim.bootstrap.machine import Machine
 from pyetcd.sim.bootstrap.site import SPLIT_SECONDS, Site
+from pyetcd.sim.machine import Machine
 from raft.testing.virtual_time import VirtualLoop, virtual_time
 
 log = logging.getLogger(__name__)

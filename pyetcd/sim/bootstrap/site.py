@@ -19,7 +19,7 @@ from typing import Final, Self
 import raft
 from pyetcd.bootstrap import BootstrapError
 from pyetcd.server.server import MemberServer
-from pyetcd.sim.bootstrap.machine import Machine
+from pyetcd.sim.machine import Machine
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import PutRequest, PutResponse, RangeRequest
 from raft.testing.network import MemoryNetwork

@@ -1,9 +1,9 @@
 """Checks that no broken link stops a client: `python -m pyetcd.sim.links`.
 
-Whole members run on the real transport, with virtual time, a virtual network and virtual disks.
+Whole members (`pyetcd.sim.machine`) run with virtual time, a virtual network and virtual disks.
 
     cases.py     the patterns of broken links and disks, and who can still reach whom
-    member.py    one member, and a client that uses it
+    probes.py    the requests that show when a member serves clients
     checks.py    runs a case, and checks the promise in docs/network.md
 """
 

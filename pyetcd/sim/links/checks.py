@@ -15,8 +15,10 @@ from itertools import pairwise, permutations
 from random import Random
 from typing import Final
 
+from pyetcd.server.server import MemberServer
 from pyetcd.sim.links.cases import FULL, HUNG, SLOW, STALE, Case
-from pyetcd.sim.links.member import LEASE_ID, Member
+from pyetcd.sim.links.probes import LEASE_ID, Probe
+from pyetcd.sim.machine import Machine
 from pyetcd.v3.machine.commands import GrantLease
 from raft.testing.computer import Computer
 from raft.testing.network import MemoryNetwork
@@ -31,6 +33,11 @@ _SLOW_WRITES: Final = 5
 # How long the checks of a lasting fault run. A stream that nothing replaces times out within it.
 _LASTING_SECONDS: Final = 4.0
 _REQUEST_SECONDS: Final = 0.5
+_FLAGS: Final = [
+    "--initial-cluster-state=new",
+    "--heartbeat-interval=100",
+    "--snapshot-catchup-entries=20",
+]
 
 
 @virtual_time
@@ -55,29 +62,29 @@ class _Run:
         self._loop = asyncio.get_running_loop()
         self._network = MemoryNetwork(seed)
         self._acknowledged: set[bytes] = set()
-        self._members = [
-            Member(number, case.size, self._network, seed, self._acknowledged)
-            for number in range(case.size)
-        ]
-        self._impaired = self._members[case.impaired]
+        rng = Random(f"links {seed}")
+        self._machines = [Machine(number, None, self._network, rng) for number in range(case.size)]
+        self._probes = [Probe(machine, self._acknowledged) for machine in self._machines]
+        self._impaired = self._machines[case.impaired]
         self._clients: asyncio.Task[None] | None = None
-        self._loop.set_exception_handler(
-            lambda _, error: self._impaired.problems.append(f"{error}")
-        )
+        self._problems: list[object] = []
+        self._loop.set_exception_handler(lambda _, context: self._problems.append(context))
 
     async def start(self) -> None:
-        await asyncio.gather(*(member.start() for member in self._members))
-        await self._wait(lambda: all(member.server.is_ready for member in self._members), "start")
-        self._members[0].server.propose(GrantLease(LEASE_ID, 3600), lambda _: None)
+        for machine in self._machines:
+            machine.listed, machine.flags = self._machines, _FLAGS
+            machine.start()
+        await self._wait(lambda: all(machine.is_voter for machine in self._machines), "start")
+        _server(self._machines[0]).propose(GrantLease(LEASE_ID, 3600), lambda _: None)
         self._clients = asyncio.create_task(self._send_requests())
 
     async def stop(self) -> None:
         if self._clients is not None:
             self._clients.cancel()
-        for member in self._members:
-            await member.kill()
-        problems = [problem for member in self._members for problem in member.problems]
-        assert not problems, problems[0]
+        for machine in self._machines:
+            await machine.kill()
+            assert not machine.errors, f"member {machine.number} has failed: {machine.errors[0]!r}"
+        assert not self._problems, self._problems[0]
 
     async def cause_chaos(self, rng: Random) -> None:
         """Let links fail, flap and heal at random, while members crash and restart."""
@@ -86,20 +93,20 @@ class _Run:
         for _ in range(12):
             self._network.cut(rng.choice((rng.sample(links, len(links) // 3), self._case.cut, ())))
             if rng.random() < 0.2:
-                member = rng.choice(self._members)
-                await member.kill(lose_power=rng.random() < 0.5)
+                machine = rng.choice(self._machines)
+                await machine.kill(silently=rng.random() < 0.5)
                 await asyncio.sleep(rng.choice((0, 0.3, 2)))
-                await member.start()
+                machine.start()
             await asyncio.sleep(rng.choice((0.3, 0.9, 1.2, 1.5, 3, 7)))
         self._network.delay_seconds = MemoryNetwork.delay_seconds
         await self.repair()
 
     async def prepare(self) -> None:
         """Install the case's leader, and let its stale member fall behind."""
-        chosen = self._members[self._case.leader].server
+        chosen = _server(self._machines[self._case.leader])
         while not chosen.is_leader:
             if (leader := self._leader()) is not None:
-                leader.server.move_leader(chosen.member_id, lambda _: None)
+                _server(leader).move_leader(chosen.member_id, lambda _: None)
             await asyncio.sleep(0.3)
         await asyncio.sleep(1.5)
         if self._case.condition == STALE:
@@ -117,16 +124,16 @@ class _Run:
         self._impair(hung_seconds=promised + _LASTING_SECONDS + 1)
         await asyncio.sleep(promised)
         settled_at, leader = self._loop.time(), self._leader()
-        term = leader.server.term if leader else 0
+        term = _server(leader).term if leader else 0
         await asyncio.sleep(_LASTING_SECONDS / 2)
         asked_until, expected = self._loop.time(), set(self._acknowledged)
         await asyncio.sleep(_LASTING_SECONDS / 2 + slack / 2)
 
         current = self._leader()
         partners = case.partners(current.number) if current else set()
-        for member in self._members:
-            has_leader = bool(member.server.leader)
-            assert has_leader == (member.number in partners), f"{member.number}: {has_leader=}"
+        for machine in self._machines:
+            has_leader = bool(_server(machine).leader)
+            assert has_leader == (machine.number in partners), f"{machine.number}: {has_leader=}"
         if not case.is_writable:
             return 0.0
         pause = self._longest_pause(began_at)
@@ -134,11 +141,11 @@ class _Run:
         assert leader is not None, "there was no leader in time"
         assert current is not None, "there is no leader"
         # Jobs queue up on a slow disk until it counts as stalled, which justifies one handover.
-        assert current.server.term - term <= (case.condition == SLOW), "the leader changed"
+        assert _server(current).term - term <= (case.condition == SLOW), "the leader changed"
         for number in partners & case.partners(leader.number):
-            self._check_served(self._members[number], settled_at, asked_until, expected)
+            self._check_served(number, settled_at, asked_until, expected)
         if case.condition == FULL and case.impaired in partners:
-            assert self._impaired.server.node.core.disk_full, "the disk has not filled up"
+            assert _server(self._impaired).node.core.disk_full, "the disk has not filled up"
         return pause
 
     async def repair(self) -> None:
@@ -148,11 +155,11 @@ class _Run:
         self._impaired.computer.write_seconds = Computer.write_seconds
         await self._wait(self._is_direct, "return to direct links")
         expected, repaired_at = set(self._acknowledged), self._loop.time()
-        for member in self._members:
-            await self._wait(partial(self._has_served, member, repaired_at), "serve again")
-            versions = member.versions()
-            assert expected <= versions.keys(), f"member {member.number} has lost writes"
-            assert set(versions.values()) == {1}, f"member {member.number} applied a write twice"
+        for number, probe in enumerate(self._probes):
+            await self._wait(partial(self._has_served, probe, repaired_at), "serve again")
+            versions = probe.versions()
+            assert expected <= versions.keys(), f"member {number} has lost writes"
+            assert set(versions.values()) == {1}, f"member {number} applied a write twice"
 
     def _impair(self, hung_seconds: float) -> None:
         computer, condition = self._impaired.computer, self._case.condition
@@ -161,35 +168,36 @@ class _Run:
         elif condition == FULL:
             computer.disk.is_full = True
 
-    def _check_served(self, member: Member, start: float, end: float, keys: set[bytes]) -> None:
-        for request in member.requests:
+    def _check_served(self, number: int, start: float, end: float, keys: set[bytes]) -> None:
+        probe = self._probes[number]
+        for request in probe.requests:
             is_served = request.served_at is not None or not start <= request.sent_at <= end
-            assert is_served, f"member {member.number} has not served a {request.kind}"
-        assert keys <= member.versions().keys(), f"watches on member {member.number} are stuck"
+            assert is_served, f"member {number} has not served a {request.kind}"
+        assert keys <= probe.versions().keys(), f"watches on member {number} are stuck"
 
-    def _has_served(self, member: Member, since: float) -> bool:
-        served = (request for request in member.requests if request.served_at is not None)
+    def _has_served(self, probe: Probe, since: float) -> bool:
+        served = (request for request in probe.requests if request.served_at is not None)
         return len({request.kind for request in served if request.sent_at >= since}) == 3
 
     def _longest_pause(self, since: float) -> float:
         times = [
             request.served_at
-            for member in self._members
-            for request in member.requests
+            for probe in self._probes
+            for request in probe.requests
             if request.kind == "write" and request.served_at and request.served_at > since
         ]
         times = [since, *sorted(times), self._loop.time()]
         return max(later - earlier for earlier, later in pairwise(times))
 
-    def _leader(self) -> Member | None:
-        leaders = [member for member in self._members if member.server.is_leader]
-        return max(leaders, key=lambda member: member.server.term, default=None)
+    def _leader(self) -> Machine | None:
+        leaders = [machine for machine in self._machines if _server(machine).is_leader]
+        return max(leaders, key=lambda machine: _server(machine).term, default=None)
 
     def _is_direct(self) -> bool:
         return all(
             own.transport.is_connected(peer.member_id)
             and not own.transport.relay_to(peer.member_id)
-            for own, peer in permutations([member.server for member in self._members], 2)
+            for own, peer in permutations(map(_server, self._machines), 2)
         )
 
     async def _wait(self, is_true: Callable[[], bool], what: str) -> None:
@@ -201,12 +209,16 @@ class _Run:
     def _value(self) -> bytes:
         """Return the next value to write, which is large while a full disk has space reserved."""
         impaired = self._impaired
-        is_filling = impaired.computer.disk.is_full and not impaired.server.node.core.disk_full
+        is_filling = impaired.computer.disk.is_full and not _server(impaired).node.core.disk_full
         return bytes(8 * 1024 if is_filling else 0)
 
     async def _send_requests(self) -> None:
         while True:
-            for member in self._members:
-                await asyncio.sleep(_REQUEST_SECONDS / len(self._members))
-                if member.is_running and member.server.is_ready:
-                    member.send_requests(self._value())
+            for probe in self._probes:
+                await asyncio.sleep(_REQUEST_SECONDS / len(self._probes))
+                probe.send_requests(self._value())
+
+
+def _server(machine: Machine) -> MemberServer:
+    assert machine.server is not None, f"member {machine.number} is not running"
+    return machine.server

@@ -12,7 +12,7 @@ from datetime import UTC, datetime
 from typing import NamedTuple
 
 from pyetcd.errors import EventIndexCleared
-from pyetcd.sim.bootstrap.machine import Machine
+from pyetcd.sim.machine import Machine
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v2.state import V2State
 from pyetcd.v3.errors import V3Error

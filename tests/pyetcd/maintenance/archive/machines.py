@@ -13,7 +13,7 @@ from unittest.mock import patch
 from pyetcd.ctl.main import run
 from pyetcd.maintenance.archive.worker import ThreadWorker
 from pyetcd.server.commands import Command
-from pyetcd.sim.bootstrap.machine import Machine
+from pyetcd.sim.machine import Machine
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import RangeRequest
 from raft import DiskStorage, StorageConfig

@@ -16,7 +16,7 @@ from pyetcd.maintenance.backup import skip_past
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 from pyetcd.maintenance.reading import read
 from pyetcd.server.branches.ancestry import Ancestry
-from pyetcd.sim.bootstrap.machine import Machine
+from pyetcd.sim.machine import Machine
 from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.maintenance.archive.branching import (
     files_of,

@@ -12,7 +12,7 @@ from pyetcd.maintenance.archive.catalog import Catalog
 from pyetcd.maintenance.archive.location import open_location
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 from pyetcd.maintenance.newest import find_newest
-from pyetcd.sim.bootstrap.machine import Machine
+from pyetcd.sim.machine import Machine
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
 from tests.pyetcd.maintenance.archive.machines import (
     BackedUpSite,

@@ -1,45 +1,56 @@
-"""One simulated machine: a data directory, a member, and a supervisor that restarts it."""
+"""One simulated machine: a disk, a complete member, and a supervisor that restarts it.
+
+Unlike `SimulatedMember`, this is the member that users run, with `raft.Node` and the real
+transport. It needs an event loop with virtual time; see `raft.testing.virtual_time`.
+"""
 
 import asyncio
 import logging
 import shutil
-from collections import deque
-from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from random import Random
-from typing import Final
+from typing import Final, cast
 
 import raft
 from pyetcd import bootstrap
 from pyetcd.bootstrap.remote import ask_member, http_get
 from pyetcd.certificates.clients import system_context
 from pyetcd.config import parse
+from pyetcd.config.security import IN_MEMORY
 from pyetcd.member import Environment, RunningMember
 from pyetcd.repairing_member import RepairingMember
 from pyetcd.server.apply import ApiState
 from pyetcd.server.server import MemberServer
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
+from raft.testing.computer import Computer
 from raft.testing.network import Host, MemoryNetwork
 
 log = logging.getLogger(__name__)
 
 _RESTART_SECONDS: Final = 2.0
-_WRITE_SECONDS: Final = 0.001
-_SEGMENT_BYTES: Final = 64 * 1024
+# Small files, so that the log spans several of them and a full disk soon has no space reserved
+_SEGMENT_BYTES: Final = 16 * 1024
 
 
 class Machine:
     """A machine that always starts its member with the same command line."""
 
-    def __init__(self, number: int, root: Path, network: MemoryNetwork, rng: Random) -> None:
+    def __init__(self, number: int, root: Path | None, network: MemoryNetwork, rng: Random) -> None:
+        """Create a stopped machine.
+
+        Its data directory is a real one under `root`, which can be damaged, copied and moved. If
+        `root` is None, it is on the simulated disk of `computer`, which can fill up and lose power.
+        """
         self.number = number
         self.name = f"m{number}"
         self.url = f"http://10.0.0.{number + 1}:2380"
-        self.directory = root / self.name
-        # The machines listed in --initial-cluster, and any additional flags
+        self._has_real_files = root is not None
+        self.computer = Computer(network, number, rng.getrandbits(32) if root is None else 0)
+        self.directory = self.computer.directory if root is None else root / self.name
+        # The machines listed in --initial-cluster, and flags that add to or override the usual ones
         self.listed: list[Machine] = [self]
         self.flags: list[str] = []
         # Seconds added to this machine's two clocks. `monotonic_offset` must never decrease.
@@ -77,14 +88,17 @@ class Machine:
             self._supervisor = asyncio.create_task(self._supervise())
 
     async def kill(self, *, silently: bool = False) -> None:
-        """Stop the machine. If `silently` is true, peers get no notice, as in a power failure."""
+        """Stop the machine. If `silently` is true, it loses power, so its peers get no notice."""
         supervisor, self._supervisor = self._supervisor, None
         if supervisor is not None:
             self._network.disconnect(self.number, silently=silently)
+            self.computer.kill(lose_power=silently, tears_write=not self._has_real_files)
             supervisor.cancel()
             await asyncio.wait([supervisor])
             if not supervisor.cancelled():
                 supervisor.result()
+
+    # --------------------------------------------------------------------------------- real files
 
     async def wipe(self) -> None:
         """Stop the machine and delete its data directory."""
@@ -110,6 +124,8 @@ class Machine:
         content[self._rng.randrange(20, 40)] ^= 1 << self._rng.randrange(8)
         path.write_bytes(content)
 
+    # -------------------------------------------------------------------------------- the process
+
     async def _supervise(self) -> None:
         """Restart the member after a failure, as systemd's `Restart=on-failure` does."""
         while (error := await self._run()) is not None:
@@ -122,7 +138,7 @@ class Machine:
         ends: asyncio.Queue[BaseException | None] = asyncio.Queue()
         flags = [
             f"--name={self.name}",
-            f"--data-dir={self.directory}",
+            f"--data-dir={self.directory if self._has_real_files else IN_MEMORY}",
             f"--listen-peer-urls={self.url}",
             f"--initial-advertise-peer-urls={self.url}",
             f"--advertise-client-urls={self.url.replace('2380', '2379')}",
@@ -165,7 +181,9 @@ class Machine:
 
     def _environment(self) -> Environment:
         loop, host = asyncio.get_running_loop(), Host(self._network, self.number)
+        process = self.computer.start_process()
         return Environment(
+            files=None if self._has_real_files else cast(raft.MemoryFiles, process.files),
             clock=lambda: int((loop.time() + self.monotonic_offset) * 1e9),
             wall_clock=lambda: int((1.8e9 + loop.time() + self.wall_offset) * 1e9),
             states=self._note_state,
@@ -175,8 +193,10 @@ class Machine:
                 _resolve,
                 partial(ask_member, tls=None, network=host),
             ),
-            wrap_storage=lambda storage: replace(storage, segment_bytes=_SEGMENT_BYTES),
-            create_node=partial(raft.Node, start_worker=_LogThread),
+            wrap_storage=lambda storage: replace(
+                storage, directory=self.directory, segment_bytes=_SEGMENT_BYTES
+            ),
+            create_node=partial(raft.Node, start_worker=process.start_worker),
             rng=Random(self._rng.getrandbits(64)),
             on_first_start=self._notify,
         )
@@ -188,35 +208,3 @@ class Machine:
 
 async def _resolve(host: str) -> None:
     """Do nothing, because all URLs contain IP addresses."""
-
-
-class _LogThread:
-    """Stands in for the WAL writer thread, in virtual time."""
-
-    def __init__(
-        self, loop: asyncio.AbstractEventLoop, _name: str, fail: Callable[[BaseException], None]
-    ) -> None:
-        self._loop = loop
-        self._fail = fail
-        self._jobs: deque[tuple[Callable[[], None], Callable[[], None]]] = deque()
-        self._has_ended = False
-
-    def submit(self, job: Callable[[], None], done: Callable[[], None]) -> None:
-        self._jobs.append((job, done))
-        self._loop.call_later(_WRITE_SECONDS, self._run_next)
-
-    def stop(self) -> None:
-        """Drop the writes in flight, as a crash would."""
-        self._has_ended = True
-
-    def _run_next(self) -> None:
-        if self._has_ended:
-            return
-        job, done = self._jobs.popleft()
-        try:
-            job()
-        except Exception as error:
-            self._has_ended = True
-            self._fail(error)
-        else:
-            done()

@@ -290,7 +290,7 @@ $(SITE): $(RUNTIME)
 
 $(CONDA): pyproject.toml
 	@command -v micromamba >/dev/null || { \
-		echo "skipped: the tests on a Python of conda-forge need micromamba"; exit 1; }
+		echo "the tests on a Python of conda-forge need micromamba"; exit 1; }
 	micromamba create --quiet --yes --prefix $(CURDIR)/build/conda --channel conda-forge python=3.14 pip
 	build/conda/bin/python $(PIP_TOOLS) --root-user-action ignore --editable '.[dev]'
 	touch $@
@@ -300,7 +300,7 @@ seaweedfs: $(SEAWEEDFS)
 
 $(SEAWEEDFS):
 	@command -v micromamba >/dev/null || { \
-		echo "skipped: the tests against an S3 server need micromamba"; exit 1; }
+		echo "the tests against an S3 server need micromamba"; exit 1; }
 	micromamba create --quiet --yes --prefix $(CURDIR)/build/seaweedfs --channel conda-forge seaweedfs=4.18
 	touch $@
 
@@ -317,7 +317,7 @@ helm: $(HELM)
 
 $(HELM):
 	@command -v micromamba >/dev/null || { \
-		echo "skipped: the tests of the Helm chart need micromamba"; exit 1; }
+		echo "the tests of the Helm chart need micromamba"; exit 1; }
 	micromamba create --quiet --yes --prefix $(CURDIR)/build/helm --channel conda-forge kubernetes-helm=4.2.0
 	touch $@
 

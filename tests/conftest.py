@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, settings
 
 from pyetcd.testing import Server
 
-pytest_plugins = ["pyetcd.pytest_plugin", "pytester"]
+pytest_plugins = ["pyetcd.pytest_plugin", "pytester", "tests.prerequisites"]
 pytest.register_assert_rewrite("scripts.harness.greedy_clients")
 
 # By default, a property test fails if one example takes 200 ms, which happens on a busy machine.

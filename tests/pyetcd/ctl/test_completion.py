@@ -106,7 +106,7 @@ def test_bash_completions_are_quoted_as_needed(
 
 
 @pytest.mark.slow
-@pytest.mark.skipif(shutil.which("pwsh") is None, reason="no PowerShell installed")
+@pytest.mark.skipif(shutil.which("pwsh") is None, reason="needs pwsh")
 def test_powershell_completes_commands_and_files(tmp_path: Path) -> None:
     (tmp_path / "saved").touch()
     (tmp_path / "script.ps1").write_text(

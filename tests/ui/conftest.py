@@ -17,9 +17,13 @@ if TYPE_CHECKING:
 TIMEOUT_MILLISECONDS = 30_000
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def browser() -> "Iterator[Browser]":
-    """The browser; without one, the test is skipped."""
+    """The browser; without one, the test is skipped.
+
+    Playwright's event loop counts as running until it stops, so no asyncio test could run after a
+    browser that lasts for the whole session.
+    """
     playwright = pytest.importorskip("playwright.sync_api")
     path = shutil.which("chromium")
     if path is None:

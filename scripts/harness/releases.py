@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+import tempfile
 from pathlib import Path
 from typing import Final
 
@@ -22,13 +23,24 @@ PREVIOUS: Final = list(RELEASES)[-1]
 MIXED: Final = tuple(name for name in RELEASES if "-" not in name)
 
 
-def extract(commit: str, directory: Path) -> Path | None:
-    """Write the sources of a commit into a directory; return None if git lacks it."""
+def extract(commit: str) -> Path | None:
+    """Return a directory with the sources of a commit, or None if git lacks it.
+
+    All callers share the directory, so that Python compiles each release only once.
+    """
     git = ["git", "-C", str(ROOT)]
-    sources, archive = directory / commit, directory / f"{commit}.zip"
-    found = subprocess.run([*git, "cat-file", "-e", commit], capture_output=True, check=False)
-    if found.returncode:
+    if subprocess.run([*git, "cat-file", "-e", commit], capture_output=True).returncode:
         return None
-    subprocess.run([*git, "archive", "-o", archive, commit, "raft", "pyetcd"], check=True)
-    shutil.unpack_archive(archive, sources)
+    sources = ROOT / "build" / "releases" / commit
+    if not sources.exists():
+        sources.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=sources.parent) as directory:
+            archive, unpacked = Path(directory, "sources.zip"), Path(directory, "sources")
+            subprocess.run([*git, "archive", "-o", archive, commit, "raft", "pyetcd"], check=True)
+            shutil.unpack_archive(archive, unpacked)
+            try:
+                unpacked.rename(sources)
+            except OSError:
+                if not sources.exists():  # Otherwise, another process was faster.
+                    raise
     return sources

@@ -65,7 +65,7 @@ def main() -> int:
     network = Network([CLIENTS, *range(FIRST_NODE, FIRST_NODE + arguments.size + 1)])
     cluster = Cluster(directory, network, arguments.size)
     if UPGRADE in next(iter(plan(arguments))):
-        use_last_release(cluster, directory)
+        use_last_release(cluster)
     try:
         totals = asyncio.run(soak(arguments, cluster, network, go_program))
     except (KeyboardInterrupt, asyncio.CancelledError):

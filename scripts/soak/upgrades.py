@@ -1,7 +1,6 @@
 """Fault: all members run the last release, and are upgraded one after another."""
 
 import os
-from pathlib import Path
 from typing import Final
 
 from scripts.harness.processes import IMPORT_PATH
@@ -11,10 +10,10 @@ from scripts.soak.kills import end
 from scripts.soak.members import Cluster
 
 
-def use_last_release(cluster: Cluster, directory: Path) -> None:
+def use_last_release(cluster: Cluster) -> None:
     """Let members start with the last release, if git has it."""
     *_, last = RELEASES.values()
-    sources = extract(last, directory)
+    sources = extract(last)
     if sources is None:
         print("soak: git does not have the last release, so all members run this version")
         return

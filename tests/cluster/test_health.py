@@ -132,7 +132,7 @@ def test_idle_cluster_notices_hung_disks_and_their_recovery_without_writing(
 
 
 def test_member_of_release_1_2_does_not_hide_a_hung_disk(tmp_path, health):
-    sources = extract(RELEASES["1.2.0"], tmp_path)
+    sources = extract(RELEASES["1.2.0"])
     if sources is None:
         pytest.skip("needs the history of git")
     cluster = with_faulty_disks(tmp_path, str(sources), str(sources), "")
@@ -147,7 +147,7 @@ def test_member_of_release_1_2_does_not_hide_a_hung_disk(tmp_path, health):
 
 
 def test_release_1_1_members_count_as_up_and_refer_to_a_member_with_a_verdict(tmp_path, health):
-    sources = extract(RELEASES["1.1.0"], tmp_path)
+    sources = extract(RELEASES["1.1.0"])
     if sources is None:
         pytest.skip("needs the history of git")
     cluster = Cluster(tmp_path)

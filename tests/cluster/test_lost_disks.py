@@ -138,7 +138,7 @@ def test_two_lost_disks_of_three_create_no_second_cluster(tmp_path: Path) -> Non
 
 
 def test_lost_member_waits_until_earlier_releases_are_upgraded(tmp_path: Path) -> None:
-    sources = extract(RELEASES["1.0.0-edbdab7"], tmp_path)
+    sources = extract(RELEASES["1.0.0-edbdab7"])
     if sources is None:
         pytest.skip("git does not have release 1.0")
     cluster = Cluster(tmp_path)

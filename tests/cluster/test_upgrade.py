@@ -69,7 +69,7 @@ def test_new_command_is_refused_until_all_members_are_upgraded(tmp_path: Path) -
 # `tests/releases/test_rollback.py` covers the previous release.
 @pytest.mark.parametrize("release", [name for name in MIXED if name != PREVIOUS])
 def test_mixed_version_cluster_is_transparent_to_clients(release: str, tmp_path: Path) -> None:
-    sources = extract(RELEASES[release], tmp_path)
+    sources = extract(RELEASES[release])
     if sources is None:
         pytest.skip(f"git does not have {release}")
     seed = random.randrange(10**6)

@@ -186,7 +186,7 @@ def main() -> None:
         return
     for name, commit in RELEASES.items():
         with tempfile.TemporaryDirectory() as directory:
-            sources = extract(commit, Path(directory))
+            sources = extract(commit)
             if sources is None:
                 sys.exit(f"git does not have {commit}; type: git fetch --unshallow")
             facts = subprocess.run(

@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.skipif(OTHER_SERVER, reason="data of
 
 @pytest.mark.timeout(180)
 def test_release_1_2_runs_on_restored_and_forced_directories(tmp_path: Path) -> None:
-    sources = extract(RELEASES["1.2.0"], tmp_path)
+    sources = extract(RELEASES["1.2.0"])
     if sources is None:
         pytest.skip("git does not have release 1.2")
     old, location = {"PYTHONPATH": str(sources)}, tmp_path / "backups"

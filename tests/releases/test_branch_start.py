@@ -26,7 +26,7 @@ def index_of_write(member: Member) -> int:
 def test_older_release_joins_and_takes_over_restored_and_forced_clusters(
     tmp_path: Path, commit: str, knows_floor: bool
 ) -> None:
-    sources = extract(commit, tmp_path)
+    sources = extract(commit)
     if sources is None:
         pytest.skip("git does not have that release")
     old = ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={sources}", sys.executable]

@@ -92,7 +92,7 @@ def servers(tmp_path: Path) -> Iterator[list[Server]]:
 def test_states_stay_equal_while_servers_switch_releases(
     release: str, servers: list[Server], tmp_path: Path
 ) -> None:
-    old = extract(RELEASES[release], tmp_path)
+    old = extract(RELEASES[release])
     if old is None:
         pytest.skip(f"git does not have {release}")
     seed = random.randrange(10**6)
@@ -160,7 +160,7 @@ asyncio.run(main(*sys.argv[1:]))
 
 
 def test_release_1_1_reads_the_directory_until_a_new_operation_is_used(tmp_path: Path) -> None:
-    old = extract(RELEASES["1.1.0"], tmp_path)
+    old = extract(RELEASES["1.1.0"])
     if old is None:
         pytest.skip("git does not have release 1.1")
     url = f"http://127.0.0.1:{free_port()}"
@@ -226,7 +226,7 @@ asyncio.run(main(*sys.argv[1:]))
 def test_states_are_compared_alongside_an_earlier_release(
     release: str, wrong: int, servers: list[Server], tmp_path: Path
 ) -> None:
-    old = extract(RELEASES[release], tmp_path)
+    old = extract(RELEASES[release])
     if old is None:
         pytest.skip(f"git does not have {release}")
     program = tmp_path / "bank.py"

@@ -46,9 +46,9 @@ Status = Callable[[Member], tuple[int, dict[str, Any]]]
 
 
 @pytest.fixture(scope="module")
-def old_python(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
+def old_python() -> list[str]:
     """The command for an interpreter that imports the previous release."""
-    sources = extract(RELEASES[PREVIOUS], tmp_path_factory.mktemp("sources"))
+    sources = extract(RELEASES[PREVIOUS])
     if sources is None:
         pytest.skip(f"git does not have release {PREVIOUS}")
     # With bytecode, restarts are faster.

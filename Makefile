@@ -1,4 +1,4 @@
-# `make run` starts a cluster, `make test` runs the tests. Each target installs what it needs first:
+# `make help` lists the targets. Each one installs what it needs first:
 # the checkout into .venv, where the sources run, or a wheel with compiled modules into build/wheel.
 # PYTHON creates both environments; any Python from 3.11 on. A distribution's own is preferred if it can
 # create environments and has the C headers, because it is built with PGO and is a tenth faster.
@@ -29,7 +29,60 @@ SOURCES := raft pyetcd scripts examples tests setup.py
 # Members start faster with bytecode.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
+define HELP
+Everyday work
+  run                start a cluster of three; COMPILED=1 compiles it first
+  test               run the quick tests
+  fix                format the code
+  check              what every commit must pass: lint and the quick tests
+  setup              install the git hooks
+
+The cluster of `make run`
+  kill               kill a member: MEMBER=infra0
+  start              start it again: MEMBER=infra0
+
+More tests (CONTRIBUTING.md)
+  ci                 everything that CI runs
+  lint               check formatting, types, imports and links
+  test-slow          the slow tests; test-slow-cluster, -docs, -pyetcd, -sim, -scripts and -others run a part
+  test-wheel         the tests on the compiled modules
+  test-pure          the tests without the C extensions of the dependencies
+  test-conda         the tests on the newest Python
+
+Simulations and faults (tests/faults.md)
+  sim                run the simulators; SEED=8812 replays one run of raft
+  sim-pyetcd         simulate whole clusters
+  sim-coordination   simulate locks, leases and watches
+  sim-links          simulate broken links
+  sim-ci             the sample that CI runs
+  soak               simulate until interrupted
+  faults             inject faults into real members, as root
+  long-run           look for leaks during an hour of load, as root
+  test-kubernetes    run a Kubernetes control plane and the Helm chart, as root
+  mutants            check that the simulators find known bugs
+  mutation-test      print small changes that the tests miss
+
+Measurements (docs/performance.md)
+  bench              measure speed; ETCD=PATH also measures etcd
+  scoreboard         measure memory under overload
+
+Generated files
+  docs               the reference of flags
+  site               the manual as a site in build/site
+  site-serve         serve that site
+  messages           the v3 messages, from their .proto files
+  golden             the expected output of golden tests
+
+Builds and tools
+  wheel              compile pyetcd into build/wheel
+  release            build the files of a release in dist
+  venv               create .venv
+  helm               install Helm for the tests of the chart
+  seaweedfs          install an S3 server for the tests of backups
+  clean              delete all environments and caches
+endef
+
+.PHONY: help setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: test-slow-sim test-slow-scripts sim-coordination sim-links long-run test-kubernetes helm
 .PHONY: mutants mutation-test bench scoreboard run start kill docs site site-serve messages ci clean venv
@@ -42,6 +95,9 @@ else
 run: $(COMPILED_RUNTIME)
 	@exec build/wheel/bin/python scripts/local_cluster.py
 endif
+
+help:
+	@: $(info $(HELP))
 
 # These use the environment that `make run` has created.
 start kill: RUNNING = $(dir $(firstword $(wildcard $(BIN)/pyetcd build/wheel/bin/pyetcd)))

@@ -1,5 +1,6 @@
-"""The Makefile's handling of `.venv`."""
+"""The Makefile's help, and its handling of `.venv`."""
 
+import re
 import shutil
 import subprocess
 from pathlib import Path
@@ -25,3 +26,11 @@ def test_environment_is_created_only_if_it_is_incomplete(tmp_path, programs, is_
         command, cwd=tmp_path, capture_output=True, text=True, check=True
     ).stdout
     assert ("created -m venv" in output, "installed\n" in output) == (is_created, True)
+
+
+def test_help_lists_exactly_the_targets():
+    text = subprocess.check_output(["make", "-s", "-f", MAKEFILE, "help"], text=True)
+    listed = set(re.findall(r"^  (\S+)", text, re.MULTILINE))
+    rules = re.findall(r"^([a-z][a-z -]*):(?!=)", MAKEFILE.read_text(), re.MULTILINE)
+    targets = {re.sub("(?<=test-slow)-.*", "", target) for target in " ".join(rules).split()}
+    assert listed == targets - {"help"}

@@ -241,7 +241,10 @@ class Recoveries:
         location = self._location_of[survivor]
         saved = branches_in([location])
         missing = set(location.certain_keys(saved[-1])) - set(moment.keys)
-        is_behind = missing and self._is_choice_evident([location])
+        # A member that has only just joined may have no backup of its own branch. An earlier branch
+        # can hold writes that it lacks, but these were given up on purpose.
+        is_abandoned = saved[-1].number < moment.branch.number
+        is_behind = missing and not is_abandoned and self._is_choice_evident([location])
         self.clients.begin_branch(
             [moment.branch, *saved], [survivor], asks_for_clock=self._asks_for_clock
         )
@@ -266,7 +269,8 @@ class Recoveries:
         if self.rng.random() < 0.4:
             await self._start_briefly(machines, *flags)
             for machine in self.rng.sample(machines, self.rng.randint(1, len(machines))):
-                await machine.kill(silently=self.rng.random() < 0.5)
+                # Not silently: a machine that is back at once resets its old connections.
+                await machine.kill()
         await self._start(machines, *flags)
         assert keys_on(self.site.leader) == self.branch.keys, "the cluster has other data"
 

@@ -125,7 +125,7 @@ test-slow-pyetcd: $(TOOLS)
 	$(PYTEST) -m slow --durations=10 tests/pyetcd tests/clients --ignore tests/pyetcd/sim
 
 # These run in virtual time. CI gives them a low priority, hence the long timeout.
-SIMULATIONS := pyetcd/sim raft/sim mutants
+SIMULATIONS := simulations pyetcd/sim raft/sim mutants
 test-slow-sim: $(TOOLS)
 	$(PYTEST) -m slow --durations=10 --timeout=900 $(addprefix tests/,$(SIMULATIONS))
 
@@ -219,15 +219,12 @@ fix: $(TOOLS)
 golden: $(TOOLS)
 	$(PYTEST) -q -m "not slow" --rewrite
 
-# Simulates raft alone, then whole clusters, then locks, leases and watches, then bootstraps.
-# With SEED=8812, each of these three targets replays one run and prints what happens.
-# See tests/faults.md.
+# All six simulators with fresh seeds, for SECONDS each; ONLY='raft links' selects some. With SEED=8812,
+# each of these three targets replays one run and prints what happens. See tests/faults.md.
+SIMULATE := $(BIN)/python -m tests.simulations $(ONLY)
 sim: $(RUNTIME)
-	$(BIN)/python -m raft.sim $(if $(SEED),$(SEED),--seeds 200)
-	$(if $(SEED),,$(BIN)/python -m tests.raft.consensus.link_patterns)
-	$(if $(SEED),,$(BIN)/python -m pyetcd.sim --seeds 60)
-	$(if $(SEED),,$(BIN)/python -m pyetcd.sim.coordination --seeds 40)
-	$(if $(SEED),,$(BIN)/python -m pyetcd.sim.bootstrap 1 20)
+	$(if $(SEED)$(ONLY),,$(BIN)/python -m tests.raft.consensus.link_patterns)
+	$(if $(SEED),$(BIN)/python -m raft.sim $(SEED),$(SIMULATE) --seconds $(or $(SECONDS),40))
 
 sim-pyetcd: $(RUNTIME)
 	$(BIN)/python -m pyetcd.sim $(if $(SEED),$(SEED),--seeds 200)
@@ -240,19 +237,11 @@ sim-links: $(RUNTIME)
 
 # Under two minutes. The seeds start at the commit's hash, so each commit tries new ones.
 sim-ci: $(RUNTIME)
-	$(BIN)/python -m raft.sim --first $(COMMIT) --seconds 30
-	$(BIN)/python -m pyetcd.sim --first $(COMMIT) --seconds 30
-	$(BIN)/python -m pyetcd.sim.coordination --first $(COMMIT) --seconds 25
-	$(BIN)/python -m pyetcd.sim.links --seed $(COMMIT) --seconds 15
+	$(SIMULATE) --first $(COMMIT) --seconds 10
 
-# Runs until a simulation fails; each day has its own seeds.
-soak: $(TOOLS)
-	first=$$(date -u +%Y%m%d0000); while $(BIN)/python -m raft.sim --first $$first --seeds 100 \
-		&& $(BIN)/python -m pyetcd.sim --first $$first --seeds 25 \
-		&& $(BIN)/python -m pyetcd.sim.coordination --first $$first --seeds 25 \
-		&& $(BIN)/python -m pyetcd.sim.bootstrap $$first 10 \
-		&& $(BIN)/python -m tests.pyetcd.maintenance.archive.life --first $$first --seeds 3; \
-		do first=$$((first + 100)); done | tee -a soak.log
+# Runs until you press Ctrl-C, after which `tee` must still record the summary.
+soak: $(RUNTIME)
+	$(SIMULATE) | tee -a -i soak.log
 
 # Real members and real faults on the installed wheel; needs root. See tests/faults.md.
 # SMALL_STEPS=1 runs the sources with tiny steps, as some simulations do.

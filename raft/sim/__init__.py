@@ -20,11 +20,12 @@ See tests/faults.md for the manual.
 from raft.sim.application import Application, Probe
 from raft.sim.clock import MILLISECOND, SECOND, Clock
 from raft.sim.cluster import SimulatedCluster
-from raft.sim.command_line import Program, parse_seed, run
+from raft.sim.command_line import Program, run
 from raft.sim.errors import Stuck, Unsafe
 from raft.sim.linearizability import PUT, READ, SWAP, Operation, require_linearizable
 from raft.sim.options import Options, draw, draw_contested, draw_flipped, parse, read, show
 from raft.sim.process import Machine, Process
+from raft.sim.series import parse_seed, run_series
 from raft.sim.simulation import Outcome, Simulation, Verdict, simulate
 from raft.sim.world import Say, World
 
@@ -62,6 +63,7 @@ __all__ = [
     "require_linearizable",
     "parse_seed",
     "run",
+    "run_series",
     "show",
     "simulate",
 ]

@@ -1,13 +1,15 @@
-"""The command-line interface of `raft.sim` and `pyetcd.sim`."""
+"""The command-line interface of the simulators that are built on `Simulation`."""
 
 import argparse
 import logging
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Generic, TypeVar
 
+from raft.sim.series import parse_seed, run_series, seeds_from
 from raft.sim.simulation import Outcome, Verdict
 from raft.sim.world import Say
 
@@ -31,6 +33,9 @@ class Program(Generic[W]):
     # Alternatives to `draw`, keyed by the flag that selects them.
     others: Mapping[str, Callable[[int], W]] = field(default_factory=dict)
 
+    def replay_command(self, seed: int) -> str:
+        return f"{self.replay}{seed}"
+
 
 def run(program: Program[W]) -> int:
     """Run the command line and return the exit code."""
@@ -41,7 +46,7 @@ def run(program: Program[W]) -> int:
         program = replace(program, draw=program.others[kind], replay=f"{program.name} --{kind} ")
     if arguments.seed is not None:
         return _replay(program, arguments.seed, verbose=not arguments.quiet)
-    return _run_many(program, arguments.first, arguments.seeds, arguments.seconds)
+    return _run_many(program, seeds_from(arguments.first, arguments.seeds), arguments.seconds)
 
 
 class _Arguments(argparse.Namespace):
@@ -77,41 +82,36 @@ def _parse(program: Program[W]) -> _Arguments:
     return parser.parse_args(namespace=_Arguments())
 
 
-def parse_seed(text: str) -> int:
-    """Parse a seed, which is either a number or a commit hash."""
-    return int(text) if text.isdecimal() and len(text) < 19 else int(text[:12], 16)
+def _simulate(program: Program[W], say: Say | None, seed: int) -> Outcome:
+    world = program.draw(seed)
+    print(f"seed {seed}: {world}", flush=True)
+    return program.simulate(world, say)
 
 
 def _replay(program: Program[W], seed: int, *, verbose: bool) -> int:
-    world = program.draw(seed)
-    print(f"seed {seed}: {world}", flush=True)
-    outcome = program.simulate(world, print if verbose else None)
+    outcome = _simulate(program, print if verbose else None, seed)
     _report(program, seed, outcome)
     _show_counts(outcome.counts)
     return outcome.verdict
 
 
-def _run_many(program: Program[W], first: int, seeds: int, seconds: float) -> int:
-    began, cpu_began = time.monotonic(), time.process_time()
-    simulated, steps, seed = 0.0, 0, first
+def _run_many(program: Program[W], seeds: Iterable[int], seconds: float) -> int:
+    cpu_began = time.process_time()
+    simulated, steps, passed = 0.0, 0, 0
     counts: Counter[str] = Counter()
-    while not seeds or seed < first + seeds:
-        world = program.draw(seed)
-        print(f"seed {seed}: {world}", flush=True)
-        outcome = program.simulate(world, None)
-        simulated += outcome.simulated_seconds
-        steps += outcome.steps
-        counts += outcome.counts
+    simulate = partial(_simulate, program, None)
+    for seed, outcome in run_series(seeds, simulate, program.replay_command, seconds):
         if outcome.verdict is not Verdict.PASSED:
             _report(program, seed, outcome)
             return outcome.verdict
-        seed += 1
-        if seconds and time.monotonic() - began > seconds:
-            break
+        simulated += outcome.simulated_seconds
+        steps += outcome.steps
+        counts += outcome.counts
+        passed += 1
     minutes = (time.process_time() - cpu_began) / 60
     _show_counts(counts)
     print(
-        f"{seed - first} seeds passed: {simulated:.0f} cluster-seconds, {steps} checked steps; "
+        f"{passed} seeds passed: {simulated:.0f} cluster-seconds, {steps} checked steps; "
         f"{simulated / minutes:.0f} cluster-seconds per CPU-minute"
     )
     return 0
@@ -121,7 +121,7 @@ def _report(program: Program[W], seed: int, outcome: Outcome) -> None:
     print(f"seed {seed}: {outcome.verdict.name} {outcome.problem}".rstrip())
     print(f"after {outcome.simulated_seconds:.3f} s, trace {outcome.trace_hash}")
     if outcome.verdict is not Verdict.PASSED:
-        print(f"replay: {program.replay}{seed}")
+        print(f"replay: {program.replay_command(seed)}")
 
 
 def _show_counts(counts: Counter[str]) -> None:

@@ -4,18 +4,26 @@ import argparse
 import asyncio
 import logging
 import sys
-import time
 from collections import Counter
+from functools import partial
 from random import Random
+from typing import Final
 
 from pyetcd.sim.links import all_cases, check
-from raft.sim import parse_seed
+from raft.sim import parse_seed, run_series
+
+_COMMAND: Final = "python -m pyetcd.sim.links"
+
+
+def replay_command(seed: int, number: int) -> str:
+    """Return the command that checks the case with this number, with the seed `seed + number`."""
+    return f"{_COMMAND} {number} --seed {seed} --log"
 
 
 def main() -> int:
     """Print each failure and the longest pauses, and return the exit code."""
     cases = all_cases()
-    parser = argparse.ArgumentParser(prog="python -m pyetcd.sim.links", description=__doc__)
+    parser = argparse.ArgumentParser(prog=_COMMAND, description=__doc__)
     parser.add_argument("case", type=int, nargs="*", help=f"0 to {len(cases) - 1}; default: all")
     parser.add_argument(
         "--seed", type=parse_seed, default=0, help="varies timing and the order of cases"
@@ -30,20 +38,25 @@ def main() -> int:
     )
     logging.getLogger().handlers[0].addFilter(_add_virtual_time)
     numbers = options.case or Random(options.seed).sample(range(len(cases)), len(cases))
+
+    def attempt(number: int) -> float | AssertionError:
+        try:
+            return check(cases[number], options.seed + number)
+        except AssertionError as error:
+            return error
+
     counts: Counter[str] = Counter()
     pauses: dict[str, float] = {}
-    began_at, failures = time.monotonic(), 0
-    for number in numbers:
+    replay, failures = partial(replay_command, options.seed), 0
+    for number, result in run_series(numbers, attempt, replay, options.seconds):
         case = cases[number]
         kind = f"{case.size} members, {case.condition or 'working'}"
         counts[kind] += 1
-        try:
-            pauses[kind] = max(pauses.get(kind, 0), check(case, options.seed + number))
-        except AssertionError as error:
+        if isinstance(result, AssertionError):
             failures += 1
-            print(f"{case}: {error}\nreplay: {parser.prog} {number} --seed {options.seed} --log")
-        if options.seconds and time.monotonic() - began_at > options.seconds:
-            break
+            print(f"{case}: {result}\nreplay: {replay(number)}")
+        else:
+            pauses[kind] = max(pauses.get(kind, 0), result)
     for kind, count in sorted(counts.items()):
         print(f"{count:6} cases of {kind}; writes paused for at most {pauses.get(kind, 0):.1f} s")
     print(f"{counts.total() - failures} cases passed, {failures} failed")

@@ -4,25 +4,17 @@ import os
 import subprocess
 import sys
 from dataclasses import replace
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from pyetcd.sim import Load, World, coordination, draw_world, parse, simulate_world
+from pyetcd.sim import Load, World, draw_world, parse, simulate_world
 from pyetcd.sim.options import draw_bystanders
 from raft.sim import Options, Outcome, Verdict
 
-SEEDS = Path(__file__).parents[1] / "seeds.txt"
 # Without troubles, and long enough for keys to expire.
 QUIET = Options(1, snapshot_entries=0, fault_seconds=6, heal_seconds=30, think_us=50_000)
 BUSY = Load(snapshot_count=20, auth_seconds=0.3, skew_seconds=1.0)
-
-
-def listed_worlds() -> list[str]:
-    """The lines of seeds.txt: worlds as they are printed, `#`, and what they found."""
-    lines = (line.partition("#")[0].strip() for line in SEEDS.read_text().splitlines())
-    return [line for line in lines if line]
 
 
 def passed(world: World) -> Outcome:
@@ -30,19 +22,6 @@ def passed(world: World) -> Outcome:
     outcome = simulate_world(world)
     assert outcome.verdict is Verdict.PASSED, outcome.problem
     return outcome
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("world", listed_worlds())
-def test_regression_worlds_pass(world: str) -> None:
-    """`seeds.txt` says what each one found."""
-    if world.startswith("coordination "):
-        outcome = coordination.simulate_scenario(
-            coordination.parse(world.removeprefix("coordination "))
-        )
-    else:
-        outcome = simulate_world(parse(world))
-    assert outcome.verdict is Verdict.PASSED, outcome.problem
 
 
 @pytest.mark.slow

@@ -4,7 +4,6 @@ import os
 import subprocess
 import sys
 from collections import Counter
-from pathlib import Path
 
 import pytest
 
@@ -31,21 +30,7 @@ from raft.sim.options import draw_full
 from raft.sim.small_steps import limits_of
 from raft.types import Configuration
 
-SEEDS = Path(__file__).parents[1] / "seeds.txt"
 SHORT = {"fault_seconds": 3, "heal_seconds": 30}
-
-
-def listed_runs() -> list[str]:
-    """Return the options in seeds.txt."""
-    lines = (line.partition("#")[0].strip() for line in SEEDS.read_text().splitlines())
-    return [line for line in lines if line]
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("world", listed_runs())
-def test_regression_seeds_pass(world: str) -> None:
-    outcome = simulate(parse(world))
-    assert outcome.verdict is Verdict.PASSED, outcome.problem
 
 
 @pytest.mark.slow

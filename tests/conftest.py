@@ -4,11 +4,15 @@ import gc
 import os
 import signal
 from collections.abc import Generator, Iterator
+from pathlib import Path
 
 import pytest
 from hypothesis import HealthCheck, settings
 
 from pyetcd.testing import Server
+from scripts.harness import hosts
+from scripts.harness.init_cluster import InitCluster
+from scripts.harness.processes import OTHER_SERVER
 
 pytest_plugins = ["pyetcd.pytest_plugin", "pytester", "tests.prerequisites"]
 pytest.register_assert_rewrite("scripts.harness.greedy_clients")
@@ -77,6 +81,19 @@ def etcd_server() -> Iterator[Server]:
     """
     with Server() as server:
         yield server
+
+
+@pytest.fixture
+def init_cluster(tmp_path: Path) -> Iterator[InitCluster]:
+    """The recommended cluster: three processes with the settings of `pyetcd init`."""
+    if reason := "needs pyetcd" if OTHER_SERVER else hosts.why_not():
+        pytest.skip(reason)
+    with InitCluster(tmp_path) as cluster:
+        try:
+            yield cluster
+        finally:
+            for member in cluster.members:
+                print(member.log_end())  # noqa: T201 (shown after a failure)
 
 
 @pytest.fixture

@@ -97,7 +97,7 @@ class Cluster:
 
         A transfer fails if it takes longer than the election timeout, for example on a busy disk.
         """
-        target = {"targetID": str(int(successor.stats()["id"], 16))}
+        target = {"targetID": str(successor.member_id())}
         answer = self.leader().request("POST", "/v3/maintenance/transfer-leadership", body=target)
         return answer.status == http.client.OK
 
@@ -141,7 +141,7 @@ class Cluster:
     def _find_leader(self) -> "Member | None":
         for member in self.answering():
             try:
-                if member.stats()["state"] == "StateLeader":
+                if member.is_leader():
                     return member
             except NO_ANSWER:
                 continue
@@ -229,11 +229,15 @@ class Member:
             self.process = subprocess.Popen(
                 [program, *rest, *self.flags],
                 cwd=self.directory,
-                env=inherited | self.environment,
+                env=inherited | self.variables(),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,
             )
+
+    def variables(self) -> dict[str, str]:
+        """Return the environment variables that the next process gets besides inherited ones."""
+        return self.environment
 
     def wait_serving(self, seconds: float = START_SECONDS) -> None:
         """Wait until the member reports that it is healthy."""
@@ -332,6 +336,12 @@ class Member:
         """Return `/v2/stats/self`, which has the member's ID and role."""
         answer: dict[str, Any] = self.request("GET", "/v2/stats/self", seconds=2.0).json()
         return answer
+
+    def member_id(self) -> int:
+        return int(self.stats()["id"], 16)
+
+    def is_leader(self) -> bool:
+        return bool(self.stats()["state"] == "StateLeader")
 
     def wait_backed_up(self) -> None:
         """Wait until the continuous backup has all writes that were acknowledged so far."""

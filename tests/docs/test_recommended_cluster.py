@@ -1,0 +1,53 @@
+"""The manual's ways to connect work on the cluster that `pyetcd init` generates."""
+
+from contextlib import closing
+
+import pytest
+
+from scripts.harness.init_cluster import InitCluster
+from scripts.harness.page import Reader, blocks
+from tests.docs.manual import ROOT
+
+
+def first_block(page: str, heading: str) -> str:
+    return blocks((ROOT / "docs" / page).read_text().partition(f"# {heading}\n")[2])[0].text
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(120)
+def test_certificate_identifies_the_user_unless_the_client_has_a_password(
+    init_cluster: InitCluster,
+) -> None:
+    monitor = init_cluster.deployment.add_client("monitor")
+    # The cluster already has root.
+    users = first_block("users.md", "Create users and grant permissions").replace(
+        "root:root-password", "ann:secret"
+    )
+    connect = first_block("python-client.md", "Connect with TLS and a password")
+    connect = connect.replace(
+        "client = ", 'members = open("pyetcdctl.endpoints").read().strip().split(",")\nclient = '
+    ).replace(
+        "tls_context()",
+        'tls_context(ca_file="ca.pem", cert_file="client.pem", key_file="client-key.pem")',
+    )
+    with closing(Reader(init_cluster.hosts, monitor.folder)) as reader:
+        reader.read(
+            f"""```sh
+export PYETCDCTL_DIR={init_cluster.admin.folder}
+{users}pyetcdctl user grant-role ann root
+```
+```python
+{connect}client.put("app/color", "red")
+```
+```sh
+export PYETCDCTL_DIR=.
+pyetcdctl get app/color
+pyetcdctl put app/color blue || true
+```
+```text
+red
+Error: etcdserver: permission denied
+```
+""",
+            alone=True,
+        )

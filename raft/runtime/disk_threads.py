@@ -114,8 +114,13 @@ class ThreadedStorage:
         on_failure: OnFailure,
         enter: Enter,
         start_worker: StartWorker,
+        clock: Callable[[], int],
     ) -> None:
-        """Create the adapter. Callbacks into the driver are run through `enter`."""
+        """Create the adapter. Callbacks into the driver are run through `enter`.
+
+        `clock` returns nanoseconds, and decides when a write also checks the disk.
+        """
+        self._clock = clock
         self.durations = DiskDurations()
         self._is_full = False
         # Set by the WAL thread if the write in flight failed for lack of space.
@@ -199,13 +204,13 @@ class ThreadedStorage:
             self._is_refused = True
             self._make_room()
             return
-        ended = time.perf_counter()
-        if ended >= self._next_check:
-            self._next_check = ended + WRITE_CHECK_SECONDS
+        ended, now = time.perf_counter(), self._clock() / 1e9
+        if now >= self._next_check:
+            self._next_check = now + WRITE_CHECK_SECONDS
             self._disk.check_location()
         self.durations.add_write(ended - started)
         self.durations.written_bytes += sum([len(entry.data) for entry in write.entries])
-        if self._disk.wants_room and (ended >= self._next_look or self._disk.is_short):
+        if self._disk.wants_room and (now >= self._next_look or self._disk.is_short):
             self._wal_thread.submit(self._make_room, self._room_known)
 
     def _schedule_check(self) -> None:
@@ -220,7 +225,7 @@ class ThreadedStorage:
 
     def _make_room(self) -> None:
         self._lacks_room = not self._disk.make_room()
-        self._next_look = time.perf_counter() + ROOM_SECONDS
+        self._next_look = self._clock() / 1e9 + ROOM_SECONDS
 
     def _end(self, write: Write, done: Job) -> None:
         if not self._is_refused:

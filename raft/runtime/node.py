@@ -93,7 +93,9 @@ class Node:
         for lagging followers.
         """
         self._loop = asyncio.get_running_loop()
-        self._storage = ThreadedStorage(disk, self._loop, self._fail, self._enter, start_worker)
+        self._storage = ThreadedStorage(
+            disk, self._loop, self._fail, self._enter, start_worker, clock
+        )
         # Callers may read the core, but must not modify it.
         self.core = Core(
             config,

@@ -165,6 +165,8 @@ class Listeners:
         )
         for url in urls:
             log.info("listening for peers on %s", url)
+        # Start this listener even if it has no ports, because of `connect_client`.
+        await self._clients.start()
         for listener, sockets in (self._clients, ports.clients), (self._metrics, ports.metrics):
             await serve(listener, sockets, certificates)
         for url in config.listen_client_urls:
@@ -189,6 +191,9 @@ class Listeners:
             text = "securely" if is_secure(url) else "insecurely; this is strongly discouraged!"
             fields = {"traffic": "grpc+http", "address": url.partition("://")[2]}
             log.info("serving client traffic %s", text, extra={"fields": fields})
+
+    def connect_client(self) -> asyncio.Protocol:
+        return cast(asyncio.Protocol, self._clients.connect())
 
     def disconnect(self) -> None:
         """Close all client connections, but keep accepting new ones."""

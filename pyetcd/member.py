@@ -119,6 +119,8 @@ class Environment(NamedTuple):
     on_first_start: Callable[[], None] = lambda: None
     # Returns the machine's memory, or None to ignore it. Used only together with `memory_limit`.
     machine_memory: Callable[[], int | None] = lambda: None
+    # Returns the seconds by which work is divided into time slices.
+    work_clock: Callable[[], float] = time.perf_counter
 
 
 PRODUCTION: Final = Environment()
@@ -194,6 +196,7 @@ class RunningMember:
             first_request=environment.rng.getrandbits(48),
             on_removed=lambda: self._leave(on_removed),
         )
+        self.server.scheduler.clock = self.server.applier.clock = environment.work_clock
         self._v3 = v3
         self._succession: SuccessionWatch | None = None
         if config.initial_cluster_state == AUTO:
@@ -372,6 +375,10 @@ class RunningMember:
     def is_superseded(self) -> bool:
         """Whether this member was removed and replaced by another one at the same URLs."""
         return self._succession is not None and self._succession.is_superseded
+
+    def connect_client(self) -> asyncio.Protocol:
+        """Return the member's end of a new client connection that has no socket."""
+        return self._listeners.connect_client()
 
     def _leave(self, on_removed: Callable[[], None]) -> None:
         if self._succession is None:

@@ -15,7 +15,8 @@ exchange raw bytes with the members and check every response.
     network/                     TCP, HTTP/1.1 and HTTP/2 between clients and members
     verdicts.py                  checks the health verdict under known faults
     coordination/                a separate run for locks, leases and watches
-    machine.py                   a complete member, for the next two
+    machine.py                   a complete member, with `raft.Node` and the real transport
+    machine_clients.py           runs the v3 clients on such members, for the next two
     links/                       a separate run for broken links
     bootstrap/                   a separate run for lost and damaged disks
 """

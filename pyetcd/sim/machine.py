@@ -186,6 +186,8 @@ class Machine:
             files=None if self._has_real_files else cast(raft.MemoryFiles, process.files),
             clock=lambda: int((loop.time() + self.monotonic_offset) * 1e9),
             wall_clock=lambda: int((1.8e9 + loop.time() + self.wall_offset) * 1e9),
+            # With real timings, a seed would not determine the run.
+            work_clock=loop.time,
             states=self._note_state,
             peer_network=host,
             bootstrap_network=bootstrap.Network(

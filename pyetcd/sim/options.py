@@ -31,6 +31,8 @@ class Load:
     strict_reconfig_check: bool = False
     # The number of v3 clients. Each even-numbered client comes with two watchers and a downloader.
     v3_clients: int = 0
+    # Whether some v3 clients use the JSON gateway instead of gRPC
+    json_clients: bool = True
     # The minimum size of the values that v3 clients write
     value_bytes: int = 0
     # Whether v3 clients have slow links and small windows, and stall or disconnect at any point

@@ -9,7 +9,7 @@ import pytest
 from raft.lab import mutants
 from raft.lab.mutants import find_mutants
 from raft.lab.mutants.mutant import find_failure
-from tests.mutants import clients, coordination, v2, v3
+from tests.mutants import clients, coordination, machines, v2, v3
 from tests.mutants.simulations import SIMULATIONS
 
 MUTANTS: Final = (
@@ -18,6 +18,7 @@ MUTANTS: Final = (
     | find_mutants(v3)
     | find_mutants(clients)
     | find_mutants(coordination)
+    | find_mutants(machines)
 )
 # The CPU time for each bug.
 SECONDS: Final = 120

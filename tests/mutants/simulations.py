@@ -1,12 +1,18 @@
 """The simulations that must notice the mutants, by their commands."""
 
+from collections import Counter
+from collections.abc import Callable
+from pathlib import Path
+from random import Random
+from tempfile import TemporaryDirectory
 from typing import Final
 
-from pyetcd.sim import draw_world, simulate_world
+from pyetcd.sim import bootstrap, draw_world, links, simulate_world
 from pyetcd.sim.coordination import simulate_scenario
 from pyetcd.sim.coordination.scenario import draw_leases, draw_locks, draw_services, draw_watches
 from pyetcd.sim.options import draw_bad_clients, draw_permissions
 from raft.lab.mutants import mutant
+from raft.sim import Options, Outcome, Say, Verdict
 
 PYETCD: Final = "pyetcd.sim"
 BAD_CLIENTS: Final = "pyetcd.sim --bad-clients"
@@ -15,6 +21,35 @@ LOCKS: Final = "pyetcd.sim.coordination --locks"
 SERVICES: Final = "pyetcd.sim.coordination --services"
 LEASES: Final = "pyetcd.sim.coordination --leases"
 WATCHES: Final = "pyetcd.sim.coordination --watches"
+LINKS: Final = "pyetcd.sim.links"
+BOOTSTRAP: Final = "pyetcd.sim.bootstrap"
+
+
+def _check_links(seed: int) -> None:
+    # Three members are enough for a relay, and cost half as much as five.
+    cases = [case for case in links.all_cases() if case.size == 3]
+    links.check(Random(seed).choice(cases), seed)
+
+
+def _check_bootstrap(seed: int) -> None:
+    with TemporaryDirectory() as directory:
+        bootstrap.simulate(seed, Path(directory))
+
+
+def _with_outcome(check: Callable[[int], None]) -> mutant.Simulate:
+    """Adapt a simulation that raises AssertionError instead of returning an outcome."""
+
+    def simulate(seed: int, say: Say | None = None) -> Outcome:
+        verdict, problem = Verdict.PASSED, ""
+        try:
+            check(seed)
+        except AssertionError as error:
+            verdict, problem = Verdict.UNSAFE, str(error)
+        return Outcome(Options(seed), verdict, problem, "", 0, Counter(), 0)
+
+    return simulate
+
+
 SIMULATIONS: Final[dict[str, mutant.Simulate]] = {
     **mutant.SIMULATIONS,
     PYETCD: lambda seed, say=None: simulate_world(draw_world(seed), say),
@@ -24,4 +59,6 @@ SIMULATIONS: Final[dict[str, mutant.Simulate]] = {
     SERVICES: lambda seed, say=None: simulate_scenario(draw_services(seed), say),
     LEASES: lambda seed, say=None: simulate_scenario(draw_leases(seed), say),
     WATCHES: lambda seed, say=None: simulate_scenario(draw_watches(seed), say),
+    LINKS: _with_outcome(_check_links),
+    BOOTSTRAP: _with_outcome(_check_bootstrap),
 }

@@ -1,7 +1,7 @@
 """A random sequence of faults, after which every machine must be a voter with all the data.
 
 A disk is damaged only if a quorum of machines keeps its data, since no cluster could recover
-otherwise.
+otherwise. Meanwhile, `MachineClients` check that the original cluster's history is linearizable.
 """
 
 import asyncio
@@ -14,11 +14,13 @@ from typing import Final
 from pyetcd.bootstrap.succession import CONFLICT
 from pyetcd.sim.bootstrap.site import SPLIT_SECONDS, Site
 from pyetcd.sim.machine import Machine
+from pyetcd.sim.machine_clients import MEMBER_FLAGS, MachineClients
 from raft.testing.virtual_time import VirtualLoop, virtual_time
 
 log = logging.getLogger(__name__)
 
 _FAULTS: Final = 12
+_THINK_SECONDS: Final = 1.0
 
 
 @virtual_time
@@ -28,8 +30,16 @@ async def simulate(seed: int, directory: Path) -> Counter[str]:
     Raises AssertionError if a check fails.
     """
     async with Site(directory, 5 if seed % 3 == 0 else 3, seed) as site:
+        for machine in site.machines:
+            machine.flags = [*MEMBER_FLAGS]
+        # A second cluster has another history, so these clients stay away from it.
+        clients = MachineClients(
+            seed, site.original_cluster, site.counts, think_seconds=_THINK_SECONDS
+        )
         await (site.grow() if seed % 2 else site.settle())
         await Faults(site).run()
+        site.is_writing = False
+        await clients.finish()
         return site.counts
 
 

@@ -55,7 +55,9 @@ class Site:
         self._violations: list[str] = []
 
     async def __aenter__(self) -> Self:
-        self._loop.set_exception_handler(lambda _, context: self._violations.append(f"{context}"))
+        self._loop.set_exception_handler(
+            lambda _, context: self._violations.append(repr(context.get("exception", context)))
+        )
         self._client = asyncio.create_task(self._send_requests())
         return self
 
@@ -89,6 +91,14 @@ class Site:
         """Return whether `machine` is a voter in the original cluster and is ready to serve."""
         server = machine.server
         return machine.is_voter and server is not None and server.cluster_id == self.cluster_id
+
+    def original_cluster(self) -> list[Machine]:
+        """Return the machines that run a member of the original cluster, whether ready or not."""
+        return [
+            machine
+            for machine in self.machines
+            if machine.server is not None and machine.server.cluster_id == self.cluster_id
+        ]
 
     def isolate(self, *machines: Machine) -> None:
         """Cut `machines` off from the rest of the network."""

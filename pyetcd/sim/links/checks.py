@@ -1,6 +1,6 @@
 """Runs one case, and checks what its clients see.
 
-1. Linearizable reads see all acknowledged writes, and no write is applied twice.
+1. Clients that contend for a few keys see one linearizable history, and their watches miss nothing.
 2. If the case is writable, writes never pause for more than five election timeouts.
 3. After that time, the leader stays, and every member that reaches it serves every request.
 4. Any other member reports that it has no leader.
@@ -9,6 +9,7 @@
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from itertools import pairwise, permutations
@@ -19,6 +20,7 @@ from pyetcd.server.server import MemberServer
 from pyetcd.sim.links.cases import FULL, HUNG, SLOW, STALE, Case
 from pyetcd.sim.links.probes import LEASE_ID, Probe
 from pyetcd.sim.machine import Machine
+from pyetcd.sim.machine_clients import MEMBER_FLAGS, MachineClients
 from pyetcd.v3.machine.commands import GrantLease
 from raft.testing.computer import Computer
 from raft.testing.network import MemoryNetwork
@@ -33,17 +35,22 @@ _SLOW_WRITES: Final = 5
 # How long the checks of a lasting fault run. A stream that nothing replaces times out within it.
 _LASTING_SECONDS: Final = 4.0
 _REQUEST_SECONDS: Final = 0.5
+_THINK_SECONDS: Final = 0.25
 _FLAGS: Final = [
     "--initial-cluster-state=new",
     "--heartbeat-interval=100",
     "--snapshot-catchup-entries=20",
+    *MEMBER_FLAGS,
 ]
 
 
 @virtual_time
-async def check(case: Case, seed: int = 0) -> float:
-    """Return the longest pause in writes, or 0 if none is expected. Raises AssertionError."""
-    run = _Run(case, seed)
+async def check(case: Case, seed: int = 0, counts: Counter[str] | None = None) -> float:
+    """Return the longest pause in writes, or 0 if none is expected. Raises AssertionError.
+
+    The number of events of each kind is added to `counts`.
+    """
+    run = _Run(case, seed, Counter() if counts is None else counts)
     try:
         await run.start()
         if case.chaos_seed:
@@ -51,24 +58,33 @@ async def check(case: Case, seed: int = 0) -> float:
         await run.prepare()
         pause = await run.hold_fault()
         await run.repair()
+        await run.finish()
     finally:
         await run.stop()
     return pause
 
 
 class _Run:
-    def __init__(self, case: Case, seed: int) -> None:
+    def __init__(self, case: Case, seed: int, counts: Counter[str]) -> None:
         self._case = case
+        self._counts = counts
         self._loop = asyncio.get_running_loop()
         self._network = MemoryNetwork(seed)
-        self._acknowledged: set[bytes] = set()
         rng = Random(f"links {seed}")
         self._machines = [Machine(number, None, self._network, rng) for number in range(case.size)]
-        self._probes = [Probe(machine, self._acknowledged) for machine in self._machines]
+        self._clients = MachineClients(
+            seed, lambda: self._machines, counts, think_seconds=_THINK_SECONDS
+        )
+        self._history = self._clients.history
+        self._probes = [Probe(machine, self._history) for machine in self._machines]
         self._impaired = self._machines[case.impaired]
-        self._clients: asyncio.Task[None] | None = None
-        self._problems: list[object] = []
-        self._loop.set_exception_handler(lambda _, context: self._problems.append(context))
+        self._probing = asyncio.create_task(self._send_requests())
+        self._errors: list[BaseException] = []
+        self._loop.set_exception_handler(
+            lambda _, context: self._errors.append(
+                context.get("exception") or RuntimeError(context)
+            )
+        )
 
     async def start(self) -> None:
         for machine in self._machines:
@@ -76,15 +92,18 @@ class _Run:
             machine.start()
         await self._wait(lambda: all(machine.is_voter for machine in self._machines), "start")
         _server(self._machines[0]).propose(GrantLease(LEASE_ID, 3600), lambda _: None)
-        self._clients = asyncio.create_task(self._send_requests())
+
+    async def finish(self) -> None:
+        self._probing.cancel()
+        await self._clients.finish()
 
     async def stop(self) -> None:
-        if self._clients is not None:
-            self._clients.cancel()
+        self._probing.cancel()
         for machine in self._machines:
             await machine.kill()
-            assert not machine.errors, f"member {machine.number} has failed: {machine.errors[0]!r}"
-        assert not self._problems, self._problems[0]
+        errors = [error for machine in self._machines for error in machine.errors] + self._errors
+        if errors:
+            raise AssertionError(f"{type(errors[0]).__name__}: {errors[0]}") from errors[0]
 
     async def cause_chaos(self, rng: Random) -> None:
         """Let links fail, flap and heal at random, while members crash and restart."""
@@ -126,7 +145,7 @@ class _Run:
         settled_at, leader = self._loop.time(), self._leader()
         term = _server(leader).term if leader else 0
         await asyncio.sleep(_LASTING_SECONDS / 2)
-        asked_until, expected = self._loop.time(), set(self._acknowledged)
+        asked_until, expected = self._loop.time(), self._history.answered_revision
         await asyncio.sleep(_LASTING_SECONDS / 2 + slack / 2)
 
         current = self._leader()
@@ -154,12 +173,9 @@ class _Run:
         self._impaired.computer.disk.is_full = False
         self._impaired.computer.write_seconds = Computer.write_seconds
         await self._wait(self._is_direct, "return to direct links")
-        expected, repaired_at = set(self._acknowledged), self._loop.time()
-        for number, probe in enumerate(self._probes):
+        repaired_at = self._loop.time()
+        for probe in self._probes:
             await self._wait(partial(self._has_served, probe, repaired_at), "serve again")
-            versions = probe.versions()
-            assert expected <= versions.keys(), f"member {number} has lost writes"
-            assert set(versions.values()) == {1}, f"member {number} applied a write twice"
 
     def _impair(self, hung_seconds: float) -> None:
         computer, condition = self._impaired.computer, self._case.condition
@@ -168,12 +184,14 @@ class _Run:
         elif condition == FULL:
             computer.disk.is_full = True
 
-    def _check_served(self, number: int, start: float, end: float, keys: set[bytes]) -> None:
+    def _check_served(self, number: int, start: float, end: float, revision: int) -> None:
         probe = self._probes[number]
         for request in probe.requests:
             is_served = request.served_at is not None or not start <= request.sent_at <= end
             assert is_served, f"member {number} has not served a {request.kind}"
-        assert keys <= probe.versions().keys(), f"watches on member {number} are stuck"
+        assert probe.machine.state.store.revision >= revision, (
+            f"watches on member {number} are stuck"
+        )
 
     def _has_served(self, probe: Probe, since: float) -> bool:
         served = (request for request in probe.requests if request.served_at is not None)
@@ -206,17 +224,41 @@ class _Run:
             assert self._loop.time() < deadline, f"the members do not {what}"
             await asyncio.sleep(0.1)
 
-    def _value(self) -> bytes:
-        """Return the next value to write, which is large while a full disk has space reserved."""
+    def _value_bytes(self) -> int:
+        """Return the next value's size, which is large while a full disk has space reserved."""
         impaired = self._impaired
         is_filling = impaired.computer.disk.is_full and not _server(impaired).node.core.disk_full
-        return bytes(8 * 1024 if is_filling else 0)
+        return 8 * 1024 if is_filling else 0
 
     async def _send_requests(self) -> None:
         while True:
             for probe in self._probes:
                 await asyncio.sleep(_REQUEST_SECONDS / len(self._probes))
-                probe.send_requests(self._value())
+                if probe.machine.is_voter:
+                    probe.send_requests(self._value_bytes(), self._detour_counter(probe.machine))
+
+    def _detour_counter(self, machine: Machine) -> Callable[[], None]:
+        """Return a function that counts how a write, sent now, has got past a cut link."""
+        server = _server(machine)
+        leader_id, term = server.leader, server.term
+        leaders = [
+            other.number
+            for other in self._machines
+            if other.server and other.server.member_id == leader_id
+        ]
+
+        def is_cut() -> bool:
+            return any(self._network.is_blocked(machine.number, leader) for leader in leaders)
+
+        was_cut, was_relayed = is_cut(), bool(server.transport.relay_to(leader_id))
+
+        def count() -> None:
+            # Within a term, a member forwards a proposal only once. If that was on the cut link,
+            # the transport has resent it.
+            if was_cut and is_cut() and server.term == term:
+                self._counts["proposals relayed" if was_relayed else "proposals resent"] += 1
+
+        return count
 
 
 def _server(machine: Machine) -> MemberServer:

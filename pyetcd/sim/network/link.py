@@ -5,9 +5,9 @@ from collections import deque
 from collections.abc import Callable
 from functools import partial
 from types import SimpleNamespace
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
-from raft.sim import SECOND, Process, World
+from raft.sim import SECOND, World
 
 # A fake TLS context, so that members identify v3 clients by their certificate's common name
 _CONTEXT: Final = SimpleNamespace(names_users=True)
@@ -26,6 +26,18 @@ class Capacity(NamedTuple):
 
 
 UNLIMITED: Final = Capacity()
+
+
+class Process(Protocol):
+    """The process of a member, such as a `raft.sim.Process`."""
+
+    server_id: int
+
+    @property
+    def ended(self) -> bool: ...
+
+    def later(self, delay: int, action: Callable[[], None]) -> None:
+        """Run `action` in the process after `delay` microseconds."""
 
 
 class _Pipe:

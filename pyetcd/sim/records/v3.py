@@ -55,8 +55,19 @@ class V3History:
     `contents[r]` the key-value pairs that exist after it.
     """
 
-    def __init__(self, world: World, revision: int = 1, contents: Iterable[KeyValue] = ()) -> None:
-        """Start the history at `revision`, at which the store holds exactly `contents`."""
+    def __init__(
+        self,
+        world: World,
+        revision: int = 1,
+        contents: Iterable[KeyValue] = (),
+        *,
+        retained_revisions: int = 0,
+    ) -> None:
+        """Start the history at `revision`, at which the store holds exactly `contents`.
+
+        If `retained_revisions` is not 0, the members compact automatically, and keep this many.
+        """
+        self.retained_revisions = retained_revisions
         self.first_revision = revision
         self.revision = revision
         # The key and the encoded event of each change, by revision
@@ -64,7 +75,7 @@ class V3History:
         self.contents = {revision: {kv.key: kv for kv in contents}}
         # The highest revision in any linearizable response so far. Later requests must observe it.
         self.answered_revision = revision
-        # The highest revision that any client has asked to compact
+        # The highest revision that a client has asked to compact, or that the members may compact
         self.compact_revision = 0
         self.leases: dict[int, V3Lease] = {}
         self.rights = V3Rights()
@@ -101,6 +112,8 @@ class V3History:
                 self._append(revision, changes)
                 self.changes[revision] = encoded
                 self.revision = revision
+                if self.retained_revisions:
+                    self.compact_revision = max(0, revision - self.retained_revisions)
                 for check in self._waiting.pop(revision, ()):
                     check()
             else:

@@ -11,11 +11,10 @@ from functools import partial
 from typing import Any, Final
 
 from pyetcd.sim.actor import Actor
-from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.network.link import Capacity, do_nothing
 from pyetcd.sim.records.v3 import V3History, kv_of
 from pyetcd.sim.v2.auth_admin import ROOT
-from pyetcd.sim.v3.member_channel import Dialect, MemberChannel, Profile
+from pyetcd.sim.v3.member_channel import Dialect, Member, MemberChannel, Profile
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.lease import LeaseGrantRequest
@@ -67,7 +66,7 @@ class Bystanders:
         self,
         world: World,
         history: V3History,
-        find: Callable[[], SimulatedMember | None],
+        find: Callable[[], Member | None],
         greedy_streams: int,
         slow_uploads: int,
     ) -> None:

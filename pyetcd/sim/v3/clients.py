@@ -99,7 +99,10 @@ class V3Client(Actor):
         often = (self._swap, self._swap, self._put_two, self._read, self._read_here)
         with_lease = (self._renew, self._renew, self._put_leased, self._put_leased, self._revoke)
         leases = (self._grant, *map(self._with_lease, with_lease))
-        return rng.choice((*often, *often, *often, *leases, self._compact))
+        actions = [*often, *often, *often, *leases]
+        if not self._history.retained_revisions:
+            actions.append(self._compact)
+        return rng.choice(actions)
 
     def _ask(self, name: str, request: Message, on_answer: OnAnswer) -> None:
         """Send a request, and call `on_answer` only if its outcome is known."""

@@ -6,7 +6,6 @@ from itertools import count
 from typing import Final
 
 from pyetcd.sim.actor import Actor
-from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.options import Load
 from pyetcd.sim.records.v3 import V3History
 from pyetcd.sim.records.v3_rights import PRIVATE, USER
@@ -14,6 +13,7 @@ from pyetcd.sim.v2.auth_admin import ROOT
 from pyetcd.sim.v3.bystanders import Bystanders
 from pyetcd.sim.v3.clients import V3Client
 from pyetcd.sim.v3.downloads import V3Downloader
+from pyetcd.sim.v3.member_channel import Member
 from pyetcd.sim.v3.process import ClientProcess
 from pyetcd.sim.v3.users import V3Admin, V3User
 from pyetcd.sim.v3.watchers import EVERYTHING, RANGES, KeyRange, V3Watcher
@@ -32,7 +32,7 @@ class V3Load:
         world: World,
         load: Load,
         history: V3History,
-        find: Callable[[], SimulatedMember | None],
+        find: Callable[[], Member | None],
     ) -> None:
         """Start the clients, which pick running members with `find`."""
         self._history = history

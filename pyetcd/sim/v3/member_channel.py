@@ -6,11 +6,10 @@ from dataclasses import dataclass
 from enum import Enum
 from functools import partial
 from itertools import count
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, Protocol
 
-from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.network.http2_client import LOST, Http2Client
-from pyetcd.sim.network.link import Capacity, Link, do_nothing
+from pyetcd.sim.network.link import Capacity, Link, Process, do_nothing
 from pyetcd.sim.network.wire import Call, json_request
 from pyetcd.sim.v3.channel import MAX_ATTEMPTS, RETRY_US, OnAnswer, is_retried
 from pyetcd.sim.v3.protocols import METHODS, NO_RESPONSE, GrpcRpc, JsonRpc, OnEnd, OnMessage
@@ -51,15 +50,25 @@ class Profile(NamedTuple):
     patience_us: int
 
 
+class Member(Protocol):
+    """A member that accepts simulated connections, such as a `SimulatedMember`."""
+
+    @property
+    def process(self) -> Process: ...
+
+    def accept(self, link: Link) -> None: ...
+
+    def open(self, call: Call, data: bytes) -> None:
+        """Accept `call`, and send the HTTP/1.1 request `data` over it."""
+
+
 class MemberChannel:
     """A client's channel to one member.
 
     Its calls either share one HTTP/2 connection or each use their own HTTP/1.1 connection.
     """
 
-    def __init__(
-        self, world: World, clock: Clock, member: SimulatedMember, profile: Profile
-    ) -> None:
+    def __init__(self, world: World, clock: Clock, member: Member, profile: Profile) -> None:
         """Create a channel whose deadlines and retries run on the client's `clock`."""
         self.member = member
         self._world = world

@@ -6,10 +6,9 @@ from functools import partial
 from typing import Final
 
 from pyetcd.http.frames import DEFAULT_WINDOW
-from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.network.link import UNLIMITED, Capacity, Link
 from pyetcd.sim.options import Load
-from pyetcd.sim.v3.member_channel import Dialect, MemberChannel, Profile
+from pyetcd.sim.v3.member_channel import Dialect, Member, MemberChannel, Profile
 from raft.sim import MILLISECOND, SECOND, Clock, World
 
 # The mean interval between faults
@@ -53,7 +52,7 @@ class ClientProcess:
         world: World,
         name: str,
         load: Load,
-        find: Callable[[], SimulatedMember | None],
+        find: Callable[[], Member | None],
         user: str,
         stall_seconds: float = 0.0,
     ) -> None:
@@ -69,8 +68,8 @@ class ClientProcess:
         self._find = find
         self._long_stall_us = round(stall_seconds * SECOND)
         self._profile = self._draw_profile(load, user)
-        self._channels: dict[SimulatedMember, MemberChannel] = {}
-        self._current: SimulatedMember | None = None
+        self._channels: dict[Member, MemberChannel] = {}
+        self._current: Member | None = None
         self._has_faults = load.bad_clients
         self.is_stalled = False
         self._plan_fault()
@@ -87,9 +86,10 @@ class ClientProcess:
                 buffer_bytes=choice((small, 10 * small, 1 << 16)),
             )
             window = choice((small, small, 5 * small, DEFAULT_WINDOW, 1 << 24))
+        dialects = (Dialect.GRPC, Dialect.GRPC, Dialect.GRPC, Dialect.JSON, Dialect.JSON_HTTP2)
         return Profile(
             user,
-            choice((Dialect.GRPC, Dialect.GRPC, Dialect.GRPC, Dialect.JSON, Dialect.JSON_HTTP2)),
+            choice(dialects) if load.json_clients else Dialect.GRPC,
             self._random.randrange(3 * MILLISECOND),
             capacity,
             window,

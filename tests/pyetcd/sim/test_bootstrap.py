@@ -49,6 +49,8 @@ async def stays_unavailable(site: Site, *machines: Machine) -> bool:
 def test_random_faults_lose_nothing_and_end_with_all_members(tmp_path: Path, seed: int) -> None:
     counts: Counter[str] = simulate(seed, tmp_path)
     assert counts["writes acknowledged"] > 20
+    assert counts["v3 requests answered"] > 20
+    assert counts["automatic compactions"] > 0
 
 
 # ------------------------------------------------------------------------------ why it is safe
@@ -397,6 +399,19 @@ async def test_sole_member_exits_if_its_data_is_damaged(tmp_path: Path) -> None:
         await machine.damage()
         assert await stays_unavailable(site, machine)
         assert isinstance(machine.errors[0], raft.CorruptRecord)
+
+
+@virtual_time
+async def test_deleted_directory_is_noticed_in_virtual_time(tmp_path: Path) -> None:
+    """If real time decided when a member notices, a seed would not determine the run."""
+    async with Site(tmp_path, 1) as site:
+        await site.settle()
+        (machine,) = site.machines
+        await asyncio.sleep(1.6)  # between two writes, and well before the next idle check
+        shutil.rmtree(machine.directory)
+        written = site.counts["writes acknowledged"]
+        assert await site.wait(lambda: machine.errors, 2)
+        assert site.counts["writes acknowledged"] == written
 
 
 @virtual_time

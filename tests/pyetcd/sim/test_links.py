@@ -8,6 +8,7 @@ import pytest
 from pyetcd.server.server import MemberServer
 from pyetcd.sim.links import Case, all_cases, check
 from pyetcd.sim.links.cases import FULL, HUNG, SLOW, STALE
+from pyetcd.sim.links.checks import PROMISED_SECONDS
 from raft.transport.resend import RESENT, Tallies
 from raft.transport.route import Route
 
@@ -26,7 +27,6 @@ CHAIN = both_ways(*(pair for pair in combinations(range(5), 2) if pair[1] - pair
 @pytest.mark.parametrize(
     "case",
     [
-        CUT_LINK,
         CUT_LINK._replace(condition=HUNG, impaired=0),
         CUT_LINK._replace(condition=HUNG, impaired=1),
         CUT_LINK._replace(condition=FULL, impaired=1),
@@ -40,6 +40,16 @@ CHAIN = both_ways(*(pair for pair in combinations(range(5), 2) if pair[1] - pair
 )
 def test_clients_are_served_or_get_a_no_leader_error(case: Case) -> None:
     assert 0 < check(case) <= 16
+
+
+def test_history_is_checked_while_members_relay_resend_and_compact() -> None:
+    counts: Counter[str] = Counter()
+    assert 0 < check(CUT_LINK, counts=counts) <= PROMISED_SECONDS
+    assert counts["proposals relayed"] > 0
+    assert counts["proposals resent"] > 0
+    assert counts["automatic compactions"] > 0
+    assert counts["v3 requests answered"] > 100
+    assert counts["v3 events received"] > 100
 
 
 def test_cases_cover_all_patterns() -> None:
@@ -70,5 +80,5 @@ def test_checks_fail_if_resent_proposals_are_not_recognized(monkeypatch) -> None
         return frame[17:] if frame[0] == RESENT else frame
 
     monkeypatch.setattr(Tallies, "accept", accept_everything)
-    with pytest.raises(AssertionError, match="applied a write twice"):
+    with pytest.raises(AssertionError, match="was applied twice"):
         check(CUT_LINK)

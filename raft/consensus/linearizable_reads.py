@@ -32,9 +32,9 @@ def is_confirmed_by_request(configuration: Configuration, own_id: int, requester
       and in a joint configuration it requires a majority of both the old and the new voters.
     - In a leadership transfer, servers enter the new term before they vote, as in any election.
       From then on, they send this leader no request in its term.
-    - A delayed or repeated request says nothing about later reads, but it only confirms those of
-      its own context, which had all begun when it was first sent. Contexts are never reused, and a
-      request never counts towards anyone else's reads.
+    - A delayed or repeated request says nothing about later reads, but it only confirms those
+      that had begun when it was first sent. Contexts are never reused, and a request never counts
+      towards anyone else's reads.
     - Older releases send the same request under the same rules, and accept the same response.
     """
     return requester != own_id and has_quorum(configuration, (own_id, requester))

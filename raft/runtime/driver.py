@@ -48,7 +48,8 @@ class Driver:
       1. At most one `Write` is in flight, and at most one local snapshot is being saved.
       2. The state machine has applied exactly the entries up to `core.applied_index`.
       3. A read is served only once the log has been applied up to the read index that the leader
-         confirmed. Each request to the leader has a new context (request ID).
+         confirmed for a request sent after the read began. Each request has a new, higher context
+         (request ID).
     """
 
     def __init__(
@@ -87,8 +88,9 @@ class Driver:
         self._unapplied: list[Entry] = []
         # Reads that have not been sent to a leader yet.
         self._new_reads: list[ReadDone] = []
-        # Reads in flight, by context, with the number of ticks until the next retry.
-        self._asked_reads: dict[int, tuple[list[ReadDone], int]] = {}
+        # Unconfirmed requests by ascending context, each with the reads that it was the first for.
+        self._asked_reads: dict[int, list[ReadDone]] = {}
+        self._ticks_since_request = 0
         # Confirmed reads, each waiting for its read index to be applied.
         self._confirmed_reads: list[tuple[int, list[ReadDone]]] = []
         # The local snapshot that is being written, if any.
@@ -107,8 +109,8 @@ class Driver:
 
     def tick(self) -> None:
         self.core.tick()
-        if self._asked_reads:
-            self._age_reads()
+        if any(self._asked_reads.values()):
+            self._ticks_since_request += 1
 
     def step(self, envelopes: list[Envelope]) -> None:
         step = self.core.step
@@ -172,7 +174,9 @@ class Driver:
         """
         core = self.core
         while True:
-            if self._new_reads and core.leader:
+            # Repeat an unconfirmed request, because it or its response may have been lost.
+            is_due = self._ticks_since_request >= self._read_retry_ticks
+            if (self._new_reads or is_due) and core.leader:
                 self._ask_reads()
             if not core.has_ready():
                 break
@@ -205,11 +209,9 @@ class Driver:
         if ready.committed:
             self._apply(ready.committed)
         for context, read_index in ready.reads:
-            # An unknown context belongs to a request that has since been retried. Ignore the
-            # response, because it may come from a deposed leader (thesis 6.4).
-            asked = self._asked_reads.pop(context, None)
-            if asked is not None:
-                self._confirmed_reads.append((read_index, asked[0]))
+            # An unknown context is confirmed already, or dates from before a restart.
+            if context in self._asked_reads:
+                self._confirm_reads(context, read_index)
         for rejected in ready.rejected:
             self._machine.reject(rejected)
 
@@ -365,16 +367,21 @@ class Driver:
         self._next_context += 1
         # This cannot raise ProposalDropped, because there is a leader.
         self.core.read_index(context)
-        self._asked_reads[context] = (reads, self._read_retry_ticks)
+        self._asked_reads[context] = reads
+        self._ticks_since_request = 0
 
-    def _age_reads(self) -> None:
-        """Retry unconfirmed reads, because the request or the response may have been lost."""
-        for context, (reads, ticks_left) in list(self._asked_reads.items()):
-            if ticks_left > 1:
-                self._asked_reads[context] = (reads, ticks_left - 1)
-            else:
-                del self._asked_reads[context]
-                self._new_reads.extend(reads)
+    def _confirm_reads(self, context: int, read_index: int) -> None:
+        """Confirm the reads that had begun when the request with this context was sent.
+
+        The response counts even if the request has been repeated since. Otherwise, no read would
+        complete while a round trip takes longer than the retry interval.
+        """
+        for asked in list(self._asked_reads):
+            if asked > context:
+                break
+            reads = self._asked_reads.pop(asked)
+            if reads:
+                self._confirmed_reads.append((read_index, reads))
 
     def _serve_reads(self) -> None:
         applied_index = self.core.applied_index

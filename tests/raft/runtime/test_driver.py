@@ -248,16 +248,27 @@ def test_read_without_response_is_retried_with_new_context():
     assert served == [1]
 
 
-def test_late_response_to_retried_read_is_ignored():
+def test_late_response_confirms_only_the_reads_that_began_before_its_request():
     world = World(1, 2, 3).follow()
-    served = ask(world)
+    earlier = ask(world)
+    world.tick(RETRY_TICKS)
+    later = ask(world)
+    world.receive(2, ReadIndexResponse(FIRST_CONTEXT + 17, 1))
+    assert earlier == []
+    for context in FIRST_CONTEXT, FIRST_CONTEXT, FIRST_CONTEXT + 1:
+        world.receive(2, ReadIndexResponse(context, 1))
+        assert (earlier, later) == ([1], [])
+    world.receive(2, ReadIndexResponse(FIRST_CONTEXT + 2, 1))
+    assert (earlier, later) == ([1], [1])
+
+
+def test_retries_stop_once_all_reads_are_confirmed():
+    world = World(1, 2, 3).follow()
+    ask(world)
     world.tick(RETRY_TICKS)
     world.receive(2, ReadIndexResponse(FIRST_CONTEXT, 1))
-    world.receive(2, ReadIndexResponse(FIRST_CONTEXT + 17, 1))
-    assert served == []
-    world.receive(2, ReadIndexResponse(FIRST_CONTEXT + 1, 1))
-    world.receive(2, ReadIndexResponse(FIRST_CONTEXT + 1, 1))
-    assert served == [1]
+    world.tick(RETRY_TICKS)
+    assert len(world.sent(ReadIndex)) == 2
 
 
 def test_read_without_leader_waits_for_one():

@@ -160,6 +160,7 @@ COMPILED = {
         "pyetcd/server/requests/request_ids.py",
         "pyetcd/server/requests/proposals.py",
         "pyetcd/server/expiry.py",
+        "pyetcd/server/serving.py",
         "pyetcd/server/server.py",
         "pyetcd/server/snapshots.py",
         "pyetcd/server/memory/budget.py",

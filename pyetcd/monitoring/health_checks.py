@@ -14,18 +14,18 @@ from pyetcd.errors import EtcdError, RaftInternal
 from pyetcd.http import TEXT_PLAIN, Fields, FormError, Request, error, read_form
 from pyetcd.monitoring.disk_probes import wait_for_disk
 from pyetcd.monitoring.metric import Metric, counter, counters, gauges
+from pyetcd.server import serving
 from pyetcd.server.server import MemberServer
 from raft import STALL_SECONDS
 
 # Returns the names of the active alarms, such as "NOSPACE".
 Alarms: TypeAlias = Callable[[], Collection[str]]
 
-_DISK_HANGS: Final = "the disk hangs"
-_NO_PROGRESS: Final = "too few members are writing to their disks to form a quorum"
-
 _READ: Final = "linearizable_read"
 _LIVENESS: Final = ("serializable_read",)
 _READINESS: Final = ("data_corruption", "serializable_read", _READ, "non_learner")
+# The check that each reason fails, unless that is `_READ`
+_CHECK_OF: Final = {serving.FAILED: "serializable_read", serving.LEARNER: "non_learner"}
 # The checks that each path runs
 CHECKS: Final = {
     "/livez": _LIVENESS,
@@ -69,7 +69,7 @@ class HealthChecks:
         The query parameter `exclude` names alarms to ignore. `serializable=true`, which liveness
         probes use, skips the checks of the disks and the quorum.
         """
-        server, core = self._server, self._server.node.core
+        server = self._server
         fields = _query_fields(request)
         excluded = fields.get(b"exclude", [])
         active = [name for name in self._alarms() if name.encode() not in excluded]
@@ -78,24 +78,14 @@ class HealthChecks:
             server.node.probe_disks()
         if active:
             self._answer_health(request, f"ALARM {active[0]}")
-        elif server.failure:
-            self._answer_health(request, server.failure)
         elif is_serializable:
-            self._answer_health(request)
-        elif core.disk_full:
-            self._answer_health(request, "no space left on the disk")
-        elif core.disk_stalled:
-            self._answer_health(request, _DISK_HANGS)
-        elif not server.is_ready:
-            self._answer_health(request, server.start_problem)
-        elif server.leader == 0:
-            self._answer_health(request, "RAFT NO LEADER")
-        elif not server.can_commit:
-            self._answer_health(request, _NO_PROGRESS)
+            self._answer_health(request, self._problem(serving.LIVENESS))
+        elif problem := self._problem(serving.HEALTH):
+            self._answer_health(request, problem)
         else:
 
             def answer_for_disk() -> None:
-                self._answer_health(request, _DISK_HANGS if core.disk_stalled else "")
+                self._answer_health(request, self._problem((serving.DISK_STALLED,)))
 
             def answer(refused: EtcdError | None) -> None:
                 if refused is None:
@@ -107,7 +97,16 @@ class HealthChecks:
             # As in etcd, this waits for up to the request timeout.
             server.read_index(answer)
 
-    def _answer_health(self, request: Request, reason: str = "") -> None:
+    def _problem(self, selection: tuple[str, ...]) -> str:
+        """Describe the first reason in `selection` that applies, or return "" if none does."""
+        reasons = self._server.reasons(selection)
+        if not reasons:
+            return ""
+        if reasons[0] == serving.NO_LEADER:
+            return "RAFT NO LEADER"  # as in etcd
+        return self._server.explain(reasons[0])
+
+    def _answer_health(self, request: Request, reason: str) -> None:
         """Respond to `/health`. An empty `reason` means healthy."""
         self._answers[not reason] += 1
         content = {"health": "false" if reason else "true", "reason": reason}
@@ -128,10 +127,11 @@ class HealthChecks:
         failures: dict[str, str] = {}
         if "CORRUPT" in self._alarms():
             failures["data_corruption"] = "alarm activated: CORRUPT"
-        if server.failure:
-            failures["serializable_read"] = server.failure
-        if server.is_learner:
-            failures["non_learner"] = "not supported for learner"
+        reasons = server.reasons(serving.READINESS)
+        failures |= {
+            _CHECK_OF[found]: server.explain(found) for found in _CHECK_OF.keys() & reasons
+        }
+        against_reads = [reason for reason in reasons if reason not in _CHECK_OF]
 
         def respond(refused: EtcdError | None) -> None:
             if refused is not None:
@@ -141,6 +141,9 @@ class HealthChecks:
                 self._results[kind, name, "error" if name in failures else "success"] += 1
             _respond(request, names, failures, is_verbose=b"verbose" in fields)
 
+        def refuse_read() -> None:
+            respond(RaftInternal(f"etcdserver: {server.explain(against_reads[0])}"))
+
         def read_if_disks_are_full(are_full: bool) -> None:
             if are_full:
                 # Members tend to fill up together, so failing would take them all out of their
@@ -149,21 +152,19 @@ class HealthChecks:
             else:
                 # A read needs no disk and would succeed even though disks hang, but probes expect
                 # this check to fail, as it does in etcd.
-                respond(RaftInternal(f"etcdserver: {_NO_PROGRESS}"))
+                refuse_read()
 
         if _READ in names:
             server.node.probe_disks()
         if _READ not in names:
             respond(None)
-        elif not server.is_ready:
-            respond(RaftInternal(f"etcdserver: {server.start_problem}"))
-        elif not server.leader:
-            # Fail immediately, because the probe would give up before `read_index` timed out.
-            respond(RaftInternal("etcdserver: no leader"))
-        elif not server.can_commit:
+        elif not against_reads:
+            server.read_index(respond)
+        elif against_reads == [serving.NO_PROGRESS]:
             server.check_full_disks(read_if_disks_are_full)
         else:
-            server.read_index(respond)
+            # Fail immediately, because the probe would give up before `read_index` timed out.
+            refuse_read()
 
 
 def _respond(

@@ -46,7 +46,11 @@ def server_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
         pending.failed,
     )
     yield from _process_metrics()
-    yield gauge("etcd_server_has_leader", "1 if a leader is reachable.", int(server.leader != 0))
+    yield gauge(
+        "etcd_server_has_leader",
+        "1 if a leader is reachable, and this member keeps up with it.",
+        int(server.leader != 0),
+    )
     yield gauge("etcd_server_is_leader", "1 if this member is the leader.", int(server.is_leader))
     yield counter(
         "pyetcd_server_replaced_members_total",

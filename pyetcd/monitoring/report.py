@@ -10,6 +10,7 @@ from pyetcd.monitoring.metric import Collect, Metric
 from pyetcd.monitoring.tolerance import observe_members
 from pyetcd.server.memory.budget import UNLIMITED
 from pyetcd.server.server import MemberServer
+from pyetcd.server.serving import BEHIND, FAILED, NO_LEADER, NO_PROGRESS, NOT_READY, REPORT
 from pyetcd.system.memory import anonymous_memory
 from pyetcd.version import VERSION
 from raft import STALL_SECONDS
@@ -34,9 +35,9 @@ class Report:
     leader: int = 0
     # Why the member is not serving clients, or "" if it is
     problem: str = ""
-    # `WORKING` if `MemberServer.can_commit`, else `STOPPED`; "" from release 1.2
+    # `STOPPED` without a leader that commits, else `WORKING`; "" from release 1.2
     writes: str = ""
-    # See `Core.is_far_behind`.
+    # Whether the member cannot keep up with its leader
     is_far_behind: bool = False
     # The IDs of the members in each state, as `tolerance.Members` defines them. `responsive` omits
     # the peers in `relayed`, so that earlier releases also treat their links as broken.
@@ -161,16 +162,18 @@ class Reporter:
         expiries = rows.get("pyetcd_certificate_expiry_timestamp_seconds", [])
         (certificate,), expiry = min(expiries, key=lambda row: row[1], default=(("",), 0))
         disk_seconds = server.node.disk_durations.write_seconds
+        reasons = server.reasons(REPORT)
+        problems = [reason for reason in reasons if reason in (FAILED, NOT_READY, BEHIND)]
         return Report(
             id=server.member_id,
             version=VERSION,
             now=now / 1e9,
             uptime=(now - server.started_at) / 1e9,
             term=server.term,
-            leader=server.leader,
-            problem=server.failure or ("" if server.is_ready else server.start_problem),
-            writes=WORKING if server.can_commit else STOPPED,
-            is_far_behind=core.is_far_behind,
+            leader=0 if NO_LEADER in reasons else core.leader,
+            problem=server.explain(problems[0]) if problems else "",
+            writes=STOPPED if NO_LEADER in reasons or NO_PROGRESS in reasons else WORKING,
+            is_far_behind=BEHIND in reasons,
             responsive=sorted(members.responsive - members.relays.keys()),
             full=sorted(members.full),
             stalled=sorted(members.stalled),

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from pyetcd.monitoring.metric import Metric, gauge
 from pyetcd.server.server import MemberServer
+from pyetcd.server.serving import COMMITS
 
 
 def is_quorum(voters: set[int], members: set[int]) -> bool:
@@ -77,7 +78,7 @@ def tolerance_metrics(server: MemberServer) -> Iterator[Metric]:
     ]
     tolerance = failure_tolerance(voters, working, broken)
     # The leader sees connections close before Raft misses the responses.
-    if not server.can_commit or (server.is_leader and not is_quorum(voters, working)):
+    if server.reasons(COMMITS) or (server.is_leader and not is_quorum(voters, working)):
         tolerance = -1
     yield gauge("pyetcd_server_voters", "Voting members of the cluster.", len(voters))
     yield gauge(

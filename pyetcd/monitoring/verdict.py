@@ -94,6 +94,7 @@ def judge(own: Report, members: Sequence[Observed]) -> Verdict:
     issues += _clock_issues(members)
     issues.sort(key=lambda issue: issue.severity != CRITICAL)
 
+    is_learner = any(member.is_learner for member in members if member.id == own.id)
     worst = issues[0].severity if issues else HEALTHY
     return Verdict(
         CRITICAL if quorum.tolerance < 0 else worst,
@@ -101,7 +102,7 @@ def judge(own: Report, members: Sequence[Observed]) -> Verdict:
         quorum.tolerance,
         issues,
         [*_facts(reports or [own], quorum.tolerance)],
-        writable=quorum.tolerance >= 0 and not newest.alarms,
+        writable=quorum.tolerance >= 0 and not (newest.alarms or own.problem or is_learner),
         links=quorum.links,
     )
 
@@ -110,7 +111,7 @@ def _summary(quorum: Quorum, own_name: str) -> str:
     if quorum.is_cut_off:
         return f"{own_name} cannot reach the leader, so writes through it have stopped."
     if quorum.is_far_behind:
-        return f"{own_name} is far behind the leader, so writes through it may time out."
+        return f"{own_name} is far behind the leader, so writes through it have stopped."
     voters, count, tolerance = len(quorum.voters), len(quorum.voters & quorum.up), quorum.tolerance
     up = f"{count} of {voters} members {'is' if count == 1 else 'are'} up"
     if count == voters:
@@ -146,7 +147,7 @@ def _cluster_issues(quorum: Quorum, own_name: str) -> Iterator[Issue]:
         yield Issue(CRITICAL, "no_leader", text, remedy, own_name)
     elif quorum.is_far_behind:
         text = f"{own_name} receives committed writes too late, or not at all."
-        remedy = "Use another member's endpoint, and check this member's disk and network."
+        remedy = "Use another member's endpoint, and check this member's disk, CPU and network."
         yield Issue(CRITICAL, "no_progress", text, remedy, own_name)
     elif not quorum.is_reachable:
         yield Issue(

@@ -19,8 +19,8 @@ code here is shared by all versions. The folders contain the parts from which `s
 
 The other modules define the commands (`commands`, `declarations`, `used_feature`), expire keys
 (`expiry`, `expiration_queue`), write snapshots (`snapshots`, `chunks`, `tables`), compare states
-(`consistency_check`) and count peer traffic (`traffic`). `memory_guard` and `permission_changes`
-work on top of a running server.
+(`consistency_check`), count peer traffic (`traffic`) and tell whether the member can serve
+(`serving`, `lag_check`). `memory_guard` and `permission_changes` work on top of a running server.
 
 Start reading at `server.py`.
 """

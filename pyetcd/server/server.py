@@ -2,7 +2,7 @@
 
 API handlers call `MemberServer`. `apply.py` produces results, and `requests/` matches them to
 requests. This module also publishes the member's name and reacts to membership changes. Other
-background work is in `startup/`, `expiry.py`, `snapshots.py` and
+background work is in `startup/`, `lag_check.py`, `expiry.py`, `snapshots.py` and
 `cluster/removal.py`. Everything runs on the event-loop thread.
 """
 
@@ -15,6 +15,7 @@ from pyetcd.config import AUTO, Config
 from pyetcd.errors import EtcdError, RaftInternal
 from pyetcd.parsers.urls import Urls
 from pyetcd.scheduler import Client, Scheduler
+from pyetcd.server import serving
 from pyetcd.server.apply import ApiState, Applier
 from pyetcd.server.cluster.membership import (
     MAX_REMOVED,
@@ -49,6 +50,7 @@ from pyetcd.server.commands import (
 from pyetcd.server.declarations import ANY_ALARM, NOSPACE
 from pyetcd.server.expiry import Expiry
 from pyetcd.server.interfaces import Peers, RaftNode, RaftObserver
+from pyetcd.server.lag_check import CHECK_SECONDS, LagCheck
 from pyetcd.server.leadership.leader_changes import LeaderChanges
 from pyetcd.server.leadership.leader_priority import LeaderPriority
 from pyetcd.server.memory.budget import StateBudget
@@ -140,6 +142,7 @@ class MemberServer:
             slow_seconds=config.slow_request_seconds,
             scheduler=self.scheduler,
             budget=self.budget,
+            reasons=self.reasons,
         )
         self.applier.clock = time.perf_counter
         self.applier.slow_seconds = config.slow_apply_seconds
@@ -149,6 +152,7 @@ class MemberServer:
         )
         # Set once this member is ready to serve clients.
         self.ready = self._readiness.opened
+        self._lag = LagCheck(member, self.node, config.election_milliseconds / 1000)
         self._expiry = Expiry(self.applier, self.pending, self.node)
         # Returns the cluster time in nanoseconds. It can pause in an idle cluster (`Expiry.now`).
         self.cluster_time = self._expiry.now
@@ -203,6 +207,14 @@ class MemberServer:
         self.applier.consistency_check.report = self._report_digest
         self._first_election.check()
         self._readiness.start(lambda: self.before_ready(self._publish))
+        self._check_lag()
+
+    def _check_lag(self) -> None:
+        if self._stopping:
+            return
+        self.call_later(CHECK_SECONDS, self._check_lag)
+        if self.is_ready:
+            self._lag.check(has_leader=not self.reasons((serving.NO_LEADER,)))
 
     async def transfer_leadership(self) -> None:
         """Prepare to stop by handing leadership to a follower, if this member is the leader.
@@ -268,23 +280,41 @@ class MemberServer:
         """The members, as of the last applied entry."""
         return self.applier.cluster
 
+    def reasons(self, selection: tuple[str, ...]) -> list[str]:
+        """Return the reasons in `selection` why this member cannot serve; see `serving.py`."""
+        core = self.node.core
+        found: list[str] = []
+        if self.failure:
+            found.append(serving.FAILED)
+        if not self._readiness.is_ready:
+            found.append(serving.NOT_READY)
+        if self.is_learner:
+            found.append(serving.LEARNER)
+        if core.disk_full:
+            found.append(serving.DISK_FULL)
+        if core.disk_stalled:
+            found.append(serving.DISK_STALLED)
+        if not self._is_reachable(core.leader):
+            found.append(serving.NO_LEADER)
+        elif self._lag.is_behind:
+            found.append(serving.BEHIND)
+        # Only this reason is too expensive to check for every request.
+        elif serving.NO_PROGRESS in selection and not core.can_commit:
+            found.append(serving.NO_PROGRESS)
+        return [reason for reason in selection if reason in found] if found else found
+
+    def explain(self, reason: str) -> str:
+        """Describe one of the current `reasons` for an operator."""
+        return {
+            serving.FAILED: self.failure,
+            serving.NOT_READY: self.start_problem,
+            serving.BEHIND: self._lag.problem,
+        }.get(reason) or serving.TEXTS[reason]
+
     @property
     def leader(self) -> int:
-        """The leader's ID, or 0 unless messages get through to it and back.
-
-        Raft keeps following a leader that it only hears, but this member cannot serve clients then.
-        """
-        leader = self.node.leadership.leader
-        return leader if self._is_reachable(leader) else 0
-
-    @property
-    def can_commit(self) -> bool:
-        """Whether writes through this member can commit, as far as the network and disks go.
-
-        That takes a reachable leader, and a quorum that makes its entries durable. The probes, the
-        failure tolerance metric and the health verdict all rely on this definition.
-        """
-        return self.leader != 0 and self.node.core.can_commit
+        """The leader's ID as clients are told it, which is 0 while they should fail over."""
+        return 0 if self.reasons(serving.LEADERLESS) else self.node.core.leader
 
     @property
     def is_leader(self) -> bool:
@@ -593,6 +623,8 @@ class MemberServer:
 
     def on_leadership(self, leadership: Leadership) -> None:
         self.traffic.on_leadership_changed()
+        if leadership.leader == self.member_id:
+            self._lag.on_leading()
         self.pending.on_leader_changed(leadership.leader)
         self.leaders.note(leadership.term, leadership.leader)
         self._readiness.on_leader(leadership.leader)

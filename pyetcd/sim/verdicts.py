@@ -212,7 +212,8 @@ class VerdictCheck:
         writers: set[int] = set()
         for _ in range(_WRITE_US // _STEP_US):
             for member in self._responding():
-                if member not in writers:
+                # The API of a learner rejects writes before it proposes them.
+                if member not in writers and not self._members[member].server.is_learner:
                     self._write(member, partial(writers.add, member))
             self._wait(_STEP_US)
             if len(writers) >= until:

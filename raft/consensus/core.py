@@ -181,6 +181,11 @@ class Core:
         return state.leader != 0 and state.can_commit and not is_overdue
 
     @property
+    def leader_can_commit(self) -> bool:
+        """What the leader's last heartbeat said about `can_commit`, regardless of this server."""
+        return self._state.can_commit
+
+    @property
     def is_far_behind(self) -> bool:
         """Whether committed entries reach this follower so late that its requests time out.
 

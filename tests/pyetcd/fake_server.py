@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 from pyetcd.parsers.urls import Urls
 from pyetcd.scheduler import Scheduler
+from pyetcd.server import serving
 from pyetcd.server.cluster.membership import Member, Membership
 from pyetcd.server.memory.budget import StateBudget
 from pyetcd.server.requests.waiters import Client, Done
@@ -53,7 +54,6 @@ class FakeCore:
     disk_full: bool = False
     disk_stalled: bool = False
     awaits_disk: bool = False
-    can_commit: bool = True
 
     def status(self) -> Status:
         return self.answer
@@ -81,10 +81,9 @@ class FakeServer:
     cluster_id: int = 0xC1
     leader: int = FIRST.id
     is_leader: bool = True
-    is_learner: bool = False
     is_ready: bool = True
-    start_problem: str = ""
-    failure: str = ""
+    # The reasons why it cannot serve
+    unable: tuple[str, ...] = ()
     # Tests call handlers five seconds later.
     leader_since: float = 100.0
     started_at: int = 1_453_748_462_000_000_000
@@ -108,9 +107,11 @@ class FakeServer:
         self.node = FakeNode(FakeCore(status))
         self.scheduler = Scheduler(self.call_later, float)
 
-    @property
-    def can_commit(self) -> bool:
-        return self.leader != 0 and self.node.core.can_commit
+    def reasons(self, selection: tuple[str, ...]) -> list[str]:
+        return [reason for reason in selection if reason in self.unable]
+
+    def explain(self, reason: str) -> str:
+        return serving.TEXTS.get(reason, f"it is {reason}")
 
     def wall_clock(self) -> int:
         return self.wall_time
@@ -127,7 +128,7 @@ class FakeServer:
         self.readers.append(done)
 
     def check_full_disks(self, done: Callable[[bool], None]) -> None:
-        done(self.node.core.disk_full)
+        done(serving.DISK_FULL in self.unable)
 
     def propose(
         self, command: object, done: Done, last_sweep: int = 0, client: object = None

@@ -75,7 +75,8 @@ class LiveMapping(Mapping[str, bytes]):
     def stale_seconds(self) -> float:
         """The time in seconds since the connection to the cluster was lost, or 0 if connected.
 
-        A closed connection is detected immediately; a hung member is detected within ten seconds.
+        A closed connection is detected immediately; a member that hangs or cannot keep up is
+        detected in about ten seconds.
         """
         self._present()
         return self._mirror.silent_seconds

@@ -38,6 +38,7 @@ from pyetcd.server.requests.request_ids import RequestIds, peek_request_id
 from pyetcd.server.requests.slow_requests import SlowRequests
 from pyetcd.server.requests.timeouts import Timeouts
 from pyetcd.server.requests.waiters import Done, Place, Proposal, Result, Waiter
+from pyetcd.server.serving import BEHIND, LEADERLESS
 from pyetcd.system import real_time as time
 from raft import (
     CONFIG,
@@ -102,10 +103,12 @@ class Pending:
         slow_seconds: float,
         scheduler: Scheduler,
         budget: StateBudget,
+        reasons: Callable[[tuple[str, ...]], list[str]],
     ) -> None:
         """`waiters` is shared with the applier; see `RequestIds` for `first_request`.
 
-        Requests that wait longer than `slow_seconds` are recorded as slow.
+        Requests that wait longer than `slow_seconds` are recorded as slow. `reasons` is
+        `MemberServer.reasons`.
         """
         self._loop = asyncio.get_running_loop()
         # Proposal latency, sampled once per sweep because timing every proposal is too expensive
@@ -120,7 +123,7 @@ class Pending:
         self._held = HeldWrites(budget, self._reserve_and_start, self._refuse_held)
         self._waiters = waiters
         self._node = node
-        self._transport = transport
+        self._reasons = reasons
         self._member_id = member_id
         self._timeouts = Timeouts(member_id, node, transport, timeout_seconds)
         # The number of consecutive sweeps in which this member could not reach a leader or quorum
@@ -317,9 +320,7 @@ class Pending:
             self._queue(proposal)
 
     def _reaches_leader(self) -> bool:
-        """Return whether this member is the leader or is connected to it in both directions."""
-        leader = self._node.core.leader
-        return leader == self._member_id or self._transport.is_connected(leader)
+        return not self._reasons(LEADERLESS)
 
     def _propose(self, proposal: Proposal) -> None:
         node = self._node
@@ -404,7 +405,8 @@ class Pending:
         # A member that reaches a quorum can still be cut off from the quorum's leader.
         is_cut_off = self._leaderless_sweeps > self._election_sweeps or self._timeouts.is_cut_off()
         self._cut_off_sweeps = self._cut_off_sweeps + 1 if is_cut_off else 0
-        if self._cut_off_sweeps * SWEEP_SECONDS > PATIENCE_SECONDS:
+        # A member that is behind has no election to wait for.
+        if self._cut_off_sweeps * SWEEP_SECONDS > PATIENCE_SECONDS or self._reasons((BEHIND,)):
             self._refuse_unsent()
 
     def _drop_abandoned(self) -> None:

@@ -7,6 +7,7 @@ from typing import Any, Final
 from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Work
 from pyetcd.server.server import MemberServer
+from pyetcd.server.serving import LEARNER, NOT_READY, REQUESTS
 from pyetcd.v3.errors import (
     CANCELED,
     NOT_SENT,
@@ -38,12 +39,13 @@ def checked(context: Context, row: Row, method: UnaryMethod) -> UnaryMethod:
         if is_endless:
             # Mark the call cancellable, so that its deadline applies and it cannot delay shutdown.
             call.on_cancel(_do_nothing)
-        if not server.is_ready and waits_for_start:
-            server.wait_ready(partial(_go_on, row, checked, request, call))
-            return
-        if server.is_learner and not _is_for_learners(served, request):
-            raise V3Error(*NOT_SUPPORTED_BY_LEARNERS)
-        leader_check.check(call)
+        if reasons := server.reasons(REQUESTS):
+            if NOT_READY in reasons and waits_for_start:
+                server.wait_ready(partial(_go_on, row, checked, request, call))
+                return
+            if LEARNER in reasons and not _is_for_learners(served, request):
+                raise V3Error(*NOT_SUPPORTED_BY_LEARNERS)
+            leader_check.check(call)
         if auth.enabled:
             guarded(request, call)
         else:
@@ -56,9 +58,10 @@ def checked_stream(server: MemberServer, row: Row, method: StreamMethod) -> Stre
     """Like `checked`, for client streams. The method must pass each request to `Guard.admit`."""
 
     def checked(call: Call) -> Receiver:
-        if not server.is_ready:
+        reasons = server.reasons(REQUESTS)
+        if NOT_READY in reasons:
             return _WaitingReceiver(server, checked, call)
-        if server.is_learner and row.served is not Served.LEARNERS:
+        if LEARNER in reasons and row.served is not Served.LEARNERS:
             raise V3Error(*NOT_SUPPORTED_BY_LEARNERS)
         return method(call)
 

@@ -76,6 +76,7 @@ class _Observer:
         self._watcher: RangeWatcher | None = None
         self._is_canceled = False
         self._login = kv.guard.login_of(call)
+        kv.leader_check.add(call, self._fail)
         call.on_cancel(self._cancel)
 
     def look(self) -> None:
@@ -90,7 +91,7 @@ class _Observer:
         try:
             self._kv.guard.check_login(self._oldest, self._login)
         except V3Error as error:
-            self._call.fail(V3Error(UNKNOWN, error.message))
+            self._fail(V3Error(UNKNOWN, error.message))
             return
         # While a snapshot is being restored, act as if the election has no leader. The watcher
         # created below fires once the restored keys are available.
@@ -116,8 +117,13 @@ class _Observer:
         scheduler = self._kv.scheduler
         scheduler.call_later(0, partial(scheduler.call, _Observer.look, self, self._call))
 
+    def _fail(self, error: V3Error) -> None:
+        self._cancel()
+        self._call.fail(error)
+
     def _cancel(self) -> None:
         self._is_canceled = True
+        self._kv.leader_check.remove(self._call)
         self.look()
 
 

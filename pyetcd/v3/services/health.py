@@ -4,6 +4,7 @@ from functools import partial
 from typing import Final
 
 from pyetcd.server.server import MemberServer
+from pyetcd.server.serving import GRPC_HEALTH
 from pyetcd.v3.errors import UNKNOWN_SERVICE, V3Error
 from pyetcd.v3.messages.health import HealthCheckRequest, HealthCheckResponse, ServingStatus
 from pyetcd.v3.transport.call import Call
@@ -39,7 +40,8 @@ class HealthService:
         self._schedule()
 
     def status(self) -> ServingStatus:
-        return ServingStatus.SERVING if self._server.is_ready else ServingStatus.NOT_SERVING
+        reasons = self._server.reasons(GRPC_HEALTH)
+        return ServingStatus.NOT_SERVING if reasons else ServingStatus.SERVING
 
     def _send(self, call: Call, status: ServingStatus) -> None:
         self._sent[call] = status

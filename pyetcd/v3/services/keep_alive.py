@@ -22,7 +22,6 @@ class KeepAliveService(Service):
 
     def __init__(self, context: Context) -> None:
         super().__init__(context)
-        self.leader_check = context.leader_check
         # For each lease, the user and `host:port` of the last client that granted or renewed it
         # through this member, and the resulting expiration time
         self.holders: dict[int, tuple[str, str, int]] = {}

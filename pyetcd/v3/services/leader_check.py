@@ -1,4 +1,4 @@
-"""Fails calls that require a leader while the cluster has none.
+"""Fails calls that require a leader while this member has none, or cannot keep up with it.
 
 A client opts in with the `hasleader` metadata, so that it can fail over to another member. Watches
 that do not opt in stay open, and resume automatically once there is a leader.
@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Final
 
 from pyetcd.server.server import MemberServer
+from pyetcd.server.serving import LEADERLESS
 from pyetcd.v3.errors import NO_LEADER, V3Error
 from pyetcd.v3.transport.call import Call
 
@@ -28,7 +29,7 @@ class LeaderCheck:
 
     def check(self, call: Call) -> None:
         """Raise V3Error if the call needs a leader and there is none."""
-        if not self._server.leader and _needs_leader(call):
+        if self._server.reasons(LEADERLESS) and _needs_leader(call):
             raise V3Error(*NO_LEADER)
 
     def add(self, call: Call, fail: Callable[[V3Error], None]) -> None:
@@ -51,7 +52,7 @@ class LeaderCheck:
 
     def _check_streams(self) -> None:
         self._is_scheduled = False
-        self._misses = 0 if self._server.leader else self._misses + 1
+        self._misses = self._misses + 1 if self._server.reasons(LEADERLESS) else 0
         if self._misses >= MAX_MISSES:
             streams, self._streams = self._streams, {}
             for fail in streams.values():

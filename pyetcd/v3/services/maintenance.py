@@ -6,6 +6,7 @@ from functools import partial
 from typing import Final
 
 from pyetcd.server.cluster.cluster_version import cluster_version
+from pyetcd.server.serving import COMMITS
 from pyetcd.v3.errors import (
     BAD_TRANSFEREE,
     INVALID_ARGUMENT,
@@ -76,7 +77,7 @@ class MaintenanceService(WaitingService):
             self.server.node.probe_disks()
             # etcd sends this request through Raft, and `endpoint health` relies on that to test
             # writes, so fail if writes cannot commit.
-            if not self.server.can_commit:
+            if self.server.reasons(COMMITS):
                 if await until(self.server.check_full_disks):
                     raise V3Error(RESOURCE_EXHAUSTED, self.server.pending.full_disk_error().cause)
                 raise V3Error(*TIMED_OUT)

@@ -73,6 +73,7 @@ class Service:
         self.store = context.state.store
         self.config = context.config
         self.guard = context.guard
+        self.leader_check = context.leader_check
         self.scheduler = server.scheduler
         # The cluster and member IDs are the same in every header, so encode them only once.
         self._encoded_ids = ResponseHeader(server.cluster_id, server.member_id).encode()

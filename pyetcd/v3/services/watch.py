@@ -58,7 +58,6 @@ _CODES: Final = {
 class WatchService(Service):
     def __init__(self, context: Context) -> None:
         super().__init__(context)
-        self.leader_check = context.leader_check
         self.responses = SharedResponses(self)
         self.store.run_later = self.scheduler.add
         # The open streams, as an ordered set

@@ -10,6 +10,7 @@ from pyetcd.monitoring.cluster_health import ClusterHealth
 from pyetcd.monitoring.disk_probes import ScrapeProbes
 from pyetcd.monitoring.prometheus import MetricsPage
 from pyetcd.monitoring.report import Report
+from pyetcd.server.serving import DISK_STALLED
 from tests.http import Wire, request
 from tests.pyetcd.fake_server import FIRST, SECOND, FakeServer
 from tests.pyetcd.monitoring.health_requests import begin
@@ -63,7 +64,7 @@ async def test_health_includes_the_result_of_its_probe(write_seconds: float, sta
     core.awaits_disk = True
     wire = begin(server, "/health")
     await asyncio.sleep(write_seconds)
-    core.awaits_disk, core.disk_stalled = False, status == 503
+    core.awaits_disk, server.unable = False, (DISK_STALLED,) if status == 503 else ()
     await asyncio.sleep(0.05)
     assert wire.response().status == status
 

@@ -2,12 +2,22 @@ import pytest
 
 from pyetcd.errors import RaftInternal
 from pyetcd.monitoring.health_checks import HealthChecks
+from pyetcd.server.serving import (
+    BEHIND,
+    DISK_FULL,
+    DISK_STALLED,
+    FAILED,
+    LEARNER,
+    NO_LEADER,
+    NO_PROGRESS,
+    NOT_READY,
+)
 from tests.pyetcd.fake_server import FakeServer
 from tests.pyetcd.monitoring.health_requests import ask, begin
 
 
 def test_live_member_need_not_be_ready():
-    server = FakeServer(leader=0)
+    server = FakeServer(unable=(NO_LEADER,))
     assert begin(server, "/livez").response().body == b"ok\n"
     response = begin(server, "/readyz?exclude=data_corruption&exclude=non_learner").response()
     assert response.status == 503
@@ -17,12 +27,12 @@ def test_live_member_need_not_be_ready():
 
 
 def test_starting_member_is_live_and_says_what_it_waits_for():
-    server = FakeServer(is_ready=False, start_problem="it cannot reach b")
+    server = FakeServer(unable=(NOT_READY,))
     assert begin(server, "/livez").response().status == 200
     health, ready = (begin(server, path).response() for path in ("/health", "/readyz"))
     assert health.status == ready.status == 503
-    assert health.body == b'{"health":"false","reason":"it cannot reach b"}\n'
-    assert b"[-]linearizable_read failed: etcdserver: it cannot reach b\n" in ready.body
+    assert health.body == b'{"health":"false","reason":"it is not ready"}\n'
+    assert b"[-]linearizable_read failed: etcdserver: it is not ready\n" in ready.body
 
 
 def test_member_is_ready_when_a_quorum_responds():
@@ -35,7 +45,7 @@ def test_member_is_ready_when_a_quorum_responds():
 
 
 def test_corrupt_member_and_learner_are_not_ready():
-    server = FakeServer(is_learner=True)
+    server = FakeServer(unable=(LEARNER,))
     response = begin(server, "/readyz?exclude=linearizable_read", "CORRUPT").response()
     assert response.status == 503
     assert response.body == (
@@ -54,24 +64,29 @@ def test_alarm_makes_member_unhealthy_unless_it_is_excluded():
 
 
 def test_serializable_health_needs_no_leader():
-    server = FakeServer(leader=0)
+    server = FakeServer(unable=(NO_LEADER,))
     assert begin(server, "/health").response().status == 503
     assert begin(server, "/health?serializable=true").response().status == 200
 
 
 @pytest.mark.parametrize(
-    ("fault", "failing"),
+    ("reasons", "failing"),
     [
-        ({}, []),
-        ({"disk_stalled": True}, ["/health"]),
-        ({"disk_full": True}, ["/health"]),
-        ({"can_commit": False}, ["/health", "/readyz"]),
-        ({"can_commit": False, "disk_full": True}, ["/health"]),
+        ((), []),
+        ((FAILED, NOT_READY), ["/health", "/readyz", "/livez", "/health?serializable=true"]),
+        ((NOT_READY,), ["/health", "/readyz"]),
+        ((LEARNER,), ["/readyz"]),
+        ((DISK_STALLED,), ["/health"]),
+        ((DISK_FULL,), ["/health"]),
+        ((NO_LEADER,), ["/health", "/readyz"]),
+        ((BEHIND,), ["/health", "/readyz"]),
+        ((BEHIND, DISK_FULL), ["/health", "/readyz"]),
+        ((NO_PROGRESS,), ["/health", "/readyz"]),
+        ((NO_PROGRESS, DISK_FULL), ["/health"]),
     ],
 )
-def test_bad_disks_never_fail_a_liveness_probe(fault, failing):
-    server = FakeServer()
-    vars(server.node.core).update(fault)
+def test_each_probe_fails_only_for_its_documented_reasons(reasons, failing):
+    server = FakeServer(unable=reasons)
     paths = ("/health", "/readyz", "/livez", "/health?serializable=true")
     wires = {path: begin(server, path) for path in paths}
     for confirm in server.readers:
@@ -80,7 +95,7 @@ def test_bad_disks_never_fail_a_liveness_probe(fault, failing):
 
 
 def test_check_results_are_exported_as_metrics():
-    server = FakeServer(is_learner=True)
+    server = FakeServer(unable=(LEARNER,))
     health = HealthChecks(server, list)
     ask(health, "/health?serializable=true")
     ask(health, "/readyz/non_learner")

@@ -11,6 +11,7 @@ from pyetcd.monitoring.health_checks import HealthChecks
 from pyetcd.monitoring.pages import Pages
 from pyetcd.pages import Ports, routes
 from pyetcd.server.cluster.membership import members_from_peer_json
+from pyetcd.server.serving import DISK_FULL, NO_LEADER
 from pyetcd.system import logs
 from raft import Status
 from raft.consensus.progress import ProgressState
@@ -81,7 +82,7 @@ def test_health_with_confirmed_quorum_is_true():
 
 
 def test_health_without_leader_is_false_at_once():
-    response = begin(FakeServer(leader=0), "/health").response()
+    response = begin(FakeServer(unable=(NO_LEADER,)), "/health").response()
     body = b'{"health":"false","reason":"RAFT NO LEADER"}\n'
     assert (response.status, response.body) == (503, body)
 
@@ -94,9 +95,7 @@ def test_health_of_stopping_server_is_false():
 
 
 def test_health_with_full_disk_is_false_with_reason():
-    server = FakeServer()
-    server.node.core.disk_full = True
-    response = begin(server, "/health").response()
+    response = begin(FakeServer(unable=(DISK_FULL,)), "/health").response()
     assert response.status == 503
     assert json.loads(response.body) == {"health": "false", "reason": "no space left on the disk"}
 

@@ -307,12 +307,21 @@ def test_member_that_is_far_behind_says_that_only_its_own_writes_fail():
     observed = members(stalled=[3], is_far_behind=True)
     own = judge(observed[2].report, observed)
     assert (own.status, own.writable) == ("critical", False)
-    assert own.summary == "m3 is far behind the leader, so writes through it may time out."
+    assert own.summary == "m3 is far behind the leader, so writes through it have stopped."
     assert [(issue.check, issue.member, issue.severity) for issue in own.issues] == [
         ("no_progress", "m3", "critical"),
         ("disk_stalled", "m3", "warning"),
     ]
     assert verdict(observed).writable
+
+
+def test_member_that_rejects_writes_is_not_writable_although_the_cluster_is():
+    *others, starting = members(problem="the member has not caught up since its start")
+    *voters, learner = members(4)
+    for observed in [starting, *others], [learner._replace(is_learner=True), *voters]:
+        assert not verdict(observed).writable
+        assert verdict(observed).failure_tolerance == 1
+        assert verdict(observed[::-1]).writable
 
 
 def test_member_that_is_far_behind_reports_a_lost_quorum_instead():

@@ -45,7 +45,7 @@ def test_member_is_reached_at_its_new_url():
             member.process.server_id, (f"http://moved:{member.process.server_id}",), results.append
         )
     cluster.leader.server.update_member(99, ("http://none:1",), results.append)
-    cluster.run(0.1)
+    cluster.run(0.4)  # The simulation may take a tick to apply each entry.
     assert results[:2] == [None, None]
     assert isinstance(results[2], IdNotFound)
     own, other = cluster.followers

@@ -425,7 +425,7 @@ def test_bug_in_a_handler_does_not_stop_the_member(monkeypatch: pytest.MonkeyPat
 
     cluster.leader.server.propose(put("/a"), answer)
     results = propose(cluster.leader, put("/b"))
-    cluster.run(0.1)
+    cluster.run(0.3)  # The simulation may take a tick to apply each entry.
     assert [type(bug) for bug in bugs] == [ZeroDivisionError]
     assert [type(error) for error in errors] == [RaftInternal]
     assert isinstance(results[0], Event)

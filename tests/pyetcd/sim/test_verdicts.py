@@ -6,6 +6,7 @@ import pytest
 
 from pyetcd.monitoring import quorum
 from pyetcd.monitoring.report import WORKING, Report
+from pyetcd.server.lag_check import LagCheck
 from pyetcd.sim import Load
 from pyetcd.sim.application import Etcd
 from pyetcd.sim.verdicts import FAULTS, VerdictCheck
@@ -86,7 +87,7 @@ def test_check_finds_a_hung_follower_that_gets_no_more_entries(monkeypatch) -> N
 
 @pytest.mark.slow
 def test_check_finds_a_follower_of_an_old_leader_that_overlooks_its_lag(monkeypatch) -> None:
-    monkeypatch.setattr(core.Core, "is_far_behind", False)
+    monkeypatch.setattr(LagCheck, "check", lambda *_, **__: None)
     with pytest.raises(Unsafe, match="a write contradicts"):
         check("", "hung disk", "", mixed_versions=True, max_inflight_messages=1)
 

@@ -3,6 +3,7 @@
 import pytest
 
 from pyetcd.scheduler import Scheduler
+from pyetcd.server.serving import NOT_READY
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, WatchCreateRequest, WatchRequest
 from pyetcd.v3.methods import METHODS
@@ -17,6 +18,9 @@ class StartingServer:
     def __init__(self):
         self.timers = Timers()
         self.scheduler = Scheduler(self.timers.call_later, float)
+
+    def reasons(self, selection):
+        return [] if self.is_ready else [NOT_READY]
 
     def wait_ready(self, done):
         self.start = done

@@ -484,7 +484,7 @@ def test_only_consecutive_seconds_without_a_leader_close_a_stream(monkeypatch):
 
     def lose_leader(seconds: float) -> None:
         with monkeypatch.context() as patch:
-            patch.setattr(MemberServer, "leader", 0)
+            patch.setattr(MemberServer, "_is_reachable", lambda *_: False)
             cluster.run(seconds)
 
     for _ in range(2):

@@ -1,0 +1,87 @@
+"""Detects that a follower cannot keep up with its leader, so that its clients can fail over.
+
+The leader's messages do not reveal this: on a slow link, they all arrive equally late, so the
+follower seems to have every entry that they mention. A follower therefore times a linearizable read
+once per second. That read completes when everything committed before it has been applied here, so
+it measures the link, the disk, the speed of applying and the wait for a snapshot alike. Leaders of
+all releases respond to it.
+"""
+
+import logging
+from contextlib import suppress
+from typing import Final
+
+from pyetcd.server.interfaces import RaftNode
+from raft import Stopped
+
+log = logging.getLogger(__name__)
+
+# Time is counted in checks, one per second, so that a pause of this process is not taken for lag.
+CHECK_SECONDS: Final = 1
+# How long a read may take, plus the election timeout after which a lost request is repeated. The
+# sum is just below the request timeout, so a member is only behind if its requests are failing.
+LIMIT_SECONDS: Final = 5
+# A member recovers once its reads have taken less than half of the limit for this long.
+RECOVERY_SECONDS: Final = 5
+
+
+class LagCheck:
+    """Decides whether this member is behind.
+
+    Invariants:
+      1. A leader is never behind, so this check never makes all members reject requests.
+      2. At most one read is pending.
+    """
+
+    def __init__(self, member_id: int, node: RaftNode, election_seconds: float) -> None:
+        self.is_behind = False
+        self._member_id = member_id
+        self._node = node
+        self._limit_seconds = LIMIT_SECONDS + election_seconds
+        self._is_reading = False
+        # How long the pending read has waited through this member's fault
+        self._waited_seconds = 0
+        # How long all reads have been fast enough for a recovery
+        self._prompt_seconds = 0
+
+    @property
+    def problem(self) -> str:
+        """The explanation for operators while this member is behind."""
+        return (
+            f"member {self._member_id:x} cannot keep up with the leader: it has been over"
+            f" {self._limit_seconds:g} s behind; check its disk, its CPU and its network"
+        )
+
+    def check(self, *, has_leader: bool) -> None:
+        """Advance by `CHECK_SECONDS`. `has_leader` is whether a leader is reachable."""
+        core = self._node.core
+        if not has_leader or core.leader == self._member_id:
+            return
+        if not self._is_reading:
+            self._prompt_seconds += CHECK_SECONDS
+            if self._prompt_seconds > RECOVERY_SECONDS:
+                self._recover()
+            self._is_reading, self._waited_seconds = True, 0
+            with suppress(Stopped):
+                self._node.read_index(self._on_read)
+        # A leader that cannot commit may be unable to confirm reads, for all of its followers.
+        elif core.leader_can_commit or core.is_far_behind:
+            self._waited_seconds += CHECK_SECONDS
+            self._prompt_seconds += CHECK_SECONDS
+            if self._waited_seconds >= self._limit_seconds / 2:
+                self._prompt_seconds = 0
+            if self._waited_seconds >= self._limit_seconds and not self.is_behind:
+                self.is_behind = True
+                log.warning("%s. It rejects requests so that clients fail over", self.problem)
+
+    def on_leading(self) -> None:
+        self._waited_seconds = 0
+        self._recover()
+
+    def _on_read(self) -> None:
+        self._is_reading = False
+
+    def _recover(self) -> None:
+        if self.is_behind:
+            self.is_behind = False
+            log.info("member %x has caught up, and serves clients again", self._member_id)

@@ -1,0 +1,49 @@
+"""The reasons why a member cannot serve, and which of them matter to whom.
+
+`MemberServer.reasons` is the only function that decides which reasons apply. Request handling, the
+probes, the metrics and the health verdict each pass it one of the selections below, and get their
+reasons in that order. Alarms are not listed, because they are replicated state of the cluster.
+"""
+
+from typing import Final
+
+FAILED: Final = "failed"
+# The member has not caught up since it started, or it is stopping; see `startup/readiness.py`.
+NOT_READY: Final = "not ready"
+LEARNER: Final = "learner"
+DISK_FULL: Final = "disk full"
+DISK_STALLED: Final = "disk stalled"
+# At most one of the next three applies. Raft keeps following a leader that it only hears, but a
+# member has no leader unless messages get through in both directions.
+NO_LEADER: Final = "no leader"
+# The member cannot keep up with its leader; see `lag_check.py`.
+BEHIND: Final = "behind"
+# No quorum is making the leader's entries durable.
+NO_PROGRESS: Final = "no progress"
+
+# The descriptions that `MemberServer.explain` does not compose itself
+TEXTS: Final = {
+    LEARNER: "not supported for learner",
+    DISK_FULL: "no space left on the disk",
+    DISK_STALLED: "the disk hangs",
+    NO_LEADER: "no leader",
+    NO_PROGRESS: "too few members are writing to their disks to form a quorum",
+}
+
+# The member tells clients that it has no leader, and proposes nothing.
+LEADERLESS: Final = (NO_LEADER, BEHIND)
+# The member holds or rejects at least some new requests.
+REQUESTS: Final = (NOT_READY, LEARNER, *LEADERLESS)
+# The failure tolerance is -1, and `endpoint health` fails.
+COMMITS: Final = (*LEADERLESS, NO_PROGRESS)
+
+# `/livez` and `/health?serializable=true`, whose failure makes a supervisor restart the member
+LIVENESS: Final = (FAILED,)
+# gRPC's health service, which may also be a liveness probe and so must not depend on a quorum
+GRPC_HEALTH: Final = (NOT_READY,)
+# `/readyz`. A member with a bad disk still serves from memory.
+READINESS: Final = (FAILED, LEARNER, NOT_READY, *COMMITS)
+# `/health`
+HEALTH: Final = (FAILED, DISK_FULL, DISK_STALLED, NOT_READY, *COMMITS)
+# A member's report for the verdict
+REPORT: Final = (FAILED, NOT_READY, *COMMITS)

@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Protocol, TypeAlias
 
 from raft.durations import DiskDurations
-from raft.errors import CaptureFailed
+from raft.errors import CaptureFailed, DirectoryLost
 from raft.interfaces import Write
 from raft.runtime import real_time as time
 from raft.runtime.driver import Driver
@@ -166,6 +166,17 @@ class ThreadedStorage:
             self._disk.record_log_lost()
         except OSError as error:
             log.error("cannot mark %s as outdated; do not reuse it: %s", self._disk.wal_path, error)
+
+    def explain(self, error: BaseException) -> BaseException:
+        """Return DirectoryLost if that is why a file was not found, and otherwise `error`."""
+        if isinstance(error, FileNotFoundError):
+            try:
+                self._disk.check_location()
+            except DirectoryLost as lost:
+                return lost
+            except OSError:
+                pass
+        return error
 
     def wait_for_log(self, done: Callable[[], None]) -> None:
         """Call `done` once the WAL thread has finished all jobs submitted so far."""

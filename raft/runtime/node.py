@@ -303,7 +303,7 @@ class Node:
 
     def _fail(self, error: BaseException) -> None:
         self._stopped = True
-        self._on_failure(error)
+        self._on_failure(self._storage.explain(error))
 
     def _report(self, event: Callable[[], None]) -> None:
         """Pass an event to the core, and schedule the resulting work."""

@@ -58,6 +58,29 @@ async def test_write_to_deleted_directory_is_not_acknowledged(
 
 
 @pytest.mark.asyncio
+@pytest.mark.parametrize("is_deleted", [True, False])
+async def test_snapshot_that_finds_no_directory_reports_its_loss(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_deleted: bool
+) -> None:
+    def begin_snapshot(*_: object) -> None:
+        raise FileNotFoundError("another file is missing")
+
+    monkeypatch.setattr(disk_threads, "IDLE_CHECK_SECONDS", 1000.0)
+    monkeypatch.setattr(disk_threads, "WRITE_CHECK_SECONDS", 1000.0)
+    async with running(tmp_path, 1) as cluster:
+        server = cluster.servers[1]
+        await server.propose(b"1")
+        if is_deleted:
+            shutil.rmtree(tmp_path / "1" / "member" / "snap")
+        else:
+            monkeypatch.setattr(DiskStorage, "begin_snapshot", begin_snapshot)
+        with pytest.raises(RaftError):
+            await server.save_snapshot()
+        with pytest.raises(DirectoryLost if is_deleted else FileNotFoundError):
+            await server.wait_closed()
+
+
+@pytest.mark.asyncio
 @pytest.mark.slow
 async def test_idle_server_notices_deleted_directory(tmp_path: Path) -> None:
     async with running(tmp_path, 1) as cluster:

@@ -125,6 +125,9 @@ class SimulatedPeers:
     def relay_to(self, peer_id: int) -> int:
         return 0
 
+    def is_too_slow(self, peer_id: int) -> bool:
+        return False
+
     def relay_from(self, peer_id: int) -> int:
         return 0
 

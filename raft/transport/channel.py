@@ -96,7 +96,9 @@ class Channel:
             older, self.relayed_incoming = self.relayed_incoming, stream
         else:
             older, self.incoming = self.incoming, stream
-        self._tallies.add(stream.tally)
+        # Add both, so that a series of short-lived streams cannot displace the one in use.
+        for incoming in self.incoming_streams:
+            self._tallies.add(incoming.tally)
         # Beside another stream, this one is a standby, on which the peer announces nothing yet.
         if len(self.incoming_streams) == 1:
             self.command_version = 0

@@ -18,6 +18,11 @@ _LABEL_BYTES: Final = _ID_END + 8
 MAX_BACKLOG_BYTES: Final = 4 * 1024 * 1024
 # How many of a peer's streams a receiver remembers. Frames resent from older ones are dropped.
 _MAX_STREAMS: Final = 8
+# How many discarded frames a sender tracks, in case the peer never confirms them.
+_MAX_DISCARDED_FRAMES: Final = 64 * 1024
+# A frame that receipts count, but that is never delivered, because it is labelled as resent from a
+# stream that does not exist. It is small, since part of a large frame counts as a heartbeat.
+PADDING: Final = bytes(1024)
 
 
 class Backlog:
@@ -29,24 +34,47 @@ class Backlog:
         self._sent = 0
         # The latest frames, the last of which has the number `_sent`.
         self._frames: deque[bytes] = deque()
-        self._size_bytes = 0
+        # Positions in the stream, counting only payloads: the end of the last frame, the end of the
+        # last confirmed one, and the start of `_frames`.
+        self.sent_bytes = 0
+        self.confirmed_bytes = 0
+        self._start_bytes = 0
+        # The end of each unconfirmed frame that precedes `_frames`.
+        self._discarded_ends: deque[int] = deque(maxlen=_MAX_DISCARDED_FRAMES)
+
+    @property
+    def unconfirmed_bytes(self) -> int:
+        return self.sent_bytes - self.confirmed_bytes
+
+    @property
+    def max_arrived_bytes(self) -> int:
+        """An upper bound on what had arrived by the last receipt, which omits a partial frame."""
+        if self._discarded_ends:
+            return self._discarded_ends[0]
+        return self._start_bytes + (len(self._frames[0]) if self._frames else 0)
 
     def add(self, frame: bytes) -> None:
         self._sent += 1
         self._frames.append(frame)
-        self._size_bytes += len(frame)
-        while self._size_bytes > MAX_BACKLOG_BYTES:
-            self._size_bytes -= len(self._frames.popleft())
+        self.sent_bytes += len(frame)
+        while self.sent_bytes - self._start_bytes > MAX_BACKLOG_BYTES:
+            self._discard_oldest()
 
     def confirm(self, stream_id: bytes, arrived: int) -> None:
         """Forget the stream's first `arrived` frames."""
         self._stream_id = stream_id
-        while self._frames and self._sent - len(self._frames) < arrived:
-            self._size_bytes -= len(self._frames.popleft())
+        frames, ends = self._frames, self._discarded_ends
+        while ends and self._sent - len(frames) - len(ends) < arrived:
+            self.confirmed_bytes = ends.popleft()
+        while frames and self._sent - len(frames) < arrived:
+            self._start_bytes += len(frames.popleft())
+            self.confirmed_bytes = self._start_bytes
 
     def take(self) -> list[bytes]:
         """Remove the frames, and return them labelled for another stream."""
-        frames, self._frames, self._size_bytes = self._frames, deque(), 0
+        frames = list(self._frames)
+        while self._frames:
+            self._discard_oldest()
         if not self._stream_id:
             return []
         first = self._sent - len(frames) + 1
@@ -57,6 +85,10 @@ class Backlog:
             else bytes([RESENT]) + self._stream_id + number.to_bytes(8, "big") + frame
             for number, frame in enumerate(frames, first)
         ]
+
+    def _discard_oldest(self) -> None:
+        self._start_bytes += len(self._frames.popleft())
+        self._discarded_ends.append(self._start_bytes)
 
 
 class Tally:
@@ -78,6 +110,8 @@ class Tallies:
         self._by_stream: dict[bytes, Tally] = {}
 
     def add(self, tally: Tally) -> None:
+        """Remember a stream, or make a known one the last to be forgotten."""
+        self._by_stream.pop(tally.stream_id, None)
         if len(self._by_stream) >= _MAX_STREAMS:
             del self._by_stream[next(iter(self._by_stream))]
         self._by_stream[tally.stream_id] = tally

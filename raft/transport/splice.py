@@ -21,6 +21,7 @@ class Splice:
     ) -> None:
         """Take over the connections, which lead from the first of `members` to the second."""
         self.members = members
+        self.is_speed_test = False
         self.silent_ticks = 0
         self._splices = splices
         splices.append(self)

@@ -224,6 +224,11 @@ class Transport:
         via = peer.route.via if peer is not None else None
         return via.member_id if via is not None else 0
 
+    def is_too_slow(self, peer_id: int) -> bool:
+        """Return whether messages to the peer are relayed because the link is slow, not down."""
+        peer = self._peers.get(peer_id)
+        return peer is not None and peer.route.is_too_slow
+
     def relay_from(self, peer_id: int) -> int:
         """Return the ID of the member that relays messages from the peer, or 0 if none does."""
         peer = self._peers.get(peer_id)
@@ -232,7 +237,7 @@ class Transport:
     @property
     def relayed_links(self) -> list[tuple[int, int]]:
         """The (source, target) pairs of other members whose traffic this member is relaying."""
-        pairs = {splice.members for splice in self._local.splices}
+        pairs = {splice.members for splice in self._local.splices if not splice.is_speed_test}
         return sorted(pair for pair in pairs if self._local.member_id not in pair)
 
     def stats(self, peer_id: int) -> PeerStats | None:

@@ -6,6 +6,7 @@ import pytest
 
 from raft import InvalidRequest
 from raft.testing import Cluster, virtual_time
+from tests.raft.transport.bottlenecks import Bottlenecks
 
 
 class Counter:
@@ -36,6 +37,19 @@ async def test_proposal_in_flight_survives_the_loss_of_the_link_to_the_leader() 
         await asyncio.sleep(10)
         assert await cluster.servers[far].propose(b"", timeout=0.1) == 2
         assert {server.leader for server in cluster.servers.values()} == {leader}
+
+
+@pytest.mark.slow
+@virtual_time
+async def test_follower_behind_a_slow_link_catches_up_through_a_relay(monkeypatch) -> None:
+    async with Cluster(Counter) as cluster:
+        leader = await cluster.leader()
+        far = next(server_id for server_id in cluster.servers if server_id != leader.leader)
+        Bottlenecks(monkeypatch).add(20_000, (leader.leader, far))
+        for _ in range(40):
+            await leader.propose(bytes(20_000))
+            await asyncio.sleep(0.2)
+        assert await cluster.servers[far].propose(b"", timeout=1) == 41
 
 
 @pytest.mark.slow

@@ -1,6 +1,6 @@
 """Unconfirmed frames are repeated on the next stream, and none is delivered twice."""
 
-from raft.transport.resend import Backlog, Tallies, Tally
+from raft.transport.resend import MAX_BACKLOG_BYTES, Backlog, Tallies, Tally
 
 FRAMES = [b"first", b"second", b"third"]
 
@@ -22,6 +22,16 @@ def frames_to_resend(tally: Tally, confirmed: int) -> list[bytes]:
 def test_only_unconfirmed_frames_are_resent() -> None:
     """The last receipt is from a faulty peer, which confirms more frames than were sent."""
     assert [len(frames_to_resend(Tally(), count)) for count in range(5)] == [3, 2, 1, 0, 0]
+
+
+def test_bytes_are_counted_even_if_their_frames_are_no_longer_kept() -> None:
+    size, backlog, tally = MAX_BACKLOG_BYTES // 2, Backlog(), Tally()
+    for _ in range(4):
+        backlog.add(bytes(size))
+    for arrived in range(5):
+        backlog.confirm(tally.stream_id, arrived)
+        assert backlog.confirmed_bytes == arrived * size
+        assert backlog.max_arrived_bytes == min(arrived + 1, 4) * size
 
 
 def test_frame_is_delivered_once_whichever_stream_carries_it_first() -> None:

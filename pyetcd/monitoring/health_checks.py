@@ -97,7 +97,7 @@ class HealthChecks:
             # As in etcd, this waits for up to the request timeout.
             server.read_index(answer)
 
-    def _problem(self, selection: tuple[str, ...]) -> str:
+    def _problem(self, selection: serving.Selection) -> str:
         """Describe the first reason in `selection` that applies, or return "" if none does."""
         reasons = self._server.reasons(selection)
         if not reasons:

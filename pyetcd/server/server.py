@@ -280,7 +280,7 @@ class MemberServer:
         """The members, as of the last applied entry."""
         return self.applier.cluster
 
-    def reasons(self, selection: tuple[str, ...]) -> list[str]:
+    def reasons(self, selection: serving.Selection) -> list[str]:
         """Return the reasons in `selection` why this member cannot serve; see `serving.py`."""
         core = self.node.core
         found: list[str] = []

@@ -5,7 +5,9 @@ probes, the metrics and the health verdict each pass it one of the selections be
 reasons in that order. Alarms are not listed, because they are replicated state of the cluster.
 """
 
-from typing import Final
+from typing import Final, TypeAlias
+
+Selection: TypeAlias = tuple[str, ...]
 
 FAILED: Final = "failed"
 # The member has not caught up since it started, or it is stopping; see `startup/readiness.py`.
@@ -31,19 +33,19 @@ TEXTS: Final = {
 }
 
 # The member tells clients that it has no leader, and proposes nothing.
-LEADERLESS: Final = (NO_LEADER, BEHIND)
+LEADERLESS: Final[Selection] = (NO_LEADER, BEHIND)
 # The member holds or rejects at least some new requests.
-REQUESTS: Final = (NOT_READY, LEARNER, *LEADERLESS)
+REQUESTS: Final[Selection] = (NOT_READY, LEARNER, *LEADERLESS)
 # The failure tolerance is -1, and `endpoint health` fails.
-COMMITS: Final = (*LEADERLESS, NO_PROGRESS)
+COMMITS: Final[Selection] = (*LEADERLESS, NO_PROGRESS)
 
 # `/livez` and `/health?serializable=true`, whose failure makes a supervisor restart the member
-LIVENESS: Final = (FAILED,)
+LIVENESS: Final[Selection] = (FAILED,)
 # gRPC's health service, which may also be a liveness probe and so must not depend on a quorum
-GRPC_HEALTH: Final = (NOT_READY,)
+GRPC_HEALTH: Final[Selection] = (NOT_READY,)
 # `/readyz`. A member with a bad disk still serves from memory.
-READINESS: Final = (FAILED, LEARNER, NOT_READY, *COMMITS)
+READINESS: Final[Selection] = (FAILED, LEARNER, NOT_READY, *COMMITS)
 # `/health`
-HEALTH: Final = (FAILED, DISK_FULL, DISK_STALLED, NOT_READY, *COMMITS)
+HEALTH: Final[Selection] = (FAILED, DISK_FULL, DISK_STALLED, NOT_READY, *COMMITS)
 # A member's report for the verdict
-REPORT: Final = (FAILED, NOT_READY, *COMMITS)
+REPORT: Final[Selection] = (FAILED, NOT_READY, *COMMITS)

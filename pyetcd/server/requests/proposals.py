@@ -38,7 +38,7 @@ from pyetcd.server.requests.request_ids import RequestIds, peek_request_id
 from pyetcd.server.requests.slow_requests import SlowRequests
 from pyetcd.server.requests.timeouts import Timeouts
 from pyetcd.server.requests.waiters import Done, Place, Proposal, Result, Waiter
-from pyetcd.server.serving import BEHIND, LEADERLESS
+from pyetcd.server.serving import BEHIND, LEADERLESS, Selection
 from pyetcd.system import real_time as time
 from raft import (
     CONFIG,
@@ -103,7 +103,7 @@ class Pending:
         slow_seconds: float,
         scheduler: Scheduler,
         budget: StateBudget,
-        reasons: Callable[[tuple[str, ...]], list[str]],
+        reasons: Callable[[Selection], list[str]],
     ) -> None:
         """`waiters` is shared with the applier; see `RequestIds` for `first_request`.
 

@@ -109,6 +109,7 @@ class Scheduler:
         "_is_scheduled",
         "_is_step_due",
         "_is_working",
+        "_repaid_at",
         "_seconds",
         "_tasks",
         "call_later",
@@ -126,6 +127,8 @@ class Scheduler:
         self._blocked: list[deque[_Task]] = [deque() for _ in POLLS]
         # How much of the time budget has been used. Each `_run_slice` subtracts one time slice.
         self._seconds = 0.0
+        # When the rest of the event loop will have had as much time as `_seconds`
+        self._repaid_at = 0.0
         self._is_scheduled = False
         # Whether `_do` is running
         self._is_working = False
@@ -165,6 +168,10 @@ class Scheduler:
 
     def _run_slice(self) -> None:
         self._seconds = max(0.0, self._seconds - SLICE_SECONDS)
+        # On an overloaded machine, a step that was preempted costs many time slices, and iterations
+        # are long. Sitting out all of them would stall requests and watches for many seconds.
+        if self._seconds >= SLICE_SECONDS and self.clock() >= self._repaid_at:
+            self._seconds = 0.0
         try:
             if self._is_step_due:
                 self._do_step()
@@ -192,7 +199,9 @@ class Scheduler:
             client.crash(bug)
         finally:
             self._is_working = False
-            self._seconds += min(self.clock() - began, LONGEST_SECONDS)
+            ended = self.clock()
+            self._seconds += min(ended - began, LONGEST_SECONDS)
+            self._repaid_at = ended + self._seconds
 
     def _do_step(self) -> None:
         if self._tasks and self._seconds < SLICE_SECONDS:

@@ -177,6 +177,27 @@ def test_work_resumes_soon_after_the_process_is_paused() -> None:
     assert loop.turns.index([1]) <= 51  # the turns of a tenth of a second
 
 
+@pytest.mark.parametrize("iteration_seconds", [0.005, 0.03, 0.2])
+def test_long_step_gives_a_busy_event_loop_about_as_much_time(iteration_seconds: float) -> None:
+    loop = Loop()
+    began: list[float] = []
+
+    def work(seconds: float) -> None:
+        began.append(loop.now)
+        loop.now += seconds
+
+    def be_busy() -> None:
+        loop.now += iteration_seconds
+        if len(began) < 2:
+            loop.soon.append(be_busy)
+
+    loop.soon.append(be_busy)
+    for seconds in (0.08, 0):
+        loop.scheduler.call(work, seconds, None)
+    loop.run()
+    assert 0.16 <= began[1] <= 0.161 + iteration_seconds
+
+
 def test_failing_work_does_not_block_other_work() -> None:
     loop = Loop()
 

@@ -3,7 +3,7 @@
 1. A member's verdict says that writes work if and only if a test write through it succeeds.
 2. If a member sees a leader, its verdict names each faulty member and the cause.
 3. If a verdict says that a failure can be tolerated, writes survive the loss of another member.
-4. Once the faults are healed, all verdicts are healthy again.
+4. Once the faults are healed and all members have caught up, all verdicts are healthy again.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -18,7 +18,7 @@ from pyetcd.monitoring.verdict import HEALTHY, Verdict, judge
 from pyetcd.server.commands import SetVersion
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.version import STORAGE_VERSION
-from raft.sim import MILLISECOND, SECOND, SimulatedCluster, Unsafe, World
+from raft.sim import MILLISECOND, SECOND, SimulatedCluster, Stuck, Unsafe, World
 
 # Maps each fault to the names of the health checks that may report it
 FAULTS: Final = {
@@ -76,18 +76,13 @@ class VerdictCheck:
         # Fill disks first, because that requires writes, which the other faults could block.
         in_order = sorted(faults.items(), key=lambda item: item[1] != "full disk")
         faults = {victim: fault for victim, fault in in_order if self._inject(victim, fault)}
-        is_mixed = self._world.options.mixed_versions
-        if is_mixed:
-            # Old-protocol heartbeats omit the disk state, so write once to expose disk faults.
-            self._writers()
+        if self._world.options.mixed_versions:
+            self._expose_disk_faults()
         self._wait(_NOTICE_US)
         verdicts = self._verdicts()
         writers = self._writers(until=len(verdicts))
-        # Over the old protocol, the test writes themselves can fill a hung follower's flow-control
-        # window. No verdict can predict that, but the next one must report it.
-        later = self._verdicts() if is_mixed else verdicts
         for member, verdict in verdicts.items():
-            if (member in writers) not in (verdict.writable, later[member].writable):
+            if verdict.writable != (member in writers):
                 raise Unsafe(f"with {faults}, a write contradicts {member:x}'s {verdict}")
             if _sees_leader(verdict):
                 self._check_blame(verdict, faults)
@@ -145,6 +140,17 @@ class VerdictCheck:
         disk.is_full = False
         return False
 
+    def _expose_disk_faults(self) -> None:
+        """Write for a while, because heartbeats of the old protocol omit the state of the disk.
+
+        This also fills a hung follower's flow-control window if it is small. Otherwise, the test
+        writes would fill it, and so change the state that the verdicts have described.
+        """
+        for _ in range(_NOTICE_US // _STEP_US):
+            if (leader := self._cluster.leader()) is not None:
+                self._write(leader.server_id, lambda: None)
+            self._wait(_STEP_US)
+
     def _check_blame(self, verdict: Verdict, faults: dict[int, str]) -> None:
         is_partitioned = any(fault in _PARTITIONS for fault in faults.values())
         for victim, fault in faults.items():
@@ -164,14 +170,29 @@ class VerdictCheck:
         self._cluster.heal()
         if any(server.is_spoiled for server in self._cluster.servers.values()):
             return  # Restarting may have exposed a flipped bit, which can prevent recovery.
-        # Members must first catch up, which takes long with small appends on a slow network.
-        deadline = self._clock.now + self._world.options.heal_us + _NOTICE_US
+        # This can take long with small appends on a slow network, so it has a deadline of its own.
+        deadline = self._clock.now + self._world.options.heal_us
+        while not self._have_all_caught_up():
+            if self._clock.now > deadline:
+                raise Stuck("the lasting faults have ended, but the members do not catch up")
+            self._wait(_STEP_US)
+        deadline = self._clock.now + _NOTICE_US
         while unhealthy := [
             verdict for verdict in self._verdicts().values() if verdict.status != HEALTHY
         ]:
             if self._clock.now > deadline:
-                raise Unsafe(f"the faults have ended, but the verdict is {unhealthy[0]}")
+                raise Unsafe(f"all members have caught up, but the verdict is {unhealthy[0]}")
             self._wait(_STEP_US)
+
+    def _have_all_caught_up(self) -> bool:
+        """Return whether all members follow the leader and have applied its whole log."""
+        leader = self._cluster.leader()
+        return leader is not None and all(
+            (process := self._cluster.find(server_id)) is not None
+            and process.core.leader == leader.server_id
+            and process.core.applied_index == leader.core.log.last_index
+            for server_id in self._configuration.servers
+        )
 
     def _responding(self) -> list[int]:
         return [

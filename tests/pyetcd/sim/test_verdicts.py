@@ -1,13 +1,15 @@
 """The health verdict is true under lasting faults, and the simulation notices if it is not."""
 
 from functools import partial
+from typing import Any
 
 import pytest
 
 from pyetcd.monitoring import quorum
 from pyetcd.monitoring.report import WORKING, Report
+from pyetcd.monitoring.verdict import Verdict, judge
 from pyetcd.server.lag_check import LagCheck
-from pyetcd.sim import Load
+from pyetcd.sim import Load, verdicts
 from pyetcd.sim.application import Etcd
 from pyetcd.sim.verdicts import FAULTS, VerdictCheck
 from raft.consensus import core
@@ -103,3 +105,31 @@ def test_check_finds_a_tolerance_that_is_too_high(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(quorum, "failure_tolerance", lambda *_: 1)
     with pytest.raises(Unsafe, match="writes stop without"):
         check("", "", "hung disk")
+
+
+@pytest.mark.slow
+def test_check_finds_a_verdict_that_is_stale_after_the_members_have_caught_up(monkeypatch) -> None:
+    shown: list[Verdict] = []
+
+    def judge_slowly(*arguments: Any) -> Verdict:
+        """Repeat the first verdict for 15 seconds, as three members are asked twice a second."""
+        shown.append(judge(*arguments))
+        return shown[0] if len(shown) <= 3 * 2 * 15 else shown[-1]
+
+    monkeypatch.setattr(verdicts, "judge", judge_slowly)
+    with pytest.raises(Unsafe, match="all members have caught up, but"):
+        check("", "", "killed")
+
+
+@pytest.mark.slow
+def test_check_finds_a_verdict_that_is_corrected_only_after_a_write(monkeypatch) -> None:
+    asked: list[Report] = []
+
+    def judge_late(own: Report, members: Any) -> Verdict:
+        asked.append(own)
+        verdict = judge(own, members)
+        return verdict if len(asked) > 1 else verdict._replace(writable=not verdict.writable)
+
+    monkeypatch.setattr(verdicts, "judge", judge_late)
+    with pytest.raises(Unsafe, match="a write contradicts"):
+        check("", "", "killed", mixed_versions=True)

@@ -86,9 +86,9 @@ def view_with_delay(seconds: float) -> View:
     return view
 
 
-def test_view_that_stalls_while_a_member_serves_is_reported() -> None:
+def test_view_that_stays_behind_while_a_member_serves_is_reported() -> None:
     (problem,) = checks.freshness([view_with_delay(30)], [[], writes(0, 40)])
-    assert problem.startswith("watch stalled for 30 s")
+    assert problem.startswith("watch fell behind by 30 s")
 
 
 def test_view_may_lag_during_a_failover_or_an_outage() -> None:
@@ -96,11 +96,12 @@ def test_view_may_lag_during_a_failover_or_an_outage() -> None:
     assert checks.freshness([view_with_delay(30)], [writes(0, 12) + writes(16, 40)]) == []
 
 
-def test_view_may_lag_as_long_as_it_advances() -> None:
+@pytest.mark.parametrize(("lag_seconds", "problems"), [(15, 0), (22, 1)])
+def test_progress_does_not_excuse_a_long_lag(lag_seconds: int, problems: int) -> None:
     view = View("watch", newest=0)
-    for second in range(1, 40):
-        view.show(second / 10, now=second)
-    assert checks.freshness([view], [writes(0, 40)]) == []
+    for second in range(1, 60):
+        view.show(max(second / 10, second - lag_seconds), now=second)
+    assert len(checks.freshness([view], [writes(0, 60)])) == problems
 
 
 CHANGES = [(2, b"a"), (3, b"a"), (3, b"b"), (5, b"a")]

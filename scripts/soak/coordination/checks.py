@@ -14,7 +14,8 @@ from pyetcd.v3.messages.kv import KeyValue
 
 # The client needs one second to renew a lease. The rest allows for a busy machine.
 RENEWAL_SECONDS: Final = 1.5
-# The client needs about ten seconds to leave a hung member.
+# The client needs about ten seconds to leave a hung member, and a member that cannot keep up needs
+# about as long to close its watches.
 CATCH_UP_SECONDS: Final = 20.0
 # Service counts as uninterrupted while any two consecutive writes complete within this time.
 _RENEWAL_GAP_SECONDS: Final = 0.5
@@ -60,13 +61,13 @@ class View:
     name: str
     # When the newest write that it has shown was sent
     newest: float
-    # The periods in which it showed nothing new, each of which ended with progress
+    # The periods in which it showed nothing newer than their start
     delays: list[Span] = field(default_factory=list)
 
     def show(self, written: float, now: float) -> None:
         """Record that the view shows a write that was sent at `written`."""
         if written > self.newest:
-            self.delays.append(Span(self.delays[-1].end if self.delays else self.newest, now))
+            self.delays.append(Span(self.newest, now))
             self.newest = written
 
 
@@ -154,16 +155,13 @@ def leases(losses: Iterable[Loss], service: Sequence[Sequence[Span]]) -> list[st
 
 
 def freshness(views: Iterable[View], service: Sequence[Sequence[Span]]) -> list[str]:
-    """Check that no view stalled for long while a member was serving.
-
-    A view that lags but advances is accepted, because its member may be overloaded.
-    """
+    """Check that no view stayed behind for long while a member was serving."""
     problems = []
     for view in views:
         for delay in view.delays:
             if _longest_service(service, delay, _CATCH_UP_GAP_SECONDS) >= CATCH_UP_SECONDS:
                 seconds = delay.end - delay.start
-                problems.append(f"{view.name} stalled for {seconds:.0f} s while a member served")
+                problems.append(f"{view.name} fell behind by {seconds:.0f} s while a member served")
                 break
     return problems
 

@@ -4,7 +4,7 @@ import asyncio
 import errno
 import random
 import socket
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from ssl import SSLContext
 from typing import Any, Final, TypeVar, cast
 
@@ -12,6 +12,8 @@ P = TypeVar("P", bound=asyncio.Protocol)
 
 # The end-of-stream marker, which follows all data.
 _END: Final = b""
+# How often a bottleneck lets data through
+_STEP_SECONDS: Final = 0.05
 
 
 class MemoryNetwork:
@@ -19,6 +21,8 @@ class MemoryNetwork:
 
     # The minimum and maximum one-way delay, in seconds.
     delay_seconds = (0.0005, 0.002)
+    # The (source, target) directions whose bandwidth is limited
+    bottlenecks: Mapping[tuple[int, int], "Bottleneck"] = {}
 
     def __init__(self, seed: int) -> None:
         self._seed = seed
@@ -139,6 +143,49 @@ class Host:
         return protocol
 
 
+class Bottleneck:
+    """Shares its bandwidth equally among the connections that have data to send."""
+
+    def __init__(self, bytes_per_second: float) -> None:
+        self.bytes_per_second = bytes_per_second
+        self._queues: dict[_End, bytearray] = {}
+        self._ended: set[_End] = set()
+
+    @property
+    def queued_bytes(self) -> int:
+        return sum(map(len, self._queues.values()))
+
+    def add(self, end: "_End", data: bytes) -> None:
+        if not self._queues:
+            asyncio.get_running_loop().call_later(_STEP_SECONDS, self._step)
+        self._queues.setdefault(end, bytearray()).extend(data)
+        if data == _END:
+            self._ended.add(end)
+
+    def flush(self) -> None:
+        """Send all queued data now, so that the bottleneck can be removed without reordering."""
+        self._send(self.queued_bytes * len(self._queues))
+
+    def _step(self) -> None:
+        self._send(int(self.bytes_per_second * _STEP_SECONDS))
+        if self._queues:
+            asyncio.get_running_loop().call_later(_STEP_SECONDS, self._step)
+
+    def _send(self, budget: int) -> None:
+        waiting = sorted(self._queues.items(), key=lambda item: len(item[1]))
+        for served, (end, queue) in enumerate(waiting):
+            if end.is_closing():
+                del queue[16 * 1024 :]  # Only what the kernel has accepted is still sent.
+            if size := min(len(queue), budget // (len(waiting) - served)):
+                end.transmit(bytes(queue[:size]))
+                del queue[:size]
+                budget -= size
+            if not queue:
+                del self._queues[end]
+                if end in self._ended:
+                    end.transmit(_END)
+
+
 class _Port:
     """A stand-in for both a listening socket and its `asyncio.Server`."""
 
@@ -250,6 +297,13 @@ class _End(asyncio.Transport):
         self._forget_if_done()
 
     def _send(self, data: bytes) -> None:
+        if bottleneck := self._network.bottlenecks.get((self.source, self._target)):
+            bottleneck.add(self, data)
+        else:
+            self.transmit(data)
+
+    def transmit(self, data: bytes) -> None:
+        """Send data that has passed the link's bottleneck, if there is one."""
         arrival = self._loop.time() + self._network.draw_delay(self.source, self._target)
         if self._sent:
             arrival = max(arrival, self._sent[-1][0])

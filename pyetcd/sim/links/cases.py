@@ -22,7 +22,7 @@ class Case(NamedTuple):
     # What else is wrong with the member `impaired`, or ""
     condition: str = ""
     impaired: int = 0
-    # If not 0, links fail at random and members crash before the fault, as this seed determines.
+    # If not 0, links fail or slow down and members crash before the fault, as this seed determines.
     chaos_seed: int = 0
 
     def __str__(self) -> str:

@@ -23,7 +23,7 @@ from pyetcd.sim.machine import Machine
 from pyetcd.sim.machine_clients import MEMBER_FLAGS, MachineClients
 from pyetcd.v3.machine.commands import GrantLease
 from raft.testing.computer import Computer
-from raft.testing.network import MemoryNetwork
+from raft.testing.network import Bottleneck, MemoryNetwork
 from raft.testing.virtual_time import virtual_time
 
 log = logging.getLogger(__name__)
@@ -34,6 +34,10 @@ SLOW_WRITE_SECONDS: Final = 2.2
 _SLOW_WRITES: Final = 5
 # How long the checks of a lasting fault run. A stream that nothing replaces times out within it.
 _LASTING_SECONDS: Final = 4.0
+# Long enough for a slow link to be relayed
+_SLOW_LINK_SECONDS: Final = 12.0
+# The longest interval between the speed tests that a slow link must pass to be used again
+_SPEED_TEST_SECONDS: Final = 40.0
 _REQUEST_SECONDS: Final = 0.5
 _THINK_SECONDS: Final = 0.25
 _FLAGS: Final = [
@@ -54,7 +58,9 @@ async def check(case: Case, seed: int = 0, counts: Counter[str] | None = None) -
     try:
         await run.start()
         if case.chaos_seed:
-            await run.cause_chaos(Random(case.chaos_seed + seed))
+            rng = Random(case.chaos_seed + seed)
+            await run.cause_chaos(rng)
+            await run.slow_down_link(rng)
         await run.prepare()
         pause = await run.hold_fault()
         await run.repair()
@@ -120,6 +126,24 @@ class _Run:
         self._network.delay_seconds = MemoryNetwork.delay_seconds
         await self.repair()
 
+    async def slow_down_link(self, rng: Random) -> None:
+        """Let a link to or from the leader carry less than the clients write, and then repair it.
+
+        Unlike a cut link, it keeps delivering the frames that are resent through a relay.
+        """
+        leader = self._leader() or self._machines[0]
+        follower = rng.choice([machine for machine in self._machines if machine is not leader])
+        source, target = rng.sample([leader, follower], 2)
+        log.info("fault: the link from %d to %d is slow", source.number, target.number)
+        bottleneck = Bottleneck(bytes_per_second=rng.choice((300, 1000)))
+        self._network.bottlenecks = {(source.number, target.number): bottleneck}
+        await asyncio.sleep(_SLOW_LINK_SECONDS)
+        if _server(source).transport.is_too_slow(_server(target).member_id):
+            self._counts["slow links relayed"] += 1
+        self._network.bottlenecks = {}
+        bottleneck.flush()
+        await self.repair(_SPEED_TEST_SECONDS)
+
     async def prepare(self) -> None:
         """Install the case's leader, and let its stale member fall behind."""
         chosen = _server(self._machines[self._case.leader])
@@ -167,12 +191,12 @@ class _Run:
             assert _server(self._impaired).node.core.disk_full, "the disk has not filled up"
         return pause
 
-    async def repair(self) -> None:
+    async def repair(self, extra_seconds: float = 0) -> None:
         log.info("repair")
         self._network.cut(())
         self._impaired.computer.disk.is_full = False
         self._impaired.computer.write_seconds = Computer.write_seconds
-        await self._wait(self._is_direct, "return to direct links")
+        await self._wait(self._is_direct, "return to direct links", extra_seconds)
         repaired_at = self._loop.time()
         for probe in self._probes:
             await self._wait(partial(self._has_served, probe, repaired_at), "serve again")
@@ -218,8 +242,8 @@ class _Run:
             for own, peer in permutations(map(_server, self._machines), 2)
         )
 
-    async def _wait(self, is_true: Callable[[], bool], what: str) -> None:
-        deadline = self._loop.time() + 20
+    async def _wait(self, is_true: Callable[[], bool], what: str, extra_seconds: float = 0) -> None:
+        deadline = self._loop.time() + 20 + extra_seconds
         while not is_true():
             assert self._loop.time() < deadline, f"the members do not {what}"
             await asyncio.sleep(0.1)

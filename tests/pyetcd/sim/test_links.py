@@ -30,7 +30,6 @@ CHAIN = both_ways(*(pair for pair in combinations(range(5), 2) if pair[1] - pair
         CUT_LINK._replace(condition=HUNG, impaired=0),
         CUT_LINK._replace(condition=HUNG, impaired=1),
         CUT_LINK._replace(condition=FULL, impaired=1),
-        CUT_LINK._replace(condition=STALE, impaired=2, chaos_seed=1),
         Case(3, both_ways((0, 1), (0, 2)), leader=0, condition=SLOW, impaired=1),
         Case(3, frozenset([(2, 0), (2, 1)]), leader=0),
         RING,
@@ -50,6 +49,13 @@ def test_history_is_checked_while_members_relay_resend_and_compact() -> None:
     assert counts["automatic compactions"] > 0
     assert counts["v3 requests answered"] > 100
     assert counts["v3 events received"] > 100
+
+
+def test_history_is_checked_through_crashes_and_a_slow_link() -> None:
+    counts: Counter[str] = Counter()
+    case = CUT_LINK._replace(condition=STALE, impaired=2, chaos_seed=1)
+    assert 0 < check(case, counts=counts) <= PROMISED_SECONDS
+    assert counts["slow links relayed"] == 1
 
 
 def test_cases_cover_all_patterns() -> None:

@@ -120,7 +120,7 @@ def test_go_client_survives_pauses_slow_links_and_cuts(program: Path, tmp_path: 
             put_all(client, [f"list/{number:04d}" for number in range(first, first + 100)], 100)
         # A snapshot must not fit into the buffers on its way.
         for number in range(8):
-            client.put(f"ballast/{number}", bytes(1_000_000))
+            client.put(f"ballast/{number}", b"x" * 1_000_000)
         slow = [stack.enter_context(closing(BadLink(url))) for url in urls]
         broken = [stack.enter_context(closing(BadLink(url))) for url in urls]
 

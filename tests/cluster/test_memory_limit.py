@@ -13,7 +13,7 @@ pytestmark = [
     pytest.mark.skipif(OTHER_SERVER or sys.platform != "linux", reason="needs pyetcd on Linux"),
 ]
 
-VALUE = b64encode(bytes(500_000)).decode()
+VALUE = b64encode(b"x" * 500_000).decode()
 
 
 def put(member: Member, name: str) -> str:

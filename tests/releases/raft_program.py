@@ -42,8 +42,8 @@ async def answer(server: "raft.Server[int]", journal: Journal, line: str) -> obj
     match line.split():
         case ["propose", text]:
             return await server.propose(text.encode())
-        case ["large", size]:
-            return await server.propose(bytes(int(size)))
+        case ["large", size, byte]:
+            return await server.propose(bytes([int(byte)]) * int(size))
         case ["state"]:
             await server.read_barrier()
             return [journal.count, journal.digest.hex()]

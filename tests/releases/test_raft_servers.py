@@ -251,9 +251,9 @@ def test_states_are_compared_alongside_an_earlier_release(
     assert "differs from the majority's" in servers[wrong].log
 
 
-def use(servers: list[Server], large: int = 0) -> int:
+def use(servers: list[Server], large: int = 0, byte: int = 0) -> int:
     """Propose at all servers at the same time, and return how many commands were applied."""
-    requests = [*map("propose {}".format, range(20)), *[f"large {LARGE_BYTES}"] * large]
+    requests = [*map("propose {}".format, range(20)), *[f"large {LARGE_BYTES} {byte}"] * large]
     for request in requests:
         for server in servers:
             server.send(request)
@@ -265,7 +265,8 @@ def use(servers: list[Server], large: int = 0) -> int:
 
 def compact_logs(servers: list[Server]) -> int:
     """Write until the logs of these servers lack the present entries; return the number."""
-    count = use(servers, large=4 * CATCH_UP_BYTES // LARGE_BYTES // len(servers))
+    # Not zeros, which the log masks at a high cost.
+    count = use(servers, large=4 * CATCH_UP_BYTES // LARGE_BYTES // len(servers), byte=1)
     # The second one has begun after these commands.
     enough = [server.log.count(SAVED) + 2 for server in servers]
     while any(server.log.count(SAVED) < at for server, at in zip(servers, enough, strict=True)):

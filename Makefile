@@ -111,29 +111,30 @@ QUICK := -m "not slow" --numprocesses=$(WORKERS) --maxprocesses=8 --dist=workste
 test: $(TOOLS)
 	$(PYTEST) $(QUICK) --durations=10
 
+SLOW := $(PYTEST) -m "slow and not mutation" --durations=10
 # `make -j3 test-slow` runs the parts at the same time. They wait more than they compute.
 test-slow: test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-sim test-slow-scripts test-slow-others
 
 test-slow-cluster: $(TOOLS)
-	$(PYTEST) -m slow --durations=10 tests/cluster
+	$(SLOW) tests/cluster
 
 test-slow-docs: $(TOOLS) $(SITE)
 	$(MKDOCS) build --config-file scripts/site/mkdocs.yml
-	$(PYTEST) -m slow --durations=10 tests/docs
+	$(SLOW) tests/docs
 
 test-slow-pyetcd: $(TOOLS)
-	$(PYTEST) -m slow --durations=10 tests/pyetcd tests/clients --ignore tests/pyetcd/sim
+	$(SLOW) tests/pyetcd tests/clients --ignore tests/pyetcd/sim
 
 # These run in virtual time. CI gives them a low priority, hence the long timeout.
 SIMULATIONS := simulations pyetcd/sim raft/sim mutants
 test-slow-sim: $(TOOLS)
-	$(PYTEST) -m slow --durations=10 --timeout=900 $(addprefix tests/,$(SIMULATIONS))
+	$(SLOW) --timeout=900 $(addprefix tests/,$(SIMULATIONS))
 
 test-slow-scripts: $(TOOLS)
-	$(PYTEST) -m slow --durations=10 tests/scripts
+	$(SLOW) tests/scripts
 
 test-slow-others: $(TOOLS)
-	$(PYTEST) -m slow --durations=10 $(addprefix --ignore tests/,cluster docs pyetcd clients scripts $(SIMULATIONS))
+	$(SLOW) $(addprefix --ignore tests/,cluster docs pyetcd clients scripts $(SIMULATIONS))
 
 # The tests that also run on the compiled wheel and on the newest Python
 EVERY_BUILD := not slow or every_build
@@ -262,6 +263,7 @@ test-kubernetes: $(TOOLS) $(KUBERNETES) $(HELM) $(SEAWEEDFS)
 mutants: $(TOOLS)
 	$(BIN)/python -m tests.mutants
 	$(BIN)/python -m tests.raft.lab.mutation
+	$(PYTEST) -q -m mutation tests/mutants tests/raft/lab
 
 # Changes the sources in small ways, and prints the changes that the tests miss. See tests/faults.md.
 mutation-test: $(TOOLS)

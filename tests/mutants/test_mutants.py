@@ -12,6 +12,7 @@ def test_mutant_applies_to_the_current_code(name: str, monkeypatch: pytest.Monke
 
 
 @pytest.mark.slow
+@pytest.mark.mutation
 @pytest.mark.parametrize("name", [name for name in MUTANTS if MUTANTS[name].simulation == PYETCD])
 def test_member_mutant_raises_no_unrelated_errors(
     name: str, monkeypatch: pytest.MonkeyPatch

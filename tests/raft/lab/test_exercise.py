@@ -328,12 +328,13 @@ FIRST_STEP = {
 }
 # The others need more than a quarter of a second.
 QUICK = ("votes twice", "counts half of the votes", "never tries earlier entries")
+SLOW = (pytest.mark.slow, pytest.mark.mutation)
 
 
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(
     "name",
-    [name if name in QUICK else pytest.param(name, marks=pytest.mark.slow) for name in BROKEN],
+    [name if name in QUICK else pytest.param(name, marks=SLOW) for name in BROKEN],
 )
 def test_mistake_is_found_with_a_short_trace(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

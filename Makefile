@@ -246,9 +246,10 @@ soak: $(RUNTIME)
 
 # Real members and real faults on the installed wheel; needs root. See tests/faults.md.
 # SMALL_STEPS=1 runs the sources with tiny steps, as some simulations do.
+# PLAIN=1 uses IP addresses and passwords instead of the settings of `pyetcd init`.
 faults: $(if $(SMALL_STEPS),$(TOOLS),$(WHEEL))
 	$(if $(SMALL_STEPS),$(BIN)/python,$(INSTALLED)) -m scripts.soak \
-		--seconds $(or $(SECONDS),600) $(if $(SMALL_STEPS),--small-steps)
+		--seconds $(or $(SECONDS),600) $(if $(SMALL_STEPS),--small-steps) $(if $(PLAIN),--plain)
 
 # An hour of Kubernetes-like load with a fault every minute; needs root. See tests/faults.md.
 long-run: $(WHEEL)

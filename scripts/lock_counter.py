@@ -30,6 +30,7 @@ from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest
 from raft.sim.clock import Clock
 from scripts.harness.processes import IMPORT_PATH, Cluster, wait_for
 from scripts.soak.coordination.stage import patience
+from scripts.soak.endpoints import Endpoint
 from scripts.soak.grpc_channel import Channels
 from scripts.soak.names import PEER_PORT, PORT
 from scripts.soak.namespaces import leave_network, why_not
@@ -223,7 +224,7 @@ class GrpcCaller:
         self._renewed = 0.0
 
     async def run(self) -> None:
-        self._channels = Channels(Clock(), HOSTS, self._random)
+        self._channels = Channels(Clock(), [*map(Endpoint, HOSTS)], self._random)
         while await asyncio.to_thread(continues):
             locked = None
             while locked is None:

@@ -20,7 +20,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from scripts.harness.credentials import Credentials
-from scripts.harness.processes import IMPORT_PATH, NO_ANSWER, request
+from scripts.harness.processes import IMPORT_PATH, NO_ANSWER
 
 PROBE_INTERVAL_SECONDS: Final = 1.0
 PROBE_SECONDS: Final = 2.0
@@ -54,14 +54,10 @@ class Balancer:
 
     async def probe(self, url: str) -> None:
         """Keep track of whether a member is ready, until cancelled."""
+        address = urlsplit(url).netloc
+        connection = http.client.HTTPSConnection(address, timeout=PROBE_SECONDS, context=self._tls)
         while True:
-            try:
-                response = await asyncio.to_thread(
-                    request, f"{url}/readyz", seconds=PROBE_SECONDS, tls=self._tls
-                )
-                self._is_ready[url] = response.status == http.client.OK
-            except NO_ANSWER:
-                self._is_ready[url] = False
+            self._is_ready[url] = await asyncio.to_thread(_is_ready, connection)
             await asyncio.sleep(PROBE_INTERVAL_SECONDS)
 
     async def forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -77,6 +73,18 @@ class Balancer:
                     continue
                 await asyncio.gather(_copy(reader, sink), _copy(source, writer))
                 return
+
+
+def _is_ready(connection: http.client.HTTPConnection) -> bool:
+    try:
+        connection.request("GET", "/readyz")
+        response = connection.getresponse()
+        response.read()
+    except NO_ANSWER:
+        # The next request connects again.
+        connection.close()
+        return False
+    return response.status == http.client.OK
 
 
 async def _copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:

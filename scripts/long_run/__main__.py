@@ -75,8 +75,8 @@ async def run(
 ) -> list[trends.Sample]:
     """Return a sample of each round. Raises an exception as soon as a check fails."""
     await cluster.start()
-    cluster.enable_auth()
-    load = Load(cluster.connect())
+    cluster.add_api_server()
+    load = Load(cluster.connect(cluster.api_server))
     samples: list[trends.Sample] = []
     async with asyncio.TaskGroup() as group:
         clients = [group.create_task(coroutine) for coroutine in load.clients()]
@@ -127,9 +127,8 @@ async def verify(load: Load) -> tuple[int, int]:
 
 
 async def compact(cluster: Cluster, revision: int) -> None:
-    """Compact the history as root, who logs in with a password."""
-    channels = cluster.connect()
-    await channels.log_in()
+    """Compact the history as root."""
+    channels = cluster.connect(cluster.admin)
     try:
         await channels.choose().call("KV.Compact", CompactionRequest(revision))
     except V3Error as error:

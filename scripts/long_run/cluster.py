@@ -1,4 +1,4 @@
-"""Three members that are configured for production, each in its own network namespace."""
+"""Three members with the settings of `pyetcd init`, each in its own network namespace."""
 
 import asyncio
 import random
@@ -8,29 +8,24 @@ import sys
 from pathlib import Path
 from typing import Final
 
-import grpc
-
-from pyetcd.client import Client, tls_context
-from pyetcd.testing.certificates import Authority
+from pyetcd.client import Client
 from pyetcd.v3.messages.maintenance import StatusRequest
 from raft.sim.clock import Clock
-from scripts.harness.processes import Member
+from scripts.harness.credentials import Credentials
+from scripts.harness.deployment import DeployedMember, Deployment
+from scripts.harness.processes import COMMAND, Member
+from scripts.soak.endpoints import Endpoint
 from scripts.soak.grpc_channel import Channels
 from scripts.soak.members import RECOVERY_SECONDS
-from scripts.soak.names import PASSWORD, USER
-from scripts.soak.namespaces import Network, address
+from scripts.soak.names import PASSWORD
+from scripts.soak.namespaces import Network, host_name
 
 NODES: Final = (11, 12, 13)
-HOSTS: Final = [address(node) for node in NODES]
 # The user of the load, who is identified by a certificate and can access only `PREFIX`.
 API_SERVER: Final = "apiserver"
 PREFIX: Final = b"/registry/"
-FLAGS: Final = (
-    "--enable-v2=false",
-    # With the default schedule, the first backup would not be deleted for a day.
-    "--backup-interval=2m",
-    "--max-backups=3",
-)
+# With the default schedule, the first backup would not be deleted for a day.
+FLAGS: Final = ("--backup-interval=2m", "--max-backups=3")
 
 
 class Cluster:
@@ -40,29 +35,23 @@ class Cluster:
         self.network = network
         self.backups = directory / "backups"
         self.backups.mkdir()
-        self._authority = Authority(directory)
-        cert, key = self._client_files = self._authority.issue(API_SERVER)
-        self._tls = tls_context(ca_file=self._authority.path, cert_file=cert, key_file=key)
-        self.members = [self._new_member(node, directory) for node in NODES]
-        cert, key = self._authority.issue("member", *HOSTS)
-        flags = [*FLAGS, f"--backup-dir={self.backups}"]
-        for port in ("--", "--peer-"):
-            flags += [f"{port}cert-file={cert}", f"{port}key-file={key}"]
-            flags += [f"{port}trusted-ca-file={self._authority.path}", f"{port}client-cert-auth"]
+        network.publish_names(directory)
+        nodes = {f"infra{number}": node for number, node in enumerate(NODES)}
+        deployment = Deployment(directory, {name: host_name(node) for name, node in nodes.items()})
+        self.admin = deployment.admin
+        self.api_server = deployment.add_client(API_SERVER)
+        self.members: list[Member] = [
+            DeployedMember(name, deployment, network.command(node, COMMAND))
+            for name, node in nodes.items()
+        ]
         for member in self.members:
-            member.set_cluster(self.members, "auto", "long-run", flags)
+            member.flags += FLAGS
+            member.environment["ETCD_BACKUP_DIR"] = str(self.backups)
 
-    def _new_member(self, node: int, directory: Path) -> Member:
-        member = Member(f"infra{NODES.index(node)}", directory)
-        self.network.place(member, node, "https")
-        member.tls = self._tls
-        return member
-
-    def connect(self) -> Channels:
-        """Return gRPC channels to all members, with the API server's certificate."""
-        cert, key = self._client_files
-        files = [Path(path).read_bytes() for path in (self._authority.path, key, cert)]
-        return Channels(Clock(), HOSTS, random.Random(), tls=grpc.ssl_channel_credentials(*files))
+    def connect(self, credentials: Credentials) -> Channels:
+        """Return gRPC channels to all members."""
+        members = [Endpoint(host_name(node), credentials=credentials) for node in NODES]
+        return Channels(Clock(), members, random.Random())
 
     async def start(self) -> None:
         """Start all members, and wait until they are healthy."""
@@ -75,14 +64,12 @@ class Cluster:
         for member in self.members:
             await asyncio.to_thread(member.wait_serving)
 
-    def enable_auth(self) -> None:
-        with Client([member.client_url for member in self.members], tls=self._tls) as client:
-            for user in (USER, API_SERVER):
-                client.user_add(user, PASSWORD)
-                client.role_add(user)
-                client.user_grant_role(user, user)
+    def add_api_server(self) -> None:
+        with Client([member.client_url for member in self.members], tls=self.admin.tls) as client:
+            client.user_add(API_SERVER, PASSWORD)
+            client.role_add(API_SERVER)
+            client.user_grant_role(API_SERVER, API_SERVER)
             client.role_grant_permission(API_SERVER, "readwrite", PREFIX.decode(), prefix=True)
-            client.auth_enable()
 
     async def leader(self, channels: Channels) -> Member:
         async with asyncio.timeout(RECOVERY_SECONDS):
@@ -100,6 +87,8 @@ class Cluster:
         peers = ",".join(f"{peer.name}={peer.peer_url}" for peer in self.members)
         self._snapshot_command("status")
         self._snapshot_command("restore", f"--initial-cluster={peers}")
+        for member in self.members:
+            self.backups.with_name(member.data_dir.name).rename(member.data_dir)
         await self.start()
 
     def _snapshot_command(self, name: str, *flags: str) -> None:

@@ -1,8 +1,9 @@
 """Tests a cluster of real members with real faults.
 
-The members run in network namespaces. Each round injects faults while clients send requests, and
-then checks the responses. The output has a line for each round, and a summary. The exit code is 1
-if a check has failed; then the last lines say how to repeat the round. See tests/faults.md.
+The members run in network namespaces, with the settings of `pyetcd init`. Each round injects faults
+while clients send requests, and then checks the responses. The output has a line for each round,
+and a summary. The exit code is 1 if a check has failed; then the last lines say how to repeat the
+round. See tests/faults.md.
 """
 
 import argparse
@@ -63,7 +64,7 @@ def main() -> int:
     go_program = go_contender.build(directory)
     # One more node, for `Cluster.guest`.
     network = Network([CLIENTS, *range(FIRST_NODE, FIRST_NODE + arguments.size + 1)])
-    cluster = Cluster(directory, network, arguments.size)
+    cluster = Cluster(directory, network, arguments.size, is_plain=arguments.plain)
     if UPGRADE in next(iter(plan(arguments))):
         use_last_release(cluster)
     try:
@@ -109,6 +110,11 @@ def parse(argv: Sequence[str] | None = None) -> argparse.Namespace:
     parser.add_argument(
         "--small-steps", action="store_true", help="let members do all work in steps of 1 to 3"
     )
+    parser.add_argument(
+        "--plain",
+        action="store_true",
+        help="use IP addresses and passwords instead of the settings of pyetcd init",
+    )
     parser.add_argument("--list", action="store_true", help="list all faults")
     return parser.parse_args(argv)
 
@@ -131,19 +137,22 @@ async def soak(
     assert task is not None, "no task"
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
     totals = Totals()
-    cluster.start()
-    await cluster.recover()
-    await cluster.enable_auth()
-    # Not earlier, so that there is always a first round
-    began = time.monotonic()
-    warm = ""
-    for number, faults in enumerate(plan(arguments), start=1):
-        elapsed = time.monotonic() - began
-        if elapsed > arguments.seconds or totals.problems:
-            break
-        if not warm and elapsed > WARM_SECONDS:
-            warm = usage(cluster)
-        await one_round(Round(cluster, network, arguments.seed, number, go_program), faults, totals)
+    async with cluster.http:
+        cluster.start()
+        await cluster.recover()
+        await cluster.enable_auth()
+        # Not earlier, so that there is always a first round
+        began = time.monotonic()
+        warm = ""
+        for number, faults in enumerate(plan(arguments), start=1):
+            elapsed = time.monotonic() - began
+            if elapsed > arguments.seconds or totals.problems:
+                break
+            if not warm and elapsed > WARM_SECONDS:
+                warm = usage(cluster)
+            await one_round(
+                Round(cluster, network, arguments.seed, number, go_program), faults, totals
+            )
     show(totals, time.monotonic() - began, warm, usage(cluster))
     return totals
 
@@ -170,6 +179,7 @@ async def one_round(round_: Round, faults: list[Fault], totals: Totals) -> None:
         fault_flags = " ".join(f"--fault '{fault.name}'" for fault in faults) or "--calm"
         mixed = " --mixed" if len(faults) > 1 else ""
         mixed += " --small-steps" if SMALL_STEPS in os.environ else ""
+        mixed += "" if round_.scene.cluster.deployment else " --plain"
         print(f"repeat: python -m scripts.soak --seed {round_.seed} {fault_flags}{mixed}")
     totals.problems += problems
 

@@ -2,23 +2,28 @@
 
 import asyncio
 import random
+from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
 from scripts.soak.faults import Fault, Scene
-from scripts.soak.http import AUTHORIZATION
 from scripts.soak.members import Member
-from scripts.soak.names import PORT
 
 BODY_BYTES: Final = 100 * 1024 * 1024
 # The other clients open and close connections, too.
 SPARE_DESCRIPTORS: Final = 150
+# Few enough that a busy machine completes their TLS handshakes within the member's timeout
+CONNECTING_AT_ONCE: Final = 25
 ALMOST_HTTP: Final = (
     b"",
     b"GET /v2/keys/ HTTP/1.1\r\n",
     b"PUT /v2/keys/x HTTP/1.1\r\nContent-Length: -1",
 )
-AUTH: Final = f"Host: soak\r\nAuthorization: {AUTHORIZATION}\r\n"
+
+
+def _headers(scene: Scene) -> str:
+    return f"Host: soak\r\nAuthorization: {scene.cluster.endpoints[0].authorization}\r\n"
 
 
 async def crowd(scene: Scene, size: int, first_bytes: str) -> None:
@@ -27,13 +32,13 @@ async def crowd(scene: Scene, size: int, first_bytes: str) -> None:
     before = len(member.process.descriptors())
     scene.note(f"{size} connections to {member.name}")
     writers: list[asyncio.StreamWriter] = []
-    limit = asyncio.Semaphore(200)
+    limit = asyncio.Semaphore(CONNECTING_AT_ONCE)
 
     async def connect() -> None:
         async with limit:
             try:
                 async with asyncio.timeout(10):
-                    _, writer = await asyncio.open_connection(member.host, PORT)
+                    _, writer = await member.endpoint.connect()
             except (OSError, TimeoutError) as error:
                 scene.problems.append(f"a connection to {member.name} failed: {error!r}")
                 return
@@ -57,7 +62,7 @@ async def _wait_closed(scene: Scene, member: Member, before: int) -> None:
 async def slow_readers(scene: Scene) -> None:
     """Open streams, and do not read them."""
     path = f"/v2/keys{scene.root}?wait=true&recursive=true&stream=true"
-    await crowd(scene, 100, f"GET {path} HTTP/1.1\r\n{AUTH}\r\n")
+    await crowd(scene, 100, f"GET {path} HTTP/1.1\r\n{_headers(scene)}\r\n")
 
 
 async def slowloris(scene: Scene) -> None:
@@ -67,18 +72,20 @@ async def slowloris(scene: Scene) -> None:
 
 async def vanishing_watchers(scene: Scene) -> None:
     path = f"/v2/keys{scene.root}/unused?wait=true&recursive=true"
-    await crowd(scene, 2_000, f"GET {path} HTTP/1.1\r\n{AUTH}\r\n")
+    await crowd(scene, 2_000, f"GET {path} HTTP/1.1\r\n{_headers(scene)}\r\n")
 
 
 async def malformed(scene: Scene) -> None:
     """Send random bytes and malformed requests."""
     member = scene.choose()
     scene.note(f"malformed requests to {member.name}")
+    # Both inside TLS and in place of its handshake
+    endpoints = [member.endpoint, replace(member.endpoint, credentials=None)]
 
     async def send(rng: random.Random) -> None:
         for _ in range(20):
             try:
-                reader, writer = await asyncio.open_connection(member.host, PORT)
+                reader, writer = await rng.choice(endpoints).connect()
                 writer.write(
                     rng.choice(ALMOST_HTTP) + rng.randbytes(rng.randrange(2_000)) + b"\r\n\r\n"
                 )
@@ -98,16 +105,23 @@ async def large_body(scene: Scene) -> None:
     member = scene.choose()
     scene.note(f"a body of {BODY_BYTES} bytes to {member.name}")
     try:
-        reader, writer = await asyncio.open_connection(member.host, PORT)
+        reader, writer = await member.endpoint.connect()
         writer.write(
-            f"PUT /v2/keys/large HTTP/1.1\r\n{AUTH}Content-Length: {BODY_BYTES}\r\n\r\n".encode()
+            f"PUT /v2/keys/large HTTP/1.1\r\n{_headers(scene)}".encode()
+            + b"Content-Length: %d\r\n\r\n" % BODY_BYTES
         )
         piece = bytes(1024 * 1024)
+        answering = asyncio.create_task(reader.readline())
         for _ in range(BODY_BYTES // len(piece)):
+            if answering.done():
+                break
             writer.write(piece)
-            await writer.drain()
+            # After a failed write, the answer or the same error follows.
+            with suppress(OSError):
+                await writer.drain()
+            await asyncio.sleep(0)
         async with asyncio.timeout(5):
-            answer = await reader.readline()
+            answer = await answering
     except (OSError, TimeoutError) as error:
         scene.note(f"the connection was closed: {error!r}")
         return

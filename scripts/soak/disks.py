@@ -13,7 +13,7 @@ from scripts.harness.processes import key_path
 from scripts.soak import damage
 from scripts.soak.disk import Plan
 from scripts.soak.faults import Fault, Scene
-from scripts.soak.http import NoAnswer, ask_once
+from scripts.soak.http import NoAnswer
 from scripts.soak.members import Member, Unhealthy
 from scripts.soak.verdicts import check_verdict
 
@@ -127,18 +127,19 @@ async def _fill(scene: Scene, members: list[Member], least: int) -> list[Member]
 
     async def are_full() -> bool:
         await asyncio.gather(*map(write, range(FILLERS)))
-        filled[:] = [member for member in members if await _reports_full_disk(member)]
+        filled[:] = [member for member in members if await _reports_full_disk(scene, member)]
         return len(filled) >= least
 
     await scene.cluster.until(are_full, "the disks to be full", FILL_SECONDS)
     return filled
 
 
-async def _reports_full_disk(member: Member) -> bool:
+async def _reports_full_disk(scene: Scene, member: Member) -> bool:
     try:
-        return b"\netcd_wal_no_space 1" in (await ask_once(member.host, "GET", "/metrics")).body
+        page = await scene.cluster.http.request(member.endpoint, "GET", "/metrics")
     except NoAnswer:
         return False
+    return b"\netcd_wal_no_space 1" in page.body
 
 
 async def _refuses(scene: Scene, member: Member) -> bool:
@@ -175,13 +176,16 @@ async def power_loss(scene: Scene, whose: str) -> None:
 
 
 async def _damage(scene: Scene, member: Member, what: str) -> None:
-    """Start a member with damaged files. It must work, or exit and log the reason."""
+    """Start a member with damaged files. It must work, or exit and log the reason.
+
+    A member from `pyetcd init` must not give up, because it can replace itself.
+    """
     scene.note(f"{member.name}: {what}")
     length = len(member.process.log)
     member.process.start()
 
     async def decided() -> bool:
-        return not member.process.running or await scene.cluster.serves(member)
+        return not member.process.running or await scene.cluster.votes(member)
 
     try:
         await scene.cluster.until(decided, f"{member.name} to start or exit")
@@ -197,6 +201,8 @@ async def _damage(scene: Scene, member: Member, what: str) -> None:
     reasons = [line for line in output.splitlines() if CRITICAL in line]
     if not reasons:
         scene.problems.append(f"{member.name} ended without a reason: {output[-2000:]}")
+    if scene.cluster.deployment:
+        scene.problems.append(f"{member.name} exits instead of replacing itself: {reasons}")
     scene.note(f"{member.name} exits: {' '.join(reasons)[-400:]}")
     await scene.cluster.replace(member)
 
@@ -241,11 +247,13 @@ async def emptied_segment(scene: Scene) -> None:
 
 
 async def wiped(scene: Scene) -> None:
-    """Delete a data directory. The member must not start, because it has forgotten its votes."""
+    """Delete a data directory. The member has forgotten its votes, so it must not keep its ID."""
     member = await _stop_one(scene)
+    url = member.process.peer_url
+    before = (await scene.cluster.ids())[url]
     shutil.rmtree(member.process.data_dir)
     await _damage(scene, member, "its data directory is deleted")
-    if not any("exits" in note for note in scene.notes):
+    if (await scene.cluster.ids()).get(url) == before:
         scene.problems.append(f"{member.name} works without its earlier votes")
 
 

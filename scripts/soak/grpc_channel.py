@@ -22,8 +22,9 @@ from pyetcd.v3.messages.rpc import (
 from pyetcd.v3.messages.services import SERVICES
 from raft.sim import SECOND
 from raft.sim.clock import Clock
+from scripts.soak.endpoints import Endpoint
 from scripts.soak.members import RECOVERY_SECONDS, Unhealthy
-from scripts.soak.names import PASSWORD, PORT, USER
+from scripts.soak.names import PASSWORD, USER
 
 Metadata: TypeAlias = list[tuple[str, str]]
 
@@ -33,7 +34,8 @@ PROGRESS_SECONDS: Final = 0.2
 # So that clients use a member soon after its restart.
 OPTIONS: Final = [
     ("grpc.initial_reconnect_backoff_ms", 100),
-    ("grpc.min_reconnect_backoff_ms", 1_000),
+    # Despite its name, this is the timeout for connecting, which includes the TLS handshake.
+    ("grpc.min_reconnect_backoff_ms", 5_000),
     ("grpc.max_reconnect_backoff_ms", 1_000),
     ("grpc.max_receive_message_length", -1),
 ]
@@ -74,21 +76,20 @@ class GrpcChannel:
     def __init__(
         self,
         clock: Clock,
-        host: str,
+        endpoint: Endpoint,
         metadata: Metadata,
-        port: int = PORT,
         options: Sequence[tuple[str, int]] = OPTIONS,
-        tls: grpc.ChannelCredentials | None = None,
     ) -> None:
         """All requests have the `metadata`, which can change."""
         self._clock = clock
         self._metadata = metadata
-        self._address = host, port
-        self._tls = tls
-        if tls is None:
-            self._channel = grpc.aio.insecure_channel(f"{host}:{port}", options)
+        self.endpoint = endpoint
+        if (login := endpoint.credentials) is None:
+            self._channel = grpc.aio.insecure_channel(endpoint.address, options)
         else:
-            self._channel = grpc.aio.secure_channel(f"{host}:{port}", tls, options)
+            files = (login.ca_file, login.key_file, login.cert_file)
+            tls = grpc.ssl_channel_credentials(*(file.read_bytes() for file in files))
+            self._channel = grpc.aio.secure_channel(endpoint.address, tls, options)
         self._requests: set[asyncio.Task[None]] = set()
 
     async def call(
@@ -185,8 +186,7 @@ class GrpcChannel:
 
     def reconnect(self) -> "GrpcChannel":
         """Return a channel to this member with a connection of its own."""
-        host, port = self._address
-        return GrpcChannel(self._clock, host, self._metadata, port, [*OPTIONS, ALONE], self._tls)
+        return GrpcChannel(self._clock, self.endpoint, self._metadata, [*OPTIONS, ALONE])
 
     async def finish(self) -> None:
         """Wait for the responses to all requests."""
@@ -210,28 +210,31 @@ async def watch_requests(request: WatchCreateRequest) -> AsyncIterator[Message]:
 
 
 class Channels:
-    """Channels to all members, also to those that are down."""
+    """Channels to all members, also to those that are down, and to their balancer if any."""
 
     def __init__(
         self,
         clock: Clock,
-        hosts: list[str],
+        members: Sequence[Endpoint],
         rng: random.Random,
-        port: int = PORT,
-        tls: grpc.ChannelCredentials | None = None,
+        balancer: Endpoint | None = None,
     ) -> None:
         self._metadata: Metadata = []
-        self.all = [GrpcChannel(clock, host, self._metadata, port, tls=tls) for host in hosts]
+        # One for each member
+        self.all = [GrpcChannel(clock, member, self._metadata) for member in members]
+        balanced = [GrpcChannel(clock, balancer, self._metadata)] if balancer else []
+        self._choices = self.all + balanced
         self._random = rng
 
     async def log_in(self) -> None:
-        """Get a token, which is valid on all members. Raises Unhealthy."""
-        answer = await self.retry("Auth.Authenticate", AuthenticateRequest(USER, PASSWORD))
-        self._metadata.append(("token", answer.token))
+        """Get a token for all members, unless a certificate logs in. Raises Unhealthy."""
+        if self.all[0].endpoint.credentials is None:
+            answer = await self.retry("Auth.Authenticate", AuthenticateRequest(USER, PASSWORD))
+            self._metadata.append(("token", answer.token))
 
     def choose(self) -> GrpcChannel:
-        """Return a channel to a random member."""
-        return self._random.choice(self.all)
+        """Return a channel to a random member, or to the balancer."""
+        return self._random.choice(self._choices)
 
     async def retry(self, name: str, request: Message, channel: GrpcChannel | None = None) -> Any:
         """Retry a request until there is a response. It may be applied twice. Raises Unhealthy."""
@@ -246,10 +249,10 @@ class Channels:
 
     async def finish(self) -> None:
         """Wait for the responses to all requests."""
-        for channel in self.all:
+        for channel in self._choices:
             await channel.finish()
 
     async def close(self) -> None:
         """Close all connections."""
-        for channel in self.all:
+        for channel in self._choices:
             await channel.close()

@@ -1,7 +1,6 @@
 """An HTTP client that sends each request only once, and raises `NoAnswer`."""
 
 import asyncio
-import base64
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -11,9 +10,8 @@ from urllib.parse import urlencode
 import aiohttp
 from yarl import URL
 
-from scripts.soak.names import PASSWORD, PORT, USER
+from scripts.soak.endpoints import Endpoint
 
-AUTHORIZATION: Final = "Basic " + base64.b64encode(f"{USER}:{PASSWORD}".encode()).decode()
 FORM: Final = {"Content-Type": "application/x-www-form-urlencoded"}
 
 
@@ -40,13 +38,9 @@ class Answer:
 class Http:
     """Connections to all members, during an `async with` block."""
 
-    def __init__(self, port: int = PORT) -> None:
-        self._port = port
-
     async def __aenter__(self) -> Self:
         self._session = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(limit=0),
-            headers={"Authorization": AUTHORIZATION},
             timeout=aiohttp.ClientTimeout(),
             middlewares=[_send_once],
         )
@@ -55,14 +49,17 @@ class Http:
     async def __aexit__(self, *_: object) -> None:
         await self._session.close()
 
-    def open(self, host: str, method: str, path: str, **options: Any) -> Any:
+    def open(self, endpoint: Endpoint, method: str, path: str, **options: Any) -> Any:
         """Return the response, in an `async with` block. Raises NoAnswer and ClientError."""
-        url = URL(f"http://{host}:{self._port}{path}", encoded=True)
-        return self._session.request(method, url, allow_redirects=False, **options)
+        url = URL(endpoint.url + path, encoded=True)
+        headers = options.pop("headers", {}) | {"Authorization": endpoint.authorization}
+        return self._session.request(
+            method, url, headers=headers, ssl=endpoint.tls or True, allow_redirects=False, **options
+        )
 
     async def request(
         self,
-        host: str,
+        endpoint: Endpoint,
         method: str,
         path: str,
         form: Mapping[str, object] | None = None,
@@ -76,11 +73,11 @@ class Http:
         try:
             async with (
                 asyncio.timeout(seconds),
-                self.open(host, method, path, **options) as response,
+                self.open(endpoint, method, path, **options) as response,
             ):
                 return Answer(response.status, etcd_index(response), await response.read())
         except (aiohttp.ClientError, OSError) as error:
-            raise NoAnswer(f"{method} {path} to {host}: {error!r}") from error
+            raise NoAnswer(f"{method} {path} to {endpoint.address}: {error!r}") from error
 
 
 async def _send_once(
@@ -98,11 +95,3 @@ async def _send_once(
 def etcd_index(response: aiohttp.ClientResponse) -> int:
     """Return the index of the store in the head of a response; 0 without one."""
     return int(response.headers.get("X-Etcd-Index", 0))
-
-
-async def ask_once(
-    host: str, method: str, path: str, *, port: int = PORT, **options: Any
-) -> Answer:
-    """Return the answer to the only request of a connection. Raises NoAnswer."""
-    async with Http(port) as http:
-        return await http.request(host, method, path, **options)

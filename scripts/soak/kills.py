@@ -6,6 +6,7 @@ from itertools import count
 from typing import Final
 
 from scripts.harness.processes import key_path
+from scripts.soak.endpoints import Endpoint
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.http import Http, NoAnswer
 from scripts.soak.members import Member
@@ -44,7 +45,7 @@ async def end_until_snapshot(scene: Scene, how: str) -> None:
     """End a member until the others have compacted the entries that it needs."""
     victim = await scene.cluster.follower()
     await end(scene, [victim], how)
-    await write_much(scene, [member.host for member in scene.cluster.running()])
+    await write_much(scene, [member.endpoint for member in scene.cluster.running()])
     before = victim.process.log.count("received the snapshot")
     scene.cluster.start()
 
@@ -65,7 +66,7 @@ async def snapshot_over_a_slow_link(scene: Scene) -> None:
     scene.network.heal()
 
 
-async def write_much(scene: Scene, hosts: list[str]) -> None:
+async def write_much(scene: Scene, endpoints: list[Endpoint]) -> None:
     """Write until every member has compacted its log."""
     numbers = count()
     scene.note(f"{BULK_ENTRIES} writes")
@@ -73,8 +74,9 @@ async def write_much(scene: Scene, hosts: list[str]) -> None:
     async def write(http: Http, turn: int) -> None:
         while (number := next(numbers)) < BULK_ENTRIES:
             path = key_path(f"{scene.root}/bulk/{number % 500}")
+            endpoint = endpoints[turn % len(endpoints)]
             try:
-                await http.request(hosts[turn % len(hosts)], "PUT", path, {"value": BULK_VALUE})
+                await http.request(endpoint, "PUT", path, {"value": BULK_VALUE})
             except NoAnswer:
                 await asyncio.sleep(0.05)
 
@@ -106,5 +108,9 @@ FAULTS: Final = (
     ),
     Fault("snapshot over a slow link", snapshot_over_a_slow_link),
     Fault("pause the leader for 3 s", partial(pause_leader, seconds=3.0), mixes=True),
-    Fault("pause the leader for 30 s", partial(pause_leader, seconds=30.0)),
+    Fault(
+        "pause the leader for 30 s",
+        partial(pause_leader, seconds=30.0),
+        stalls_balanced_watches=True,
+    ),
 )

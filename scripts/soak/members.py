@@ -1,24 +1,30 @@
 """The cluster of the fault tests: real members in network namespaces.
 
-Each member has a faulty disk (`scripts.soak.start`). A member that cannot restart with its files is
-replaced: it is removed from the cluster, and a new member with an empty directory joins.
+It is the cluster that `pyetcd init` generates, behind a balancer, or else a plain one with IP
+addresses and passwords. Each member has a faulty disk (`scripts.soak.start`).
 """
 
 import asyncio
 import re
 import sys
 import time
-from collections.abc import Awaitable, Callable
-from functools import partial
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import ExitStack, suppress
+from dataclasses import replace
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
+from scripts.harness.balancer import running_balancer
+from scripts.harness.credentials import Credentials
+from scripts.harness.deployment import SHARED_HOST, DeployedMember, Deployment
 from scripts.harness.processes import IMPORT_PATH, without_ttl
 from scripts.harness.processes import Member as Process
 from scripts.soak.disk import Plan
-from scripts.soak.http import NoAnswer, ask_once
-from scripts.soak.names import PASSWORD, USER
-from scripts.soak.namespaces import Network, address
+from scripts.soak.endpoints import Endpoint
+from scripts.soak.http import Http, NoAnswer
+from scripts.soak.names import PORT, USER
+from scripts.soak.namespaces import Network, address, host_name
 
 # The module that runs a member. `tests/cluster/broken_soak.py` changes it.
 ENTRY_POINT = "scripts.soak.start"
@@ -26,8 +32,12 @@ FIRST_NODE: Final = 11
 TOKEN: Final = "soak"
 # Short times, so that each round has elections and snapshots.
 FLAGS: Final = ["-heartbeat-interval=50", "-election-timeout=500", "-snapshot-count=1000"]
+# `pyetcd init` turns the v2 API off, but many of the checks use it.
+ADDED_SETTINGS: Final = {"ETCD_ENABLE_V2": "true"}
 # The time in which a cluster must recover, on a busy machine.
 RECOVERY_SECONDS: Final = 40.0
+# Enough for a TLS handshake and a request, on a busy machine.
+REQUEST_SECONDS: Final = 5.0
 # "" if it is not installed.
 LIBFAKETIME: Final = next(map(str, Path("/usr/lib").glob("*/faketime/libfaketime.so.1")), "")
 
@@ -38,33 +48,53 @@ class Unhealthy(Exception):
     """The cluster has not recovered in time."""
 
 
+def _name(node: int, generation: int = 0) -> str:
+    return f"m{node}-{generation}"
+
+
 class Member:
     """A node of the network, and the member that runs there."""
 
-    def __init__(self, node: int, directory: Path, network: Network) -> None:
+    def __init__(
+        self, node: int, directory: Path, network: Network, deployment: Deployment | None
+    ) -> None:
         self.node = node
-        self.host = address(node)
+        self.endpoint = Endpoint(address(node))
+        if deployment:
+            password = deployment.root_password
+            self.endpoint = Endpoint(host_name(node), PORT, deployment.admin, password)
         self.directory = directory
         self.plan_path = directory / f"disk{node}.json"
         self.clock_path = directory / f"clock{node}"
         self._network = network
+        self._deployment = deployment
         self._generation = 0
-        self.process = self._make_process()
+        self.process = self._make_process(_name(node))
 
     @property
     def name(self) -> str:
         return self.process.name
 
-    def renew(self) -> None:
+    async def renew(self) -> None:
         """Prepare a new member at this node, with another name and directory."""
         self._generation += 1
-        self.process = self._make_process()
+        name = _name(self.node, self._generation)
+        if self._deployment:
+            await asyncio.to_thread(self._deployment.add_member, name, self.endpoint.host)
+        self.process = self._make_process(name)
 
-    def _make_process(self) -> Process:
+    def _make_process(self, name: str) -> Process:
         command = [sys.executable, "-m", ENTRY_POINT, str(self.plan_path)]
-        process = Process(f"m{self.node}-{self._generation}", self.directory, command)
-        self._network.place(process, self.node)
-        process.environment = {"PYTHONPATH": IMPORT_PATH}
+        process: Process
+        if self._deployment:
+            command = self._network.command(self.node, command)
+            process = DeployedMember(name, self._deployment, command)
+            process.flags += FLAGS
+            process.environment |= ADDED_SETTINGS
+        else:
+            process = Process(name, self.directory, command)
+            self._network.place(process, self.node)
+        process.environment["PYTHONPATH"] = IMPORT_PATH
         return process
 
     def set_clock(self, how: str) -> None:
@@ -108,18 +138,48 @@ class Member:
 class Cluster:
     """The members, and the requests that the test itself sends to them."""
 
-    def __init__(self, directory: Path, network: Network, size: int) -> None:
+    def __init__(self, directory: Path, network: Network, size: int, *, is_plain: bool) -> None:
         self.network = network
-        self.members = [Member(FIRST_NODE + number, directory, network) for number in range(size)]
-        # For a member that joins while all others stay.
-        self.guest = Member(FIRST_NODE + size, directory, network)
-        processes = [peer.process for peer in self.members]
+        # The caller must open this before any request. It saves a TLS handshake for each of them.
+        self.http = Http()
+        self._resources = ExitStack()
+        nodes = range(FIRST_NODE, FIRST_NODE + size + 1)
+        self.deployment = None
+        if not is_plain:
+            network.publish_names(directory)
+            self.deployment = Deployment(
+                directory, {_name(node): host_name(node) for node in nodes}
+            )
+        # The guest joins while all others stay.
+        *self.members, self.guest = (
+            Member(node, directory, network, self.deployment) for node in nodes
+        )
         for member in self.members:
-            member.process.set_cluster(processes, "new", TOKEN, FLAGS)
+            self.configure(member, self.members, "new")
+        self.balancer = None
+        if self.deployment:
+            self.deployment.forget_member(self.guest.name)
+            self.balancer = replace(self.guest.endpoint, host=SHARED_HOST)
+            urls = [endpoint.url for endpoint in self.endpoints]
+            self._resources.enter_context(running_balancer(PORT, urls, self.deployment.admin))
+
+    def configure(self, member: Member, peers: Iterable[Member], state: str) -> None:
+        """Set a plain member's initial cluster. Other members get theirs from `pyetcd init`."""
+        if not self.deployment:
+            member.process.set_cluster([peer.process for peer in peers], state, TOKEN, FLAGS)
 
     @property
     def nodes(self) -> list[int]:
         return [member.node for member in self.members]
+
+    @property
+    def endpoints(self) -> list[Endpoint]:
+        return [member.endpoint for member in self.members]
+
+    @cached_property
+    def stranger(self) -> Credentials | None:
+        """A valid certificate for a user who does not exist, or None in a plain cluster."""
+        return self.deployment.add_client("stranger") if self.deployment else None
 
     def running(self) -> list[Member]:
         return [member for member in self.members if member.process.running]
@@ -133,6 +193,7 @@ class Cluster:
     def close(self) -> None:
         for member in (*self.members, self.guest):
             member.process.close()
+        self._resources.close()
 
     # --------------------------------------------------------------------------------- requests
 
@@ -143,10 +204,12 @@ class Cluster:
         path: str,
         form: dict[str, object] | None = None,
         body: object = None,
-        seconds: float = 2.0,
+        seconds: float = REQUEST_SECONDS,
     ) -> Any:
         """Send a request, and return the JSON of the response. Raises NoAnswer."""
-        answer = await ask_once(member.host, method, path, form=form, body=body, seconds=seconds)
+        answer = await self.http.request(
+            member.endpoint, method, path, form=form, body=body, seconds=seconds
+        )
         if answer.status >= 500:
             raise NoAnswer(f"{method} {path}: {answer.status} {answer.body[:200]!r}")
         return answer.json() if answer.body else None
@@ -158,7 +221,7 @@ class Cluster:
         for member in self.running():
             if member is not besides:
                 try:
-                    if answer := await self.ask(member, method, path, body=body, seconds=5.0):
+                    if answer := await self.ask(member, method, path, body=body):
                         return answer
                 except (NoAnswer, ValueError):
                     pass  # the next one may answer
@@ -166,14 +229,23 @@ class Cluster:
 
     async def find_leader(self) -> Member | None:
         """Return a member that reports to be the leader, or None."""
-        for member in reversed(self.running()):
-            try:
-                stats = await self.ask(member, "GET", "/v2/stats/self", seconds=0.5)
-            except NoAnswer:
-                continue
-            if stats["state"] == "StateLeader":
-                return member
-        return None
+
+        async def if_leader(member: Member) -> Member | None:
+            with suppress(NoAnswer):
+                stats = await self.ask(member, "GET", "/v2/stats/self")
+                return member if stats["state"] == "StateLeader" else None
+            return None
+
+        # All at once, so that a paused member causes no delay.
+        questions = [asyncio.create_task(if_leader(member)) for member in self.running()]
+        try:
+            for question in asyncio.as_completed(questions):
+                if leader := await question:
+                    return leader
+            return None
+        finally:
+            for task in questions:
+                task.cancel()
 
     async def leader(self) -> Member:
         """Wait for a leader. Raises Unhealthy."""
@@ -216,6 +288,17 @@ class Cluster:
         except (NoAnswer, ValueError):
             return False
 
+    async def votes(self, member: Member) -> bool:
+        """Return whether a member serves clients, and is no learner."""
+        if not await self.serves(member):
+            return False
+        try:
+            listing = await self.ask(member, "GET", "/members")
+        except (NoAnswer, ValueError):
+            return False
+        voters = [listed for listed in listing if not listed.get("isLearner")]
+        return any(member.process.peer_url in voter["peerURLs"] for voter in voters)
+
     async def ids(self) -> dict[str, str]:
         """Return the IDs of all members by peer URL."""
         question = partial(self.ask_any, "GET", "/v2/members")
@@ -241,15 +324,22 @@ class Cluster:
 
     async def _contents(self, member: Member) -> object:
         path = "/v2/keys/?recursive=true&sorted=true"
-        answer = await ask_once(member.host, "GET", path, seconds=10.0)
+        answer = await self.http.request(member.endpoint, "GET", path, seconds=10.0)
         return answer.etcd_index, without_ttl(answer.json()["node"])
 
     async def enable_auth(self) -> None:
-        """Require a password for all requests, of both APIs. Raises Unhealthy."""
+        """Require a login for all requests, of both APIs. Raises Unhealthy.
+
+        The settings of `pyetcd init` have done that already, unless an old release ignores them.
+        """
+        status = await self.until(partial(self.ask_any, "POST", "/v3/auth/status", {}), "a status")
+        if status.get("enabled"):
+            return
+        password = self.members[0].endpoint.password
         for method, path, body in (
-            ("PUT", f"/v2/auth/users/{USER}", {"user": USER, "password": PASSWORD}),
+            ("PUT", f"/v2/auth/users/{USER}", {"user": USER, "password": password}),
             ("PUT", "/v2/auth/enable", None),
-            ("POST", "/v3/auth/user/add", {"name": USER, "password": PASSWORD}),
+            ("POST", "/v3/auth/user/add", {"name": USER, "password": password}),
             ("POST", "/v3/auth/user/grant", {"user": USER, "role": "root"}),
             ("POST", "/v3/auth/enable", {}),
         ):
@@ -268,6 +358,8 @@ class Cluster:
             return url not in await self.ids()
 
         await self.until(question, f"{member.name} to be removed")
+        if self.deployment:
+            self.deployment.forget_member(member.name)
 
     async def replace(self, member: Member) -> None:
         """Remove a member, and start a new one at its node."""
@@ -277,7 +369,7 @@ class Cluster:
 
     async def join(self, member: Member) -> None:
         """Start a new member at the node of a removed one."""
-        member.renew()
+        await member.renew()
         url = member.process.peer_url
 
         async def question() -> bool:
@@ -289,8 +381,7 @@ class Cluster:
 
     async def start_added(self, member: Member) -> None:
         """Start a new member that the cluster already knows."""
-        others = [peer.process for peer in (*self.members, self.guest)]
         known = await self.ids()
-        present = [other for other in others if other.peer_url in known]
-        member.process.set_cluster(present, "existing", TOKEN, FLAGS)
+        peers = [peer for peer in (*self.members, self.guest) if peer.process.peer_url in known]
+        self.configure(member, peers, "existing")
         member.process.start()

@@ -3,21 +3,22 @@
 import asyncio
 import shutil
 import time
+from dataclasses import replace
 from functools import partial
 from typing import Final
 
 from pyetcd.server.cluster.membership import NotLearner
-from pyetcd.v3.errors import USER_NAME_EMPTY, V3Error
+from pyetcd.v3.errors import PERMISSION_REFUSED, USER_NAME_EMPTY, V3Error
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.cluster import MemberAddRequest, MemberPromoteRequest
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
 from raft.sim.clock import Clock
+from scripts.harness.credentials import Credentials
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.grpc_channel import GrpcChannel
-from scripts.soak.http import NoAnswer
-from scripts.soak.members import FLAGS, TOKEN, Member
+from scripts.soak.members import Member
 
-WITHOUT_TOKEN: Final[dict[str, Message]] = {
+INTRUSIONS: Final[dict[str, Message]] = {
     "KV.Range": RangeRequest(b"a", b"z", serializable=True),
     "KV.Put": PutRequest(b"intruder", b"1"),
 }
@@ -41,17 +42,23 @@ async def replace_each(scene: Scene) -> None:
 async def join(scene: Scene) -> None:
     """Add a learner and promote it, replace another member by a new voter, and remove the first.
 
-    They must ask for passwords from their first moment on.
+    They must refuse strangers from their first moment on.
     """
     cluster, guest = scene.cluster, scene.cluster.guest
-    leaver = scene.choose()
-    intruders = [asyncio.create_task(_intrude(scene, member)) for member in (guest, leaver)]
+    leaver, stranger = scene.choose(), cluster.stranger
+    intruders = [
+        asyncio.create_task(_intrude(scene, member, stranger)) for member in (guest, leaver)
+    ]
     try:
-        guest.renew()
+        await guest.renew()
         scene.note(f"{guest.name} joins as a learner")
         await _add_learner(scene, guest)
         await cluster.start_added(guest)
-        await _promote(scene, guest)
+        if cluster.deployment:
+            # With the settings of `pyetcd init`, a learner takes a new ID and promotes itself.
+            await cluster.until(partial(cluster.votes, guest), f"{guest.name} to vote")
+        else:
+            await _promote(scene, guest)
         scene.note(f"{leaver.name} is replaced by a new voter")
         await cluster.replace(leaver)
         await cluster.recover()
@@ -92,22 +99,25 @@ async def _promote(scene: Scene, member: Member) -> None:
     await scene.cluster.until(is_promoted, f"{member.name} to be promoted")
 
 
-async def _intrude(scene: Scene, member: Member) -> None:
+async def _intrude(scene: Scene, member: Member, stranger: Credentials | None) -> None:
     """Send requests without a password, until cancelled."""
-    channel, refused = GrpcChannel(Clock(), member.host, []), 0
+    channel, refused = GrpcChannel(Clock(), replace(member.endpoint, credentials=stranger), []), 0
+    refusal = PERMISSION_REFUSED if stranger else USER_NAME_EMPTY
     try:
         while True:
-            for name, request in WITHOUT_TOKEN.items():
+            for name, request in INTRUSIONS.items():
                 try:
                     answer = await channel.call(name, request, seconds=0.5)
                 except V3Error as error:
-                    refused += error.args == USER_NAME_EMPTY
+                    refused += error.args == refusal
                     continue
                 scene.problems.append(f"{member.name} answers without a password: {answer}")
                 return
             await asyncio.sleep(0.02)
     finally:
         scene.note(f"{member.name} has refused {refused} requests without a password")
+        if not refused:
+            scene.problems.append(f"{member.name} never responded to a stranger with {refusal}")
         await channel.close()
 
 
@@ -117,28 +127,15 @@ async def lose_each(scene: Scene) -> None:
     They come back with `-initial-cluster-state auto`.
     """
     cluster = scene.cluster
-    processes = [peer.process for peer in cluster.members]
     for member in scene.random.sample(cluster.members, len(cluster.members)):
         await asyncio.to_thread(member.process.kill)
         shutil.rmtree(member.process.data_dir)
-        member.process.set_cluster(processes, "auto", TOKEN, FLAGS)
+        cluster.configure(member, cluster.members, "auto")
         began = time.monotonic()
         member.process.start()
-        await cluster.until(partial(_votes, scene, member), f"{member.name} to vote again")
+        await cluster.until(partial(cluster.votes, member), f"{member.name} to vote again")
         seconds = time.monotonic() - began
         scene.note(f"{member.name} has lost its disk, and votes again after {seconds:.1f} s")
-
-
-async def _votes(scene: Scene, member: Member) -> bool:
-    """Return whether a member serves clients, and is no learner."""
-    if not await scene.cluster.serves(member):
-        return False
-    try:
-        members = await scene.cluster.ask(member, "GET", "/members")
-    except (NoAnswer, ValueError):
-        return False
-    urls = [url for listed in members if not listed.get("isLearner") for url in listed["peerURLs"]]
-    return member.process.peer_url in urls
 
 
 FAULTS: Final = (

@@ -15,6 +15,8 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from scripts.harness.deployment import DOMAIN
+from scripts.harness.hosts import Hosts
 from scripts.harness.processes import Member
 from scripts.soak.names import PEER_PORT, PORT
 from scripts.soak.switch import CLEAR, Link, Table, encode_table
@@ -24,6 +26,7 @@ TOOLS: Final = {"ip": "iproute2", "nsenter": "util-linux", "setpriv": "util-linu
 PREFIX: Final = "198.51.100"
 CLIENTS: Final = 1
 MTU_BYTES: Final = 9_000
+_CLONE_NEWNS: Final = 0x0002_0000
 _CLONE_NEWNET: Final = 0x4000_0000
 _TUNSETIFF: Final = 0x4004_54CA
 _IFF_TUN: Final = 0x0001
@@ -55,6 +58,11 @@ def leave_network() -> None:
     """Move this process into a network of its own, which has only loopback addresses."""
     _call("unshare", _CLONE_NEWNET)
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+
+
+def host_name(node: int) -> str:
+    """Return the name of a node, which resolves after `Network.publish_names`."""
+    return f"node{node}.{DOMAIN}"
 
 
 class Network:
@@ -95,11 +103,20 @@ class Network:
         namespace = f"/proc/{os.getpid()}/fd/{self._namespaces[node]}"
         return ["nsenter", f"--net={namespace}", "setpriv", "--pdeathsig", "KILL", *command]
 
-    def place(self, member: Member, node: int, scheme: str = "http") -> None:
+    def publish_names(self, directory: Path) -> None:
+        """Let this thread, and all threads and processes that it starts, resolve `host_name`."""
+        names = {host_name(node): address(node) for node in self._namespaces}
+        hosts = Hosts(directory / "hosts", names)
+        _call("unshare", _CLONE_NEWNS)
+        # First, so that the other mount cannot propagate to the machine.
+        subprocess.run(["mount", "--make-rprivate", "/"], check=True)
+        subprocess.run(["mount", "--bind", hosts.path, "/etc/hosts"], check=True)
+
+    def place(self, member: Member, node: int) -> None:
         """Make a member run at a node, with URLs for that node's address."""
         member.command = self.command(node, member.command)
-        member.client_url = f"{scheme}://{address(node)}:{PORT}"
-        member.peer_url = f"{scheme}://{address(node)}:{PEER_PORT}"
+        member.client_url = f"http://{address(node)}:{PORT}"
+        member.peer_url = f"http://{address(node)}:{PEER_PORT}"
 
     def set(self, sources: list[int], targets: list[int], link: Link) -> None:
         """Change the links from some nodes to others, in this direction only; see `apply`."""

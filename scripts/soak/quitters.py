@@ -23,7 +23,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from scripts.harness.processes import key_path
 from scripts.soak.faults import Fault, Scene
-from scripts.soak.http import NoAnswer, ask_once
+from scripts.soak.http import Http, NoAnswer
 from scripts.soak.members import Member, Unhealthy
 
 QUITTERS: Final = 24
@@ -134,12 +134,15 @@ class Quitter:
         cancel()
 
     async def _use_v2(self) -> None:
-        host, key = self._scene.choose().host, f"{self._scene.root}/quit"
-        if self._random.random() < 0.5:
-            await ask_once(host, "GET", key_path(key, wait="true"), seconds=0.02)
-        else:
-            form = {"value": next(self._numbers)}
-            await ask_once(host, "PUT", key_path(key), form=form, seconds=self._patience())
+        endpoint, key = self._scene.choose().endpoint, f"{self._scene.root}/quit"
+        async with Http() as http:
+            # Otherwise, the client would nearly always give up during the TLS handshake.
+            await http.request(endpoint, "GET", "/version")
+            if self._random.random() < 0.5:
+                await http.request(endpoint, "GET", key_path(key, wait="true"), seconds=0.02)
+            else:
+                form = {"value": next(self._numbers)}
+                await http.request(endpoint, "PUT", key_path(key), form, seconds=self._patience())
 
 
 async def _check_pairs(scene: Scene, prefix: bytes) -> None:
@@ -158,9 +161,10 @@ async def _wait_forgotten(scene: Scene, member: Member) -> None:
 
     async def has_forgotten() -> bool:
         try:
-            text = (await ask_once(member.host, "GET", "/metrics")).body.decode()
+            page = await scene.cluster.http.request(member.endpoint, "GET", "/metrics")
         except NoAnswer:
             return False
+        text = page.body.decode()
         (watches,) = re.findall(r"^etcd_debugging_mvcc_watcher_total (\d+)", text, re.MULTILINE)
         return int(watches) < SPARE_WATCHES
 

@@ -5,6 +5,7 @@ import json
 import shutil
 import sys
 from collections.abc import Iterable
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -12,14 +13,16 @@ from pyetcd.sim.records.v3 import ALL
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeRequest
 from raft.sim.clock import Clock
+from scripts.harness.deployment import DeployedMember, Deployment
 from scripts.harness.processes import IMPORT_PATH, key_path
 from scripts.harness.processes import Member as Process
 from scripts.soak import checks
+from scripts.soak.endpoints import Endpoint
 from scripts.soak.faults import Fault, Scene
 from scripts.soak.grpc_channel import Channels
-from scripts.soak.http import NoAnswer, ask_once
-from scripts.soak.names import PASSWORD, PORT, USER
-from scripts.soak.namespaces import address
+from scripts.soak.http import NoAnswer
+from scripts.soak.members import ADDED_SETTINGS, TOKEN
+from scripts.soak.names import PEER_PORT, PORT, USER
 
 # The restored cluster uses the same nodes.
 NEW_PORT: Final = 3379
@@ -39,15 +42,13 @@ async def restore(scene: Scene) -> None:
     scene.note(f"restore revision {saved_revision} and {len(writes)} writes")
     if saved_revision < revision:
         scene.problems.append(f"the backup lacks the revisions up to {revision}")
-    members = [_member(scene, node, directory) for node in scene.cluster.nodes]
-    urls = ",".join(f"{peer.name}={peer.peer_url}" for peer in members)
-    flags = ["--initial-cluster", urls, "--initial-cluster-token", "restored"]
-    await _ctl("snapshot", "restore", str(file), "--data-dir", str(directory), *flags)
+    members, endpoints = await asyncio.to_thread(_second_cluster, scene, directory)
+    await asyncio.gather(*(_restore(file, member, members) for member in members))
     try:
         for member in members:
             member.start()
-        await _check_v2(scene, writes)
-        await _check_v3(scene, saved_revision)
+        await _check_v2(scene, endpoints[0], writes)
+        await _check_v3(scene, endpoints, saved_revision)
     finally:
         for member in members:
             await asyncio.to_thread(member.close)
@@ -61,10 +62,7 @@ async def restore_one(scene: Scene) -> None:
     member = await scene.cluster.follower()
     await asyncio.to_thread(member.process.kill)
     shutil.rmtree(member.process.data_dir)
-    flags = member.process.flags
-    names = ("-name", "-data-dir", "-initial-cluster", "-initial-cluster-token")
-    same = [text for name in names for text in (f"-{name}", flags[flags.index(name) + 1])]
-    await _ctl("snapshot", "restore", str(file), *same)
+    await _restore(file, member.process, [peer.process for peer in scene.cluster.members])
     scene.note(f"{member.name} starts with a directory of a new cluster")
     member.process.start()
 
@@ -81,11 +79,27 @@ async def restore_one(scene: Scene) -> None:
 async def _save(scene: Scene, directory: Path) -> Path:
     file = directory / "backup"
     file.unlink(missing_ok=True)
-    endpoint = f"{scene.choose().host}:{PORT}"
-    await _ctl(
-        "--endpoints", endpoint, "--user", f"{USER}:{PASSWORD}", "snapshot", "save", str(file)
-    )
+    endpoint = scene.choose().endpoint
+    flags = ["--user", f"{USER}:{endpoint.password}"]
+    if login := endpoint.credentials:
+        flags = [
+            f"--cacert={login.ca_file}",
+            f"--cert={login.cert_file}",
+            f"--key={login.key_file}",
+        ]
+    await _ctl("--endpoints", endpoint.url, *flags, "snapshot", "save", str(file))
     return file
+
+
+async def _restore(file: Path, member: Process, peers: Iterable[Process]) -> None:
+    """Write the data directory with which a member starts a new cluster."""
+    token = member.variables().get("ETCD_INITIAL_CLUSTER_TOKEN", TOKEN)
+    await _ctl(
+        *("snapshot", "restore", str(file), f"--name={member.name}"),
+        f"--data-dir={member.data_dir}",
+        f"--initial-cluster={','.join(f'{peer.name}={peer.peer_url}' for peer in peers)}",
+        f"--initial-cluster-token={token}",
+    )
 
 
 async def _ctl(*arguments: str) -> bytes:
@@ -101,24 +115,47 @@ async def _ctl(*arguments: str) -> bytes:
     return output
 
 
-def _member(scene: Scene, node: int, directory: Path) -> Process:
-    member = Process(f"restored{node}", directory)
-    member.client_url = f"http://{address(node)}:{NEW_PORT}"
-    member.peer_url = f"http://{address(node)}:{NEW_PEER_PORT}"
-    member.flags = member.own_flags()
-    member.command = scene.network.command(node, [sys.executable, "-m", "pyetcd"])
-    member.environment = {"PYTHONPATH": IMPORT_PATH}
-    return member
+def _second_cluster(scene: Scene, directory: Path) -> tuple[list[Process], list[Endpoint]]:
+    """Prepare a cluster of the same kind as the first, on other ports of the same nodes."""
+    old = {f"restored{member.node}": member for member in scene.cluster.members}
+    hosts = {name: member.endpoint.host for name, member in old.items()}
+    deployment = None
+    if scene.cluster.deployment:
+        ports = {
+            f"{host}:{port}": new_port
+            for host in (*hosts.values(), "0.0.0.0")
+            for port, new_port in ((PORT, NEW_PORT), (PEER_PORT, NEW_PEER_PORT))
+        }
+        deployment = Deployment(directory, hosts, ports)
+    members: list[Process] = []
+    for name, host in hosts.items():
+        command = scene.network.command(old[name].node, [sys.executable, "-m", "pyetcd"])
+        member: Process
+        if deployment:
+            member = DeployedMember(name, deployment, command)
+            member.environment |= ADDED_SETTINGS
+        else:
+            member = Process(name, directory, command)
+            member.client_url = f"http://{host}:{NEW_PORT}"
+            member.peer_url = f"http://{host}:{NEW_PEER_PORT}"
+            member.flags = member.own_flags()
+        member.environment["PYTHONPATH"] = IMPORT_PATH
+        members.append(member)
+    credentials = deployment.admin if deployment else None
+    return members, [
+        replace(endpoint, port=NEW_PORT, credentials=credentials)
+        for endpoint in scene.cluster.endpoints
+    ]
 
 
-async def _check_v2(scene: Scene, writes: dict[str, str]) -> None:
+async def _check_v2(scene: Scene, endpoint: Endpoint, writes: dict[str, str]) -> None:
     """Check that all writes are there that were acknowledged before the backup."""
     path = key_path(f"{scene.root}/writes", recursive="true", quorum="true")
     found: dict[str, str] = {}
 
     async def is_read() -> bool:
         try:
-            answer = await ask_once(scene.cluster.members[0].host, "GET", path, port=NEW_PORT)
+            answer = await scene.cluster.http.request(endpoint, "GET", path)
         except NoAnswer:
             return False
         nodes = answer.json().get("node", {}).get("nodes", [])
@@ -129,10 +166,9 @@ async def _check_v2(scene: Scene, writes: dict[str, str]) -> None:
     scene.problems += [f"restored: {problem}" for problem in checks.lost_writes(writes, found)]
 
 
-async def _check_v3(scene: Scene, revision: int) -> None:
+async def _check_v3(scene: Scene, endpoints: list[Endpoint], revision: int) -> None:
     """Check all keys and values. Those with a lease may have expired."""
-    hosts = [address(node) for node in scene.cluster.nodes]
-    channels = Channels(Clock(), hosts, scene.random, NEW_PORT)
+    channels = Channels(Clock(), endpoints, scene.random)
     try:
         await channels.log_in()
         found = (await channels.retry("KV.Range", RangeRequest(ALL, ALL))).kvs

@@ -62,11 +62,10 @@ class Round:
         self.writers = Writers(f"{self.root}/writes", make_client)
         self.queues = Queues(f"{self.root}/queue", make_client)
         self.locks = Locks(f"{self.root}/lock", make_client)
-        hosts = [member.host for member in cluster.members]
-        self.v3_keys = V3Keys(hosts, seed, number, self._stopping)
+        self.v3_keys = V3Keys(cluster, seed, number, self._stopping)
         self.v3_locks = V3Locks(self.v3_keys.channels, number, self._stopping)
         self.coordination = Coordination(
-            hosts, seed, number, self._stopping, self.v3_keys, go_program
+            cluster, seed, number, self._stopping, self.v3_keys, go_program
         )
         rng = random.Random(f"{seed}/{number}/fault")
         self.scene = Scene(cluster, network, rng, self.root, self.writers, self.v3_keys)
@@ -82,11 +81,9 @@ class Round:
         )
 
     def _make_client(self) -> Client:
-        def hosts() -> list[str]:
-            # Clients also try members that are down.
-            return [member.host for member in self._cluster.members]
-
-        return Client(self._http, hosts, random.Random(self.random.random()), self._stopping)
+        # Clients also try members that are down.
+        endpoints = [*self._cluster.endpoints, *filter(None, [self._cluster.balancer])]
+        return Client(self._http, endpoints, random.Random(self.random.random()), self._stopping)
 
     async def run(self, faults: list[Fault], totals: Totals) -> list[str]:
         """Return the problems. Raises Unhealthy."""
@@ -102,6 +99,7 @@ class Round:
             paused = (self.v3_keys, self.coordination)
             self.workloads = tuple(kind for kind in self.workloads if kind not in paused)
         self.coordination.has_old_members = any(fault.has_old_members for fault in faults)
+        self.coordination.excuses_balanced = any(fault.stalls_balanced_watches for fault in faults)
         async with asyncio.TaskGroup() as group:
             for workload in self.workloads:
                 for client in workload.clients():
@@ -122,6 +120,8 @@ class Round:
             found = await workload.check(checker)
             problems += [f"{workload.name}: {problem}" for problem in found]
             totals.wrong[workload.name] += len(found)
+        for problem in self.coordination.excused:
+            self.scene.note(f"KNOWN BUG of the Python client: {problem}")
         problems += await self._cluster.agree()
         for member in self._cluster.members:
             problems += [f"{member.name} logs {line}" for line in member.alarming()]

@@ -18,6 +18,7 @@ from raft.sim import MILLISECOND, Options, Unsafe, World
 from scripts.soak import checks
 from scripts.soak.checks import SECOND_NS, Hold
 from scripts.soak.grpc_channel import Channels, RealClock
+from scripts.soak.members import Cluster
 from scripts.soak.workloads import SETTLE_SECONDS, Client
 
 CLIENTS: Final = 9
@@ -37,12 +38,13 @@ class V3Keys:
 
     name = "v3 keys"
 
-    def __init__(self, hosts: list[str], seed: int, number: int, stopping: asyncio.Event) -> None:
+    def __init__(self, cluster: Cluster, seed: int, number: int, stopping: asyncio.Event) -> None:
         """`number` is the number of the round."""
         self._clock = RealClock()
         self._world = World(Options(seed, keys=KEYS, think_us=20 * MILLISECOND))
         self._world.clock = self._clock
-        self.channels = Channels(self._clock, hosts, random.Random(f"{seed}/{number}/v3"))
+        rng = random.Random(f"{seed}/{number}/v3")
+        self.channels = Channels(self._clock, cluster.endpoints, rng, cluster.balancer)
         # Other numbers in each round, because late requests of the last round may be applied.
         self._numbers = itertools.count(number * 100)
         self._stopping = stopping

@@ -10,7 +10,6 @@ from scripts.soak.members import Member, Unhealthy
 
 # How long a verdict may be wrong, on a busy machine
 NOTICE_SECONDS: Final = 25.0
-_REQUEST_SECONDS: Final = 5.0
 
 
 async def check_verdict(scene: Scene, blamed: Sequence[Member] = (), cause: str = "") -> None:
@@ -81,7 +80,7 @@ async def _ask_all(scene: Scene, method: str, path: str) -> dict[str, Any]:
 
     async def ask(member: Member) -> Any:
         try:
-            return await scene.cluster.ask(member, method, path, seconds=_REQUEST_SECONDS)
+            return await scene.cluster.ask(member, method, path)
         except NoAnswer:
             return None
 

@@ -22,6 +22,7 @@ from raft.sim.linearizability import NEVER, PUT, READ, SWAP, Operation
 from scripts.harness.processes import key_path
 from scripts.soak import checks
 from scripts.soak.checks import SECOND_NS, Hold, Job, Lease, Segment
+from scripts.soak.endpoints import Endpoint
 from scripts.soak.http import Answer, Http, NoAnswer, NotSent, etcd_index
 
 REGISTERS: Final = 4
@@ -35,9 +36,6 @@ SETTLE_SECONDS: Final = 15.0
 KEY_NOT_FOUND: Final = 100
 COMPARE_FAILED: Final = 101
 EVENT_INDEX_CLEARED: Final = 401
-
-# Returns the hosts of all members.
-Hosts = Callable[[], list[str]]
 
 
 class Workload(Protocol):
@@ -53,15 +51,15 @@ class Workload(Protocol):
 
 
 class Client:
-    """Sends one request at a time to a random member."""
+    """Sends one request at a time to a random endpoint."""
 
     def __init__(
-        self, http: Http, hosts: Hosts, rng: random.Random, stopping: asyncio.Event
+        self, http: Http, endpoints: list[Endpoint], rng: random.Random, stopping: asyncio.Event
     ) -> None:
         self.random = rng
         self.stopping = stopping
         self._http = http
-        self._hosts = hosts
+        self._endpoints = endpoints
 
     async def ask(
         self,
@@ -72,9 +70,9 @@ class Client:
         seconds: float = 3.0,
     ) -> Answer:
         """Send a request. Raises NoAnswer, also for responses with an unknown outcome."""
-        host = self.random.choice(self._hosts())
+        endpoint = self.random.choice(self._endpoints)
         try:
-            answer = await self._http.request(host, method, path, form, seconds=seconds)
+            answer = await self._http.request(endpoint, method, path, form, seconds=seconds)
         except NotSent:
             await self.pause(0.05)
             raise
@@ -84,7 +82,7 @@ class Client:
 
     def stream(self, path: str) -> Any:
         """Return a response without an end, in an `async with` block."""
-        return self._http.open(self.random.choice(self._hosts()), "GET", path)
+        return self._http.open(self.random.choice(self._endpoints), "GET", path)
 
     async def retry(self, method: str, path: str, form: dict[str, object] | None = None) -> Answer:
         """Retry a request until there is a response. It may be applied twice."""

@@ -1,4 +1,7 @@
-"""The short form of the fault tests, `python -m scripts.soak --short`."""
+"""The short form of the fault tests, `python -m scripts.soak --short`.
+
+The cluster is plain, because TLS handshakes would cost CI too much CPU time.
+"""
 
 import re
 import shutil
@@ -39,24 +42,25 @@ def test_short_soak_loses_nothing() -> None:
     """The seed depends on the sources, so that a failure can be repeated."""
     sources = sorted((ROOT / "raft").rglob("*.py")) + sorted((ROOT / "pyetcd").rglob("*.py"))
     seed = zlib.crc32(b"".join(path.read_bytes() for path in sources))
-    ended = soak("--short", "--seed", str(seed))
+    ended = soak("--short", "--plain", "--seed", str(seed))
     assert ended.returncode == 0, ended.stdout + ended.stderr
     assert figure(ended.stdout, "problems") == 0
     # Without enough faults and requests, the result means nothing.
     assert figure(ended.stdout, "faults injected") == 6
-    assert figure(ended.stdout, "acknowledged writes checked") > 500
-    assert figure(ended.stdout, "quorum reads checked") > 250
-    assert figure(ended.stdout, "watch events checked") > 500
-    assert figure(ended.stdout, "v3 requests answered") > 500
-    assert figure(ended.stdout, "v3 events received") > 500
-    assert figure(ended.stdout, "v3 locks held") > 3
+    assert figure(ended.stdout, "acknowledged writes checked") > 1_000
+    assert figure(ended.stdout, "quorum reads checked") > 500
+    assert figure(ended.stdout, "watch events checked") > 1_000
+    # On a busy machine, the v3 clients complete little more than this in a round.
+    assert figure(ended.stdout, "v3 requests answered") > 140 * figure(ended.stdout, "rounds")
+    assert figure(ended.stdout, "v3 events received") > 1_000
+    assert figure(ended.stdout, "v3 locks held") > 10
     for kind in ("Python", "gRPC", *(["Go"] if shutil.which("go") else [])):
-        assert figure(ended.stdout, f"fenced writes by {kind}") > 3
-    assert figure(ended.stdout, "polled events checked") > 500
+        assert figure(ended.stdout, f"fenced writes by {kind}") > 10
+    assert figure(ended.stdout, "polled events checked") > 1_000
 
 
 def test_soak_detects_stale_reads_lost_writes_and_false_lock_holders() -> None:
-    flags = ("--seed", "1", "--fault", "isolate one")
+    flags = ("--seed", "1", "--fault", "isolate one", "--plain")
     ended = soak(*flags, module="tests.cluster.broken_soak")
     assert ended.returncode == 1, ended.stdout + ended.stderr
     for problem in ("stale quorum reads", "acknowledged writes lost", "problems of v3 clients"):

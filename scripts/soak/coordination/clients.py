@@ -14,27 +14,33 @@ import sys
 import time
 from collections.abc import Coroutine, Iterator
 from contextlib import AsyncExitStack
+from pathlib import Path
 from typing import Any, Final
 
 from pyetcd.client import AsyncClient
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, RangeRequest
 from raft.sim.clock import Clock
+from scripts.harness.credentials import Credentials
 from scripts.soak.coordination import checks, go_contender, observers
 from scripts.soak.coordination.grpc_contender import GrpcContender
 from scripts.soak.coordination.python_contender import PythonContender
-from scripts.soak.coordination.stage import Stage
+from scripts.soak.coordination.stage import Stage, connect
+from scripts.soak.endpoints import Endpoint
 from scripts.soak.grpc_channel import Channels
 from scripts.soak.members import RECOVERY_SECONDS
 
 CONTENDERS_PER_CLIENT: Final = 2
 GRPC_CONTENDERS: Final = 3
-# Each Python client prefers another member, and keeps a lease with one of these TTLs.
+# Each Python client keeps a lease with one of these TTLs. The longest is for the client behind the
+# balancer, which sends connections to a failed member for up to three seconds.
 KEPT_TTLS: Final = (3, 6, 12)
 
 
 async def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("hosts", nargs="+", help="the members")
+    parser.add_argument("--balancer", help="the host of a balancer in front of the members")
+    parser.add_argument("--credentials", type=Path, help="a client folder, for mutual TLS")
     parser.add_argument("--prefix", required=True, help="the prefix of all keys")
     parser.add_argument("--seed", required=True, help="determines all random choices")
     parser.add_argument("--go-program", help="the path of the built Go contender")
@@ -43,8 +49,11 @@ async def main() -> None:
     # The Python client warns of every outage.
     logging.getLogger("pyetcd.client").setLevel(logging.ERROR)
     rng = random.Random(arguments.seed)
-    channels = Channels(Clock(), arguments.hosts, rng)
-    stage = Stage(arguments.hosts, channels, arguments.prefix, rng, asyncio.Event())
+    login = Credentials(arguments.credentials) if arguments.credentials else None
+    members = [Endpoint(host, credentials=login) for host in arguments.hosts]
+    balancer = Endpoint(arguments.balancer, credentials=login) if arguments.balancer else None
+    channels = Channels(Clock(), members, rng, balancer)
+    stage = Stage(members, balancer, channels, arguments.prefix, rng, asyncio.Event())
     await channels.log_in()
     await run(stage, arguments)
     await channels.retry("KV.DeleteRange", DeleteRangeRequest(*_below(stage.prefix)))
@@ -57,8 +66,8 @@ async def run(stage: Stage, arguments: argparse.Namespace) -> None:
     # The Python clients stay open until the end, because they clean up in the background.
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
         clients = [
-            await stack.enter_async_context(stage.connect(number))
-            for number in range(len(KEPT_TTLS))
+            await stack.enter_async_context(connect(endpoints))
+            for endpoints in stage.routes(len(KEPT_TTLS))
         ]
         background = list(map(group.create_task, _observers(stage, clients)))
         contenders = list(map(group.create_task, _contenders(stage, clients, arguments)))
@@ -94,11 +103,11 @@ def _contenders(
 def _observers(stage: Stage, clients: list[AsyncClient]) -> Iterator[Coroutine[Any, Any, None]]:
     for channel in stage.channels.all:
         yield observers.send_beacon(stage, channel)
-    ttls = stage.random.sample(KEPT_TTLS, len(KEPT_TTLS))
-    for client, ttl_seconds in zip(clients, ttls, strict=True):
+    for client, ttl_seconds in zip(clients, KEPT_TTLS, strict=True):
         yield observers.keep_lease(stage, client, ttl_seconds)
+        is_balanced = stage.balancer is not None and client is clients[-1]
         for reader in (observers.watch, observers.observe, observers.mapping):
-            yield observers.follow(stage, client, reader)
+            yield observers.follow(stage, client, reader, is_balanced=is_balanced)
 
 
 async def _settle(stage: Stage) -> list[str]:

@@ -1,12 +1,15 @@
 """Builds and runs the Go program `contender`, which uses etcd's `concurrency` package."""
 
 from pathlib import Path
+from typing import Final
 
 from scripts.harness import go_programs
 from scripts.soak.coordination.checks import Hold
 from scripts.soak.coordination.child import running
 from scripts.soak.coordination.stage import Stage
 from scripts.soak.names import PASSWORD, USER
+
+CONTENDERS: Final = 2
 
 
 def build(directory: Path) -> Path | None:
@@ -20,7 +23,18 @@ def build(directory: Path) -> Path | None:
 
 async def run(stage: Stage, program: str) -> None:
     """Record the program's holds until the round stops. Raises Unhealthy if it fails."""
-    command = [program, ",".join(stage.endpoints()), USER, PASSWORD, stage.fenced_key, *stage.locks]
+    command = [program, f"-fenced-key={stage.fenced_key}"]
+    for endpoints in stage.routes(CONTENDERS):
+        command.append(f"-endpoints={','.join(endpoint.url for endpoint in endpoints)}")
+    if login := stage.members[0].credentials:
+        command += [
+            f"-cacert={login.ca_file}",
+            f"-cert={login.cert_file}",
+            f"-key={login.key_file}",
+        ]
+    else:
+        command += [f"-user={USER}", f"-password={PASSWORD}"]
+    command += stage.locks
     async with running(command, stage.stopping) as output:
         lines = (await output.read()).splitlines()
     for recipe, key, revision, is_fenced in map(bytes.split, lines):

@@ -8,8 +8,9 @@ from typing import Final
 
 from pyetcd.client import AsyncClient
 from scripts.soak.coordination.checks import Records
+from scripts.soak.endpoints import Endpoint
 from scripts.soak.grpc_channel import Channels
-from scripts.soak.names import PASSWORD, PORT, USER
+from scripts.soak.names import PASSWORD, USER
 
 # Longer than a round, so that expiry cannot hide a missing cleanup
 LONG_TTL_SECONDS: Final = 300
@@ -26,11 +27,20 @@ def patience(rng: random.Random) -> float:
     return math.exp(rng.uniform(math.log(0.001), math.log(2.0)))
 
 
+def connect(endpoints: list[Endpoint]) -> AsyncClient:
+    """Return a client that logs in with its certificate, or else with a password."""
+    urls = [endpoint.url for endpoint in endpoints]
+    if tls := endpoints[0].tls:
+        return AsyncClient(urls, tls=tls)
+    return AsyncClient(urls, username=USER, password=PASSWORD)
+
+
 @dataclass(slots=True)
 class Stage:
     """The members, key names and records of a round."""
 
-    hosts: list[str]
+    members: list[Endpoint]
+    balancer: Endpoint | None
     channels: Channels
     prefix: str
     random: random.Random
@@ -52,14 +62,15 @@ class Stage:
         """The key that holders write."""
         return f"{self.prefix}fenced"
 
-    def endpoints(self, first: int = 0) -> list[str]:
-        """Return the addresses of all members, beginning with the one at the index `first`."""
-        start = first % len(self.hosts)
-        return [f"{host}:{PORT}" for host in self.hosts[start:] + self.hosts[:start]]
+    def routes(self, count: int) -> list[list[Endpoint]]:
+        """Return the endpoints for each of `count` clients.
 
-    def connect(self, first: int = 0) -> AsyncClient:
-        """Return a client that prefers the member at the index `first`."""
-        return AsyncClient(self.endpoints(first), username=USER, password=PASSWORD)
+        Each prefers another member, except that the last knows only the balancer if there is one.
+        """
+        first = self.random.randrange(len(self.members))
+        starts = [(first + number) % len(self.members) for number in range(count)]
+        routes = [self.members[start:] + self.members[:start] for start in starts]
+        return [*routes[:-1], [self.balancer]] if self.balancer else routes
 
     async def pause(self, seconds: float) -> None:
         """Wait for a random time with this mean."""

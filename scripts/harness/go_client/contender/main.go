@@ -1,14 +1,15 @@
 // Takes locks and campaigns with etcd's concurrency package, for the fault tests in scripts/soak.
 //
-//	contender ENDPOINT,... USER PASSWORD FENCED_KEY NAME...
+//	contender FLAG... NAME...
 //
-// It runs until its input is closed. Each holder writes FENCED_KEY with its own lease, and prints
+// It runs until its input is closed. Each holder writes the fenced key with its own lease, and prints
 // the recipe, its key, the revision of the write, and whether its fencing condition was true.
 package main
 
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -18,24 +19,45 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/client/v3/concurrency"
 	"go.uber.org/zap"
 )
 
 const (
-	contenders = 2
 	ttlSeconds = 5
 	deadline   = 2 * time.Second
 )
 
-var fencedKey = os.Args[4]
+var fencedKey = flag.String("fenced-key", "", "the key that holders write")
 
 func main() {
+	config := clientv3.Config{DialTimeout: deadline, Logger: zap.NewNop()}
+	var files transport.TLSInfo
+	var routes []string
+	flag.Func("endpoints", "starts a contender with these URLs; can be repeated", func(urls string) error {
+		routes = append(routes, urls)
+		return nil
+	})
+	flag.StringVar(&config.Username, "user", "", "the user to log in as")
+	flag.StringVar(&config.Password, "password", "", "the user's password")
+	flag.StringVar(&files.TrustedCAFile, "cacert", "", "the CA's certificate")
+	flag.StringVar(&files.CertFile, "cert", "", "the client's certificate")
+	flag.StringVar(&files.KeyFile, "key", "", "the client's key")
+	flag.Parse()
+	if !files.Empty() {
+		var err error
+		if config.TLS, err = files.ClientConfig(); err != nil {
+			panic(err)
+		}
+	}
 	running, stop := context.WithCancel(context.Background())
 	var workers sync.WaitGroup
-	for range contenders {
-		workers.Go(func() { contend(running, os.Args[5:]) })
+	for _, urls := range routes {
+		own := config
+		own.Endpoints = strings.Split(urls, ",")
+		workers.Go(func() { contend(running, own, flag.Args()) })
 	}
 	io.Copy(io.Discard, os.Stdin)
 	stop()
@@ -46,14 +68,7 @@ func pause(mean time.Duration) {
 	time.Sleep(rand.N(2 * mean))
 }
 
-func contend(running context.Context, names []string) {
-	config := clientv3.Config{
-		Endpoints:   strings.Split(os.Args[1], ","),
-		Username:    os.Args[2],
-		Password:    os.Args[3],
-		DialTimeout: deadline,
-		Logger:      zap.NewNop(),
-	}
+func contend(running context.Context, config clientv3.Config, names []string) {
 	for running.Err() == nil {
 		client, err := clientv3.New(config)
 		if err != nil {
@@ -112,7 +127,7 @@ func campaign(ctx context.Context, session *concurrency.Session, name string) er
 
 func hold(ctx context.Context, session *concurrency.Session, recipe, key string, fence clientv3.Cmp) {
 	write := func() {
-		put := clientv3.OpPut(fencedKey, "", clientv3.WithLease(session.Lease()))
+		put := clientv3.OpPut(*fencedKey, "", clientv3.WithLease(session.Lease()))
 		response, err := session.Client().Txn(ctx).If(fence).Then(put).Else(put).Commit()
 		if err == nil {
 			fmt.Println(recipe, key, response.Header.Revision, response.Succeeded)

@@ -23,18 +23,24 @@ CHECK_SECONDS: Final = 1
 LIMIT_SECONDS: Final = 5
 # A member recovers once its reads have taken less than half of the limit for this long.
 RECOVERY_SECONDS: Final = 5
+# A member that is elected again this soon after it resigned stays in office, because the others
+# are evidently behind too.
+RESIGNATION_SECONDS: Final = 15
 
 
 class LagCheck:
     """Decides whether this member is behind.
 
     Invariants:
-      1. A leader is never behind, so this check never makes all members reject requests.
+      1. Only a follower can fall behind. If it is elected before it has caught up, it resigns.
       2. At most one read is pending.
     """
 
     def __init__(self, member_id: int, node: RaftNode, election_seconds: float) -> None:
         self.is_behind = False
+        # Leaders know what their followers have stored, but not what they have applied, so any
+        # election or handover can choose a member that is behind.
+        self.must_resign = False
         self._member_id = member_id
         self._node = node
         self._limit_seconds = LIMIT_SECONDS + election_seconds
@@ -43,19 +49,21 @@ class LagCheck:
         self._waited_seconds = 0
         # How long all reads have been fast enough for a recovery
         self._prompt_seconds = 0
+        self._seconds_since_resignation = RESIGNATION_SECONDS
 
     @property
     def problem(self) -> str:
         """The explanation for operators while this member is behind."""
         return (
-            f"member {self._member_id:x} cannot keep up with the leader: it has been over"
-            f" {self._limit_seconds:g} s behind; check its disk, its CPU and its network"
+            f"member {self._member_id:x} cannot keep up with the leader: its lag exceeds"
+            f" {self._limit_seconds:g} s; check its disk, its CPU and its network"
         )
 
     def check(self, *, has_leader: bool) -> None:
         """Advance by `CHECK_SECONDS`. `has_leader` is whether a leader is reachable."""
         core = self._node.core
-        if not has_leader or core.leader == self._member_id:
+        self._seconds_since_resignation += CHECK_SECONDS
+        if not has_leader or (core.leader == self._member_id and not self.is_behind):
             return
         if not self._is_reading:
             self._prompt_seconds += CHECK_SECONDS
@@ -76,12 +84,15 @@ class LagCheck:
 
     def on_leading(self) -> None:
         self._waited_seconds = 0
-        self._recover()
+        self.must_resign = self.is_behind and self._seconds_since_resignation > RESIGNATION_SECONDS
+
+    def on_resigned(self) -> None:
+        self.must_resign, self._seconds_since_resignation = False, 0
 
     def _on_read(self) -> None:
         self._is_reading = False
 
     def _recover(self) -> None:
         if self.is_behind:
-            self.is_behind = False
+            self.is_behind = self.must_resign = False
             log.info("member %x has caught up, and serves clients again", self._member_id)

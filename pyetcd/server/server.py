@@ -215,6 +215,13 @@ class MemberServer:
         self.call_later(CHECK_SECONDS, self._check_lag)
         if self.is_ready:
             self._lag.check(has_leader=not self.reasons((serving.NO_LEADER,)))
+        if self._lag.must_resign and self.is_leader:
+            # The previous leader has probably handed over because it is stopping.
+            successor = self._choose_successor(avoided=self.node.core.transferred_by)
+            if successor:
+                log.warning("moving the leadership to %x, because this member is behind", successor)
+                self.node.core.transfer_leadership(successor)
+                self._lag.on_resigned()
 
     async def transfer_leadership(self) -> None:
         """Prepare to stop by handing leadership to a follower, if this member is the leader.
@@ -225,19 +232,21 @@ class MemberServer:
         self._stopping = True
         self._first_election.stop()
         self._priority.stop()
-        if not self.is_leader:
-            return
+        if self.is_leader and (successor := self._choose_successor()):
+            await self._transfer_to(successor)
+
+    def _choose_successor(self, avoided: int = 0) -> int:
+        """Return the best voter to take over, which is `avoided` only as a last resort, or 0."""
         voters = self.node.core.configuration.voters
         active = [
-            (self._priority.rank(follower), progress.match_index, follower)
+            (follower != avoided, self._priority.rank(follower), progress.match_index, follower)
             for follower, progress in sorted(self.node.core.status().followers.items())
             if follower in voters
             and progress.recent_active
             and not progress.is_impaired
             and self.transport.active_since(follower) is not None
         ]
-        if active:
-            await self._transfer_to(max(active)[-1])
+        return max(active)[-1] if active else 0
 
     async def _transfer_to(self, transferee: int) -> bool:
         """Transfer leadership, and return whether `transferee` actually became the leader."""
@@ -296,7 +305,8 @@ class MemberServer:
             found.append(serving.DISK_STALLED)
         if not self._is_reachable(core.leader):
             found.append(serving.NO_LEADER)
-        elif self._lag.is_behind:
+        # The leader keeps its clients, so that an overloaded cluster never rejects all of them.
+        elif self._lag.is_behind and core.leader != self.member_id:
             found.append(serving.BEHIND)
         # Only this reason is too expensive to check for every request.
         elif serving.NO_PROGRESS in selection and not core.can_commit:

@@ -1,5 +1,6 @@
 """A member that cannot keep up acts like one without a leader, so that its clients fail over."""
 
+import gc
 import logging
 from collections.abc import Callable
 
@@ -14,6 +15,7 @@ from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.errors import NO_LEADER, NOT_SENT, TIMED_OUT
 from pyetcd.v3.messages.election import LeaderRequest
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
+from pyetcd.v3.services.leader_check import LeaderCheck
 from raft import Core
 from raft.consensus.leader import Leader
 from raft.sim import SECOND
@@ -123,6 +125,7 @@ def test_clients_fail_over_until_the_member_has_caught_up(fault, monkeypatch, ca
     assert v2_write[0].cause == NO_LEADER[1]
     own, others = verdict_of(cluster, member), verdict_of(cluster, other)
     assert (own.writable, others.writable) == (False, True)
+    assert "is far behind" in own.summary
     assert any("cannot keep up" in issue.text for issue in others.issues)
     _, tolerance, _ = tolerance_metrics(member.server)
     assert (member.server.leader, dict(tolerance.rows)[()], own.failure_tolerance) == (0, -1, -1)
@@ -144,6 +147,18 @@ def test_election_observer_that_requires_a_leader_is_closed_too(monkeypatch):
     slow_apply(cluster, client.member, monkeypatch)
     write_for(cluster, 10)
     assert observer.ended == NO_LEADER
+
+
+@pytest.mark.usefixtures("collector_off")
+def test_cancelled_observer_no_longer_waits_for_the_loss_of_the_leader():
+    cluster = SimulatedCluster()
+    client = Client(cluster, cluster.leader)
+    call = client.begin("Election.Observe", LeaderRequest(b"e"), hasleader="true")
+    cluster.run(0.1)
+    checks = [found for found in gc.get_objects() if isinstance(found, LeaderCheck)]
+    assert sum(len(check._streams) for check in checks) == 1
+    call.cancel()
+    assert sum(len(check._streams) for check in checks) == 0
 
 
 def test_only_a_write_that_was_never_forwarded_fails_at_once_as_retryable(monkeypatch):
@@ -189,6 +204,57 @@ def test_leader_keeps_its_clients_if_all_members_are_slow(monkeypatch):
     cluster.kill(cluster.leader)
     cluster.run(3)
     assert behind(cluster) == cluster.followers
+
+
+def hand_over(cluster: SimulatedCluster, successor: SimulatedMember) -> None:
+    process = cluster.leader.process
+    process.later(0, lambda: process.core.transfer_leadership(successor.server.member_id))
+
+
+def test_member_that_is_elected_while_it_is_behind_resigns_each_time(monkeypatch):
+    cluster = SimulatedCluster(mixed_versions=False)
+    member, other = cluster.followers
+    slow_apply(cluster, member, monkeypatch)
+    for successor in other, cluster.leader:
+        write_for(cluster, 16)
+        hand_over(cluster, member)
+        write_for(cluster, 3)
+        assert (cluster.leader, behind(cluster)) == (successor, [member])
+
+
+def test_member_that_has_caught_up_stays_leader(monkeypatch):
+    cluster = SimulatedCluster(mixed_versions=False)
+    member = cluster.followers[0]
+    repair = slow_apply(cluster, member, monkeypatch)
+    write_for(cluster, 8)
+    repair()
+    write_for(cluster, 8)
+    hand_over(cluster, member)
+    write_for(cluster, 3)
+    assert cluster.leader is member
+
+
+def test_leadership_settles_if_all_members_are_behind(monkeypatch):
+    cluster = SimulatedCluster(mixed_versions=False)
+    monkeypatch.setattr(Core, "may_apply", lambda _: False)
+    write_for(cluster, 8)
+    cluster.leader.server._lag.is_behind = True  # as if it had been elected in that state
+    hand_over(cluster, cluster.followers[0])
+    write_for(cluster, 10)
+    term = cluster.leader.process.core.term
+    write_for(cluster, 25)
+    assert (cluster.leader.process.core.term, behind(cluster)) == (term, cluster.followers)
+
+
+def test_member_that_lacks_committed_entries_is_behind_even_if_the_leader_cannot_commit(
+    monkeypatch,
+):
+    cluster = SimulatedCluster()
+    slow_apply(cluster, cluster.followers[0], monkeypatch)
+    monkeypatch.setattr(Core, "leader_can_commit", False)
+    monkeypatch.setattr(Core, "is_far_behind", True)
+    write_for(cluster, 10)
+    assert behind(cluster) == cluster.followers[:1]
 
 
 def test_followers_are_not_blamed_for_a_leader_that_cannot_confirm_reads(monkeypatch):

@@ -10,7 +10,7 @@ import pytest
 from raft.messages import Envelope, Propose
 from raft.testing import virtual_time
 from raft.testing.network import MemoryNetwork
-from raft.transport import Tuning
+from raft.transport import Tuning, route
 from raft.transport.tunnel import Via, dial_through
 from tests.raft.transport.bottlenecks import Bottlenecks
 from tests.raft.transport.members import Member, cluster, heartbeat, install
@@ -256,3 +256,14 @@ async def test_healthy_links_are_not_even_tested(bottlenecks):
             await traffic.run(3, MB)
         await traffic.run(1)
         assert (traffic.routes, traffic.padding_bytes) == ([0], 0)
+
+
+@virtual_time
+async def test_link_that_stays_slow_is_tested_ever_more_rarely(bottlenecks, monkeypatch):
+    tests, speed_test = [], route.SpeedTest
+    monkeypatch.setattr(route, "SpeedTest", lambda *given: tests.append(1) or speed_test(*given))
+    bottlenecks.add(20 * KB, (1, 3))
+    async with running() as traffic:
+        await traffic.run(15, 100 * KB)
+        await traffic.run(160)
+    assert 4 <= len(tests) <= 9

@@ -8,7 +8,7 @@ from pyetcd.maintenance.archive.choice.survey import current_histories
 from pyetcd.maintenance.archive.full_backup import End
 from pyetcd.maintenance.archive.replay import has_no_keys
 
-log = logging.getLogger(__name__)
+log = logging.getLogger("pyetcd.maintenance.archive.ambiguity")
 
 
 class AmbiguityCheck:

@@ -6,6 +6,7 @@ an event loop. This module translates between the two.
 
 import asyncio
 import heapq
+import itertools
 from collections import Counter
 from collections.abc import Callable, Iterable
 from typing import Final
@@ -137,8 +138,8 @@ class _LoopClock(Clock):
 
     def __init__(self) -> None:
         self._loop = asyncio.get_running_loop()
-        self._count = 0
-        self._queue = []
+        self._order = itertools.count()
+        self._actions: list[tuple[int, int, Callable[[], None]]] = []
 
     @property
     def now(self) -> int:  # type: ignore[override]
@@ -146,9 +147,9 @@ class _LoopClock(Clock):
 
     def after(self, delay: int, action: Callable[[], None]) -> None:
         # Queue the action, because the loop runs timers that are due together in any order.
-        super().after(delay, action)
+        heapq.heappush(self._actions, (self.now + delay, next(self._order), action))
         self._loop.call_at((self.now + delay) / SECOND, self._run_next)
 
     def _run_next(self) -> None:
-        _, _, action = heapq.heappop(self._queue)
+        _, _, action = heapq.heappop(self._actions)
         action()

@@ -50,10 +50,10 @@ More tests (CONTRIBUTING.md)
   test-conda         the tests on the newest Python
 
 Simulations and faults (tests/faults.md)
-  sim                run the simulators; SEED=8812 replays one run of raft
-  sim-pyetcd         simulate whole clusters
+  sim                run all simulators for five minutes; SEED=8812 replays one run of raft
+  sim-pyetcd         simulate both APIs
   sim-coordination   simulate locks, leases and watches
-  sim-links          simulate broken links
+  sim-links          simulate all cases of broken links: about two hours
   sim-ci             the sample that CI runs
   soak               simulate until interrupted
   faults             inject faults into real members, as root
@@ -223,7 +223,9 @@ golden: $(TOOLS)
 # All six simulators with fresh seeds, for SECONDS each; ONLY='raft links' selects some. With SEED=8812,
 # each of these three targets replays one run and prints what happens. See tests/faults.md.
 SIMULATE := $(BIN)/python -m tests.simulations $(ONLY)
+RAFT_ONLY := SEED replays only raft; use the replay command that the failed run has printed
 sim: $(RUNTIME)
+	$(and $(SEED),$(filter-out raft,$(ONLY)),$(error $(RAFT_ONLY)))
 	$(if $(SEED)$(ONLY),,$(BIN)/python -m tests.raft.consensus.link_patterns)
 	$(if $(SEED),$(BIN)/python -m raft.sim $(SEED),$(SIMULATE) --seconds $(or $(SECONDS),40))
 
@@ -234,7 +236,7 @@ sim-coordination: $(RUNTIME)
 	$(BIN)/python -m pyetcd.sim.coordination $(if $(SEED),$(SEED),--seeds 200)
 
 sim-links: $(RUNTIME)
-	$(BIN)/python -m pyetcd.sim.links
+	$(BIN)/python -m pyetcd.sim.links $(if $(SEED),--seed $(SEED))
 
 # Under two minutes. The seeds start at the commit's hash, so each commit tries new ones.
 sim-ci: $(RUNTIME)

@@ -99,13 +99,18 @@ def _parse(simulators: Mapping[str, Simulator]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(
         prog="python -m tests.simulations",
         description=__doc__,
-        epilog="Without --seeds or --seconds, it runs until you press Ctrl-C.",
+        epilog="Without --seeds or --seconds, or if they are 0, it runs until you press Ctrl-C.",
+        # Otherwise, --seed would silently mean --seeds.
+        allow_abbrev=False,
     )
     names = ", ".join(simulators)
     parser.add_argument("simulator", nargs="*", help=f"any of {names}; default: all")
     parser.add_argument("--seeds", type=int, default=0, help="the number of runs of each simulator")
     parser.add_argument(
-        "--seconds", type=float, default=0, help="the time for each simulator, plus its last run"
+        "--seconds",
+        type=float,
+        default=0,
+        help="run each simulator for this long, and finish its last run",
     )
     parser.add_argument(
         "--first",

@@ -100,3 +100,9 @@ def test_unknown_simulator_is_refused(tmp_path: Path) -> None:
     done = run("god --seeds 1", tmp_path)
     assert done.returncode == 2
     assert 'unknown simulator "god": expected any of good, bad' in done.stderr
+
+
+def test_seed_is_not_taken_for_the_number_of_seeds(tmp_path: Path) -> None:
+    done = run("good --seed=2", tmp_path)
+    assert done.returncode == 2
+    assert "unrecognized arguments: --seed=2" in done.stderr

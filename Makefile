@@ -105,11 +105,12 @@ start kill:
 	@PYTHONPATH=. $(or $(RUNNING),$(error no cluster is running; start one with: make run))python \
 		scripts/local_cluster.py $@ $(or $(MEMBER),$(error name a member: make $@ MEMBER=infra0))
 
-# The quick tests run in one process per core, or with WORKERS=0 in pytest's own.
+# The quick tests run in one process per core, or with WORKERS=0 in pytest's own. SHUFFLE=7 runs them
+# in the random order that this seed determines.
 WORKERS ?= logical
 QUICK := -m "not slow" --numprocesses=$(WORKERS) --maxprocesses=8 --dist=worksteal
 test: $(TOOLS)
-	$(PYTEST) $(QUICK) --durations=10
+	$(PYTEST) $(QUICK) --durations=10 $(if $(SHUFFLE),-p random_order --random-order-seed=$(SHUFFLE))
 
 SLOW := $(PYTEST) -m "slow and not mutation" --durations=10
 # `make -j3 test-slow` runs the parts at the same time. They wait more than they compute.

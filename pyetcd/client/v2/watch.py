@@ -64,6 +64,10 @@ class Cursor:
         self._reached = 0
         # The endpoint of the current long poll
         self._url = ""
+        # The time of the next health check, and the check while it runs. Both outlast a long poll,
+        # because a member that is far behind still delivers events.
+        self._check_at = 0.0
+        self._check: asyncio.Task[bool] | None = None
 
     async def next(self) -> Event:
         """Wait for the next event, and move past it. Raises the same errors as `Watcher`."""
@@ -86,12 +90,20 @@ class Cursor:
         Until then, it is best to keep the long poll, because a new one fails if the history no
         longer reaches back to `_wait_index`.
         """
-        health = self._client._background.health
+        loop = asyncio.get_running_loop()
         while True:
-            await asyncio.sleep(CHECK_SECONDS)
-            url = self._url
-            if not await health.responds(url) and await health.prefer_another(url):
+            if self._check is None or self._check.cancelled():
+                self._check_at = self._check_at or loop.time() + CHECK_SECONDS
+                await asyncio.sleep(self._check_at - loop.time())
+                self._check = self._client._background.start(self._prefer_another(self._url))
+            has_moved = await asyncio.shield(self._check)
+            self._check, self._check_at = None, 0.0
+            if has_moved:
                 return
+
+    async def _prefer_another(self, url: str) -> bool:
+        health = self._client._background.health
+        return not await health.responds(url) and await health.prefer_another(url)
 
     def _note_url(self, url: str) -> None:
         self._url = url

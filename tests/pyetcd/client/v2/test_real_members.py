@@ -83,6 +83,27 @@ async def test_polled_watch_fails_over_from_a_member_without_a_leader(
         assert event.node.value == "new"
 
 
+async def test_watch_leaves_an_unhealthy_member_that_still_delivers_events(
+    etcd_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = etcd_cluster.members[0]
+
+    async def reports_health(_: object, url: str) -> bool:
+        return url != first.url
+
+    monkeypatch.setattr("pyetcd.client.v2.health.Health._reports_health", reports_health)
+    monkeypatch.setattr("pyetcd.client.v2.watch.CHECK_SECONDS", 1)
+    async with (
+        asyncio.timeout(WAIT_SECONDS),
+        Client(etcd_cluster.endpoints, rng=InOrder()) as client,
+    ):
+        watcher = Watcher(client, "/w", after_index=(await client.set("/w", "")).etcd_index)
+        assert pinned(etcd_cluster, client) is first
+        while pinned(etcd_cluster, client) is first:
+            written = await client.set("/w", "")
+            assert (await anext(watcher)).node.modified_index == written.node.modified_index
+
+
 async def test_holder_notices_that_its_directory_was_deleted(etcd: Server) -> None:
     async with Client(etcd.url) as client, Lock(client, "l", ttl_seconds=600) as lock:
         await until(etcd.watched)

@@ -21,6 +21,9 @@ CHECK_SECONDS: Final = 1
 # How long a read may take, plus the election timeout after which a lost request is repeated. The
 # sum is just below the request timeout, so a member is only behind if its requests are failing.
 LIMIT_SECONDS: Final = 5
+# If this much is on its way to the leader, the read is waiting behind a burst of forwarded writes,
+# which says nothing about how current this member is.
+BURST_BYTES: Final = 256 * 1024
 # A member recovers once its reads have taken less than half of the limit for this long.
 RECOVERY_SECONDS: Final = 5
 # A member that is elected again this soon after it resigned stays in office, because the others
@@ -59,8 +62,12 @@ class LagCheck:
             f" {self._limit_seconds:g} s; check its disk, its CPU and its network"
         )
 
-    def check(self, *, has_leader: bool) -> None:
-        """Advance by `CHECK_SECONDS`. `has_leader` is whether a leader is reachable."""
+    def check(self, *, has_leader: bool, upload_bytes: int) -> None:
+        """Advance by `CHECK_SECONDS`.
+
+        `has_leader` is whether a leader is reachable, and `upload_bytes` is how much of what this
+        member has sent to it is still on the way.
+        """
         core = self._node.core
         self._seconds_since_resignation += CHECK_SECONDS
         if not has_leader or (core.leader == self._member_id and not self.is_behind):
@@ -73,7 +80,7 @@ class LagCheck:
             with suppress(Stopped):
                 self._node.read_index(self._on_read)
         # A leader that cannot commit may be unable to confirm reads, for all of its followers.
-        elif core.leader_can_commit or core.is_far_behind:
+        elif core.is_far_behind or (core.leader_can_commit and upload_bytes < BURST_BYTES):
             self._waited_seconds += CHECK_SECONDS
             self._prompt_seconds += CHECK_SECONDS
             if self._waited_seconds >= self._limit_seconds / 2:

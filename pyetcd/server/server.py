@@ -214,7 +214,10 @@ class MemberServer:
             return
         self.call_later(CHECK_SECONDS, self._check_lag)
         if self.is_ready:
-            self._lag.check(has_leader=not self.reasons((serving.NO_LEADER,)))
+            self._lag.check(
+                has_leader=not self.reasons((serving.NO_LEADER,)),
+                upload_bytes=self.transport.unconfirmed_bytes(self.node.core.leader),
+            )
         if self._lag.must_resign and self.is_leader:
             # The previous leader has probably handed over because it is stopping.
             successor = self._choose_successor(avoided=self.node.core.transferred_by)

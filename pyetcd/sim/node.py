@@ -128,6 +128,9 @@ class SimulatedPeers:
     def is_too_slow(self, peer_id: int) -> bool:
         return False
 
+    def unconfirmed_bytes(self, peer_id: int) -> int:
+        return 0
+
     def relay_from(self, peer_id: int) -> int:
         return 0
 

@@ -79,6 +79,10 @@ class Route:
         return self._via if self._current is not None and self._current is self._relayed else None
 
     @property
+    def unconfirmed_bytes(self) -> int:
+        return self._backlog.unconfirmed_bytes if self._backlog else 0
+
+    @property
     def is_too_slow(self) -> bool:
         """Whether the messages are relayed although the direct link is not down."""
         return self._has_lost_test and self.via is not None
@@ -210,7 +214,7 @@ class Route:
         if before is None:
             log.info("the connection with %s became active", self._name)
         if link is self._relayed:
-            self._stuck_bytes = self._backlog.unconfirmed_bytes if self._backlog else 0
+            self._stuck_bytes = self.unconfirmed_bytes
             self._detour_tests.reset()
             self._log_relaying()
         elif before is not None:

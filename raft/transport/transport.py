@@ -229,6 +229,11 @@ class Transport:
         peer = self._peers.get(peer_id)
         return peer is not None and peer.route.is_too_slow
 
+    def unconfirmed_bytes(self, peer_id: int) -> int:
+        """Return the size of the messages to the peer that are not known to have arrived."""
+        peer = self._peers.get(peer_id)
+        return peer.route.unconfirmed_bytes if peer is not None else 0
+
     def relay_from(self, peer_id: int) -> int:
         """Return the ID of the member that relays messages from the peer, or 0 if none does."""
         peer = self._peers.get(peer_id)

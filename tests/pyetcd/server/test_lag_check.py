@@ -183,6 +183,19 @@ def test_burst_that_delays_all_followers_by_seconds_rejects_nobody():
         assert not behind(cluster)
 
 
+def test_read_that_waits_behind_forwarded_writes_is_not_taken_for_lag(monkeypatch):
+    cluster = SimulatedCluster()
+    member = cluster.followers[0]
+    monkeypatch.setattr(Leader, "_add_read", lambda *_: None)
+    uploads = {cluster.leader.server.member_id: 1_000_000}
+    monkeypatch.setattr(member.server.transport, "unconfirmed_bytes", uploads.get)
+    write_for(cluster, 10)
+    assert member not in behind(cluster)
+    uploads[cluster.leader.server.member_id] = 10_000
+    write_for(cluster, 8)
+    assert member in behind(cluster)
+
+
 def test_member_does_not_flap_while_its_lag_hovers_around_the_limit(monkeypatch):
     cluster = SimulatedCluster()
     member = cluster.followers[0]

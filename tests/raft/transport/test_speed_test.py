@@ -267,3 +267,15 @@ async def test_link_that_stays_slow_is_tested_ever_more_rarely(bottlenecks, monk
         await traffic.run(15, 100 * KB)
         await traffic.run(160)
     assert 4 <= len(tests) <= 9
+
+
+@virtual_time
+async def test_transport_reports_what_has_not_arrived_yet(bottlenecks):
+    bottlenecks.add(MB, *ALL_DIRECTIONS)
+    async with running() as traffic:
+        for _ in range(3):
+            traffic.send(MB)
+        await traffic.run(1)
+        assert traffic.sender.transport.unconfirmed_bytes(3) > MB
+        await traffic.run(5)
+        assert traffic.sender.transport.unconfirmed_bytes(3) < KB

@@ -49,7 +49,7 @@ def test_services_may_use_randomness_and_the_date():
 
 @pytest.mark.slow
 def test_import_linter_rejects_modules_with_clocks_or_randomness(tmp_path: Path):
-    for package in ("pyetcd", "raft"):
+    for package in ("pyetcd", "raft", "scripts"):
         ignored = shutil.ignore_patterns("__pycache__", "static")
         shutil.copytree(ROOT / package, tmp_path / package, ignore=ignored)
     shutil.copy(ROOT / "pyproject.toml", tmp_path)

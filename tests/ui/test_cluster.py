@@ -21,9 +21,8 @@ HIDE = """isHidden => {
 
 WRITE_AGAIN_AND_AGAIN = """() => {
     const request = {method: "POST", body: '{"key": "YQ=="}'};
-    const put = () => fetch("/v3/kv/put", request).catch(() => {});
+    const put = () => fetch("/v3/kv/put", request).then(put, () => {});
     put();
-    setInterval(put, 1500);
 }"""
 
 
@@ -190,7 +189,7 @@ def test_pending_write_count_stays_inside_the_diagram(etcd_cluster, page):
     page.get_by_text("healthy").nth(2).wait_for()
     for member in killed:
         member.kill()
-    # Again and again, because a leader that loses its majority ends the writes that wait.
+    # Without pauses, because a member without quorum soon rejects writes within a quarter second.
     page.evaluate(WRITE_AGAIN_AND_AGAIN)
     note = page.get_by_text(re.compile(r"\d waiting")).bounding_box()
     drawing = page.get_by_role("img", name="Members and their messages").bounding_box()

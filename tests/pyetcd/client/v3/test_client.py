@@ -352,7 +352,9 @@ def test_unclosed_asyncio_client_warns_how_to_close_it(
     assert "open it with `async with`, or call `await client.close()`" in caplog.text
 
 
-def test_blocking_call_can_be_interrupted(url: str) -> None:
+def test_blocking_call_can_be_interrupted(etcd: Server) -> None:
+    # Not against etcd 3.5.1, which panics if a read-only transaction is cancelled while it runs.
+    url = etcd.url
     with (
         Client(url) as client,
         client.lock("l"),

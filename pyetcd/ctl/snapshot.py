@@ -58,8 +58,8 @@ def save(settings: Settings, file: str) -> None:
     if not has_leader:
         click.echo(
             "Warning: the cluster has no leader, so the newest writes may be missing from the"
-            " snapshot; save another one once the cluster has quorum. If it has, this member is cut"
-            " off or far behind, so use another endpoint",
+            " snapshot; save another one once the cluster has quorum. If it already has quorum,"
+            " this member is isolated or far behind, so use another endpoint",
             err=True,
         )
     click.echo(f"Snapshot saved at {file}")

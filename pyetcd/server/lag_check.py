@@ -26,7 +26,7 @@ LIMIT_SECONDS: Final = 5
 BURST_BYTES: Final = 256 * 1024
 # A member recovers once its reads have taken less than half of the limit for this long.
 RECOVERY_SECONDS: Final = 5
-# A member that is elected again this soon after it resigned stays in office, because the others
+# A member that is elected again this soon after it resigned remains the leader, because the others
 # are evidently behind too.
 RESIGNATION_SECONDS: Final = 15
 
@@ -48,7 +48,7 @@ class LagCheck:
         self._node = node
         self._limit_seconds = LIMIT_SECONDS + election_seconds
         self._is_reading = False
-        # How long the pending read has waited through this member's fault
+        # How long the pending read has waited, not counting delays that have another cause
         self._waited_seconds = 0
         # How long all reads have been fast enough for a recovery
         self._prompt_seconds = 0

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeAlias
 from urllib.parse import unquote, urljoin, urlsplit
 
 from pyetcd.client.errors import Attempt, BadSetting, NoEndpoints, NotEtcd, Unavailable
-from pyetcd.client.request import Answer, EndpointRequest, reason_in
+from pyetcd.client.request import Answer, EndpointRequest, path_hint, reason_in
 from pyetcd.client.transport import (
     CONTINUE_SECONDS,
     EXPECT,
@@ -294,6 +294,8 @@ class Endpoints:
             answer, location = await self._connections().exchange(
                 endpoint, url, request, headers, on_header
             )
+            if answer.status in (404, 405):
+                return answer._replace(hint=path_hint(endpoint))
             if answer.status // 100 != 3:
                 return answer
             if not location:

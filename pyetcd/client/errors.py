@@ -24,6 +24,16 @@ _QUORUM_SYMPTOMS: Final = (
 )
 
 
+def with_hint(message: str, hint: str = "") -> str:
+    """Return an error message with a hint, if there is one, on a line of its own."""
+    return f"{message}\n{hint}" if hint else message
+
+
+def has_hint(error: Exception) -> bool:
+    """Return whether an error's message was extended by `with_hint`."""
+    return "\n" in str(error)
+
+
 class ClientError(Exception):
     """The base class of the errors that a request can raise."""
 
@@ -50,10 +60,12 @@ class NotEtcd(ClientError):
     """The response did not come from an etcd server."""
 
     def __str__(self) -> str:
-        return (
+        statuses, hints = self.args[:1], self.args[1:]
+        text = (
             "client: response is invalid json. "
             "The endpoint is probably not valid etcd cluster endpoint."
-        ) + "".join(f" ({status})" for status in self.args)
+        ) + "".join(f" ({status})" for status in statuses)
+        return with_hint(text, *hints)
 
 
 class Refused(ClientError):

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, NamedTuple
 
-from pyetcd.client.errors import NotEtcd, Refused
+from pyetcd.client.errors import NotEtcd, Refused, with_hint
 from pyetcd.client.lines import Lines
 
 JSON: Final = "application/json"
@@ -66,6 +66,8 @@ class Answer(NamedTuple):
     etcd_index: int = 0
     # Set instead of `body` for a successful streaming request. The caller must close the stream.
     lines: Lines | None = None
+    # What to add to the error message, should the body turn out not to be one of etcd's errors
+    hint: str = ""
 
 
 class ProxyRefusal(Refused, NotEtcd):
@@ -94,7 +96,8 @@ def plain_reason(answer: Answer) -> str:
     line = re.match(rb"[^\n<{]{1,200}(?=\n|$)", answer.body.lstrip())
     if line is None or answer.status == 404:
         return ""
-    return f"{line[0].decode(errors='replace').rstrip()} (HTTP {answer.status})"
+    reason = line[0].decode(errors="replace").rstrip()
+    return with_hint(f"{reason} (HTTP {answer.status})", answer.hint)
 
 
 def error_object(answer: Answer) -> dict[str, Any]:
@@ -107,9 +110,17 @@ def error_object(answer: Answer) -> dict[str, Any]:
         phrase = next((known.phrase for known in HTTPStatus if known == answer.status), "")
         status = f"HTTP {answer.status} {phrase}".rstrip()
         if answer.status < 400 or answer.status == 404:
-            raise NotEtcd(status) from None
+            raise NotEtcd(status, answer.hint) from None
         text = f"{status}: a proxy or another server that is not etcd rejected the request"
-        raise ProxyRefusal(answer.status, text) from None
+        raise ProxyRefusal(answer.status, with_hint(text, answer.hint)) from None
+
+
+def path_hint(url: str) -> str:
+    """Return advice for an endpoint that does not respond like etcd if it has a path, or ""."""
+    found = re.fullmatch(r"((?:https?://)?[^/]+)(/[^/].*)", url)
+    if not found or url.startswith("unix:"):
+        return ""
+    return f"the endpoint has the path {found[2]}, which only a reverse proxy needs; try {found[1]}"
 
 
 def json_object(body: bytes) -> dict[str, Any]:

@@ -5,7 +5,7 @@ from typing import Final
 
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import Refused
-from pyetcd.client.request import Answer, json_object, listed
+from pyetcd.client.request import Answer, json_object, listed, reason_in
 from pyetcd.client.v2.wire import Member, json_request, list_of, member_from
 
 PATH: Final = "/v2/members"
@@ -50,10 +50,8 @@ class Members:
 def member_refusal(answer: Answer) -> Refused:
     """Return the exception for a failed request.
 
-    As in etcd's client, the server's message is included only for HTTP 404 and 409.
+    As in etcd's client, the server's message is included only for HTTP 404 and 409, unless the
+    endpoint's path may be at fault.
     """
-    message = ""
-    if answer.status in (404, 409):
-        text = json_object(answer.body).get("message")
-        message = text if isinstance(text, str) else ""
-    return Refused(answer.status, message)
+    has_reason = answer.status in (404, 409) or answer.hint
+    return Refused(answer.status, reason_in(answer) if has_reason else "")

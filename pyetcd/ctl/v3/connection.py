@@ -2,7 +2,6 @@
 
 import enum
 import json
-import re
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
@@ -18,10 +17,11 @@ from pyetcd.client.errors import (
     NotEtcd,
     Refused,
     Unavailable,
+    has_hint,
 )
 from pyetcd.client.exchange import BlockingTransport, complete
 from pyetcd.client.lines import Lines
-from pyetcd.client.request import EndpointRequest, json_object
+from pyetcd.client.request import EndpointRequest, json_object, path_hint
 from pyetcd.client.transport import Transport
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.ctl.settings import FORMATS, Failed, Settings, print_debug
@@ -95,7 +95,8 @@ class ClusterClient:
         return self
 
     async def __aexit__(self, _kind: object, error: object, _traceback: object) -> None:
-        if isinstance(error, NotEtcd) and (hint := path_hint(self.endpoints.preferred)):
+        hint = path_hint(self.endpoints.preferred)
+        if isinstance(error, NotEtcd) and hint and not has_hint(error):
             error.add_note(hint)
         if self.has_loop:
             import asyncio
@@ -128,7 +129,7 @@ class ClusterClient:
             timeout_seconds=timeout_seconds,
         )
         try:
-            return decoded(answer, await self._connected(call))
+            return decoded(answer, await self.connected(call))
         except TimeoutError as error:
             if not is_read:
                 error.add_note("the write may have been applied")
@@ -142,7 +143,7 @@ class ClusterClient:
         """Open a response stream, passing `options` to `GatewayClient`. Raises ClientError."""
         path = route_of(request, streams=True).path
         fields = json.loads(request.to_json())
-        return await self._connected(partial(self.gateway.open, path, fields, **options))
+        return await self.connected(partial(self.gateway.open, path, fields, **options))
 
     async def next_update(self, lines: Lines, answer: type[Answer]) -> Answer | None:
         """Like `receive`, for a stream that may be idle. Also returns None if the member hangs.
@@ -151,7 +152,7 @@ class ClusterClient:
         """
         return _streamed(await self.gateway.background.liveness.next_line(lines), answer)
 
-    async def _connected(self, attempt: Callable[[], Awaitable[Result]]) -> Result:
+    async def connected(self, attempt: Callable[[], Awaitable[Result]]) -> Result:
         """Retry refused connections until the dial timeout, in case the servers are starting."""
         while True:
             try:
@@ -291,17 +292,9 @@ def failure(reason: Exception | str, code: int = Exit.ERROR, hint: str = "") -> 
 
 def hint_for(reason: Exception | str) -> str:
     """Return the hint for a common error, or ""."""
-    if isinstance(reason, NotEtcd) and hasattr(reason, "__notes__"):
-        return ""  # The note has a better explanation.
+    if isinstance(reason, NotEtcd) and (has_hint(reason) or hasattr(reason, "__notes__")):
+        return ""  # The error has a better explanation.
     return _HINTS.get(type(reason)) or _HINTS.get(str(reason), "")
-
-
-def path_hint(url: str) -> str:
-    """Return advice for an endpoint that does not respond like etcd if it has a path, or ""."""
-    found = re.fullmatch(r"((?:https?://)?[^/]+)(/[^/].*)", url)
-    if not found or url.startswith("unix:"):
-        return ""
-    return f"the endpoint has the path {found[2]}, which only a reverse proxy needs; try {found[1]}"
 
 
 def bad_arguments(text: str, hint: str = "") -> Failed:

@@ -6,9 +6,10 @@ from typing import Any, Final
 import click
 
 from pyetcd.client.errors import NotEtcd
+from pyetcd.client.request import path_hint
 from pyetcd.ctl.grammar import GoCommand, arguments
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
-from pyetcd.ctl.v3.connection import bad_arguments, describe, failure, path_hint
+from pyetcd.ctl.v3.connection import bad_arguments, describe, failure
 from pyetcd.ctl.v3.output import show_json, unsupported
 from pyetcd.ctl.v3.public_pages import ask_members
 

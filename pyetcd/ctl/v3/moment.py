@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 
 import click
 
-from pyetcd.client.errors import NotEtcd, Refused
+from pyetcd.client.errors import NotEtcd, Refused, has_hint
 from pyetcd.ctl.settings import Failed
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure
 from pyetcd.parsers.moment import parse_moment, seconds_ago, show_moment, show_with_offset
@@ -79,8 +79,15 @@ async def find_revision(cluster: ClusterClient, typed: str, *, is_reported: bool
 
 def not_offered(error: Refused | NotEtcd, problem: str, hint: str) -> Failed:
     """Convert an error to Failed, using `problem` and `hint` if the server lacks the method."""
-    is_missing = not isinstance(error, Refused) or error.status in (404, 405)
-    return failure(f"the server {problem}", hint=hint) if is_missing else failure(error)
+    return failure(f"the server {problem}", hint=hint) if lacks_method(error) else failure(error)
+
+
+def lacks_method(error: Refused | NotEtcd) -> bool:
+    """Return whether a request failed because the server does not have its method."""
+    if not isinstance(error, Refused):
+        return True
+    # Below a path such as the web UI's, every method gets status 405.
+    return error.status == 404 or (error.status == 405 and not has_hint(error))
 
 
 def show_time(seconds: int) -> str:

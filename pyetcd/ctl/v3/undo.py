@@ -11,6 +11,7 @@ from pyetcd.ctl.settings import Settings
 from pyetcd.ctl.shell import key_command, quote
 from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.connection import bad_arguments
+from pyetcd.ctl.v3.moment import lacks_method
 from pyetcd.parsers.folder import as_folder
 from pyetcd.v3.messages.history import MAX_UNDONE_REVISIONS
 
@@ -33,9 +34,7 @@ def undo_command(
 
 def lacks_undo(error: Refused | NotEtcd) -> bool:
     """Return whether a revert request failed because the server lacks support for `--only`."""
-    if not isinstance(error, Refused):
-        return True
-    return error.status in (404, 405) or "a revision is missing" in str(error)
+    return lacks_method(error) or "a revision is missing" in str(error)
 
 
 def _connection(settings: Settings) -> Iterator[str]:

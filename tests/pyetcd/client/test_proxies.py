@@ -1,9 +1,10 @@
-"""An error page of a proxy is reported with its HTTP status."""
+"""An error page of a proxy is reported with its HTTP status, and with the endpoint's path."""
 
 import pytest
 
 from pyetcd.client import AsyncClient, ClientError, Refused, Unavailable, v2
 from pyetcd.client.errors import NotEtcd
+from pyetcd.testing import Server
 from tests.pyetcd.client.v2.fake_member import FakeMember
 
 PAGE = b"<html>\r\n<head><title>Error</title></head>\r\n</html>"
@@ -46,3 +47,33 @@ async def test_error_names_the_status(
                 await call()
             assert all(isinstance(caught.value, kind) for kind in kinds)
             assert getattr(caught.value, "status", status) == status
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("path", ["/ui", "/v3"])
+async def test_error_names_a_path_that_does_not_lead_to_etcd(etcd: Server, path: str) -> None:
+    url = f"{etcd.url}{path}/"
+    async with (
+        AsyncClient(url) as client,
+        AsyncClient(url, username="ann", password="hush") as user,
+        v2.Client(url) as client_v2,
+    ):
+        calls = (
+            lambda: client.get("k"),
+            lambda: client.watch("k").__aenter__(),
+            lambda: user.put("k", "v"),
+            lambda: client_v2.get("/k"),
+            lambda: client_v2.set("/k", "v"),
+            client_v2.members.list,
+        )
+        for call in calls:
+            with pytest.raises(ClientError, match=f"has the path {path}, .*; try {etcd.url}$"):
+                await call()
+
+
+@pytest.mark.asyncio
+async def test_errors_of_etcd_behind_a_path_are_unchanged() -> None:
+    async with FakeMember() as proxy, AsyncClient(f"{proxy.url}/etcd") as client:
+        proxy.tell({"code": 5, "message": "etcdserver: requested lease not found"}, status=404)
+        with pytest.raises(Refused, match=r"^etcdserver: requested lease not found$"):
+            await client.put("k", "v", lease=7)

@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from pyetcd.testing import Server
 from pyetcd.v3.errors import NO_LEADER, NOT_SENT, TIMED_OUT
 from tests.pyetcd.client.v2.fake_member import FakeMember
 from tests.pyetcd.ctl.commands import Ctl
@@ -199,6 +200,15 @@ async def test_endpoint_with_a_path_is_explained(
     ctl.endpoint = f"{server.url}/v3"
     outcome = await ctl(*command.split())
     assert outcome.err.endswith(f"path /v3, which only a reverse proxy needs; try {server.url}\n")
+
+
+@pytest.mark.parametrize(
+    "command", ["get a", "watch a", "history a", "diff a --from=2", "revert a --only=2", "ls"]
+)
+async def test_url_of_the_web_ui_is_explained(etcd: Server, ctl: Ctl, command: str) -> None:
+    ctl.endpoint = f"{etcd.url}/ui/"
+    outcome = await ctl(*command.split())
+    assert f"path /ui, which only a reverse proxy needs; try {etcd.url}\n" in outcome.err
 
 
 async def test_move_leader_skips_endpoints_that_are_down(server: FakeMember, ctl: Ctl) -> None:

@@ -89,17 +89,24 @@ class EventStream(AsyncWatch):
         after: int = 0,
         wait_seconds: float | None = None,
         with_previous: bool = False,
+        reconnects: bool = True,
     ) -> None:
         """Prepare a watch on `key_range`, which holds the request's `key` and `range_end` fields.
 
         The watch starts at `start_revision`, which may be in the future, or just past `after`, a
         revision that the store has already reached. `wait_seconds` limits each wait for an event.
-        `with_previous` adds the key's previous state to each event.
+        `with_previous` adds the key's previous state to each event. If `reconnects` is false, a
+        lost connection raises Disconnected.
         """
         start_revision = int(counted("start_revision", start_revision, 0))
         self._wait_seconds = check_wait(wait_seconds)
         self._connection = WatchConnection(
-            gateway, key_range, start_revision, after=after, with_previous=with_previous
+            gateway,
+            key_range,
+            start_revision,
+            after=after,
+            with_previous=with_previous,
+            reconnects=reconnects,
         )
         self._events: deque[Event] = deque()
         # The revision of a progress notification that followed the buffered events, if any

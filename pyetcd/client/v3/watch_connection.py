@@ -27,6 +27,10 @@ class Compacted(ClientError):
         return f"the events before revision {self.revision} have been compacted"
 
 
+class Disconnected(ClientError):
+    """A watch that must not reconnect has lost its connection. The message may give a reason."""
+
+
 class Update(NamedTuple):
     """One message of a watch. Without events, it is a progress notification."""
 
@@ -35,6 +39,8 @@ class Update(NamedTuple):
     events: list[Event]
     # The size of the message in bytes
     size: int
+    # The WatchResponse itself
+    message: Json
 
 
 class WatchConnection:
@@ -53,10 +59,14 @@ class WatchConnection:
         after: int = 0,
         with_previous: bool = False,
         watch_id: int = 0,
+        reconnects: bool = True,
     ) -> None:
         """Prepare a watch without connecting. `EventStream` describes the arguments."""
         self._gateway = gateway
         self._key_range = key_range
+        self._reconnects = reconnects
+        # The WatchResponse that cancelled the watch, unless a server has accepted it again since
+        self.cancellation: Json | None = None
         self._options = {"prev_kv": bool(with_previous), "watch_id": str(watch_id)}
         # The revision at which to resume: all earlier events have been received. If no start
         # revision was given, this is 0 until the first connection.
@@ -89,6 +99,11 @@ class WatchConnection:
         if self._lines is not None:
             self._lines.close()
             self._lines = None
+
+    @property
+    def next_revision(self) -> int:
+        """The revision before which all events have been received, once the watch is open."""
+        return self._next_revision
 
     @property
     def silent_seconds(self) -> float:
@@ -132,14 +147,19 @@ class WatchConnection:
         line = await self._gateway.background.liveness.next_line(lines, self._note_alive)
         if line is not None:
             self._note_alive()
-        message = None if line is None else json_object(line).get("result")
+        fields = {} if line is None else json_object(line)
+        message = fields.get("result")
         if line is None or not isinstance(message, dict):
             # Treat an error such as "no leader" like a closed connection. If the problem persists,
             # the attempt to reconnect will report it.
             self.close()
+            if not self._reconnects:
+                error = fields.get("error")
+                raise Disconnected(text_of(error, "message") if isinstance(error, dict) else "")
             return None
         if message.get("canceled"):
             self.close()
+            self.cancellation = message
             self._compacted = integer_of(message, "compact_revision")
             if not self._compacted:
                 await self._log_in_or_raise(text_of(message, "cancel_reason"))
@@ -150,7 +170,7 @@ class WatchConnection:
         events = [event_from(fields) for fields in messages_of(message, "events")]
         # With events, ignore the header's revision: some events up to it may still be on their way.
         self._reach(events[-1].kv.mod_revision if events else revision_of(message))
-        return Update(self._reached, events, len(line))
+        return Update(self._reached, events, len(line), message)
 
     def _note_alive(self) -> None:
         self._heard_at = time.monotonic()
@@ -170,6 +190,7 @@ class WatchConnection:
     async def _on_created(self, revision: int) -> None:
         """Handle the first message of a connection, which has the member's revision."""
         self._has_logged_in = False
+        self.cancellation = None
         if not self._next_revision:
             self._reach(revision)
         elif revision < self._reached:

@@ -1,23 +1,24 @@
 """The `watch` command."""
 
 import asyncio
+import logging
 import os
 import sys
 import threading
-from contextlib import closing, suppress
 from typing import Any, Final
 
 import click
 
-from pyetcd.client.errors import ClientError, Refused, Unavailable
-from pyetcd.client.lines import Lines
+from pyetcd.client.errors import ClientError, Refused
+from pyetcd.client.v3.watch_connection import Compacted, WatchConnection
 from pyetcd.ctl.grammar import GoCommand, number, raw_arguments, switch
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
-from pyetcd.ctl.v3.arguments import encoded, selected
+from pyetcd.ctl.v3.arguments import encoded, range_fields, selected
 from pyetcd.ctl.v3.connection import (
     ClusterClient,
     Exit,
     bad_arguments,
+    decoded,
     failure,
     with_cluster,
 )
@@ -36,10 +37,9 @@ from pyetcd.ctl.v3.words import split_words
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.kv import Event, EventType, KeyValue
 
-# The delay before a watch reconnects
-_RETRY_SECONDS: Final = 0.1
 # How long the interactive `progress` command waits for each watch to catch up
 _PROGRESS_SECONDS: Final = 5.0
+_POLL_SECONDS: Final = 0.1
 _PROGRAM: Final = "program"
 
 
@@ -81,12 +81,17 @@ def watch(
     The program's environment contains ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE,
     ETCD_WATCH_KEY and ETCD_WATCH_VALUE.
     """
+    # Like etcdctl, reconnect silently.
+    logging.getLogger("pyetcd.client.v3").setLevel(logging.ERROR)
     if interactive:
         with_cluster(settings, _interactive, limited=False, needs_loop=True)
         return
     request = watch_request(_watched(args), **flags)
     with_cluster(
-        settings, lambda cluster: follow(cluster, request, program), limited=False, needs_loop=True
+        settings,
+        lambda cluster: _Watch(cluster, request, program).follow(),
+        limited=False,
+        needs_loop=True,
     )
 
 
@@ -117,7 +122,7 @@ def _watched(args: tuple[str, ...]) -> tuple[str, ...]:
 
 async def _interactive(cluster: ClusterClient) -> None:
     """Run the `watch` and `progress` commands read from stdin."""
-    followed: list[rpc.WatchCreateRequest] = []
+    followed: list[_Watch] = []
     lines: asyncio.Queue[str | None] = asyncio.Queue()
     loop = asyncio.get_running_loop()
 
@@ -131,46 +136,27 @@ async def _interactive(cluster: ClusterClient) -> None:
     async with asyncio.TaskGroup() as watches:
         while (line := await lines.get()) is not None:
             if line.split()[:1] == ["progress"]:
-                watches.create_task(_show_progress(cluster, followed))
+                watches.create_task(_show_progress(followed))
             else:
                 watches.create_task(_follow_line(cluster, line, followed))
     # The input is exhausted and all watches have finished.
     raise failure("error reading watch request line: EOF", Exit.INVALID_INPUT)
 
 
-async def _show_progress(cluster: ClusterClient, followed: list[rpc.WatchCreateRequest]) -> None:
+async def _show_progress(followed: list["_Watch"]) -> None:
     """Print the current revision once for each watch, after that watch has caught up."""
-    for request in list(followed):
+    for running in list(followed):
         try:
             async with asyncio.timeout(_PROGRESS_SECONDS):
-                revision = await _reached(cluster, request)
+                revision = await running.reached()
             click.echo(f"progress notify: {revision}")
         except (ClientError, TimeoutError):
             click.echo("a watch is still printing old events, or no member is responding", err=True)
 
 
-async def _reached(cluster: ClusterClient, request: rpc.WatchCreateRequest) -> int:
-    """Wait until a watch has printed all current values, and return the current revision.
-
-    A progress request cannot be sent on the watch's own connection, so this polls over a separate
-    connection until no key is newer than the revision that the watch has reached.
-    """
-    while True:
-        begin = request.start_revision
-        newer = rpc.RangeRequest(
-            request.key, request.range_end, 1, min_mod_revision=begin, keys_only=True
-        )
-        answer = await cluster.call(newer, rpc.RangeResponse)
-        if begin and answer.header and not answer.kvs:
-            return answer.header.revision
-        await cluster.sleep(_RETRY_SECONDS)
-
-
-async def _follow_line(
-    cluster: ClusterClient, line: str, followed: list[rpc.WatchCreateRequest]
-) -> None:
+async def _follow_line(cluster: ClusterClient, line: str, followed: list["_Watch"]) -> None:
     """Run the watch in `line` and print any errors. `followed` lists the watch while it runs."""
-    request = None
+    running = None
     try:
         name, *words = split_words(line) or [""]
         if name != "watch":
@@ -182,9 +168,9 @@ async def _follow_line(
         ctx = watch.make_context("watch", words, click.get_current_context())
         args, program = ctx.params.pop("args"), ctx.params.pop(_PROGRAM)
         del ctx.params["interactive"]
-        request = watch_request(_watched(args), **ctx.params)
-        followed.append(request)
-        await follow(cluster, request, program)
+        running = _Watch(cluster, watch_request(_watched(args), **ctx.params), program)
+        followed.append(running)
+        await running.follow()
     except click.exceptions.Exit:
         pass  # raised by --help
     except Failed as failed:
@@ -192,52 +178,69 @@ async def _follow_line(
     except (ClientError, ValueError, click.UsageError) as error:
         click.echo(f"Error: {str(error).removeprefix('Error: ')}", err=True)
     finally:
-        followed[:] = [each for each in followed if each is not request]
+        followed[:] = [each for each in followed if each is not running]
 
 
-async def follow(
-    cluster: ClusterClient, request: rpc.WatchCreateRequest, program: list[str]
-) -> None:
-    """Print all events of a watch, reconnecting if a member fails.
+class _Watch:
+    """Prints all events of a key range, and runs a program for each if one is given."""
 
-    Raises Failed if the server cancels the watch or `program` fails.
-    """
-    lines = await cluster.open(rpc.WatchRequest(request))
-    while True:
-        # Reconnect after a refusal, because the cause may be temporary, such as a lost leader.
-        with closing(lines), suppress(Refused):
-            while answer := await cluster.next_update(lines, rpc.WatchResponse):
-                if answer.canceled:
-                    if cluster.settings.output == "json":
-                        _show(answer, cluster.settings)
-                    raise _canceled(answer)
-                if not answer.created:
-                    _show(answer, cluster.settings)
-                for event in answer.events if program else ():
-                    await _run(program, event_variables(event, answer))
-                request.start_revision = _next_revision(answer, request.start_revision)
-        lines = await _reconnect(cluster, request)
+    def __init__(
+        self, cluster: ClusterClient, request: rpc.WatchCreateRequest, program: list[str]
+    ) -> None:
+        self._cluster = cluster
+        self._request = request
+        self._program = program
+        self._connection = WatchConnection(
+            cluster.gateway,
+            range_fields(request.key, request.range_end),
+            request.start_revision,
+            with_previous=request.prev_kv,
+        )
+        # The revision before which all events have been printed, or 0 until the watch is open
+        self._next_revision = 0
 
-
-def _next_revision(answer: rpc.WatchResponse, start_revision: int) -> int:
-    """Return the revision from which a watch resumes after a response."""
-    if answer.events:
-        # Use the last event's revision. When past events span several messages, the header's
-        # revision can be ahead of the events received so far.
-        return (answer.events[-1].kv or KeyValue()).mod_revision + 1
-    if answer.created and start_revision:
-        return start_revision
-    return header_of(answer).revision + 1
-
-
-async def _reconnect(cluster: ClusterClient, request: rpc.WatchCreateRequest) -> Lines:
-    """Resume a watch on the next member that responds."""
-    while True:
-        await cluster.sleep(_RETRY_SECONDS)
+    async def follow(self) -> None:
+        """Run until interrupted. Raises Failed if the watch is cancelled or the program fails."""
+        connection, settings = self._connection, self._cluster.settings
         try:
-            return await cluster.open(rpc.WatchRequest(request))
-        except Unavailable:
-            continue
+            await self._cluster.connected(connection.open)
+            while True:
+                self._next_revision = connection.next_revision
+                await self._handle(decoded(rpc.WatchResponse, (await connection.next()).message))
+        except (Compacted, Refused) as error:
+            if connection.cancellation is not None:
+                answer = decoded(rpc.WatchResponse, connection.cancellation)
+            elif isinstance(error, Compacted):  # The cluster has lost history.
+                answer = rpc.WatchResponse(canceled=True, compact_revision=error.revision)
+            else:
+                raise
+            if settings.output == "json":
+                _show(answer, settings)
+            raise _canceled(answer) from error
+        finally:
+            connection.close()
+
+    async def _handle(self, answer: rpc.WatchResponse) -> None:
+        if answer.events or self._request.progress_notify:
+            _show(answer, self._cluster.settings)
+        for event in answer.events if self._program else ():
+            await _run(self._program, event_variables(event, answer))
+
+    async def reached(self) -> int:
+        """Wait until all current values have been printed, and return the current revision.
+
+        A progress request cannot be sent on the watch's own connection, so this polls until no key
+        is newer than the revision that the watch has reached.
+        """
+        while True:
+            begin, request = self._next_revision, self._request
+            newer = rpc.RangeRequest(
+                request.key, request.range_end, 1, min_mod_revision=begin, keys_only=True
+            )
+            answer = await self._cluster.call(newer, rpc.RangeResponse)
+            if begin and answer.header and not answer.kvs:
+                return answer.header.revision
+            await asyncio.sleep(_POLL_SECONDS)
 
 
 def _canceled(answer: rpc.WatchResponse) -> Failed:

@@ -2,24 +2,25 @@
 
 import asyncio
 import re
-from collections.abc import Iterator
-from contextlib import closing
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from itertools import groupby
 from typing import Final
 
 import click
 
 from pyetcd.client.errors import Refused, Unavailable
+from pyetcd.client.v3.watch import Batch, EventStream
+from pyetcd.client.v3.watch_connection import Compacted, Disconnected
 from pyetcd.client.v3.wire import prefix_end
-from pyetcd.ctl.v3.connection import ClusterClient, failure, receive
+from pyetcd.ctl.v3.arguments import encoded, range_fields
+from pyetcd.ctl.v3.connection import ClusterClient, failure
 from pyetcd.ctl.v3.mirror.changes import PROGRESS_KEYS, Progress, Step, joined
 from pyetcd.ctl.v3.neighbors import warn_about_neighbors
 from pyetcd.ctl.v3.output import header_of, text
 from pyetcd.ctl.v3.transactions import nested
 from pyetcd.step_size import StepSize
 from pyetcd.v3.messages import rpc
-from pyetcd.v3.messages.kv import Event, EventType, KeyValue
+from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.lease import (
     LeaseGrantRequest,
     LeaseGrantResponse,
@@ -36,6 +37,11 @@ _RETRY_SECONDS: Final = 1.0
 # The TTL of the probe lease that detects whether source and destination are the same cluster
 _LEASE_SECONDS: Final = 10
 _COMPACTED: Final = "etcdserver: mvcc: required revision has been compacted"
+_DENIED: Final = "etcdserver: permission denied"
+_UNCHECKED: Final = (
+    f"Warning: the user may not read {PROGRESS_KEYS.decode()} on the source, so a mirror in the"
+    " opposite direction would go unnoticed; to check for one, grant read access to that prefix"
+)
 # The HTTP status of errors such as "too many requests" and "database space exceeded"
 _EXHAUSTED: Final = 429
 
@@ -131,6 +137,7 @@ class Mirror:
         # The destination revision at which the progress was last saved, or 0
         self._saved_at = 0
         self._has_saved = False
+        self._has_warned = False
         # The last error reported. It is "" initially, and None while the mirror is healthy.
         self._problem: str | None = ""
 
@@ -144,11 +151,14 @@ class Mirror:
                 if self._once:
                     return
                 await self._follow(progress)
-            except _Compacted:
+            except (_Compacted, Compacted):
                 click.echo("the source has compacted the next revision: comparing all keys")
                 self._starts_over = True
             except _Overtaken:
                 pass  # Continue from the saved progress.
+            except Disconnected as error:
+                if str(error):
+                    self._report(error)
             except Unavailable as error:
                 if self._once and self._problem == "":
                     raise  # A cluster is unreachable at startup, so its address may be wrong.
@@ -203,10 +213,22 @@ class Mirror:
         """Return the source's response header, which holds its cluster ID and revision.
 
         Raises Failed if another mirror copies the same keys from the destination to the source,
-        because the two mirrors would copy each change back and forth forever.
+        because the two mirrors would copy each change back and forth forever. If the user may not
+        read the source's progress keys, this prints a warning instead.
         """
         request = rpc.RangeRequest(PROGRESS_KEYS, prefix_end(PROGRESS_KEYS))
-        answer = await self._source.cluster.call(request, rpc.RangeResponse)
+        try:
+            answer = await self._source.cluster.call(request, rpc.RangeResponse)
+        except Refused as error:
+            if error.message != _DENIED:
+                raise
+            # This read fails too if the user may not read the mirrored keys either.
+            request = rpc.RangeRequest(*self._source.range_from(b""), limit=1, keys_only=True)
+            header = header_of(await self._source.ask(request))
+            if not self._has_warned:
+                click.echo(_UNCHECKED, err=True)
+            self._has_warned = True
+            return header
         for kv in answer.kvs:
             other = _progress_in(kv)
             if (
@@ -346,37 +368,31 @@ class Mirror:
         return progress
 
     async def _follow(self, progress: Progress) -> None:
-        """Copy changes until the watch closes. Raises _Compacted if a needed revision is gone."""
-        keys = self._source.range_from(b"")
-        # Ask for progress notifications, so that an idle mirror's revision keeps advancing and does
-        # not fall behind the source's compaction.
-        request = rpc.WatchCreateRequest(*keys, progress.revision + 1, progress_notify=True)
-        with closing(await self._source.cluster.open(rpc.WatchRequest(request))) as lines:
-            while answer := await self._source.cluster.next_update(lines, rpc.WatchResponse):
-                steps = [*self._steps(answer, progress)]
+        """Copy changes. Raises Disconnected, or Compacted if a needed revision is gone."""
+        keys = range_fields(*self._source.range_from(b""))
+        # The watch must not reconnect, because the address may lead to another cluster by then,
+        # which only `_resume` would notice.
+        gateway = self._source.cluster.gateway
+        async with EventStream(gateway, keys, after=progress.revision, reconnects=False) as stream:
+            while True:
+                # Save progress notifications too, so that an idle mirror's revision keeps advancing
+                # and does not fall behind the source's compaction.
+                await stream.wait(progress=True)
+                steps = []
                 # Batch any changes that have queued up in the meantime.
-                while lines.has_next and (answer := await receive(lines, rpc.WatchResponse)):
-                    steps += self._steps(answer, progress)
+                with suppress(IndexError):
+                    while True:
+                        steps.append(self._step(stream.pop_batch(progress=True), progress))
                 for step in joined(steps, self._max_operations):
                     await self._save(step)
 
-    def _steps(self, answer: rpc.WatchResponse, progress: Progress) -> Iterator[Step]:
-        """Yield one step per revision. Raises _Compacted if compaction canceled the watch."""
-        if answer.compact_revision:
-            raise _Compacted
-        if answer.canceled:
-            raise Refused(400, answer.cancel_reason)
-        for revision, events in groupby(answer.events, lambda event: _kv(event).mod_revision):
-            changes = {
-                self._source.name_of(_kv(event).key): (
-                    _kv(event).value if event.type == EventType.PUT else None
-                )
-                for event in events
-                if not _is_progress(_kv(event).key)
-            }
-            yield Step(changes, replace(progress, revision=revision))
-        if not answer.events and not answer.created and answer.header is not None:
-            yield Step({}, replace(progress, revision=answer.header.revision))
+    def _step(self, batch: Batch, progress: Progress) -> Step:
+        changes = {
+            self._source.name_of(key): None if event.is_deletion else event.kv.value
+            for event in batch.events
+            if not _is_progress(key := encoded(event.kv.key))
+        }
+        return Step(changes, replace(progress, revision=batch.revision))
 
 
 def _progress_in(kv: KeyValue) -> Progress:
@@ -384,10 +400,6 @@ def _progress_in(kv: KeyValue) -> Progress:
         return Progress.decode(kv.value)
     except ValueError as error:
         raise failure(f"{text(kv.key)} is not a valid progress record; delete this key") from error
-
-
-def _kv(event: Event) -> KeyValue:
-    return event.kv or KeyValue()
 
 
 def _is_progress(key: bytes) -> bool:

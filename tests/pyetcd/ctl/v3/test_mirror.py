@@ -217,7 +217,7 @@ def test_mirror_resumes_where_it_was_killed(source, destination) -> None:
     ]
 
 
-def test_mirror_waits_for_a_stopped_destination(source, destination) -> None:
+def test_mirror_waits_for_a_stopped_cluster(source, destination) -> None:
     with following(source, destination) as process:
         destination.kill()
         fill(source, "a")
@@ -226,6 +226,11 @@ def test_mirror_waits_for_a_stopped_destination(source, destination) -> None:
         destination.start()
         assert next(process.stdout) == "following the changes since revision 1\n"
         wait_for_key(destination, "a")
+        source.kill()
+        assert next(process.stdout).endswith("; trying again\n")
+        source.start()
+        fill(source, "b")
+        wait_for_key(destination, "b")
 
 
 def test_mirror_logs_in_to_both_clusters(source, destination) -> None:
@@ -246,6 +251,23 @@ def test_mirror_logs_in_to_both_clusters(source, destination) -> None:
         assert run([*admin, "role", "revoke-permission", *permission]) == 0
         fill(source, "b")
         assert "permission denied" in wait_for_end(process)
+
+
+def test_source_user_needs_only_the_mirrored_prefix(source, destination, mirror) -> None:
+    fill(source, "app/a")
+    source.enable_auth("2")
+    for command in (
+        "role add r",
+        "role grant-permission r read app/ --prefix",
+        "user add u:3",
+        "user grant-role u r",
+    ):
+        assert run(["--endpoints", source.url, "--user=root:2", *command.split()]) == 0
+    assert mirror("--user=u:3") == (1, "Error: etcdserver: permission denied\n")
+    code, out = mirror("--user=u:3", "--prefix=app/")
+    assert (code, out.count(f"Warning: the user may not read {KEY} on the source")) == (0, 1)
+    assert contents(destination) == {"app/a": b"app/a"}
+    assert "Warning" not in mirror("--user=root:2", "--prefix=app/")[1]
 
 
 @pytest.mark.parametrize("login", ["", "--dest-user=root:1", "--dest-auth-jwt-token={}"])

@@ -283,6 +283,7 @@ bench: $(WHEEL)
 	$(INSTALLED) -m scripts.bench.failover $(BESIDE)
 	$(INSTALLED) -m scripts.bench.fairness $(BESIDE)
 	$(INSTALLED) -m scripts.bench.large_lists $(BESIDE)
+	$(INSTALLED) -m scripts.bench.clients $(BESIDE)
 	$(INSTALLED) -m scripts.bench.scaling
 
 # Measures members under memory pressure. For the options, run `make scoreboard ARGS=--help`.

@@ -7,12 +7,10 @@ each change with `prev_kv`, and list the keys in pages.
 import random
 import ssl
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import contextmanager
 from itertools import chain, repeat
 from typing import Final
 
 from pyetcd.client import tls_context
-from pyetcd.testing.certificates import Authority
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import (
     Compare,
@@ -26,9 +24,10 @@ from pyetcd.v3.messages.rpc import (
     TxnResponse,
     WatchCreateRequest,
 )
+from scripts.bench.client_libraries import Target
 from scripts.bench.http2 import Calls, Watches, framed, headers
 from scripts.bench.load import Address, Refused, run, run_part
-from scripts.bench.members import address, cpu_seconds, new_cluster
+from scripts.bench.members import address, cpu_seconds, secure_member
 from scripts.bench.table import Figure, Sizes, Workload
 from scripts.bench.v3 import RANGE, TXN, timed
 from scripts.bench.workloads import SEED, rate
@@ -99,33 +98,21 @@ class Reader(Calls):
         return RangeResponse.decode(bytes(self._data[MESSAGE_HEAD_BYTES:])).kvs
 
 
-@contextmanager
-def secure_member(command: list[str]) -> Iterator[tuple[Cluster, ssl.SSLContext]]:
-    """Yield a running member that requires client certificates, and a client's TLS settings."""
-    with new_cluster(command) as cluster:
-        [member] = cluster.members
-        authority = Authority(cluster.directory)
-        cert, key = authority.issue("apiserver")
-        member.tls = tls_context(ca_file=authority.path, cert_file=cert, key_file=key)
-        member.client_url = member.client_url.replace("http:", "https:")
-        member_cert, member_key = authority.issue("member", "127.0.0.1")
-        flags = [f"--cert-file={member_cert}", f"--key-file={member_key}"]
-        flags += [f"--trusted-ca-file={authority.path}", "--client-cert-auth"]
-        member.set_cluster([member], "new", cluster.token, flags)
-        cluster.start()
-        tls = tls_context(ca_file=authority.path, cert_file=cert, key_file=key)
-        tls.set_alpn_protocols(["h2"])
-        # Otherwise, the machine's settings choose the key exchange, whose cost varies tenfold.
-        tls.set_ecdh_curve("prime256v1")
-        yield cluster, tls
+def http2_context(target: Target) -> ssl.SSLContext:
+    """Return a client's TLS settings."""
+    tls = tls_context(ca_file=target.ca_file, cert_file=target.cert_file, key_file=target.key_file)
+    tls.set_alpn_protocols(["h2"])
+    # Otherwise, the machine's settings choose the key exchange, whose cost varies tenfold.
+    tls.set_ecdh_curve("prime256v1")
+    return tls
 
 
 def measure(command: list[str], sizes: Sizes) -> Iterator[Figure]:
     """Create the keys, update them, list them, and read one on each of many new connections."""
     keys = [PREFIX + b"default/web-%06d" % number for number in range(sizes.pods)]
     pods = {key: KeyValue() for key in keys}
-    with secure_member(command) as (cluster, tls):
-        at = address(cluster.members[0])
+    with secure_member(command) as (cluster, target):
+        at, tls = address(cluster.members[0]), http2_context(target)
         run([Writer(at, keys, pods, STREAMS, tls)])
         yield update(cluster, tls, pods, CONNECTIONS, STREAMS)
         yield update(cluster, tls, pods, 1, 1)

@@ -7,7 +7,10 @@ from contextlib import contextmanager
 from pathlib import Path
 from urllib.parse import urlsplit
 
+from pyetcd.client import tls_context
+from pyetcd.testing.certificates import Authority
 from pyetcd.testing.gateway import member_and_leader
+from scripts.bench.client_libraries import Target
 from scripts.bench.load import Address
 from scripts.harness.processes import START_SECONDS, Cluster, Member, wait_for
 
@@ -33,6 +36,23 @@ def running_cluster(command: list[str], size: int = 1) -> Iterator[Cluster]:
     with new_cluster(command, size) as cluster:
         cluster.start()
         yield cluster
+
+
+@contextmanager
+def secure_member(command: list[str]) -> Iterator[tuple[Cluster, Target]]:
+    """Yield a running member that requires client certificates, and what a client needs for it."""
+    with new_cluster(command) as cluster:
+        [member] = cluster.members
+        authority = Authority(cluster.directory)
+        cert, key = authority.issue("client")
+        member.tls = tls_context(ca_file=authority.path, cert_file=cert, key_file=key)
+        member.client_url = member.client_url.replace("http:", "https:")
+        member_cert, member_key = authority.issue("member", "127.0.0.1")
+        flags = [f"--cert-file={member_cert}", f"--key-file={member_key}"]
+        flags += [f"--trusted-ca-file={authority.path}", "--client-cert-auth"]
+        member.set_cluster([member], "new", cluster.token, flags)
+        cluster.start()
+        yield cluster, Target(urlsplit(member.client_url).netloc, authority.path, cert, key)
 
 
 def find_leader(cluster: Cluster) -> Member:

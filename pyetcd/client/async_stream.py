@@ -4,6 +4,7 @@ import asyncio
 import socket
 import ssl
 import sys
+import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
@@ -112,9 +113,10 @@ class AsyncStream(asyncio.Protocol):
 
 
 class Resolver:
-    """Resolves host names in threads. Concurrent connections to one address share a lookup.
+    """Resolves host names. Concurrent connections to one address share a lookup.
 
-    Without sharing, a burst of lookups would queue for the loop's small thread pool and time out.
+    Each lookup has its own thread. In the loop's thread pool, it would queue behind the program's
+    `asyncio.to_thread` jobs and behind hung lookups, and a lease could expire in the meantime.
     """
 
     def __init__(self) -> None:
@@ -127,9 +129,7 @@ class Resolver:
             return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", place)]
         lookup = self._lookups.get(address)
         if lookup is None:
-            lookup = self._lookups[address] = asyncio.get_running_loop().run_in_executor(
-                None, look_up, address.ascii_host, address.port
-            )
+            lookup = self._lookups[address] = _start_lookup(address)
             lookup.add_done_callback(partial(self._forget, address))
         return [*await asyncio.shield(lookup)]
 
@@ -137,6 +137,27 @@ class Resolver:
         del self._lookups[address]
         if not lookup.cancelled():
             lookup.exception()  # Mark any error as retrieved, so that asyncio does not log it.
+
+
+def _start_lookup(address: Address) -> asyncio.Future[list[Any]]:
+    """Look up an address in a new thread, which does not delay the program's exit."""
+    loop = asyncio.get_running_loop()
+    lookup: asyncio.Future[list[Any]] = loop.create_future()
+    name = address.ascii_host
+
+    def run() -> None:
+        try:
+            finish = partial(lookup.set_result, look_up(name, address.port))
+        except Exception as error:
+            finish = partial(lookup.set_exception, error)
+        with suppress(RuntimeError):  # The loop is closed.
+            loop.call_soon_threadsafe(finish)
+
+    try:
+        threading.Thread(target=run, name="etcd-dns", daemon=True).start()
+    except RuntimeError as error:
+        raise OSError(f"cannot look up {address.host}: {error}") from error
+    return lookup
 
 
 async def open_stream(

@@ -3,12 +3,15 @@
 import asyncio
 import socket
 import threading
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from pyetcd.client import AsyncClient, Unavailable, v2
 from pyetcd.client.async_stream import Resolver
 from pyetcd.client.dialing import connect_tcp
 from pyetcd.client.transport import Address
+from pyetcd.testing import Server
 from tests.raft.transport.dead_address import dead_address
 
 
@@ -55,3 +58,58 @@ async def test_burst_shares_one_lookup_that_outlives_a_cancelled_caller(
     assert await asyncio.gather(*others) == [[1]] * 49
     # Nothing is cached, because a member that restarts may get another address.
     assert await resolver.resolve(address) == [2]
+
+
+@pytest.mark.asyncio
+async def test_clients_connect_to_a_host_name_while_the_thread_pool_is_busy(etcd: Server) -> None:
+    loop, url = asyncio.get_running_loop(), f"http://localhost:{etcd.port}"
+    loop.set_default_executor(ThreadPoolExecutor(1))
+    may_finish = threading.Event()
+    job = loop.run_in_executor(None, may_finish.wait)
+    try:
+        async with AsyncClient(url) as client, v2.Client(url) as v2_client:
+            assert await client.lease_renew(await client.lease_grant(60)) == 60
+            assert await v2_client.healthy(url)
+    finally:
+        may_finish.set()
+        await job
+
+
+@pytest.mark.asyncio
+async def test_hung_lookups_delay_no_other_name(monkeypatch: pytest.MonkeyPatch) -> None:
+    may_respond = threading.Event()
+
+    def getaddrinfo(name: bytes, *_: object, **__: object) -> list[bytes]:
+        if name != b"working.test":
+            may_respond.wait(60)
+            raise socket.gaierror
+        return [name]
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    resolver = Resolver()
+    # More than the 32 threads that a default pool can have
+    hung = asyncio.gather(
+        *(resolver.resolve(Address(f"{number}.test", 1, False, "")) for number in range(33)),
+        return_exceptions=True,
+    )
+    working = resolver.resolve(Address("working.test", 1, False, ""))
+    try:
+        assert await asyncio.wait_for(asyncio.create_task(working), 10) == [b"working.test"]
+    finally:
+        may_respond.set()
+    assert {type(error) for error in await hung} == {socket.gaierror}
+
+
+@pytest.mark.asyncio
+async def test_request_fails_while_no_thread_can_start_and_works_afterwards(
+    etcd: Server, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def refuse(_: threading.Thread) -> None:
+        raise RuntimeError("can't start new thread")
+
+    async with AsyncClient(f"http://localhost:{etcd.port}") as client:
+        with monkeypatch.context() as patch:
+            patch.setattr(threading.Thread, "start", refuse)
+            with pytest.raises(Unavailable, match="can't start new thread"):
+                await client.get("k")
+        assert await client.get("k") is None

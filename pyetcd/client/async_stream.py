@@ -15,6 +15,7 @@ from typing import Any, Final, cast
 from aiohappyeyeballs import start_connection
 
 from pyetcd.client.dialing import HEAD_START_SECONDS, look_up
+from pyetcd.client.forks import close_in_children
 from pyetcd.client.http import is_silent
 from pyetcd.client.lines import keep_alive
 from pyetcd.client.transport import Address
@@ -168,7 +169,9 @@ async def open_stream(
         sock = await _connect_to_file(address.path)
     else:
         sock = await start_connection(
-            await resolver.resolve(address), happy_eyeballs_delay=HEAD_START_SECONDS
+            await resolver.resolve(address),
+            happy_eyeballs_delay=HEAD_START_SECONDS,
+            socket_factory=lambda found: close_in_children(socket.socket(*found[:3])),
         )
         try_options(sock, {"TCP_NODELAY": 1})
     name = None if tls is None else address.tls_name
@@ -183,7 +186,7 @@ async def open_stream(
 async def _connect_to_file(path: str) -> socket.socket:
     if sys.platform == "win32":
         raise AssertionError("unix socket endpoints are not supported on Windows")
-    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    sock = close_in_children(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
     try:
         sock.setblocking(False)
         await asyncio.get_running_loop().sock_connect(sock, path)

@@ -7,6 +7,7 @@ from typing import Final
 
 from pyetcd.certificates.clients import system_context
 from pyetcd.client.async_stream import AsyncStream, Resolver, open_stream
+from pyetcd.client.forks import Origin
 from pyetcd.client.pool import Pool
 from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import Address, OnHeader
@@ -47,9 +48,10 @@ class Connections:
         self._timeout_seconds = timeout_seconds
         self._connect_seconds = connect_seconds
         self._pool: _LoopPool | None = None
+        self._origin = Origin()
 
     def __del__(self) -> None:
-        if self._pool is not None:
+        if self._pool is not None and not self._origin.is_inherited:
             loop = self._pool.loop
             loop.call_exception_handler({"message": _UNCLOSED})
             if not loop.is_closed():

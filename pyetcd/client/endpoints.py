@@ -12,11 +12,13 @@ import sys
 import warnings
 from collections.abc import Callable, Iterable
 from dataclasses import replace
+from functools import partial
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeAlias
 from urllib.parse import unquote, urljoin, urlsplit
 
 from pyetcd.client.errors import Attempt, BadSetting, NoEndpoints, NotEtcd, Unavailable
+from pyetcd.client.forks import PerProcess
 from pyetcd.client.request import Answer, EndpointRequest, path_hint, reason_in
 from pyetcd.client.transport import (
     CONTINUE_SECONDS,
@@ -119,9 +121,15 @@ class Endpoints:
         self._tls = tls or None  # Callers may pass False, as in `uses_tls and tls_context()`.
         self._default_scheme = default_scheme or ("http" if self._tls is None else "https")
         self.timeout_seconds = timeout_seconds
-        self._connect_seconds = connect_seconds
         self._trace = trace
-        self.transport = transport
+        self.transports: PerProcess[Transport]
+        if transport is None:
+            self.transports = PerProcess(
+                partial(_connections, self._tls, timeout_seconds, connect_seconds)
+            )
+        else:
+            self.transports = PerProcess(lambda: transport)
+            self.transports.get()  # Even an unused one must be closed.
         self._pinned = 0
         # Endpoints that responded to their last request
         self._alive: set[str] = set()
@@ -184,8 +192,8 @@ class Endpoints:
         return urls
 
     async def close(self) -> None:
-        if self.transport is not None:
-            await self.transport.close()
+        if (transport := self.transports.peek()) is not None:
+            await transport.close()
 
     async def send(
         self,
@@ -291,7 +299,7 @@ class Endpoints:
                 headers |= NEEDS_LEADER
             if is_careful and request.body and not (request.repeatable and endpoint in self._alive):
                 headers |= EXPECT
-            answer, location = await self._connections().exchange(
+            answer, location = await self.transports.get().exchange(
                 endpoint, url, request, headers, on_header
             )
             if answer.status in (404, 405):
@@ -329,14 +337,6 @@ class Endpoints:
 
     def _is_endpoint(self, url: str) -> bool:
         return any(url.startswith(base_url(known) + "/") for known in self._urls)
-
-    def _connections(self) -> Transport:
-        if self.transport is None:
-            # Imported on first use, because pyetcdctl starts faster without asyncio.
-            from pyetcd.client.connections import Connections
-
-            self.transport = Connections(self._tls, self.timeout_seconds, self._connect_seconds)
-        return self.transport
 
     def _parse(self, text: object) -> str:
         """Normalize an endpoint to a URL, and adopt any credentials that it contains."""
@@ -378,6 +378,15 @@ class Endpoints:
         if is_short and port is None:
             address += f":{DEFAULT_PORT}"
         return f"{parts.scheme}://{address}{parts.path.rstrip('/')}"
+
+
+def _connections(
+    tls: "ssl.SSLContext | None", timeout_seconds: float, connect_seconds: float
+) -> Transport:
+    # Imported on first use, because pyetcdctl starts faster without asyncio.
+    from pyetcd.client.connections import Connections
+
+    return Connections(tls, timeout_seconds, connect_seconds)
 
 
 def warn(text: str) -> None:

@@ -8,7 +8,10 @@ from dataclasses import dataclass
 from typing import Final
 
 CLOSED: Final = "the client is closed"
-FORKED: Final = "this process was forked; create a new client after the fork"
+FORKED: Final = (
+    "this process was forked, and the locks, leases, watches, mappings and scans of its parent"
+    " cannot be used here; create them after the fork"
+)
 NO_QUORUM: Final = "the cluster may have lost quorum; for a diagnosis, run: pyetcdctl health"
 # Error texts that suggest that a member is running but cannot reach a quorum
 _QUORUM_SYMPTOMS: Final = (

@@ -9,6 +9,7 @@ from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from pyetcd.client.dialing import connect_tcp
+from pyetcd.client.forks import close_in_children
 from pyetcd.client.http import is_silent
 from pyetcd.client.lines import keep_alive
 from pyetcd.client.pool import Pool
@@ -92,13 +93,14 @@ class BlockingTransport(Pool[_SocketStream]):
             try_options(opened, {"TCP_NODELAY": 1})
         if address.is_tls:
             opened = self._create_tls().wrap_socket(opened, server_hostname=address.tls_name)
+            close_in_children(opened)
         return _SocketStream(opened)
 
 
 def _connect_to_file(path: str, seconds: float | None) -> socket.socket:
     if sys.platform == "win32":
         raise AssertionError("unix socket endpoints are not supported on Windows")
-    opened = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    opened = close_in_children(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
     try:
         opened.settimeout(seconds)
         opened.connect(path)

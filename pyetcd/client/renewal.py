@@ -17,6 +17,7 @@ from typing import Final, TypeAlias
 
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import ClientError
+from pyetcd.client.forks import Origin
 from pyetcd.errors import EtcdError
 from pyetcd.system import real_time as time
 
@@ -47,10 +48,13 @@ class Renewal:
         self._ttl_seconds = 0.0
         # When a renewal last succeeded only on a retry, or only after the next one was due
         self._recovered_at = -math.inf
+        self.origin = Origin()
 
     @property
     def seconds_left(self) -> float:
-        """The time until the expiry, or 0 once it has passed. Any thread can read it."""
+        """The time until the expiry, or 0 after that and in a forked child. Thread-safe."""
+        if self.origin.is_inherited:
+            return 0
         return max(self._renewed_at + self._ttl_seconds - time.monotonic(), 0)
 
     def start(self, asked_at: float, ttl_seconds: float) -> None:

@@ -10,11 +10,12 @@ are raised as subclasses of `pyetcd.errors.EtcdError`.
 """
 
 from collections.abc import Callable, Iterable
-from functools import cached_property
+from functools import partial
 from typing import TYPE_CHECKING, Final, Self
 
 from pyetcd.client.endpoints import Endpoints, Trace
 from pyetcd.client.errors import BadSetting, NotEtcd
+from pyetcd.client.forks import PerProcess
 from pyetcd.client.request import EndpointRequest, json_object
 from pyetcd.client.transport import OnHeader, Transport
 from pyetcd.client.v2.auth import Auth
@@ -35,6 +36,7 @@ class Client:
     """An asyncio client that manages keys, members and users through the v2 API.
 
     A client belongs to one event loop. Use it in an `async with` statement, or call `close`.
+    A forked child can use it in a new loop, but does not inherit its locks or watches.
     """
 
     def __init__(
@@ -79,6 +81,7 @@ class Client:
             self._endpoints.authorization = self._endpoints.credentials.header()
         self.members = Members(self._endpoints)
         self.auth = Auth(self._endpoints)
+        self._backgrounds = PerProcess(partial(_create_background, self._endpoints))
 
     def __repr__(self) -> str:
         return f"<Client {', '.join(self.endpoints)}>"
@@ -95,17 +98,14 @@ class Client:
         Watchers that are waiting raise Closed. Locks that are still held are lost, and their keys
         expire after their TTL.
         """
-        if "_background" in vars(self):
+        if self._backgrounds.peek() is not None:
             await self._background.close()
         else:
             await self._endpoints.close()
 
-    @cached_property
+    @property
     def _background(self) -> "Background":
-        # Created on first use, because pyetcdctl runs most commands without asyncio.
-        from pyetcd.client.v2.background import Background
-
-        return Background(self._endpoints)
+        return self._backgrounds.get()
 
     @property
     def endpoints(self) -> tuple[str, ...]:
@@ -251,6 +251,13 @@ class Client:
     ) -> Event:
         request = key_request(method, key, query=query, form=form)
         return event_from(await self._endpoints.send(request))
+
+
+def _create_background(endpoints: Endpoints) -> "Background":
+    # Imported on first use, because pyetcdctl runs most commands without asyncio.
+    from pyetcd.client.v2.background import Background
+
+    return Background(endpoints)
 
 
 def _refresh_request(

@@ -17,6 +17,7 @@ from typing import Final, Self
 
 from pyetcd.client.cleanup import Cleanup
 from pyetcd.client.errors import ClientError, Unavailable
+from pyetcd.client.forks import Origin
 from pyetcd.client.renewal import Renewal
 from pyetcd.client.v2.background import first_of
 from pyetcd.client.v2.client import Client
@@ -51,8 +52,6 @@ class Lock:
         `value` is stored in the key that this program creates to compete for the lock.
         """
         self.directory = f"{prefix}/{name}"
-        # Set when this program loses the lock.
-        self.lost = asyncio.Event()
         # The fencing token, which increases with each holder; 0 before the first `acquire`.
         self.token = 0
         self._client = client
@@ -60,6 +59,20 @@ class Lock:
         self._ttl_seconds = ttl_seconds
         # The latest acquisition
         self._candidate: _Candidate | None = None
+        self._lost = asyncio.Event()
+
+    @property
+    def lost(self) -> asyncio.Event:
+        """Set when this program loses the lock. A forked child has lost its parent's lock."""
+        self._forget_inherited()
+        return self._lost
+
+    def _forget_inherited(self) -> None:
+        if self._candidate is not None and self._candidate.origin.is_inherited:
+            self._lost = asyncio.Event()
+            if not self._candidate.is_withdrawn:
+                self._lost.set()
+            self._candidate = None
 
     @property
     def held(self) -> bool:
@@ -78,6 +91,7 @@ class Lock:
 
         Raises LockLost if the key disappears during the wait.
         """
+        self._forget_inherited()
         previous = self._candidate
         assert previous is None or previous.is_withdrawn, f"{self.directory}: acquired twice"
         self.lost.clear()
@@ -96,6 +110,7 @@ class Lock:
 
         Raises Unavailable if no endpoint responds. The client then keeps trying until it is closed.
         """
+        self._forget_inherited()
         if (candidate := self._candidate) is not None:
             await candidate.withdraw().wait()
             if candidate.failure is not None:
@@ -114,6 +129,7 @@ class _Candidate:
         self.key = f"{directory}/{secrets.token_hex(16)}"
         # Why the latest attempt to withdraw has not succeeded yet
         self.failure: Exception | None = None
+        self.origin = Origin()
         self._client = client
         self._directory = directory
         self._ttl_seconds = ttl_seconds
@@ -176,6 +192,7 @@ class _Candidate:
 
     def withdraw(self) -> Cleanup:
         """Stop holding or waiting at once, and delete the key in the background."""
+        self.origin.check()
         self._stop()
         if self._cleanup is not None:
             if self.failure is None:

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import Any, Final, TypeVar
 
 from pyetcd.client.errors import Closed
+from pyetcd.client.forks import Origin
 from pyetcd.client.v2.client import Client
 
 T = TypeVar("T")
@@ -31,6 +32,8 @@ class Prefetcher(AsyncIterator[T]):
         self._tasks: deque[asyncio.Task[T]] = deque()
         self._is_polled = False
         self._is_closed = False
+        # The process that first asked for an item
+        self._origin: Origin | None = None
 
     def __del__(self) -> None:
         # The garbage collector can run in any thread.
@@ -39,6 +42,8 @@ class Prefetcher(AsyncIterator[T]):
 
     async def __anext__(self) -> T:
         """Return the next item, or raise the error of `fetch`, after which the caller can retry."""
+        self._origin = self._origin or Origin()
+        self._origin.check()
         while not (self._tasks and self._tasks[0].done()):
             if self._is_closed:
                 raise StopAsyncIteration
@@ -57,6 +62,8 @@ class Prefetcher(AsyncIterator[T]):
     async def aclose(self) -> None:
         """Stop the iteration, as for an async generator."""
         self._is_closed = True
+        if self._origin is not None and self._origin.is_inherited:
+            return
         tasks, self._tasks = self._tasks, deque()
         for task in tasks:
             task.cancel()

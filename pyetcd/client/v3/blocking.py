@@ -37,8 +37,9 @@ class Client(BlockingAdmin):
     that may have been applied, and raises Unavailable instead. Any method raises Refused, with the
     server's reason, if the request is rejected.
 
-    A client is thread-safe, but cannot be used after a fork. Use it in a `with` statement or call
-    `close`; otherwise it is closed when it is garbage-collected or the program exits.
+    A client is thread-safe. A forked child can use it too, but does not inherit its locks, leases
+    or watches. Use the client in a `with` statement or call `close`; otherwise it is closed when it
+    is garbage-collected or the program exits.
     """
 
     def __init__(

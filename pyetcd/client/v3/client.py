@@ -11,6 +11,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import Final, Self, TypeVar, Unpack
 
 from pyetcd.client.endpoints import Endpoints, warn
+from pyetcd.client.forks import PerProcess
 from pyetcd.client.v3.admin import Admin
 from pyetcd.client.v3.admission import EXCLUSIVE, LEADERSHIP, SHARED, up_to
 from pyetcd.client.v3.block import async_block
@@ -59,6 +60,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
     server's reason, if the request is rejected.
 
     A client belongs to one event loop. Use it in an `async with` statement, or call `close`.
+    A forked child can use it in a new loop, but does not inherit its locks, leases or watches.
     """
 
     def __init__(
@@ -95,7 +97,7 @@ class AsyncClient(LeaseCalls, Past, Admin):
             )
         super().__init__(GatewayClient(self._endpoints))
         # The background tasks that keep each open `LiveMapping` up to date
-        self._tasks: set[asyncio.Task[None]] = set()
+        self._tasks: PerProcess[set[asyncio.Task[None]]] = PerProcess(set)
         # If this client is a namespace view, the client from which it was created
         self._owner: Self | None = None
 
@@ -115,10 +117,10 @@ class AsyncClient(LeaseCalls, Past, Admin):
         """
         if self._owner is not None:
             return
-        for task in self._tasks:
+        for task in self._tasks.get():
             task.cancel()
         await self._gateway.background.close()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await asyncio.gather(*self._tasks.get(), return_exceptions=True)
 
     def namespace(self, prefix: str) -> Self:
         """Return a view of this client in which every key is relative to `prefix`.
@@ -377,8 +379,8 @@ class AsyncClient(LeaseCalls, Past, Admin):
         reject_generator("on_change", on_change)
         mirror = Mirror(self._gateway, prefix)
         mapping = LiveMapping(await mirror.__aenter__(), on_change)
-        self._tasks.add(mapping.task)
-        mapping.task.add_done_callback(self._tasks.discard)
+        self._tasks.get().add(mapping.task)
+        mapping.task.add_done_callback(self._tasks.get().discard)
         return mapping
 
     # ------------------------------------------------------------------------------------ leases

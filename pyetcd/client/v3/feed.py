@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 
 from pyetcd.client.errors import Closed
+from pyetcd.client.forks import Origin
 
 
 class Feed:
@@ -23,6 +24,7 @@ class Feed:
         # What the producer has raised, until a caller has received it
         self._error: Exception | None = None
         self._closed: Closed | None = None
+        self._origin = Origin()
 
     def start(self) -> None:
         """Start the producer unless it is running."""
@@ -47,6 +49,7 @@ class Feed:
 
         Raises the producer's exception, but only after its earlier results have been consumed.
         """
+        self._origin.check()
         if has_result():
             return True
         with suppress(TimeoutError):

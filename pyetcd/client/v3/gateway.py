@@ -5,11 +5,12 @@ gRPC is avoided because it needs an HTTP/2 library, and many proxies support onl
 
 import json
 from collections.abc import Awaitable, Callable
-from functools import cached_property
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from pyetcd.client.endpoints import NEEDS_LEADER, Endpoints
 from pyetcd.client.errors import Refused, Unavailable
+from pyetcd.client.forks import PerProcess
 from pyetcd.client.lines import Lines
 from pyetcd.client.request import JSON, Answer, EndpointRequest, json_object, reason_in, text_of
 
@@ -44,20 +45,12 @@ class GatewayClient:
         self._endpoints = endpoints
         # Whether a token has been requested yet
         self._has_asked = False
+        self._logins = PerProcess(_create_lock)
+        self._backgrounds = PerProcess(partial(_create_background, endpoints))
 
-    # These two import late, because pyetcdctl starts faster without asyncio.
-
-    @cached_property
-    def _login(self) -> "asyncio.Lock":
-        import asyncio
-
-        return asyncio.Lock()
-
-    @cached_property
+    @property
     def background(self) -> "Background":
-        from pyetcd.client.v3.background import Background
-
-        return Background(self._endpoints)
+        return self._backgrounds.get()
 
     async def call(
         self,
@@ -168,7 +161,7 @@ class GatewayClient:
 
     async def log_in(self, old_token: str) -> None:
         """Get a new token, unless another request has already replaced `old_token`."""
-        async with self._login:
+        async with self._logins.get():
             credentials = self._endpoints.credentials
             if credentials is None or self._endpoints.authorization != old_token:
                 return
@@ -198,6 +191,21 @@ async def until_answered(attempt: Callable[[], Awaitable[T]]) -> T:
                 log.warning("waiting for a member to respond: %s", error)
             is_reported = True
         await asyncio.sleep(RETRY_SECONDS)
+
+
+# These two import late, because pyetcdctl starts faster without asyncio.
+
+
+def _create_lock() -> "asyncio.Lock":
+    import asyncio
+
+    return asyncio.Lock()
+
+
+def _create_background(endpoints: Endpoints) -> "Background":
+    from pyetcd.client.v3.background import Background
+
+    return Background(endpoints)
 
 
 def _request(path: str, fields: "Json", **options: Any) -> EndpointRequest:

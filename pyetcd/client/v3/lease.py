@@ -104,6 +104,8 @@ class Lease:
 
         Returns False if the lease turns out to have been lost.
         """
+        if self._renewal.origin.is_inherited:
+            return False
         was_held = self.is_held
         # There is no point in waiting longer than the lease would take to expire.
         wait_seconds = max(self._renewal.seconds_left, self._grace_seconds)

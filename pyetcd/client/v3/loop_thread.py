@@ -2,7 +2,6 @@
 
 import asyncio
 import copy
-import os
 import re
 import threading
 import weakref
@@ -20,9 +19,10 @@ from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar
 
 from pyetcd.certificates.clients import system_context
 from pyetcd.client.endpoints import Endpoints, Ranked
-from pyetcd.client.errors import FORKED, Closed
+from pyetcd.client.errors import Closed
 from pyetcd.client.event_loop import new_event_loop
 from pyetcd.client.exchange import BlockingTransport, complete
+from pyetcd.client.forks import Origin, PerProcess
 from pyetcd.client.v3.block import AsyncBlock, Block
 from pyetcd.client.v3.client import AsyncClient
 from pyetcd.client.v3.kv import Scan
@@ -46,25 +46,36 @@ _CLOSE_SECONDS: Final = 1.0
 _NEVER: Final = object()
 
 
+class _Worker:
+    """A client's event loop, and the thread that runs it. A forked child starts its own."""
+
+    def __init__(self) -> None:
+        self.loop = new_event_loop()
+        # The tasks of the calls and `with` blocks that are in progress
+        self.calls: set[asyncio.Task[Any]] = set()
+        self.origin = Origin()
+        self.is_stopping = False
+        self.thread = threading.Thread(target=_run_loop, args=[self.loop], name="etcd", daemon=True)
+        self.thread.start()
+
+    def cancel(self, call: LoopCall[T]) -> None:
+        # A forked child shares the loop's wake-up socket with its parent.
+        if not self.origin.is_inherited:
+            call.cancel()
+
+
 class LoopThread:
     """The base class of `Client`, which runs an `AsyncClient` in a background thread."""
 
     def __init__(self, client: AsyncClient) -> None:
         self._client = client
-        self._loop = new_event_loop()
-        self._process = os.getpid()
-        self._thread = threading.Thread(
-            target=_run_loop, args=[self._loop], name="etcd", daemon=True
-        )
-        self._thread.start()
+        self._workers = PerProcess(_Worker)
+        # Start now, because no thread can be started for a first call in an `atexit` handler.
+        self._workers.get()
         self._direct = _direct_client(client._endpoints)
         # The parent client, if this is a namespace view. The reference keeps the parent alive.
         self._owner: Self | None = None
-        # The tasks of the calls and `with` blocks that are in progress
-        self._calls: set[asyncio.Task[Any]] = set()
-        self._finalizer = weakref.finalize(
-            self, _close, self._client, self._loop, self._thread, self._direct, self._calls
-        )
+        self._finalizer = weakref.finalize(self, _close, self._client, self._direct, self._workers)
 
     def __enter__(self) -> Self:
         return self
@@ -76,7 +87,8 @@ class LoopThread:
         """Close all connections and mappings. Closing twice, or closing a namespace, is a no-op."""
         if self._owner is None:
             self._finalizer()
-            self._thread.join()
+            if (worker := self._workers.peek()) is not None and worker.is_stopping:
+                worker.thread.join()
 
     def _namespace(self, prefix: str) -> Self:
         """Return a view for `prefix` that shares this client's thread and connections."""
@@ -87,11 +99,8 @@ class LoopThread:
         return view
 
     def _check_open(self) -> None:
-        """Raise Closed if the client is closed, or RuntimeError in a forked process."""
         if not self._finalizer.alive:
             raise Closed
-        if os.getpid() != self._process:
-            raise RuntimeError(FORKED)
 
     def _start(self, call: LoopCall[T]) -> None:
         """Start a call on the event loop. Raises RuntimeError if the client is closed."""
@@ -104,7 +113,7 @@ class LoopThread:
             raise
         if not self._finalizer.alive:
             # Another thread is closing the client, so the loop may stop without running the call.
-            self._thread.join()
+            self._workers.get().thread.join()
             call.discard()
 
     def _call(
@@ -140,17 +149,13 @@ class LoopThread:
 
     def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a call on the event loop and wait for it. Interrupting the wait cancels the call."""
-        call = LoopCall(self._loop, coroutine, self._calls)
+        worker = self._workers.get()
+        call = LoopCall(worker.loop, coroutine, worker.calls)
         try:
             self._start(call)
             return call.result()
         finally:
-            self._cancel(call)
-
-    def _cancel(self, call: LoopCall[T]) -> None:
-        # A forked child has no loop thread, and shares the loop's wake-up socket with its parent.
-        if os.getpid() == self._process:
-            call.cancel()
+            worker.cancel(call)
 
     def _enter(self, manager: AbstractAsyncContextManager[T]) -> AbstractContextManager[T]:
         """Return a blocking wrapper that enters and exits an async context manager in one task."""
@@ -169,7 +174,8 @@ class LoopThread:
                 call.progress.open()
                 await left.wait()
 
-        call = LoopCall(self._loop, hold(), self._calls)
+        worker = self._workers.get()
+        call = LoopCall(worker.loop, hold(), worker.calls)
         # Wherever an interrupt arrives, `hold` is cancelled. That is safe at any point, because the
         # client finishes a release that has begun.
         try:
@@ -180,17 +186,16 @@ class LoopThread:
             try:
                 yield entered[0]
             finally:
-                # A forked child has no loop thread, so it would wait for `hold` forever.
-                if os.getpid() == self._process:
+                # After a fork, `hold` runs only in the parent.
+                if not worker.origin.is_inherited:
                     with suppress(RuntimeError):  # The loop is closed if the client is.
-                        self._loop.call_soon_threadsafe(left.set)
+                        worker.loop.call_soon_threadsafe(left.set)
                     # Garbage collection can close an abandoned block in the loop's own thread.
-                    if threading.current_thread() is not self._thread:
+                    if threading.current_thread() is not worker.thread:
                         call.wait()
         finally:
-            self._cancel(call)
-        if os.getpid() != self._process:
-            raise RuntimeError(FORKED)
+            worker.cancel(call)
+        worker.origin.check()
         # Check the result last, so that LeaseLost never masks an exception from the block.
         try:
             call.result()
@@ -255,8 +260,10 @@ class LoopThread:
         returning them, so that none are lost to an exception such as KeyboardInterrupt. Each call
         to the loop's thread is expensive, so `fill` adds as many items as it can.
         """
+        origin = Origin()
 
         def next_item() -> T:
+            origin.check()
             while True:
                 self._check_open()
                 with suppress(IndexError):  # The buffer may be empty even after `fill`.
@@ -283,32 +290,30 @@ def _direct_client(endpoints: Endpoints) -> AsyncClient | None:
     if not all(map(_WITHOUT_LOOKUP.match, endpoints.urls)):
         return None
     client = AsyncClient(Ranked(endpoints.urls), timeout_seconds=endpoints.timeout_seconds)
-    client._endpoints.transport = BlockingTransport(
-        system_context,
-        connect_seconds=0,
-        answer_seconds=endpoints.timeout_seconds,
-        total_seconds=0,
+    client._endpoints.transports = PerProcess(
+        partial(
+            BlockingTransport,
+            system_context,
+            connect_seconds=0,
+            answer_seconds=endpoints.timeout_seconds,
+            total_seconds=0,
+        )
     )
     return client
 
 
-def _close(
-    client: AsyncClient,
-    loop: asyncio.AbstractEventLoop,
-    thread: threading.Thread,
-    direct: AsyncClient | None,
-    calls: set[asyncio.Task[Any]],
-) -> None:
-    """Close a client. This also runs on garbage collection and at interpreter exit."""
-    # In a forked child, the thread no longer exists and there is nothing to close.
-    if thread.is_alive():
-        if direct is not None:
-            complete(direct._endpoints.close())
-        asyncio.run_coroutine_threadsafe(_end(client, calls), loop)
+def _close(client: AsyncClient, direct: AsyncClient | None, workers: PerProcess[_Worker]) -> None:
+    """Close a client in this process. This also runs on garbage collection and at exit."""
+    if direct is not None:
+        complete(direct._endpoints.close())
+    worker = workers.peek()
+    if worker is not None and worker.thread.is_alive():
+        worker.is_stopping = True
+        asyncio.run_coroutine_threadsafe(_end(client, worker.calls), worker.loop)
         # Limit the wait to avoid a deadlock: garbage collection can run this function while the
         # current thread holds a lock that the loop needs.
-        if thread is not threading.current_thread():
-            thread.join(_CLOSE_SECONDS)
+        if worker.thread is not threading.current_thread():
+            worker.thread.join(_CLOSE_SECONDS)
 
 
 async def _end(client: AsyncClient, calls: set[asyncio.Task[Any]]) -> None:

@@ -2,11 +2,11 @@
 
 import asyncio
 import logging
-import os
 from collections.abc import Awaitable, Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
 from typing import Final, Self, TypeAlias
 
-from pyetcd.client.errors import FORKED, ClientError
+from pyetcd.client.errors import ClientError
+from pyetcd.client.forks import Origin
 from pyetcd.client.v3.mirror import Mirror
 from pyetcd.client.v3.wire import Event
 
@@ -39,13 +39,12 @@ class LiveMapping(Mapping[str, bytes]):
         self._pending: dict[str, Event] = {}
         self._has_pending = asyncio.Event()
         self._loop = asyncio.get_running_loop()
-        self._process = os.getpid()
+        self._origin = Origin()
         self.task = asyncio.create_task(self._run())
 
     def _present(self) -> dict[str, bytes]:
         """Return the current values. Raises RuntimeError after a fork, as they would be stale."""
-        if os.getpid() != self._process:
-            raise RuntimeError(FORKED)
+        self._origin.check()
         return self._values
 
     def __getitem__(self, key: str) -> bytes:

@@ -23,7 +23,7 @@ class Namespace(GatewayClient):
     def __init__(self, outer: GatewayClient, prefix: str) -> None:
         super().__init__(outer._endpoints)
         self._outer = outer
-        self.background = outer.background
+        self._backgrounds = outer._backgrounds
         self._prefix = a2b_base64(encoded(prefix))
 
     async def call(self, path: str, fields: Json, **options: Any) -> Json:

@@ -59,7 +59,7 @@ def test_blocking_client_does_not_retain_finished_calls_or_leases(etcd: Server) 
         with client.lease() as lease:
             pass
         assert lease not in _kept
-        assert not client._calls
+        assert not client._workers.get().calls
 
 
 @pytest.mark.asyncio

@@ -44,7 +44,7 @@ def test_pending_call_fails_when_its_client_is_closed(etcd: Server) -> None:
     thread = threading.Thread(target=wait)
     thread.start()
     assert client._direct is not None
-    while not client._direct._endpoints.transport._busy:  # type: ignore[union-attr]
+    while not client._direct._endpoints.transports.get()._busy:  # type: ignore[attr-defined]
         time.sleep(0.001)
     client.close()
     thread.join(3)  # Less than the timeout of the call

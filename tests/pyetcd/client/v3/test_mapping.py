@@ -196,6 +196,7 @@ def test_mapping_raises_in_a_forked_process(etcd: Server, monkeypatch: pytest.Mo
         for read in (dict, len, LiveMapping.values, LiveMapping.stale_seconds.fget):
             with pytest.raises(RuntimeError, match="this process was forked"):
                 read(config)  # type: ignore[operator]
+        monkeypatch.undo()
 
 
 def test_mapping_keeps_its_client_alive(etcd: Server) -> None:

@@ -217,10 +217,11 @@ def test_exiting_a_context_in_a_forked_process_is_reported(
     child_id = os.getpid() + 1
     with (
         Client(etcd.url) as client,
+        monkeypatch.context() as patch,
         pytest.raises(RuntimeError, match="this process was forked"),
         client.lock("l"),
     ):
-        monkeypatch.setattr("os.getpid", lambda: child_id)
+        patch.setattr("os.getpid", lambda: child_id)
 
 
 def test_password_of_another_type_is_refused_without_showing_it() -> None:

@@ -1,0 +1,191 @@
+"""Programs that fork while they use a client. The arguments are a function's name and an endpoint.
+
+They run in their own process, because a fork would copy the test's servers, and because a child
+must also survive the interpreter's normal exit.
+"""
+
+import sys
+
+if __name__ == "__main__" and sys.argv[1].endswith("gevent"):
+    from gevent import monkey
+
+    monkey.patch_all()
+
+import asyncio
+import gc
+import os
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from pathlib import Path
+
+from pyetcd.client import AsyncClient, Client, Closed, LeaseLost, tls_context, v2
+
+
+def connections() -> set[str]:
+    """Return the inodes of the TCP connections that this process has open."""
+    tables = Path("/proc/net/tcp").read_text() + Path("/proc/net/tcp6").read_text()
+    tcp = {f"socket:[{line.split()[9]}]" for line in tables.splitlines()}
+    opened = set()
+    for descriptor in Path("/proc/self/fd").iterdir():
+        with suppress(FileNotFoundError):
+            opened.add(os.readlink(descriptor))
+    return opened & tcp
+
+
+def in_child(work: Callable[[], object], exit: Callable[[int], object] = sys.exit) -> None:
+    """Run `work` in a child, which must have none of this process's connections, and wait."""
+    if (child := os.fork()) == 0:
+        assert not connections()
+        work()
+        gc.collect()
+        exit(0)
+    assert os.waitpid(child, 0)[1] == 0
+
+
+@contextmanager
+def raises(kind: type[Exception], text: str = "") -> Iterator[None]:
+    try:
+        yield
+    except kind as error:
+        assert text in str(error)  # noqa: PT017
+    else:
+        raise AssertionError(f"expected {kind.__name__}")
+
+
+def forked() -> object:
+    return raises(RuntimeError, "this process was forked")
+
+
+def unused_client(url: str, **options: object) -> None:
+    client, closed = Client(url, **options), Client(url, **options)
+    closed.close()
+    view = client.namespace("app/")
+
+    @view.lock("job")
+    def job() -> None:
+        assert client.leader("app/job").value.endswith(b":%d" % os.getpid())
+
+    def work() -> None:
+        job()
+        in_child(job)
+        with raises(Closed), closed.lock("job"):
+            pass
+        closed.close()
+        client.close()
+        with raises(Closed):
+            view.get("k")
+
+    in_child(work)
+    job()
+
+
+def busy_client(url: str, **options: object) -> None:
+    client = Client(url, **options)
+    # These blocks end in the parent only. The child exits from inside them.
+    with (
+        client.lock("held") as lock,
+        client.register("registered", ""),
+        client.watch("k") as events,
+        client.mapping("k") as mapping,
+        ExitStack() as stack,
+    ):
+        lease = stack.enter_context(client.lease())
+        client.put("k", "parent", lease=lease)
+        assert connections()
+
+        def work() -> None:
+            assert not lock.is_held
+            assert not lease.is_held
+            assert client.wait_lost(lock)
+            for use in (events.__next__, mapping.keys, stack.close):
+                with forked():
+                    use()
+            with raises(LeaseLost), client.lock("other", lease=lease):
+                pass
+            with raises(TimeoutError), client.lock("held", wait_seconds=0):
+                pass
+            with client.lock("other") as own, client.mapping("k") as own_mapping:
+                assert own.is_held
+                assert own_mapping["k"] == b"parent"
+                client.put("k", "child", lease=lease.id)
+
+        in_child(work)
+        in_child(client.close)
+        assert [next(events).kv.value for _ in range(2)] == [b"parent", b"child"]
+        assert client.txn([lock.condition], []).succeeded
+        assert client.get("k")
+        assert client.get("registered")
+
+
+def with_gevent(url: str) -> None:
+    """The loop's greenlet survives the fork, and must not continue to renew the parent's lease."""
+    client = Client(url)
+    with client.lease(1):
+
+        def work() -> None:
+            time.sleep(0.7)
+            assert not connections()
+            with client.lock("own"):
+                pass
+
+        in_child(work)
+
+
+def busy_loop(url: str) -> None:
+    """A fork waits for a callback that holds a lock, and the loop continues afterwards."""
+    client, held, has_started = Client(url), threading.Lock(), threading.Event()
+
+    def callback() -> None:
+        with held:
+            has_started.set()
+            time.sleep(0.05)
+
+    def work() -> None:
+        assert not held.locked()
+
+    client._workers.get().loop.call_soon_threadsafe(callback)
+    has_started.wait()
+    in_child(work)
+    with client.lock("after"):
+        pass
+
+
+def asyncio_clients(url: str, **options: object) -> None:
+    """Fork inside a coroutine, as `multiprocessing` does."""
+    client, old_client = AsyncClient(url, **options), v2.Client(url, **options)
+    old_lock, watcher = v2.Lock(old_client, "held"), v2.Watcher(old_client, "/k")
+
+    async def parent() -> None:
+        block = client.lock("held")
+        async with client, old_client, block as lock, old_lock, client.watch("k") as events:
+            await client.mapping("k")
+            with suppress(TimeoutError):
+                await asyncio.wait_for(watcher.next(), 0.01)
+
+            async def child() -> None:
+                async with client, old_client:
+                    assert not lock.is_held
+                    assert not old_lock.held
+                    assert old_lock.lost.is_set()
+                    for iterator in (events, watcher):
+                        with forked():
+                            await anext(iterator)
+                    assert not await lock.lease.revoke()
+                    await old_lock.release()
+                    async with client.lock("other"), v2.Lock(old_client, "other"):
+                        await client.put("k", "child")
+
+            in_child(lambda: asyncio.run(child()), os._exit)
+            assert (await anext(events)).kv.value == b"child"
+            assert (await client.txn([lock.condition], [])).succeeded
+            assert (await old_client.get(old_lock.directory)).node.nodes
+
+    asyncio.run(parent())
+
+
+if __name__ == "__main__":
+    name, url, *files = sys.argv[1:]
+    paths = dict(zip(("ca_file", "cert_file", "key_file"), files, strict=False))
+    globals()[name](url, **({"tls": tls_context(**paths)} if files else {}))

@@ -1,0 +1,36 @@
+"""A forked child can use its parent's clients, but not their connections, locks or watches."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from pyetcd.testing import Server
+
+PROGRAMS = Path(__file__).with_name("forking.py")
+
+pytestmark = pytest.mark.slow
+
+
+def run(*arguments: str) -> None:
+    # Since Python 3.12, forking a process with threads is deprecated.
+    command = [sys.executable, "-P", "-W", "ignore::DeprecationWarning", PROGRAMS, *arguments]
+    process = subprocess.run(command, capture_output=True, text=True, timeout=60)
+    assert (process.returncode, process.stderr) == (0, "")
+
+
+@pytest.mark.parametrize("program", ["unused_client", "busy_client", "busy_loop"])
+def test_blocking_client_works_in_parent_and_child(etcd: Server, program: str) -> None:
+    run(program, etcd.url)
+
+
+def test_child_does_not_continue_the_greenlet_of_its_parent(etcd: Server) -> None:
+    pytest.importorskip("gevent")
+    run("with_gevent", etcd.url)
+
+
+@pytest.mark.parametrize("program", ["busy_client", "asyncio_clients"])
+def test_tls_connections_of_the_parent_survive_the_child(program: str) -> None:
+    with Server(tls=True) as server:
+        run(program, server.url, server.ca_file)

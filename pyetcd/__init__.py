@@ -82,6 +82,7 @@ MOVED: Final = {
     "sim.v3_writer": "sim.v3.writer",
     "sim.watchers": "sim.v2.watchers",
     "sim.wire": "sim.network.wire",
+    "ctl.client_folder": "client.client_folder",
     "ctl.other_api": "ctl.v2.other_api ctl.v3.other_api",
     "ctl.proposals": "ctl.argument_completion",
     "ctl.v3.key_import": "ctl.key_import",

@@ -5,7 +5,6 @@ v3/  v2/      each API's commands, one module per family
 snapshot.py   backup and restore, for both APIs
 completion.py shell completion scripts
 settings.py   the values of the global flags
-client_folder.py  the endpoints and certificates that `pyetcd init` writes
 grammar.py    Go-style flag parsing
 """
 

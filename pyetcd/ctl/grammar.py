@@ -7,6 +7,7 @@ before, between and after the arguments, up to `--`. A value may begin with a da
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial, wraps
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, ClassVar, Final
@@ -17,8 +18,8 @@ from click.core import ParameterSource, augment_usage_errors
 from pyetcd.ctl import synonyms
 from pyetcd.ctl.abbreviations import oldest
 from pyetcd.ctl.settings import Exit, Failed, Settings, is_v2_selected, pass_settings
-from pyetcd.parsers.go_duration import to_seconds
-from pyetcd.parsers.units import SECOND, nanoseconds, parse_size, parse_time
+from pyetcd.parsers.go_duration import parse_duration
+from pyetcd.parsers.units import SECOND, parse_size, parse_time
 
 if TYPE_CHECKING:
     from click.shell_completion import CompletionItem
@@ -64,7 +65,7 @@ class GoCommand(click.Command):
             own = {spelled for param in params for spelled in (*param.opts, *param.secondary_opts)}
             above = [flag for flag in flags if flag.partition("=")[0] not in own]
             if above:
-                ctx.obj = ctx.obj._replace(**_given(top, above))
+                ctx.obj = replace(ctx.obj, **_given(top, above))
         return super().parse_args(
             ctx, [*(flag for flag in flags if flag not in above), "--", *arguments]
         )
@@ -243,16 +244,6 @@ def duration(*names: str, text: str, default: str) -> Callable[[Any], Any]:
     return click.option(
         *names, default=default, callback=_to_seconds, metavar="DURATION", help=text
     )
-
-
-def parse_duration(text: str) -> float | None:
-    """Convert a duration such as 1m30s or 7d to seconds, or return None if it is invalid."""
-    if (total := nanoseconds(text)) is not None:
-        return total / SECOND
-    try:
-        return to_seconds(text)
-    except ValueError:
-        return None
 
 
 def split_arguments(

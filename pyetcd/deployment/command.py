@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final, NoReturn
 
-from pyetcd.ctl import client_folder
+from pyetcd.client import client_folder
 from pyetcd.deployment import InitError
 from pyetcd.deployment.authority import LIFETIME
 from pyetcd.deployment.folders import CLIENT_LIST, ROOT_PASSWORD, SHARED_SETTINGS, ClusterFolder

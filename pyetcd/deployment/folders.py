@@ -13,7 +13,7 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Final, Self
 
-from pyetcd.ctl import client_folder
+from pyetcd.client import client_folder
 from pyetcd.deployment import InitError
 from pyetcd.deployment.authority import CLIENT, SERVER, KeyPair
 from pyetcd.deployment.machines import (

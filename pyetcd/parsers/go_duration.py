@@ -21,6 +21,16 @@ def to_seconds(text: str) -> float:
     return (-total if text.startswith("-") else total) / SECOND
 
 
+def parse_duration(text: str) -> float | None:
+    """Convert a duration such as 1m30s or 7d to seconds, or return None if it is invalid."""
+    if (total := units.nanoseconds(text)) is not None:
+        return total / SECOND
+    try:
+        return to_seconds(text)
+    except ValueError:
+        return None
+
+
 def to_text(nanoseconds: int) -> str:
     """Return a duration in Go's format: "1h2m3.5s", "1.5ms", "0s"."""
     if nanoseconds < 0:

@@ -5,8 +5,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
-from pyetcd.client import tls_context
-from pyetcd.ctl import client_folder
+from pyetcd.client import client_folder, tls_context
 
 
 @dataclass(frozen=True)

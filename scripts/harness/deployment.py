@@ -18,7 +18,7 @@ from typing import Any, Final
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
 
-from pyetcd.ctl.client_folder import ENDPOINTS
+from pyetcd.client.client_folder import ENDPOINTS
 from pyetcd.deployment.authority import KeyPair
 from pyetcd.deployment.folders import ROOT_PASSWORD
 from pyetcd.deployment.machines import ADMIN, CLIENTS

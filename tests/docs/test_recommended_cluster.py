@@ -48,6 +48,16 @@ pyetcdctl put app/color blue || true
 red
 Error: etcdserver: permission denied
 ```
+```python
+import os
+os.environ["PYETCDCTL_DIR"] = "{init_cluster.admin.folder}"
+{first_block("python-client.md", "Configure the client from the environment")}
+print(client.get_value("app/color"))
+```
+```text
+None
+b'red'
+```
 """,
             alone=True,
         )

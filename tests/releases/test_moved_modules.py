@@ -79,6 +79,7 @@ CONTENTS = {
     "sim.v3_writer": "V3Writer",
     "sim.watchers": "V2Watcher",
     "sim.wire": "Call",
+    "ctl.client_folder": "find trust VARIABLE",
     "ctl.other_api": "note_on_v2 note_on_v3",
     "ctl.proposals": "proposals",
     "ctl.v3.key_import": "import_",

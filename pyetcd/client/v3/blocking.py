@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Final, Self, TypeVar, Unpack
 
+from pyetcd.client.environment import read_arguments
 from pyetcd.client.v3.blocking_admin import BlockingAdmin
 from pyetcd.client.v3.callbacks import in_thread
 from pyetcd.client.v3.client import DEFAULT_ENDPOINT, DEFAULT_TIMEOUT_SECONDS, AsyncClient
@@ -70,6 +71,22 @@ class Client(BlockingAdmin):
                 timeout_seconds=timeout_seconds,
             )
         )
+
+    @classmethod
+    def from_environment(cls, *, timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS) -> Self:
+        """Create a client that connects and logs in as `pyetcdctl` would without flags.
+
+        It reads the same variables, such as `ETCDCTL_ENDPOINTS`, and the same client folder of
+        `pyetcd init`, such as the one in `PYETCDCTL_DIR`. `timeout_seconds` applies unless
+        `ETCDCTL_COMMAND_TIMEOUT` is set.
+
+        Raises BadSetting if a variable or file is invalid, or if a user has no password.
+        """
+        arguments, token = read_arguments(DEFAULT_ENDPOINT, timeout_seconds)
+        client = cls(**arguments)
+        for inner in filter(None, (client._client, client._direct)):
+            inner._endpoints.authorization = token
+        return client
 
     def __repr__(self) -> str:
         return f"<Client {', '.join(self._client._endpoints.urls)}>"

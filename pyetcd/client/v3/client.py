@@ -11,6 +11,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import Final, Self, TypeVar, Unpack
 
 from pyetcd.client.endpoints import Endpoints, warn
+from pyetcd.client.environment import read_arguments
 from pyetcd.client.forks import PerProcess
 from pyetcd.client.v3.admin import Admin
 from pyetcd.client.v3.admission import EXCLUSIVE, LEADERSHIP, SHARED, up_to
@@ -100,6 +101,21 @@ class AsyncClient(LeaseCalls, Past, Admin):
         self._tasks: PerProcess[set[asyncio.Task[None]]] = PerProcess(set)
         # If this client is a namespace view, the client from which it was created
         self._owner: Self | None = None
+
+    @classmethod
+    def from_environment(cls, *, timeout_seconds: float = DEFAULT_TIMEOUT_SECONDS) -> Self:
+        """Create a client that connects and logs in as `pyetcdctl` would without flags.
+
+        It reads the same variables, such as `ETCDCTL_ENDPOINTS`, and the same client folder of
+        `pyetcd init`, such as the one in `PYETCDCTL_DIR`. `timeout_seconds` applies unless
+        `ETCDCTL_COMMAND_TIMEOUT` is set.
+
+        Raises BadSetting if a variable or file is invalid, or if a user has no password.
+        """
+        arguments, token = read_arguments(DEFAULT_ENDPOINT, timeout_seconds)
+        client = cls(**arguments)
+        client._endpoints.authorization = token
+        return client
 
     def __repr__(self) -> str:
         return f"<AsyncClient {', '.join(self._endpoints.urls)}>"

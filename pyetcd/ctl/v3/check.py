@@ -7,7 +7,7 @@ import statistics
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import repeat
 from typing import Final, TypeAlias
 
@@ -95,7 +95,7 @@ async def _check(
     settings: Settings, measure: Measure, load: Load, prefix: str, compact: bool, defrag: bool
 ) -> None:
     """Run a measurement, print its results and delete its keys."""
-    settings, keys = settings._replace(command_timeout=_TIMEOUT_SECONDS), range_request(prefix)
+    settings, keys = replace(settings, command_timeout=_TIMEOUT_SECONDS), range_request(prefix)
     urls, user = await find(settings)
     async with ClusterClient(settings, urls, user) as cluster:
         call = cluster.gateway.call

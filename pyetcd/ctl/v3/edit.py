@@ -4,7 +4,7 @@ import os
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from difflib import unified_diff
 from pathlib import Path
 from typing import Final
@@ -58,7 +58,7 @@ def edit(settings: Settings, name: str) -> None:
     """
     user, password = find_now(settings)[1]
     if user:  # Remember the password. Otherwise, every request would prompt for it again.
-        settings = settings._replace(user=f"{user}:{password}", password="")
+        settings = replace(settings, user=f"{user}:{password}", password="")
     base = _read(settings, name)
     form = format_of(name, base.text)
     with _file(form, with_line_breaks(base.text) or base.text) as path:

@@ -1,6 +1,7 @@
 """The `export` command, which etcdctl does not have."""
 
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
@@ -29,7 +30,7 @@ def export(settings: Settings, key: str, name: str = "-", *, prefix: bool) -> No
     """
     as_yaml = settings.output == "yaml" or is_yaml_name(name)
     if settings.output == "yaml":
-        settings = settings._replace(output="simple")
+        settings = replace(settings, output="simple")
 
     async def action(cluster: ClusterClient) -> None:
         answer = await read_keys(cluster, encoded(key), prefix=prefix)

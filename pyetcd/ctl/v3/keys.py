@@ -12,7 +12,6 @@ from pyetcd.client.errors import ClientError
 from pyetcd.ctl.grammar import (
     GoCommand,
     number,
-    parse_duration,
     past_time,
     raw_arguments,
     string,
@@ -34,6 +33,7 @@ from pyetcd.ctl.v3.output import (
     show_keys,
     text,
 )
+from pyetcd.parsers.go_duration import parse_duration
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.lease import (

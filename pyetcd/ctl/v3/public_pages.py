@@ -4,6 +4,7 @@ import json
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any, Final, TypeAlias
 
 from pyetcd.client.errors import ClientError, NotEtcd
@@ -30,7 +31,7 @@ def ask_members(
     reached = [url for url, result in found.items() if isinstance(result, dict | NotEtcd)]
     if reached and not any(map(is_enough, pages)):
         members = _advertised_urls(settings, reached[0])
-        anonymous = settings._replace(auth_jwt_token="")
+        anonymous = replace(settings, auth_jwt_token="")
         for url, page in _ask_all(anonymous, members.keys() - found.keys(), path, field).items():
             # Check the member ID, because from this machine a URL such as localhost may lead to a
             # different cluster.

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.client import client_folder
+from pyetcd.client.client_folder import CA, ENDPOINTS, KEY, VARIABLE
 from pyetcd.client.errors import BadSetting
-from pyetcd.ctl import client_folder
-from pyetcd.ctl.client_folder import CA, ENDPOINTS, KEY, VARIABLE
 from pyetcd.ctl.settings import Failed, Settings, with_client_folder
 
 URLS = "https://10.0.0.1:2379,https://10.0.0.2:2379"

@@ -3,7 +3,8 @@
 import click
 import pytest
 
-from pyetcd.ctl.grammar import parse_duration, split_arguments
+from pyetcd.ctl.grammar import split_arguments
+from pyetcd.parsers.go_duration import parse_duration
 
 PARAMS = [
     click.Option(["--ttl"], default="0"),

@@ -15,8 +15,8 @@ import pytest
 from cryptography import x509
 
 import pyetcd.deployment
+from pyetcd.client import client_folder
 from pyetcd.config import parse
-from pyetcd.ctl import client_folder
 from pyetcd.deployment import authority
 from pyetcd.deployment.command import USAGE, main
 

@@ -27,13 +27,13 @@ def test_method_has_the_same_parameters_and_a_docstring_of_its_own(name: str) ->
         ["function"] if name == "stm" else []
     )
     # Editors only see what the source defines.
-    assert inspect.getsource(blocking).lstrip().startswith(f"def {name}(")
+    assert f"def {name}(" in inspect.getsource(blocking)
     assert (blocking.__doc__ != asynchronous.__doc__) == (name in DIFFERENT)
     assert not any(word in blocking.__doc__ for word in ("async", "await", "cancelled"))
 
 
-# These two do not call their counterparts, and their own tests use both clients.
-@pytest.mark.parametrize("name", sorted({*NAMES} - {"namespace", "stm"}))
+# These do not call their counterparts, and their own tests use both clients.
+@pytest.mark.parametrize("name", sorted({*NAMES} - {"from_environment", "namespace", "stm"}))
 def test_method_forwards_every_argument(name: str) -> None:
     signature = inspect.signature(getattr(Client, name))
     arguments = {parameter: object() for parameter in signature.parameters if parameter != "self"}

@@ -1,4 +1,4 @@
-"""Finds the folder whose endpoints and certificates let pyetcdctl connect without flags.
+"""Finds the folder whose endpoints and certificates let pyetcdctl and the clients connect.
 
 `pyetcd init` writes such folders. Anyone can leave files in a directory that the user later enters,
 for example in an archive, so the current directory counts only if this user's own `pyetcd init` has
@@ -8,6 +8,8 @@ recorded a digest of its files. The digest includes the private key, so it canno
 import os
 from collections.abc import Callable
 from typing import Final, NamedTuple
+
+from pyetcd.client.errors import BadSetting
 
 # The files of a client folder. ENDPOINTS holds comma-separated client URLs.
 ENDPOINTS: Final = "pyetcdctl.endpoints"
@@ -20,10 +22,6 @@ VARIABLE: Final = "PYETCDCTL_DIR"
 SYSTEM_FOLDER: Final = "/etc/pyetcd/client"
 
 
-class BadFolder(Exception):
-    """A client folder is unusable."""
-
-
 class ClientFolder(NamedTuple):
     path: str
     endpoints: list[str]
@@ -32,7 +30,7 @@ class ClientFolder(NamedTuple):
 def find(endpoints: str, warn: Callable[[str], object]) -> ClientFolder | None:
     """Return the folder to use, or None if there is none or it lacks one of the given `endpoints`.
 
-    Raises BadFolder if the folder is unreadable.
+    Raises BadSetting if the folder is unreadable.
     """
     path = os.environ.get(VARIABLE, "")
     if not path and os.path.isfile(ENDPOINTS):
@@ -89,12 +87,12 @@ def _read(path: str) -> ClientFolder:
         with open(file_path, encoding="utf-8-sig", errors="replace") as file:
             endpoints = _split(file.read())
     except OSError as error:
-        raise BadFolder(
+        raise BadSetting(
             f"cannot read {file_path}: {error.strerror}; set {VARIABLE} to a client folder of"
             " pyetcd init"
         ) from None
     if not endpoints or not all(url.startswith("https://") for url in endpoints):
-        raise BadFolder(f"{file_path} must contain comma-separated https URLs")
+        raise BadSetting(f"{file_path} must contain comma-separated https URLs")
     return ClientFolder(path, endpoints)
 
 

@@ -1,0 +1,83 @@
+"""Configures a client from the variables and the client folder that pyetcdctl reads."""
+
+import asyncio
+import os
+from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, Final
+
+from pyetcd.client.endpoints import warn
+from pyetcd.client.errors import BadSetting
+from pyetcd.client.exchange import complete
+from pyetcd.client.settings import ConnectionSettings
+from pyetcd.parsers.go_duration import parse_duration
+
+_PREFIX: Final = "ETCDCTL_"
+# Each setting has a variable of the same name. These have etcdctl 2's names too, which rank lower.
+_ALIASES: Final = {
+    "endpoints": ("ENDPOINT", "PEERS"),
+    "user": ("USERNAME",),
+    "cacert": ("CA_FILE",),
+    "cert": ("CERT_FILE",),
+    "key": ("KEY_FILE",),
+    "command_timeout": ("TOTAL_TIMEOUT",),
+}
+_TRUE: Final = ("1", "t", "true", "y", "yes", "on")
+_FALSE: Final = ("0", "f", "false", "n", "no", "off")
+
+
+def read_settings(defaults: ConnectionSettings) -> ConnectionSettings:
+    """Return `defaults`, overridden by the variables. Raises BadSetting if a value is invalid."""
+    values: dict[str, Any] = {}
+    for name, default in vars(defaults).items():
+        spellings = (_PREFIX + spelling for spelling in (name.upper(), *_ALIASES.get(name, ())))
+        variable = next(filter(os.environ.get, spellings), None)
+        values[name] = default if variable is None else _parse(variable, default)
+    values["endpoints"] = ",".join(values["endpoints"].split())
+    return ConnectionSettings(**values)
+
+
+def read_arguments(default_endpoint: str, timeout_seconds: float) -> tuple[dict[str, Any], str]:
+    """Return the arguments for a client's constructor, and a token or "". Raises BadSetting."""
+    defaults = ConnectionSettings(command_timeout=timeout_seconds)
+    settings = read_settings(defaults).with_client_folder(warn)
+    if not settings.has_password:
+        raise BadSetting(
+            f"the user {settings.user} has no password; set ETCDCTL_PASSWORD, or unset"
+            " ETCDCTL_USER if a client certificate identifies the user"
+        )
+    username, password = settings.given_user
+    endpoints = _find_endpoints(settings, default_endpoint)
+    arguments = {
+        "endpoints": endpoints,
+        "username": username,
+        "password": password,
+        "tls": settings.find_tls(endpoints, username),
+        "timeout_seconds": settings.command_timeout,
+    }
+    return arguments, settings.auth_jwt_token
+
+
+def _find_endpoints(settings: ConnectionSettings, default: str) -> Sequence[str]:
+    finding = settings.find_endpoints([default], warn)
+    if not settings.discovery_srv:
+        return complete(finding)
+    # DNS discovery needs an event loop, and this thread may already be running one.
+    with ThreadPoolExecutor(1) as thread:
+        return thread.submit(asyncio.run, finding).result()
+
+
+def _parse(variable: str, default: object) -> object:
+    """Return the value of a variable, converted to the type of its default."""
+    text = os.environ[variable]
+    if isinstance(default, str):
+        return text
+    if isinstance(default, bool):
+        word = text.strip().lower()
+        if word not in _TRUE + _FALSE:
+            raise BadSetting(f"invalid {variable}={text!r}: expected true or false")
+        return word in _TRUE
+    seconds = parse_duration(text)
+    if seconds is None or seconds < 0:
+        raise BadSetting(f"invalid {variable}={text!r}: expected a duration such as 500ms or 5s")
+    return seconds

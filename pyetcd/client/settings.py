@@ -1,0 +1,132 @@
+"""How to reach a cluster and log in, for pyetcdctl and for clients from the environment."""
+
+import os
+import sys
+from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Self, TypeAlias
+
+from pyetcd.client import client_folder
+from pyetcd.client.errors import BadSetting
+
+if TYPE_CHECKING:
+    import ssl
+
+Warn: TypeAlias = Callable[[str], object]
+
+
+def _print_warning(text: str) -> None:
+    sys.stderr.write(f"{text}\n")
+
+
+# Without `repr`, so that no traceback shows the password.
+@dataclass(frozen=True, repr=False)
+class ConnectionSettings:
+    """The settings, named after pyetcdctl's flags."""
+
+    endpoints: str = ""
+    discovery_srv: str = ""
+    discovery_srv_name: str = ""
+    insecure_discovery: bool = True
+    cacert: str = ""
+    cert: str = ""
+    key: str = ""
+    insecure_skip_tls_verify: bool = False
+    insecure_transport: bool = True
+    user: str = ""
+    password: str = ""
+    auth_jwt_token: str = ""
+    # In seconds; 0 means no limit.
+    command_timeout: float = 0
+
+    def with_client_folder(self, warn: Warn) -> Self:
+        """Add the endpoints and certificates of a client folder, unless these lead elsewhere.
+
+        Raises BadSetting if the folder is unusable.
+        """
+        if self.cacert or self.cert or self.key or self.insecure_skip_tls_verify:
+            return self
+        folder = None if self.discovery_srv else client_folder.find(self.endpoints, warn)
+        if folder is None:
+            return self
+        return replace(
+            self,
+            endpoints=self.endpoints or ",".join(folder.endpoints),
+            cacert=os.path.join(folder.path, client_folder.CA),
+            cert=os.path.join(folder.path, client_folder.CERTIFICATE),
+            key=os.path.join(folder.path, client_folder.KEY),
+        )
+
+    async def find_endpoints(
+        self, default: Sequence[str], warn: Warn = _print_warning
+    ) -> Sequence[str]:
+        """Return the endpoints. Raises BadSetting if DNS discovery is enabled and fails."""
+        if self.discovery_srv:
+            from pyetcd.client.endpoints import Ranked
+            from pyetcd.client.v2 import discover
+
+            urls = await discover(self.discovery_srv, suffix=self.discovery_srv_name)
+            if self.insecure_discovery:
+                return urls
+            for url in urls:
+                if url.startswith("http:"):
+                    warn(f'ignoring discovered insecure endpoint "{url}"')
+            return Ranked(url for url in urls if url.startswith("https:"))
+        # Tolerate a trailing comma left by a shell loop. A missing host defaults to 127.0.0.1.
+        given = [text.strip() for text in self.endpoints.split(",")]
+        found = [f"127.0.0.1{text}" if text.startswith(":") else text for text in given if text]
+        return found or default
+
+    @property
+    def given_user(self) -> tuple[str, str]:
+        """The user name and password, either of which may be empty."""
+        if self.password and self.user:
+            return self.user, self.password
+        name, _, password = self.user.partition(":")
+        return name, password
+
+    @property
+    def has_password(self) -> bool:
+        """Whether the user, if there is one, has a password."""
+        return bool(self.password or not self.user or ":" in self.user)
+
+    @property
+    def default_scheme(self) -> str:
+        """The scheme for endpoints that don't specify one, as in etcdctl 3."""
+        has_tls = self.cacert or self.cert or self.key or not self.insecure_transport
+        return "https" if has_tls else "http"
+
+    def find_tls(self, urls: Iterable[str], user: str) -> "ssl.SSLContext | None":
+        """Return the TLS context if the TLS flags apply to any endpoint, or else None.
+
+        As in etcdctl, an `http://` scheme overrides the TLS flags, unless a user name is given.
+        """
+        has_flags = self.default_scheme == "https"
+        schemes = {
+            url.partition("://")[0] if "://" in url else self.default_scheme
+            for url in urls
+            if not url.startswith("unix:")
+        }
+        if not has_flags and not (self.insecure_skip_tls_verify and "https" in schemes):
+            return None
+        context = self.create_tls_context()
+        return context if "https" in schemes or (user and schemes) else None
+
+    def create_tls_context(self) -> "ssl.SSLContext":
+        """Build a TLS context from the flags. Raises BadSetting if the files are unusable."""
+        import ssl
+
+        from pyetcd.client.tls import tls_context
+
+        is_machines_key = self.key == os.path.join(client_folder.SYSTEM_FOLDER, client_folder.KEY)
+        if is_machines_key and not os.access(self.key, os.R_OK):
+            raise BadSetting(
+                f"cannot read {self.key}, which logs in to this machine's cluster as root; use"
+                " sudo, or pass --endpoints with your own --cacert, --cert and --key, or set their"
+                " variables, such as ETCDCTL_ENDPOINTS"
+            )
+        context = tls_context(ca_file=self.cacert, cert_file=self.cert, key_file=self.key)
+        if self.insecure_skip_tls_verify:
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
+        return context

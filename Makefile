@@ -187,7 +187,7 @@ test-pure: $(TOOLS)
 # The exhaustive tests of code that uses neither the system nor asyncio are left out. Other tests and the
 # simulations still run that code, and so find what a new Python has removed or deprecated.
 PORTABLE := docs mutants releases soak raft/consensus raft/sim $(addprefix pyetcd/,sim bbolt v2/store \
-	http/test_hpack.py http/test_http2.py v3/machine v3/messages v3/services v3/store v3/test_small_steps.py)
+	framing http/test_http2.py v3/machine v3/messages v3/services v3/store v3/test_small_steps.py)
 test-conda: $(CONDA)
 	build/conda/bin/python -m pytest -q -m "$(EVERY_BUILD)" $(addprefix --ignore tests/,$(PORTABLE))
 	build/conda/bin/python -W error -m pyetcd.sim --seeds 1

@@ -33,6 +33,8 @@ MOVED: Final = {
     "urls": "parsers.urls",
     "bootstrap.http_errors": "client.reasons",
     "bootstrap.waiting": "bootstrap.startup_ports",
+    "http.frames": "framing.frames",
+    "http.hpack": "framing.hpack",
     "server.waiting": "server.requests.waiters",
     "server.ancestry": "server.branches.ancestry",
     "server.budget": "server.memory.budget",

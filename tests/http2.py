@@ -15,8 +15,8 @@ from typing import BinaryIO, NamedTuple, Self, TypeVar
 
 import uvloop
 
+from pyetcd.framing import frames as f
 from pyetcd.http import TEXT_PLAIN, Limits, Listener, Request, bind
-from pyetcd.http import frames as f
 from pyetcd.http.flushes import Flushes
 from pyetcd.http.http2 import Http2Connection, OpenStream
 from pyetcd.http.pipeline import Handler, Shared

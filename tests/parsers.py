@@ -6,7 +6,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from pyetcd.bbolt import CorruptDatabase, Database, DatabaseWriter
-from pyetcd.http import FormError, Request, frames, read_form
+from pyetcd.framing import frames
+from pyetcd.http import FormError, Request, read_form
 from pyetcd.http.json_body import BadBody, read_value
 from pyetcd.scheduler import Scheduler, finish
 from pyetcd.server.commands import BadCommand, check_command, decode, encode

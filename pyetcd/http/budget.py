@@ -42,9 +42,6 @@ STALLED_SECONDS: Final = 3
 CONNECTION_BYTES: Final = 2500
 TLS_CONNECTION_BYTES: Final = 32_000
 REQUEST_BYTES: Final = 1000
-# The fixed overhead charged per header. In addition, the name and value are charged twice, because
-# handlers keep decoded copies of headers such as the auth token.
-HEADER_FIELD_BYTES: Final = 100
 # The memory that a large response needs for one page of keys and the piece being encoded
 _ENCODER_BYTES: Final = 32 << 10
 
@@ -54,16 +51,6 @@ DISCONNECTED: Final = "connection_closed"
 TOO_SLOW: Final = "slow_reader"
 
 _UNLIMITED: Final = 1 << 60
-
-
-class SharedCharge:
-    """Memory that several requests of one connection share. It is charged while any is open."""
-
-    __slots__ = ("holders", "size")
-
-    def __init__(self, size: int) -> None:
-        self.size = size
-        self.holders = 0
 
 
 class Owner(Protocol):

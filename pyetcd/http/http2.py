@@ -10,8 +10,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Final, TypeAlias, cast
 
-from pyetcd.http.budget import REQUEST_BYTES, WINDOW_BYTES, Account
-from pyetcd.http.frames import (
+from pyetcd.framing.frames import (
     ACK,
     COMPRESSION_ERROR,
     CONNECTION,
@@ -44,7 +43,8 @@ from pyetcd.http.frames import (
     number,
     without_padding,
 )
-from pyetcd.http.hpack import Field, HeaderError
+from pyetcd.framing.hpack import Field, HeaderError
+from pyetcd.http.budget import REQUEST_BYTES, WINDOW_BYTES, Account
 from pyetcd.http.http2_request import RequestStream
 from pyetcd.http.http2_settings import (
     CONNECTION_WINDOW,

@@ -2,10 +2,10 @@
 
 from collections.abc import Callable
 
+from pyetcd.framing.frames import INTERNAL_ERROR, PROTOCOL_ERROR, RST_STREAM, frame, number
+from pyetcd.framing.hpack import TIMEOUT
 from pyetcd.http import request_head
 from pyetcd.http.budget import LARGE_BYTES
-from pyetcd.http.frames import INTERNAL_ERROR, PROTOCOL_ERROR, RST_STREAM, frame, number
-from pyetcd.http.hpack import TIMEOUT
 from pyetcd.http.outbox import FOREVER
 from pyetcd.http.pipeline import Shared
 from pyetcd.http.request import Request

@@ -2,7 +2,7 @@
 
 from typing import Final
 
-from pyetcd.http.frames import (
+from pyetcd.framing.frames import (
     ACK,
     CONNECTION,
     DEFAULT_WINDOW,
@@ -21,7 +21,7 @@ from pyetcd.http.frames import (
     invalid,
     number,
 )
-from pyetcd.http.hpack import HEADER_BYTES
+from pyetcd.framing.hpack import HEADER_BYTES
 from pyetcd.http.streams import STREAM_WINDOW, Streams
 
 # How much unread data a client may send on the whole connection

@@ -14,7 +14,8 @@ from typing import Final
 
 from mypy_extensions import mypyc_attr
 
-from pyetcd.http.budget import STALLED_SECONDS, TOO_SLOW, Account, SharedCharge
+from pyetcd.framing.header_memory import SharedCharge
+from pyetcd.http.budget import STALLED_SECONDS, TOO_SLOW, Account
 from pyetcd.http.uploads import Upload
 
 # The backlog at which a stream fails. Only producers that cannot pause, like v2 watches, reach it.

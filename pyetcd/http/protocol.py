@@ -9,9 +9,10 @@ from collections.abc import Callable
 from functools import partial
 from typing import Protocol, cast
 
+from pyetcd.framing.header_memory import HEADER_FIELD_BYTES
 from pyetcd.http import request_head as head
 from pyetcd.http.body import Body, ChunkedBody
-from pyetcd.http.budget import HEADER_FIELD_BYTES, LARGE_BYTES, REQUEST_BYTES, ConnectionBudget
+from pyetcd.http.budget import LARGE_BYTES, REQUEST_BYTES, ConnectionBudget
 from pyetcd.http.lingering import linger
 from pyetcd.http.outbox import UNREAD_SECONDS
 from pyetcd.http.pipeline import Pipeline, Shared

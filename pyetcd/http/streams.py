@@ -13,9 +13,7 @@ from typing import Final, TypeAlias
 from mypy_extensions import mypyc_attr
 
 from pyetcd.certificates.tls import common_name
-from pyetcd.http.budget import LARGE_BYTES, Account
-from pyetcd.http.flushes import Flushes
-from pyetcd.http.frames import (
+from pyetcd.framing.frames import (
     DATA,
     DEFAULT_WINDOW,
     END_STREAM,
@@ -32,7 +30,9 @@ from pyetcd.http.frames import (
     header_frames,
     number,
 )
-from pyetcd.http.hpack import Decoder, Encoder, Field
+from pyetcd.framing.hpack import Decoder, Encoder, Field
+from pyetcd.http.budget import LARGE_BYTES, Account
+from pyetcd.http.flushes import Flushes
 from pyetcd.http.outbox import ABORTED, OPEN, Outbox
 from pyetcd.http.uploads import Upload, Uploads
 from pyetcd.step_size import StepSize

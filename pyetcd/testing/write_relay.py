@@ -9,8 +9,8 @@ from collections.abc import Coroutine, Iterable
 from functools import partial
 from typing import Any, Final
 
-from pyetcd.http import frames
-from pyetcd.http.hpack import Decoder
+from pyetcd.framing import frames
+from pyetcd.framing.hpack import Decoder
 from pyetcd.http.request_head import Headers, read_header
 from pyetcd.testing.next_write import WRITES, NextWrite, Plan
 from pyetcd.testing.relay import Link, Relay, read, write

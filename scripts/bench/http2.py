@@ -14,7 +14,7 @@ from typing import Final
 
 import hpack
 
-from pyetcd.http import frames
+from pyetcd.framing import frames
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest, WatchCreateRequest, WatchRequest
 from scripts.bench.load import Address, Client, Refused

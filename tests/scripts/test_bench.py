@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyetcd.http import frames
+from pyetcd.framing import frames
 from pyetcd.testing import Server
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import PutRequest

@@ -3,7 +3,7 @@
 import asyncio
 from typing import Any
 
-from pyetcd.http.frames import DEFAULT_WINDOW
+from pyetcd.framing.frames import DEFAULT_WINDOW
 from pyetcd.sim.coordination.machine import ClientMachine
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.network.http2_client import Http2Client

@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Final, TypeAlias
 
-from pyetcd.http import frames
-from pyetcd.http.frames import CONNECTION, frame, number
-from pyetcd.http.hpack import Decoder, Encoder
+from pyetcd.framing import frames
+from pyetcd.framing.frames import CONNECTION, frame, number
+from pyetcd.framing.hpack import Decoder, Encoder
 from pyetcd.http.streams import STREAM_WINDOW
 from pyetcd.sim.network.link import Capacity, Link
 from raft.sim import Unsafe, World

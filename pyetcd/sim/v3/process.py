@@ -5,7 +5,7 @@ from copy import copy
 from functools import partial
 from typing import Final
 
-from pyetcd.http.frames import DEFAULT_WINDOW
+from pyetcd.framing.frames import DEFAULT_WINDOW
 from pyetcd.sim.network.link import UNLIMITED, Capacity, Link
 from pyetcd.sim.options import Load
 from pyetcd.sim.v3.member_channel import Dialect, Member, MemberChannel, Profile

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import Any, Final, TypeAlias
 from urllib.parse import unquote
 
-from pyetcd.http.frames import REFUSED_STREAM
+from pyetcd.framing.frames import REFUSED_STREAM
 from pyetcd.sim.network.http2_client import CANCEL, Headers, Http2Client
 from pyetcd.sim.network.link import do_nothing
 from pyetcd.v3.errors import CANCELED, NOT_SENT, UNAVAILABLE, V3Error

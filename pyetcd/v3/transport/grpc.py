@@ -13,9 +13,9 @@ from collections.abc import Callable
 from typing import Final, cast
 from urllib.parse import quote
 
+from pyetcd.framing.frames import PROTOCOL_ERROR
+from pyetcd.framing.hpack import Field
 from pyetcd.http.budget import LARGE_BYTES
-from pyetcd.http.frames import PROTOCOL_ERROR
-from pyetcd.http.hpack import Field
 from pyetcd.http.outbox import ABORTED
 from pyetcd.http.streams import Http2Stream, Streams
 from pyetcd.scheduler import Scheduler, Timer, Work

@@ -5,8 +5,8 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
+from pyetcd.framing import frames as f
 from pyetcd.http import Limits
-from pyetcd.http import frames as f
 from pyetcd.http.budget import REQUEST_BYTES
 from pyetcd.http.http2 import Http2Connection
 from pyetcd.http.outbox import UNREAD_SECONDS

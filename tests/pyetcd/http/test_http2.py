@@ -12,8 +12,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from pyetcd.framing import frames as f
 from pyetcd.http import Limits
-from pyetcd.http import frames as f
 from pyetcd.http.budget import CONNECTION_BYTES, WINDOW_BYTES
 from pyetcd.http.flushes import FLUSHED_PER_ITERATION
 from tests.http2 import REQUEST, Frame, OneConnection, field, head

@@ -4,8 +4,8 @@ from collections.abc import Callable
 
 import pytest
 
+from pyetcd.framing import frames as f
 from pyetcd.http import TEXT_PLAIN, Request
-from pyetcd.http import frames as f
 from pyetcd.http.budget import CONNECTION_BYTES
 from pyetcd.http.response import TOO_MANY_REQUESTS
 from tests.http2 import OneConnection, field, head

@@ -15,8 +15,8 @@ import uvloop
 
 from pyetcd.certificates.files import TlsFiles
 from pyetcd.certificates.tls import Certificates
+from pyetcd.framing import frames as f
 from pyetcd.http import Limits, Listener, bind
-from pyetcd.http import frames as f
 from pyetcd.testing.certificates import Authority
 from tests.http import request
 from tests.http2 import WAIT_SECONDS, head, read_frame

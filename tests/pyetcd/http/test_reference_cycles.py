@@ -7,8 +7,8 @@ import gc
 
 import pytest
 
+from pyetcd.framing.frames import PREFACE
 from pyetcd.http import Request
-from pyetcd.http.frames import PREFACE
 from pyetcd.http.http2 import Http2Connection
 from pyetcd.http.protocol import Connection
 from tests.http import Wire, request

@@ -2,8 +2,8 @@
 
 import pytest
 
+from pyetcd.framing import frames as f
 from pyetcd.http import Limits, chunk
-from pyetcd.http import frames as f
 from pyetcd.http.budget import DEFAULT_BUDGET_BYTES, LARGE_BYTES, STALLED_SECONDS, ConnectionBudget
 from pyetcd.http.protocol import Connections
 from pyetcd.http.streams import STREAM_WINDOW

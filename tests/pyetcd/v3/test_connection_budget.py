@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from pyetcd.http import frames as f
+from pyetcd.framing import frames as f
 from pyetcd.http.budget import DEFAULT_BUDGET_BYTES
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.v3.messages.message import prefixed

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.http import frames as f
+from pyetcd.framing import frames as f
 from pyetcd.scheduler import SLICE_SECONDS
 from pyetcd.testing import Server
 from pyetcd.v3.messages.message import prefixed

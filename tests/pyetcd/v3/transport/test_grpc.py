@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from pyetcd.certificates.files import TlsFiles
 from pyetcd.certificates.tls import Certificates
-from pyetcd.http import frames as f
+from pyetcd.framing import frames as f
 from pyetcd.http.budget import CONNECTION_BYTES
 from pyetcd.http.outbox import FOREVER, MAX_BACKLOG_BYTES, UNREAD_SECONDS
 from pyetcd.scheduler import SLICE_SECONDS, Scheduler

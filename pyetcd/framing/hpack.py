@@ -1,7 +1,7 @@
 """HTTP/2 header compression (HPACK, RFC 7541).
 
-Each connection has a `Decoder` for requests and an `Encoder` for responses. Any header block can
-update the table of earlier fields, so a decoder must read every block, even for a refused request.
+Each end of a connection has a `Decoder` and an `Encoder`. Any header block can update the table of
+earlier fields, so a decoder must read every block, even for a refused or cancelled request.
 """
 
 from itertools import chain
@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 
 from mypy_extensions import i64
 
-from pyetcd.http.budget import HEADER_FIELD_BYTES, SharedCharge
+from pyetcd.framing.header_memory import HEADER_FIELD_BYTES, SharedCharge
 
 Field: TypeAlias = tuple[bytes, bytes]
 # The decoder's representation of a field, compared by identity. It is declared with a variable

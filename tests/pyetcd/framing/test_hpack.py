@@ -9,7 +9,7 @@ from hpack.huffman_table import decode_huffman as reference_huffman
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pyetcd.http.hpack import HEADER_BYTES, Decoder, Encoder, Field, HeaderError, decode_huffman
+from pyetcd.framing.hpack import HEADER_BYTES, Decoder, Encoder, Field, HeaderError, decode_huffman
 
 VALUES = st.binary(max_size=8) | st.text("abcxyz019-_/", max_size=300).map(str.encode)
 

@@ -2,10 +2,12 @@
 
 import json
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from pyetcd.bbolt import CorruptDatabase, Database, DatabaseWriter
+from pyetcd.client.grpc.connection import Call, Connection
 from pyetcd.framing import frames
 from pyetcd.http import FormError, Request, read_form
 from pyetcd.http.json_body import BadBody, read_value
@@ -64,6 +66,23 @@ def http1(data: bytes) -> None:
     wire = Wire(handle).send(data[:50], data[50:])
     assert not wire.crashes, wire.crashes
     wire.responses(*methods)
+
+
+def grpc_client(data: bytes) -> None:
+    """Respond to a call, a stream and an upload that waits for credit."""
+    connection = Connection()
+    calls = [Call((), b""), Call((), b"", is_open=True), Call((), bytes(70_000))]
+    for call in calls:
+        connection.start(call)
+    with suppress(frames.Http2Error):
+        for piece in (
+            frames.frame(frames.SETTINGS, 0, frames.CONNECTION, b""),
+            data[:20],
+            data[20:],
+        ):
+            connection.receive(piece)
+    connection.lose("closed")
+    assert all(call.is_over for call in calls)
 
 
 class Echo:
@@ -212,6 +231,16 @@ TARGETS: Final = {
         [
             head(1, b"\x83\x86\x04\x0c/etcdserverpb.KV/Txn", end=False)
             + frames.frame(frames.DATA, frames.END_STREAM, frames.number(1), bytes(5)),
+        ],
+    ),
+    "grpc_client": Target(
+        grpc_client,
+        [
+            frames.header_frames(0, frames.number(1), b"\x88\x5f\x10application/grpc")
+            + frames.frame(frames.DATA, 0, frames.number(1), bytes(5))
+            + frames.header_frames(frames.END_STREAM, frames.number(1), b"\0\x0bgrpc-status\x010"),
+            frames.frame(frames.WINDOW_UPDATE, 0, frames.CONNECTION, frames.number(9))
+            + frames.frame(frames.GOAWAY, 0, frames.CONNECTION, frames.number(1) + bytes(4)),
         ],
     ),
     "protobuf": Target(protobuf, [bytes([REQUESTS.index(TxnRequest)]) + PUT.encode()]),

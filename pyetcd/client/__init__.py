@@ -1,7 +1,8 @@
 """Python clients for pyetcd and etcd.
 
 `Client` and `AsyncClient` use the v3 API, and `pyetcd.client.v2` has an asyncio client for the v2
-API. All three use the `http` module for requests and `endpoints` for failover and retries.
+API. All three use `endpoints` for failover and retries. Below it, `grpc` carries the v3 API, and
+`pool` and `http` carry the v2 API, as well as the v3 API where only HTTP/1.1 gets through.
 """
 
 from importlib import import_module

@@ -16,7 +16,7 @@ from aiohappyeyeballs import start_connection
 
 from pyetcd.client.dialing import HEAD_START_SECONDS, look_up
 from pyetcd.client.forks import close_in_children
-from pyetcd.client.http import is_silent
+from pyetcd.client.http import is_readable, is_silent
 from pyetcd.client.lines import keep_alive
 from pyetcd.client.transport import Address
 from pyetcd.system.socket_options import try_options
@@ -41,11 +41,28 @@ class AsyncStream(asyncio.Protocol):
         self._is_lost = False
         self._error: Exception | None = None
         self.remaining: Callable[[], float | None] = lambda: None
+        self._on_data: Callable[[bytes], None] | None = None
+        self._on_lost: Callable[[Exception | None], None] | None = None
+
+    def forward(
+        self, on_data: Callable[[bytes], None], on_lost: Callable[[Exception | None], None]
+    ) -> None:
+        """From now on, pass on input as it arrives, instead of keeping it for `receive`."""
+        self._on_data, self._on_lost = on_data, on_lost
+        while self._pieces:
+            on_data(self._pieces.popleft())
+        if self._is_lost:
+            on_lost(self._error)
+        elif self._is_paused:
+            self._transport.resume_reading()
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
 
     def data_received(self, data: bytes) -> None:
+        if self._on_data is not None:
+            self._on_data(data)
+            return
         self._pieces.append(data)
         self._buffered_bytes += len(data)
         if self._buffered_bytes > _MAX_BUFFERED_BYTES and not self._is_paused:
@@ -55,12 +72,14 @@ class AsyncStream(asyncio.Protocol):
 
     def eof_received(self) -> None:
         # Report EOF now, because `connection_lost` is not called until all queued data is sent.
-        self._is_lost = True
-        self._has_changed.set()
+        self.connection_lost(None)
 
     def connection_lost(self, error: Exception | None) -> None:
         if not self._is_lost:
             self._is_lost, self._error = True, error
+            if self._on_lost is not None:
+                self._on_lost(error)
+        self._on_data = self._on_lost = None
         self._has_changed.set()
 
     async def start_tls(self, tls: ssl.SSLContext, address: Address) -> None:
@@ -77,6 +96,9 @@ class AsyncStream(asyncio.Protocol):
 
     async def send(self, data: bytes) -> None:
         """Queue data and return at once, because the server may respond before reading it all."""
+        self.write(data)
+
+    def write(self, data: bytes) -> None:
         if not self._is_lost and not self._transport.is_closing():
             self._transport.write(data)
 
@@ -99,6 +121,9 @@ class AsyncStream(asyncio.Protocol):
         # Check the socket too, because a blocked event loop may not have noticed a close yet.
         sock = self._socket
         return not (self._is_lost or self._pieces) and sock is not None and is_silent(sock)
+
+    def has_input(self) -> bool:
+        return self._socket is not None and is_readable(self._socket)
 
     def keep_alive(self) -> None:
         if not self._is_lost and self._socket is not None:

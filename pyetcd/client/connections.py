@@ -2,15 +2,25 @@
 
 import asyncio
 import ssl
+from collections import defaultdict
 from collections.abc import Mapping
-from typing import Final
+from functools import cached_property
+from typing import TYPE_CHECKING, Final
 
-from pyetcd.certificates.clients import system_context
+from pyetcd.certificates.clients import Offering, system_context
 from pyetcd.client.async_stream import AsyncStream, Resolver, open_stream
 from pyetcd.client.forks import Origin
 from pyetcd.client.pool import Pool
 from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import Address, OnHeader
+
+if TYPE_CHECKING:
+    from pyetcd.client.grpc.links import Links
+
+# How many HTTP/1.1 requests to one endpoint may wait for a response. Each takes a connection.
+MAX_REQUESTS: Final = 32
+# If an urgent request has waited this long, the next one takes a new connection.
+STALL_SECONDS: Final = 0.5
 
 _UNCLOSED: Final = (
     "a client of etcd was not closed: open it with `async with`, or call `await client.close()`"
@@ -31,11 +41,79 @@ class _LoopPool(Pool[AsyncStream]):
         self.loop = asyncio.get_running_loop()
         self._tls = tls
         self._resolver = Resolver()
+        self._turns: defaultdict[str, asyncio.Semaphore] = defaultdict(
+            lambda: asyncio.Semaphore(MAX_REQUESTS)
+        )
+        # When each endpoint last responded to a request that had waited for its turn
+        self._answered_at: dict[str, float] = {}
+        # When each of the urgent requests in progress was sent
+        self._urgent: list[float] = []
 
-    async def _open(self, address: Address, seconds: float | None) -> AsyncStream:
-        tls = (self._tls or system_context()) if address.is_tls else None
+    @cached_property
+    def grpc(self) -> "Links":
+        # Imported late, because the v2 client does not need it.
+        from pyetcd.client.grpc.links import Links
+
+        return Links(self)
+
+    async def close(self) -> None:
+        await asyncio.gather(*self._abort(), return_exceptions=True)
+
+    def abort(self) -> None:
+        self._abort()
+
+    def _abort(self) -> list[asyncio.Task[None]]:
+        super().abort()
+        return self.grpc.close() if "grpc" in vars(self) else []
+
+    async def open(self, address: Address, seconds: float | None) -> AsyncStream:
+        tls = Offering(self._tls or system_context(), address.is_http2) if address.is_tls else None
         async with asyncio.timeout(seconds):
             return await open_stream(address, tls, self._resolver)
+
+    async def exchange(
+        self,
+        endpoint: str,
+        url: str,
+        request: EndpointRequest,
+        headers: Mapping[str, str],
+        on_header: OnHeader | None,
+    ) -> tuple[Answer, str]:
+        """Send a request over HTTP/1.1. Unless it is urgent or a long poll, it waits its turn."""
+        if request.waits:
+            return await super().exchange(endpoint, url, request, headers, on_header)
+        if request.is_urgent:
+            now = self.loop.time()
+            if self._urgent and now - self._urgent[0] > STALL_SECONDS:
+                self.close_idle()  # Behind a balancer, they may all lead to the same hung member.
+            self._urgent.append(now)
+            try:
+                return await super().exchange(endpoint, url, request, headers, on_header)
+            finally:
+                self._urgent.remove(now)
+        await self._wait_turn(endpoint, self.limits(request, headers)[0])
+        try:
+            answer = await super().exchange(endpoint, url, request, headers, on_header)
+        finally:
+            self._turns[endpoint].release()
+        self._answered_at[endpoint] = self.loop.time()
+        return answer
+
+    async def _wait_turn(self, endpoint: str, seconds: float) -> None:
+        """Wait for as long as the endpoint answers some request every `seconds`."""
+        turns = self._turns[endpoint]
+        if not turns.locked():
+            await turns.acquire()
+            return
+        while True:
+            began_at = self.loop.time()
+            try:
+                async with asyncio.timeout(seconds or None):
+                    await turns.acquire()
+                    return
+            except TimeoutError as error:
+                if self._answered_at.get(endpoint, 0) < began_at:
+                    raise self.failure(endpoint, error, True, False) from None
 
 
 class Connections:
@@ -72,9 +150,14 @@ class Connections:
         headers: Mapping[str, str],
         on_header: OnHeader | None,
     ) -> tuple[Answer, str]:
-        """Call `Pool.exchange`, creating the pool on first use because it needs a running loop."""
+        # The pool is created on first use, because it needs a running loop.
         if self._pool is None:
             self._pool = _LoopPool(self._tls, self._connect_seconds, self._timeout_seconds)
         elif self._pool.loop is not asyncio.get_running_loop():
             raise RuntimeError(_OTHER_LOOP)
-        return await self._pool.exchange(endpoint, url, request, headers, on_header)
+        if request.fields is None:
+            return await self._pool.exchange(endpoint, url, request, headers, on_header)
+        return await self._pool.grpc.exchange(endpoint, url, request, headers)
+
+    def speaks_grpc(self, endpoint: str) -> bool:
+        return self._pool is None or self._pool.grpc.address_of(endpoint) is not None

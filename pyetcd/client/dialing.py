@@ -9,7 +9,6 @@ import selectors
 import socket
 from typing import Any, Final, cast
 
-from pyetcd.client.forks import close_in_children
 from pyetcd.system import real_time as time
 
 # How long a connection attempt runs before the next address is tried in parallel (RFC 8305)
@@ -62,7 +61,7 @@ def look_up(name: bytes, port: int) -> list[Any]:
 def _start(found: Any) -> socket.socket:
     """Start connecting to one result of `getaddrinfo`. Raises OSError."""
     family, kind, protocol, _, address = found
-    opened = close_in_children(socket.socket(family, kind, protocol))
+    opened = socket.socket(family, kind, protocol)
     opened.setblocking(False)
     code = opened.connect_ex(address)
     if code not in (0, errno.EINPROGRESS, errno.EWOULDBLOCK):

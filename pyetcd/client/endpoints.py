@@ -2,8 +2,8 @@
 
 A GET may be retried on any endpoint. A write is retried only if no member has started executing it;
 otherwise it could be applied twice, or overwrite another client's newer write. If there are several
-endpoints, the body of a write is withheld until the member asks for it (100 Continue), so a member
-that has not asked cannot have started the write.
+endpoints, a write is withheld until the member has shown that it is alive: with 100 Continue over
+HTTP/1.1, and with a recent response over gRPC. A hung member thus never gets the write.
 """
 
 import base64
@@ -17,18 +17,20 @@ from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeAlias
 from urllib.parse import unquote, urljoin, urlsplit
 
-from pyetcd.client.errors import Attempt, BadSetting, NoEndpoints, NotEtcd, Unavailable
+from pyetcd.client.errors import Attempt, BadSetting, NoEndpoints, Unavailable
 from pyetcd.client.forks import PerProcess
-from pyetcd.client.request import Answer, EndpointRequest, path_hint, reason_in
+from pyetcd.client.request import Answer, EndpointRequest, path_hint
 from pyetcd.client.transport import (
-    CONTINUE_SECONDS,
     EXPECT,
+    NEEDS_LEADER,
     UNIX,
+    VERSION_REQUEST,
     NoAnswer,
     NoSignOfLife,
     OnHeader,
     Transport,
     base_url,
+    server_error,
     socket_path,
 )
 
@@ -62,8 +64,6 @@ _NOT_BEGUN: Final = (
     b"etcdserver: too many requests",
     b"raft proposal dropped",
 )
-# A header that makes a leaderless member reject a v3 request instead of waiting for an election.
-NEEDS_LEADER: Final = {"Grpc-Metadata-hasleader": "true"}
 
 
 class Credentials(NamedTuple):
@@ -237,7 +237,7 @@ class Endpoints:
                     if urls is self._urls:
                         self._pinned = urls.index(url)
                     return answer
-                attempts[url] = _server_error(url, answer, unsent=not has_begun)
+                attempts[url] = server_error(url, answer, unsent=not has_begun)
                 if is_careful and not has_begun:
                     refusing.append(url)
             if not request.repeatable and not attempts[url].unsent:
@@ -250,10 +250,11 @@ class Endpoints:
     async def ask(self, url: str, request: EndpointRequest) -> Answer:
         """Send a request to `url` only, and return the response even if its status is 5xx.
 
-        Raises Unavailable if there is no response.
+        The request does not wait behind others. Raises Unavailable if there is no response.
         """
         try:
-            return await self._send_to(self._parse(url), request)
+            endpoint = url if url in self._urls else self._parse(url)
+            return await self._send_to(endpoint, request._replace(is_urgent=True))
         except NoAnswer as none:
             raise Unavailable((none.attempt,)) from none
 
@@ -261,6 +262,11 @@ class Endpoints:
     def preferred(self) -> str:
         """The endpoint that the next request tries first."""
         return self._urls[self._pinned]
+
+    @property
+    def speaks_grpc(self) -> bool:
+        """Whether the next v3 request goes out as gRPC."""
+        return self.transports.get().speaks_grpc(self.preferred)
 
     def prefer(self, url: str) -> None:
         """Make the next request start at `url`, if it is one of the endpoints."""
@@ -285,19 +291,20 @@ class Endpoints:
         If `is_careful` is true, a hung or leaderless member is prevented from starting the request,
         so that the request can safely be sent to another member.
         """
-        if is_careful and not request.body and not request.repeatable:
+        has_body = request.fields is not None or bool(request.body)
+        if is_careful and not has_body and not request.repeatable:
             await self._check(endpoint)
         url = base_url(endpoint) + request.target
         for _ in range(MAX_REDIRECTS + 1):
             if self._trace is not None:
                 path = socket_path(endpoint, url)
                 base = url.removesuffix(request.target)
-                command = request.curl(base, path or "")
+                command = request.as_json().curl(base, path or "")
                 self._trace(f"cURL Command: {command}")
             headers = self._headers(request, url)
             if is_careful and request.prefers_leader:
                 headers |= NEEDS_LEADER
-            if is_careful and request.body and not (request.repeatable and endpoint in self._alive):
+            if is_careful and has_body and not (request.repeatable and endpoint in self._alive):
                 headers |= EXPECT
             answer, location = await self.transports.get().exchange(
                 endpoint, url, request, headers, on_header
@@ -320,9 +327,7 @@ class Endpoints:
     async def _check(self, endpoint: str) -> None:
         """Raise NoSignOfLife if an endpoint does not respond."""
         try:
-            await self._send_to(
-                endpoint, EndpointRequest("GET", "/version", timeout_seconds=CONTINUE_SECONDS)
-            )
+            await self._send_to(endpoint, VERSION_REQUEST)
         except NoAnswer as none:
             raise NoSignOfLife(replace(none.attempt, unsent=True)) from none
 
@@ -446,18 +451,3 @@ def _parse_socket(url: str) -> str:
     if not path:
         raise BadSetting(f"endpoint {url} has no path; expected unix://PATH")
     return UNIX + path
-
-
-def _server_error(endpoint: str, answer: Answer, *, unsent: bool) -> Attempt:
-    """Describe an error response. If the server gave no reason, use the etcd client's wording."""
-    try:
-        cause = reason_in(answer)
-    except NotEtcd:
-        cause = ""
-    if cause:
-        reason = f"client: etcd member {endpoint} responded: {cause}"
-    elif answer.status in (500, 503) and not answer.body.lstrip().startswith(b"<"):
-        reason = f"client: etcd member {endpoint} has no leader"
-    else:
-        reason = f"client: etcd member {endpoint} returns server error [{answer.status}]"
-    return Attempt(endpoint, reason, unsent, unreachable=False)

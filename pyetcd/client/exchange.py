@@ -1,23 +1,26 @@
 """`BlockingTransport` sends requests without an event loop.
 
-This lets pyetcdctl start faster, and spares the blocking client a thread switch for each call.
+This lets pyetcdctl start faster.
 """
 
 import socket
 import sys
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
+from functools import cached_property
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from pyetcd.client.dialing import connect_tcp
-from pyetcd.client.forks import close_in_children
-from pyetcd.client.http import is_silent
+from pyetcd.client.http import is_readable, is_silent
 from pyetcd.client.lines import keep_alive
 from pyetcd.client.pool import Pool
-from pyetcd.client.transport import Address
+from pyetcd.client.request import Answer, EndpointRequest
+from pyetcd.client.transport import Address, OnHeader
 from pyetcd.system.socket_options import try_options
 
 if TYPE_CHECKING:
     import ssl
+
+    from pyetcd.client.grpc.blocking import BlockingGrpc
 
 T = TypeVar("T")
 
@@ -25,9 +28,10 @@ _RECEIVE_BYTES: Final = 1 << 16
 
 
 def complete(action: Coroutine[object, None, T]) -> T:
-    """Run a coroutine that never suspends, and return its result."""
+    """Run a coroutine that never waits for a future, and return its result."""
     try:
-        action.send(None)
+        while action.send(None) is None:
+            pass
     except StopIteration as ended:
         result: T = ended.value
         return result
@@ -52,6 +56,10 @@ class _SocketStream:
     def is_idle(self) -> bool:
         self._socket.setblocking(False)
         return is_silent(self._socket)
+
+    def has_input(self) -> bool:
+        self._socket.setblocking(False)
+        return is_readable(self._socket)
 
     def keep_alive(self) -> None:
         keep_alive(self._socket)
@@ -85,22 +93,61 @@ class BlockingTransport(Pool[_SocketStream]):
         self._create_tls = create_tls
         self.limit(total_seconds)
 
-    async def _open(self, address: Address, seconds: float | None) -> _SocketStream:
+    @cached_property
+    def _grpc(self) -> "BlockingGrpc[_SocketStream]":
+        # Imported late, because the commands of the v2 API start faster without it.
+        from pyetcd.client.grpc.blocking import BlockingGrpc
+
+        return BlockingGrpc(self)
+
+    def speaks_grpc(self, endpoint: str) -> bool:
+        return self._grpc.address_of(endpoint) is not None
+
+    async def exchange(
+        self,
+        endpoint: str,
+        url: str,
+        request: EndpointRequest,
+        headers: Mapping[str, str],
+        on_header: OnHeader | None,
+    ) -> tuple[Answer, str]:
+        if request.fields is None:
+            return await super().exchange(endpoint, url, request, headers, on_header)
+        return await self._grpc.exchange(endpoint, url, request, headers)
+
+    def abort(self) -> None:
+        super().abort()
+        if "_grpc" in vars(self):
+            self._grpc.close()
+
+    async def open(self, address: Address, seconds: float | None) -> _SocketStream:
         if address.path:
             opened = _connect_to_file(address.path, seconds)
         else:
             opened = connect_tcp(address.ascii_host, address.port, seconds)
             try_options(opened, {"TCP_NODELAY": 1})
         if address.is_tls:
-            opened = self._create_tls().wrap_socket(opened, server_hostname=address.tls_name)
-            close_in_children(opened)
+            opened = self._start_tls(opened, address)
         return _SocketStream(opened)
+
+    def _start_tls(self, plain: socket.socket, address: Address) -> socket.socket:
+        from pyetcd.certificates.clients import Offering
+
+        with plain:  # This closes nothing once TLS has taken over the socket.
+            tls = Offering(self._create_tls(), address.is_http2)
+            secure = tls.wrap_socket(plain, server_hostname=address.tls_name)
+        try:
+            secure.do_handshake()
+        except BaseException:
+            secure.close()
+            raise
+        return secure
 
 
 def _connect_to_file(path: str, seconds: float | None) -> socket.socket:
     if sys.platform == "win32":
         raise AssertionError("unix socket endpoints are not supported on Windows")
-    opened = close_in_children(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM))
+    opened = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         opened.settimeout(seconds)
         opened.connect(path)

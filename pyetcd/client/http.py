@@ -17,7 +17,7 @@ _MAX_LINE_BYTES: Final = 1 << 16
 _MAX_HEADERS: Final = 1000
 # How long a connection may be idle and still be reused. The limit is needed because proxies
 # silently drop idle connections, and a write sent on a dropped one would have an unknown outcome.
-_MAX_IDLE_SECONDS: Final = 15.0
+MAX_IDLE_SECONDS: Final = 15.0
 # The list-valued headers that this client reads. Repeated occurrences are joined with commas.
 _LIST_FIELDS: Final = ("connection", "transfer-encoding")
 # A copy of `ssl.SSL_ERROR_WANT_READ`, because `ssl` is slow to import
@@ -46,6 +46,9 @@ class ByteStream(Protocol):
 
         If not, the caller must close the stream, because the check may have consumed a byte.
         """
+
+    def has_input(self) -> bool:
+        """Return whether the kernel holds unread data or the connection's end. Consumes nothing."""
 
     def keep_alive(self) -> None:
         """Enable TCP keepalive, to detect a dead server while a response is idle."""
@@ -102,7 +105,7 @@ class Connection(Generic[S]):
     @property
     def is_expired(self) -> bool:
         """Whether the connection has been idle for too long to be reused."""
-        return time.monotonic() - self._used_at > _MAX_IDLE_SECONDS
+        return time.monotonic() - self._used_at > MAX_IDLE_SECONDS
 
     def is_usable(self) -> bool:
         """Return whether the connection is open, has not expired and has no unread data."""
@@ -287,6 +290,19 @@ def is_silent(sock: socket.socket) -> bool:
     except OSError as error:
         return is_tls_error(error) and error.errno == _SSL_ERROR_WANT_READ
     return False
+
+
+def is_readable(sock: socket.socket) -> bool:
+    """Return whether reading a non-blocking socket, beneath any TLS, would not have to wait."""
+    try:
+        # An SSLSocket refuses to peek, so its base class has to do that.
+        kind = socket.socket if hasattr(sock, "cipher") else type(sock)
+        kind.recv(sock, 1, socket.MSG_PEEK)
+    except BlockingIOError:
+        return False
+    except OSError:
+        pass
+    return True
 
 
 def etcd_index(fields: Mapping[str, str]) -> int:

@@ -1,21 +1,18 @@
-"""Tells an idle watch from one whose member hangs, for the v3 and the v2 client."""
+"""Tells an idle watch from one whose member hangs, over HTTP/1.1. gRPC has its own checks."""
 
 import asyncio
 import logging
 from collections import defaultdict
 from collections.abc import Callable
-from typing import Final
 
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import Unavailable
 from pyetcd.client.lines import Lines
 from pyetcd.client.request import EndpointRequest
+from pyetcd.client.transport import CHECK_SECONDS, HUNG
 from pyetcd.system import real_time as time
 
 log = logging.getLogger(__name__)
-
-# How long a watch may be silent before its member is probed, and the timeout of the probe
-CHECK_SECONDS: Final = 5.0
 
 
 class Liveness:
@@ -60,7 +57,7 @@ class Liveness:
             )
         except Unavailable as error:
             reason = error.attempts[0].reason
-            log.warning("%s stopped responding, so its watches reconnect: %s", url, reason)
+            log.warning(HUNG, url, reason)
             self._endpoints.avoid(url)
             return False
         return True

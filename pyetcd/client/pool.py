@@ -22,7 +22,7 @@ from pyetcd.client.transport import (
 from pyetcd.system import real_time as time
 
 
-class _Deadline:
+class Deadline:
     """The time by which the server must next make progress with one request."""
 
     def __init__(self, latest: float) -> None:
@@ -45,29 +45,39 @@ class _Deadline:
 
 
 class Pool(ABC, Generic[S]):
-    """An abstract `Transport` that pools connections. Subclasses only need to implement `_open`."""
+    """An abstract `Transport` that pools connections. Subclasses only need to implement `open`."""
 
     def __init__(self, connect_seconds: float, answer_seconds: float) -> None:
         """Create a pool. `answer_seconds` limits each wait for the server; 0 means no limit.
 
         `connect_seconds` is the connection timeout. If it is 0, the request's timeout applies.
         """
-        self._connect_seconds = connect_seconds
+        self.connect_seconds = connect_seconds
         self._answer_seconds = answer_seconds
         self._ends_at = 0.0
         # Idle connections by address, most recently used last. Threads can share these lists
         # without a lock, because `append` and `pop` are atomic.
         self._idle: dict[Address, list[Connection[S]]] = {}
         self._busy: set[Connection[S]] = set()
-        self._is_closed = False
+        self.is_closed = False
 
     @abstractmethod
-    async def _open(self, address: Address, seconds: float | None) -> S:
+    async def open(self, address: Address, seconds: float | None) -> S:
         """Connect to an address within a time limit. Raises OSError."""
 
     def limit(self, seconds: float) -> None:
         """Require all later requests to finish within `seconds` from now; 0 means no limit."""
         self._ends_at = time.monotonic() + seconds if seconds else 0.0
+
+    def limits(self, request: EndpointRequest, headers: Mapping[str, str]) -> tuple[float, float]:
+        """Return how long to wait for progress, and for the first sign of life; 0 means forever."""
+        limit = 0 if request.waits else request.timeout_seconds or self._answer_seconds
+        if "Expect" in headers:
+            return limit, min(limit or CONTINUE_SECONDS, CONTINUE_SECONDS)
+        return limit, limit
+
+    def deadline(self) -> Deadline:
+        return Deadline(self._ends_at)
 
     async def close(self) -> None:
         """Close all connections. Requests that are waiting for a response raise Closed."""
@@ -75,9 +85,12 @@ class Pool(ABC, Generic[S]):
 
     def abort(self) -> None:
         """Close all connections, like `close` but synchronously."""
-        self._is_closed = True
+        self.is_closed = True
         for connection in [*self._busy]:
             connection.stream.interrupt()
+        self.close_idle()
+
+    def close_idle(self) -> None:
         for idle in [*self._idle.values()]:
             with suppress(IndexError):
                 while True:
@@ -97,21 +110,20 @@ class Pool(ABC, Generic[S]):
         once the total time set with `limit` has run out.
         """
         address, target = split_url(endpoint, url)
-        limit = 0 if request.waits else request.timeout_seconds or self._answer_seconds
-        first_limit = limit
-        if "Expect" in headers:
-            first_limit = min(limit or CONTINUE_SECONDS, CONTINUE_SECONDS)
-        deadline = _Deadline(self._ends_at)
+        limit, first_limit = self.limits(request, headers)
+        deadline = self.deadline()
         on_progress = partial(deadline.restart, limit)
         connection = None
         try:
+            if self.is_closed:
+                raise Closed
             connection = self._take_idle(address)
             if connection is None:
-                deadline.restart(self._connect_seconds or first_limit)
-                stream = await self._open(address, deadline.remaining())
+                deadline.restart(self.connect_seconds or first_limit)
+                stream = await self.open(address, deadline.remaining())
                 connection = Connection(stream, address.host_header)
             self._busy.add(connection)
-            if self._is_closed:
+            if self.is_closed:
                 raise Closed
             deadline.restart(first_limit)
             connection.stream.remaining = deadline.remaining
@@ -131,6 +143,8 @@ class Pool(ABC, Generic[S]):
             # Discard the connection, or the next request would read this one's response.
             if connection is not None:
                 self._discard(connection)
+            if isinstance(error, TimeoutError):
+                self.close_idle()  # Behind a balancer, they may all lead to the same hung member.
             if isinstance(error, OSError | BadAnswer | ValueError):
                 raise self._failure(endpoint, address, connection, error) from error
             raise
@@ -155,7 +169,7 @@ class Pool(ABC, Generic[S]):
         with suppress(IndexError):
             while idle[0].is_expired:
                 idle.pop(0).close()
-        if self._is_closed:
+        if self.is_closed:
             self.abort()  # Another thread has closed the pool in the meantime.
 
     def _discard(self, connection: Connection[S]) -> None:
@@ -175,28 +189,36 @@ class Pool(ABC, Generic[S]):
             if isinstance(error, TimeoutError) and error.errno is None:
                 raise
             data = b""
-        if not data and self._is_closed:
+        if not data and self.is_closed:
             raise Closed
         return data
+
+    def failure(self, endpoint: str, error: Exception, unsent: bool, is_silent: bool) -> Exception:
+        """Return the exception for a failed request, which may have been executed unless `unsent`.
+
+        `is_silent` means that the endpoint has accepted a connection, but gave no sign of life.
+        """
+        if self.is_closed:
+            return Closed()
+        if isinstance(error, TimeoutError):
+            if self._ends_at and time.monotonic() >= self._ends_at:
+                return TimeoutError()
+            reason = f"client: endpoint {endpoint} exceeded header timeout"
+            kind = NoSignOfLife if is_silent else NoAnswer
+            return kind(Attempt(endpoint, reason, unsent, unreachable=False))
+        # An error without an errno, such as a clean close, means that the server was reachable.
+        unreachable = isinstance(error, OSError) and bool(error.errno) and not is_tls_error(error)
+        return NoAnswer(Attempt(endpoint, reason_of(error, endpoint), unsent, unreachable))
 
     def _failure(
         self, endpoint: str, address: Address, connection: Connection[S] | None, error: Exception
     ) -> Exception:
-        """Return the exception for a failed request, noting whether it may have been executed."""
-        if self._is_closed:
-            return Closed()
-        unsent = connection is None or not connection.has_sent or refuses_certificate(error)
-        if isinstance(error, TimeoutError):
-            if self._ends_at and time.monotonic() >= self._ends_at:
-                return TimeoutError()
-            kind = NoSignOfLife if unsent and connection is not None else NoAnswer
-            reason = f"client: endpoint {endpoint} exceeded header timeout"
-            return kind(Attempt(endpoint, reason, unsent, unreachable=False))
-        if connection is None and isinstance(error, OSError):
+        if connection is not None:
+            unsent = not connection.has_sent or refuses_certificate(error)
+            return self.failure(endpoint, error, unsent, unsent)
+        if isinstance(error, OSError) and not (self.is_closed or isinstance(error, TimeoutError)):
             return address.failure(endpoint, error)
-        # An error without an errno, such as a clean close, means that the server was reachable.
-        unreachable = isinstance(error, OSError) and bool(error.errno) and not is_tls_error(error)
-        return NoAnswer(Attempt(endpoint, reason_of(error, endpoint), unsent, unreachable))
+        return self.failure(endpoint, error, True, False)
 
 
 async def _event(connection: Connection[S]) -> bytes:

@@ -4,10 +4,14 @@ import json
 import re
 import shlex
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from pyetcd.client.errors import NotEtcd, Refused, with_hint
 from pyetcd.client.lines import Lines
+from pyetcd.client.messages import Messages
+
+if TYPE_CHECKING:
+    from pyetcd.v3.messages import Message
 
 JSON: Final = "application/json"
 # The placeholder that traces show instead of a body that contains a password.
@@ -38,6 +42,16 @@ class EndpointRequest(NamedTuple):
     prefers_leader: bool = False
     # Whether to omit the client's Authorization header
     is_anonymous: bool = False
+    # Whether the request must not wait behind others, because a lease or a diagnosis depends on it
+    is_urgent: bool = False
+    # The content of a v3 request, instead of `body`. It is encoded as protobuf or as JSON.
+    fields: Mapping[str, Any] | None = None
+
+    def as_json(self) -> "EndpointRequest":
+        """Return the request as HTTP/1.1 sends it, with any `fields` in the body."""
+        if self.fields is None:
+            return self
+        return self._replace(body=json.dumps(self.fields).encode(), fields=None)
 
     @property
     def repeatable(self) -> bool:
@@ -68,6 +82,10 @@ class Answer(NamedTuple):
     lines: Lines | None = None
     # What to add to the error message, should the body turn out not to be one of etcd's errors
     hint: str = ""
+    # What gRPC has instead of `lines`
+    messages: Messages | None = None
+    # The type of the protobuf message in `body`, or None if the body is not one
+    encoding: "type[Message] | None" = None
 
 
 class ProxyRefusal(Refused, NotEtcd):

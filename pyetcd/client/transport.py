@@ -1,7 +1,7 @@
 """The interface between `Endpoints` and its connections.
 
-`pool.py` implements `Transport`, using the asyncio streams of `connections.py` or the blocking ones
-of `exchange.py`.
+`connections.py` implements `Transport` with asyncio, and `exchange.py` with blocking sockets. Both
+send HTTP/1.1 through `pool.py`, and gRPC through the package `grpc`.
 """
 
 from collections.abc import Callable, Mapping
@@ -9,9 +9,9 @@ from socket import gaierror
 from typing import Final, NamedTuple, Protocol, TypeAlias
 from urllib.parse import unquote, urlsplit
 
-from pyetcd.client.errors import Attempt
+from pyetcd.client.errors import Attempt, NotEtcd
 from pyetcd.client.reasons import is_tls_error, not_connected
-from pyetcd.client.request import Answer, EndpointRequest
+from pyetcd.client.request import Answer, EndpointRequest, reason_in
 
 # A callback that receives X-Etcd-Index as soon as the response headers arrive
 OnHeader: TypeAlias = Callable[[int], None]
@@ -22,6 +22,17 @@ UNIX: Final = "unix://"
 # that it is ready before we send the body (RFC 9110, 10.1.1).
 EXPECT: Final = {"Expect": "100-continue"}
 CONTINUE_SECONDS: Final = 2.0
+# gRPC has no such header. Instead, a member is probed unless it has responded within this time.
+FRESH_SECONDS: Final = 0.1
+# A header that makes a leaderless member reject a v3 request instead of waiting for an election.
+NEEDS_LEADER: Final = {"Grpc-Metadata-hasleader": "true"}
+# Shows whether an endpoint responds at all
+VERSION_REQUEST: Final = EndpointRequest(
+    "GET", "/version", timeout_seconds=CONTINUE_SECONDS, is_urgent=True
+)
+# How long a watch may be silent before its member is probed, and the timeout of the probe
+CHECK_SECONDS: Final = 5.0
+HUNG: Final = "%s stopped responding, so its watches reconnect: %s"
 # HTTP requires a host name, even over a unix socket.
 _URL_OF_SOCKETS: Final = "http://localhost"
 _PORTS: Final = {"http": 80, "https": 443}
@@ -54,8 +65,12 @@ class Transport(Protocol):
 
         If `socket_path(endpoint, url)` is not empty, the request goes to that unix socket. With
         `EXPECT` in the headers, the body is withheld until the endpoint sends 100 Continue, which
-        must arrive within `CONTINUE_SECONDS`. Raises NoAnswer if the endpoint does not respond.
+        must arrive within `CONTINUE_SECONDS`. A request with `fields` is sent as gRPC if possible,
+        where a probe takes the place of 100 Continue. Raises NoAnswer if there is no response.
         """
+
+    def speaks_grpc(self, endpoint: str) -> bool:
+        """Return whether v3 requests go to this endpoint as gRPC, as they do until that fails."""
 
     async def close(self) -> None:
         """Close all connections."""
@@ -69,6 +84,7 @@ class Address(NamedTuple):
     is_tls: bool
     # The path of a unix socket, or ""
     path: str
+    is_http2: bool = False
 
     @property
     def ascii_host(self) -> bytes:
@@ -128,3 +144,18 @@ def socket_path(endpoint: str, url: str) -> str:
     """Return the unix socket to connect to for `url`, or "" if the request goes over TCP."""
     is_behind = endpoint.startswith(UNIX) and url.startswith(f"{_URL_OF_SOCKETS}/")
     return endpoint.removeprefix(UNIX) if is_behind else ""
+
+
+def server_error(endpoint: str, answer: Answer, *, unsent: bool) -> Attempt:
+    """Describe an error response. If the server gave no reason, use the etcd client's wording."""
+    try:
+        cause = reason_in(answer)
+    except NotEtcd:
+        cause = ""
+    if cause:
+        reason = f"client: etcd member {endpoint} responded: {cause}"
+    elif answer.status in (500, 503) and not answer.body.lstrip().startswith(b"<"):
+        reason = f"client: etcd member {endpoint} has no leader"
+    else:
+        reason = f"client: etcd member {endpoint} returns server error [{answer.status}]"
+    return Attempt(endpoint, reason, unsent, unreachable=False)

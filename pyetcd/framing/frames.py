@@ -37,6 +37,7 @@ FLOW_CONTROL_ERROR: Final = 3
 STREAM_CLOSED: Final = 5
 FRAME_SIZE_ERROR: Final = 6
 REFUSED_STREAM: Final = 7
+CANCEL: Final = 8
 COMPRESSION_ERROR: Final = 9
 ENHANCE_YOUR_CALM: Final = 11
 
@@ -54,7 +55,7 @@ CONNECTION: Final = b"\x00\x00\x00\x00"
 
 
 class Http2Error(Exception):
-    """A protocol violation by the client. The connection is closed with this code and text."""
+    """A protocol violation by the other side. The connection is closed with this code and text."""
 
     def __init__(self, code: int, text: str) -> None:
         super().__init__(code, text)
@@ -89,7 +90,7 @@ def number(value: int) -> bytes:
 
 
 def check_control_frame(kind: int, flags: int, stream_id: bytes, size: int) -> None:
-    """Raise Http2Error if a client's control frame has an invalid type, stream ID or size."""
+    """Raise Http2Error if a control frame has an invalid type, stream ID or size."""
     if kind == WINDOW_UPDATE:
         if size != 4:
             raise _wrong_size("WINDOW_UPDATE")
@@ -107,7 +108,7 @@ def check_control_frame(kind: int, flags: int, stream_id: bytes, size: int) -> N
         if size != 4:
             raise _wrong_size("RST_STREAM")
     elif kind == PUSH_PROMISE:
-        raise Http2Error(PROTOCOL_ERROR, "PUSH_PROMISE from a client")
+        raise Http2Error(PROTOCOL_ERROR, "unexpected PUSH_PROMISE")
 
 
 def invalid(name: str) -> Http2Error:

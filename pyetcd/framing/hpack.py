@@ -172,7 +172,8 @@ class Decoder:
         # The cached request's encoded block. Empty if decoding the block changed the table, because
         # the same bytes would decode differently the next time.
         self._last_block = b""
-        self._has_table_changed = False
+        # Whether the last block has changed the table
+        self.has_table_changed = False
         # The most recent `_last_headers` that `is_request` accepted
         self._valid_headers: dict[bytes, bytes] | None = None
 
@@ -183,7 +184,7 @@ class Decoder:
         """
         if block and block == self._last_block:
             return self._last_headers
-        self._has_table_changed = False
+        self.has_table_changed = False
         fields = self._read_fields(block)
         headers = self._update_last(fields)
         if headers is None:
@@ -195,7 +196,7 @@ class Decoder:
         # Cache only small blocks, because this memory is not charged to the connection's account.
         if total <= TABLE_BYTES and len(block) <= TABLE_BYTES and count == len(fields):
             self._last_fields, self._last_headers = fields, headers
-            self._last_block = b"" if self._has_table_changed else block
+            self._last_block = b"" if self.has_table_changed else block
         else:
             self._last_fields, self._last_headers, self._last_block = [], {}, b""
         return headers
@@ -314,7 +315,7 @@ class Decoder:
         self._shrink()
 
     def _shrink(self) -> None:
-        self._has_table_changed = True
+        self.has_table_changed = True
         while self._table_bytes > self._limit:
             field = self._table.pop(0)
             self._table_bytes -= len(field[0]) + len(field[1]) + _FIELD_OVERHEAD

@@ -6,11 +6,18 @@ from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Literal, NamedTuple, cast
 from urllib.parse import urlsplit
 
+from pyetcd.client.transport import FRESH_SECONDS
 from pyetcd.testing.faults import Faults
 from pyetcd.testing.lease_holders import LeaseHolders, LinkStatus
 from pyetcd.testing.network import Port
 from pyetcd.testing.relay import Link, Relay, copy
+from pyetcd.testing.thread import sleep
 from raft.transport.addresses import close_ports
+
+
+def outlast_last_response() -> None:
+    """Wait until `pyetcd.client` no longer trusts a hung server with a write, but fails over."""
+    sleep(FRESH_SECONDS)
 
 
 class Target(NamedTuple):
@@ -77,6 +84,7 @@ class ClientLink:
         If `advance` then expires a lease, a `pyetcd.client` in this process learns of that at once.
         """
         self._change("cut")
+        outlast_last_response()
 
     def heal(self) -> None:
         """Undo `crash` or `cut`. Traffic that `cut` has held up is delivered."""

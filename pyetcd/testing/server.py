@@ -10,7 +10,7 @@ from pyetcd.testing.certificates import certificates
 from pyetcd.testing.executable import Executable
 from pyetcd.testing.faults import Faults
 from pyetcd.testing.in_process import InProcess
-from pyetcd.testing.link import ClientLink, Route, Target
+from pyetcd.testing.link import ClientLink, Route, Target, outlast_last_response
 from pyetcd.testing.next_write import Fault
 from pyetcd.testing.startable import Startable
 
@@ -138,6 +138,7 @@ class Server(Startable):
         self._check_answers()
         self._backend.pause()
         self.is_paused = True
+        outlast_last_response()
 
     def resume(self) -> None:
         """Resume the server after `pause`."""

@@ -4,13 +4,12 @@ To find the writes, the relay parses client requests, both JSON over HTTP/1.1 an
 """
 
 import json
-from asyncio import StreamReader
+from asyncio import StreamReader, TaskGroup
 from collections.abc import Coroutine, Iterable
-from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from pyetcd.framing import frames
-from pyetcd.framing.hpack import Decoder
+from pyetcd.framing.hpack import Decoder, Encoder, Field
 from pyetcd.http.request_head import Headers, read_header
 from pyetcd.testing.next_write import WRITES, NextWrite, Plan
 from pyetcd.testing.relay import Link, Relay, read, write
@@ -22,6 +21,12 @@ _HEAD_END: Final = b"\r\n\r\n"
 _REFUSAL: Final = (
     b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n"
     b'{"code":8,"message":"etcdserver: too many requests"}'
+)
+_REFUSED_CALL: Final = (
+    (b":status", b"200"),
+    (b"content-type", b"application/grpc"),
+    (b"grpc-status", b"8"),
+    (b"grpc-message", b"etcdserver: too many requests"),
 )
 # The request class for each write method, keyed by gRPC path and by JSON path without "/v3"
 _REQUESTS: Final = {
@@ -90,6 +95,13 @@ class _Http1:
             await write(self._link.client, data)
 
 
+class _Frame(NamedTuple):
+    kind: int
+    flags: int
+    stream: bytes
+    content: bytes | tuple[Field, ...]
+
+
 class _Http2:
     """An HTTP/2 connection, which multiplexes concurrent requests."""
 
@@ -102,6 +114,11 @@ class _Http2:
         # Maps each stream that carries a write to its request class and the bytes received so far.
         self._writes: dict[bytes, tuple[type[Message], bytearray]] = {}
         self._plans: dict[bytes, Plan] = {}
+        # The frames of late responses. The other calls on the connection overtake them.
+        self._held: dict[bytes, list[_Frame]] = {}
+        self._answer_decoder = Decoder()
+        self._encoder = Encoder()
+        self._encoder.limit_table(0)
 
     async def forward(self) -> None:
         while True:
@@ -140,22 +157,52 @@ class _Http2:
                 self._plans[stream] = plan
 
     async def _refuse(self, stream: bytes, size: int) -> None:
-        """Refuse a write by resetting its stream before the server has the whole request.
-
-        The reset's error code is ENHANCE_YOUR_CALM, which gRPC clients treat as RESOURCE_EXHAUSTED.
-        """
-        reset = partial(frames.frame, frames.RST_STREAM, 0, stream)
-        await write(self._link.server, reset(frames.number(frames.ENHANCE_YOUR_CALM)))
+        """Refuse a write, and reset its stream before the server has the whole request."""
+        reset = frames.frame(frames.RST_STREAM, 0, stream, frames.number(frames.CANCEL))
+        await write(self._link.server, reset)
         # The server never sees the last DATA frame, so refund that frame's flow-control credit.
         update = frames.frame(frames.WINDOW_UPDATE, 0, frames.CONNECTION, frames.number(size))
-        await write(self._link.client, update + reset(frames.number(frames.ENHANCE_YOUR_CALM)))
+        await write(self._link.client, update)
+        await self._send(_Frame(frames.HEADERS, frames.END_STREAM, stream, _REFUSED_CALL))
 
     async def answer(self) -> None:
-        while True:
-            head, payload = await _frame(self._link.answers)
-            if head[3] == frames.HEADERS and head[5:] in self._plans:
-                await self._plans.pop(head[5:]).disturb_answer()
-            await write(self._link.client, head + payload)
+        async with TaskGroup() as delays:
+            while True:
+                frame = await self._next_answer()
+                if frame.kind == frames.HEADERS and frame.stream in self._plans:
+                    self._held[frame.stream] = []
+                    delays.create_task(self._disturb(frame.stream, self._plans.pop(frame.stream)))
+                if frame.stream in self._held:
+                    self._held[frame.stream].append(frame)
+                else:
+                    await self._send(frame)
+
+    async def _disturb(self, stream: bytes, plan: Plan) -> None:
+        await plan.disturb_answer()
+        held = self._held[stream]
+        while held:
+            await self._send(held.pop(0))
+        del self._held[stream]
+
+    async def _next_answer(self) -> _Frame:
+        """Read a frame of the server. Headers are decoded, so that they can be reordered."""
+        head, payload = await _frame(self._link.answers)
+        kind, flags, stream = head[3], head[4], head[5:]
+        if kind != frames.HEADERS:
+            return _Frame(kind, flags, stream, payload)
+        while not head[4] & frames.END_HEADERS:
+            head, more = await _frame(self._link.answers)
+            payload += more
+        fields = (*self._answer_decoder.decode(payload).items(),)
+        return _Frame(kind, flags & frames.END_STREAM, stream, fields)
+
+    async def _send(self, frame: _Frame) -> None:
+        kind, flags, stream, content = frame
+        if isinstance(content, bytes):
+            data = frames.frame(kind, flags, stream, content)
+        else:
+            data = frames.header_frames(flags, stream, self._encoder.encode(content))
+        await write(self._link.client, data)
 
 
 def _plan(

@@ -23,6 +23,20 @@ UNAVAILABLE: Final = 14
 DATA_LOSS: Final = 15
 UNAUTHENTICATED: Final = 16
 
+# The HTTP status for each gRPC code
+_STATUSES: Final = {
+    INVALID_ARGUMENT: 400,
+    DEADLINE_EXCEEDED: 504,
+    NOT_FOUND: 404,
+    PERMISSION_DENIED: 403,
+    RESOURCE_EXHAUSTED: 429,
+    FAILED_PRECONDITION: 400,
+    OUT_OF_RANGE: 400,
+    UNIMPLEMENTED: 501,
+    UNAVAILABLE: 503,
+    UNAUTHENTICATED: 401,
+}
+
 COMPACTED: Final = (OUT_OF_RANGE, "etcdserver: mvcc: required revision has been compacted")
 FUTURE_REVISION: Final = (
     OUT_OF_RANGE,
@@ -130,3 +144,8 @@ def unavailable(error: EtcdError) -> V3Error:
 def has_timed_out(error: EtcdError) -> bool:
     # Compare only the prefix, because a reason may follow the message.
     return error.cause.startswith(TIMED_OUT[1])
+
+
+def http_status(code: int) -> int:
+    """Return the status with which the JSON gateway reports a gRPC code."""
+    return _STATUSES.get(code, 500)

@@ -8,8 +8,9 @@ import logging
 from typing import Final
 
 from pyetcd.client.errors import NotEtcd, Unavailable
-from pyetcd.client.liveness import CHECK_SECONDS, Liveness
+from pyetcd.client.liveness import Liveness
 from pyetcd.client.request import EndpointRequest, json_object
+from pyetcd.client.transport import CHECK_SECONDS
 
 log = logging.getLogger(__name__)
 

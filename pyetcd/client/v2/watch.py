@@ -8,7 +8,7 @@ import asyncio
 from contextlib import suppress
 from typing import Self
 
-from pyetcd.client.liveness import CHECK_SECONDS
+from pyetcd.client.transport import CHECK_SECONDS
 from pyetcd.client.v2.background import first_of
 from pyetcd.client.v2.client import Client
 from pyetcd.client.v2.prefetcher import Prefetcher

@@ -7,6 +7,7 @@ from pyetcd.client.cleanup import Cleanups
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import Closed
 from pyetcd.client.liveness import Liveness
+from pyetcd.client.outage import Outage
 from pyetcd.client.renewal import MAX_HOLDER_WATCHES, Renewals
 from pyetcd.client.v3.feed import Feed
 
@@ -23,6 +24,7 @@ class Background:
         self.renewals = Renewals(endpoints)
         self.cleanups = Cleanups()
         self.liveness = Liveness(endpoints)
+        self.outage = Outage()
         self.feeds: set[Feed] = set()
         self.key_checks = asyncio.Semaphore(_MAX_KEY_CHECKS)
         self.holder_watches = asyncio.Semaphore(MAX_HOLDER_WATCHES)

@@ -84,8 +84,7 @@ class Client(BlockingAdmin):
         """
         arguments, token = read_arguments(DEFAULT_ENDPOINT, timeout_seconds)
         client = cls(**arguments)
-        for inner in filter(None, (client._client, client._direct)):
-            inner._endpoints.authorization = token
+        client._client._endpoints.authorization = token
         return client
 
     def __repr__(self) -> str:

@@ -17,7 +17,7 @@ from pyetcd.client.cleanup import Cleanup
 from pyetcd.client.errors import ClientError, Refused, Unavailable
 from pyetcd.client.renewal import RENEWALS_PER_TTL
 from pyetcd.client.v3.admission import Admission
-from pyetcd.client.v3.gateway import GatewayClient, until_answered
+from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.kv import execute
 from pyetcd.client.v3.lease import NOT_FOUND, Lease
 from pyetcd.client.v3.tenure import LeaseLost, Tenure, running
@@ -146,7 +146,7 @@ class Candidate:
     async def _read(self, conditions: Sequence[Compare], reads: Sequence[Get] = ()) -> TxnResult:
         """Execute `reads` if our key exists and `conditions` hold. Retries through outages."""
         txn = Txn([created_at(self.key, self.token), *conditions], reads)
-        return await until_answered(lambda: execute(self._gateway, txn))
+        return await self._gateway.until_answered(lambda: execute(self._gateway, txn))
 
     async def _wait_for_deletion(self, kvs: Sequence[KeyValue], revision: int) -> None:
         """Return when our key or one of `kvs` may have been deleted after `revision`."""

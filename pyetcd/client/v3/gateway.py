@@ -1,18 +1,19 @@
-"""Calls the v3 API through the JSON gateway, which etcd 3.4 and later serve on the client port.
+"""Calls the v3 API, with messages in the form of its JSON gateway, and logs in when necessary.
 
-gRPC is avoided because it needs an HTTP/2 library, and many proxies support only HTTP/1.1.
+The transport sends them as gRPC, or to the gateway itself where only HTTP/1.1 gets through.
 """
 
-import json
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Final, TypeVar
 
-from pyetcd.client.endpoints import NEEDS_LEADER, Endpoints
-from pyetcd.client.errors import Refused, Unavailable
+from pyetcd.client.endpoints import Endpoints
+from pyetcd.client.errors import Refused
 from pyetcd.client.forks import PerProcess
-from pyetcd.client.lines import Lines
+from pyetcd.client.messages import Messages, fields_of
 from pyetcd.client.request import JSON, Answer, EndpointRequest, json_object, reason_in, text_of
+from pyetcd.client.transport import NEEDS_LEADER
+from pyetcd.client.v3.streams import stream_of
 
 if TYPE_CHECKING:
     import asyncio
@@ -22,8 +23,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-# The delay before retrying a request that no member responded to
-RETRY_SECONDS: Final = 0.1
 # The errors for a token that is missing, has expired, or predates a change to users or roles
 _LOGIN_NEEDED: Final = (
     "etcdserver: invalid auth token",
@@ -66,13 +65,16 @@ class GatewayClient:
         A request that is not `idempotent` is never executed twice. Raises Refused if the request is
         rejected, Unavailable if no member responds, and NotEtcd for an unrecognized response.
         """
-        request = _request(
-            path,
-            fields,
-            idempotent=idempotent,
-            timeout_seconds=timeout_seconds,
-            prefers_leader=True,
-        )
+        answer = await self.send(path, fields, idempotent, timeout_seconds, endpoint)
+        content = await _content(answer)
+        # The gateway wraps the messages of a streaming method.
+        return {"result": content} if answer.encoding and path == "lease/keepalive" else content
+
+    async def send(
+        self, path: str, fields: "Json", idempotent: bool, timeout_seconds: float, endpoint: str
+    ) -> Answer:
+        """Like `call`, but do not decode the response."""
+        request = _request(path, fields, idempotent, timeout_seconds, prefers_leader=True)
         # With TLS, log in first; otherwise the request could run as the client certificate's user.
         # Status requests are exempt, so that they work without the quorum that a login requires.
         if (
@@ -83,7 +85,7 @@ class GatewayClient:
         ):
             await self.log_in("")
             self._has_asked = True
-        return json_object((await self._send_as_user(request, endpoint)).body)
+        return await self._send_as_user(request, endpoint)
 
     async def _send_as_user(self, request: EndpointRequest, endpoint: str = "") -> Answer:
         """Send a request, and repeat it after a login if needed. Raises Refused if rejected."""
@@ -124,7 +126,16 @@ class GatewayClient:
 
     async def read(self, path: str, fields: "Json") -> "Json":
         """Send a read request, retrying until a member responds. Raises Refused if rejected."""
-        return await until_answered(lambda: self.call(path, fields, idempotent=True))
+        return await self.until_answered(lambda: self.call(path, fields, idempotent=True))
+
+    async def until_answered(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        """Call `attempt` until it no longer raises Unavailable, and return its result."""
+        return await self.background.outage.until_answered(attempt)
+
+    @property
+    def is_multiplexed(self) -> bool:
+        """Whether watches share a connection. Through the gateway, each needs one of its own."""
+        return self._endpoints.speaks_grpc
 
     async def open(
         self,
@@ -134,12 +145,16 @@ class GatewayClient:
         needs_leader: bool = True,
         timeout_seconds: float = 0,
         reuses_token: bool = False,
-    ) -> Lines:
-        """Send a streaming request, and return the lines of its response.
+        is_idle: bool = False,
+    ) -> Messages:
+        """Send a streaming request, and return the messages of its response.
 
         If `needs_leader` is true, a leaderless member rejects the request and the next member is
         tried. `timeout_seconds` overrides the client's timeout for opening the stream. Raises
         Refused if the request is rejected, and Unavailable if no member can serve it.
+
+        A stream that may be silent for long needs `is_idle` and an event loop. It then ends if its
+        member hangs.
 
         etcd can report a stale token inside the stream, as "permission denied". This method
         therefore logs in again first, unless the caller handles that and sets `reuses_token`.
@@ -147,17 +162,9 @@ class GatewayClient:
         if self.has_user and not (reuses_token and self.token):
             await self.log_in(self.token)
         headers = _NEEDS_LEADER if needs_leader else ()
-        request = _request(
-            path,
-            fields,
-            headers=headers,
-            streams=True,
-            idempotent=True,
-            timeout_seconds=timeout_seconds,
-        )
-        lines = (await self._send_as_user(request)).lines
-        assert lines is not None, "a stream without lines"
-        return lines
+        request = _request(path, fields, True, timeout_seconds)
+        answer = await self._send_as_user(request._replace(headers=headers, streams=True))
+        return stream_of(answer, self._endpoints, self.background.liveness if is_idle else None)
 
     async def log_in(self, old_token: str) -> None:
         """Get a new token, unless another request has already replaced `old_token`."""
@@ -167,30 +174,34 @@ class GatewayClient:
                 return
             fields = {"name": credentials.username, "password": credentials.password}
             # etcd 3.7 rejects even a login if it carries an invalid token.
-            request = _request("auth/authenticate", fields, idempotent=True, is_anonymous=True)
+            request = _request("auth/authenticate", fields, True)._replace(is_anonymous=True)
             answer = await self._endpoints.send(request)
             if answer.status != 200 and reason_in(answer) == _AUTH_NOT_ENABLED:
                 # Drop the old token, which the server would now reject.
                 self._endpoints.authorization = ""
                 return
-            self._endpoints.authorization = text_of(json_object(_accepted(answer).body), "token")
+            self._endpoints.authorization = text_of(await _content(_accepted(answer)), "token")
 
 
-async def until_answered(attempt: Callable[[], Awaitable[T]]) -> T:
-    """Call `attempt` until it no longer raises Unavailable, and return its result."""
-    import asyncio
-    import logging
-
-    log = logging.getLogger(__name__)
-    is_reported = False
-    while True:
-        try:
-            return await attempt()
-        except Unavailable as error:
-            if not is_reported:
-                log.warning("waiting for a member to respond: %s", error)
-            is_reported = True
-        await asyncio.sleep(RETRY_SECONDS)
+def _request(
+    path: str,
+    fields: "Json",
+    idempotent: bool,
+    timeout_seconds: float = 0,
+    *,
+    prefers_leader: bool = False,
+) -> EndpointRequest:
+    return EndpointRequest(
+        "POST",
+        # An absolute path names a pyetcd method that is not part of etcd's API.
+        path if path.startswith("/") else f"/v3/{path}",
+        content_type=JSON,
+        secret="password" in fields,
+        idempotent=idempotent,
+        timeout_seconds=timeout_seconds,
+        prefers_leader=prefers_leader,
+        fields=fields,
+    )
 
 
 # These two import late, because pyetcdctl starts faster without asyncio.
@@ -208,11 +219,10 @@ def _create_background(endpoints: Endpoints) -> "Background":
     return Background(endpoints)
 
 
-def _request(path: str, fields: "Json", **options: Any) -> EndpointRequest:
-    # An absolute path names a pyetcd method that is not part of etcd's API.
-    path = path if path.startswith("/") else f"/v3/{path}"
-    body, secret = json.dumps(fields).encode(), "password" in fields
-    return EndpointRequest("POST", path, body, JSON, secret=secret, **options)
+async def _content(answer: Answer) -> "Json":
+    if answer.encoding is None:
+        return json_object(answer.body)
+    return await fields_of(answer.encoding, answer.body)
 
 
 def _accepted(answer: Answer) -> Answer:

@@ -2,7 +2,6 @@
 
 import asyncio
 import copy
-import re
 import threading
 import weakref
 from collections import deque
@@ -17,11 +16,8 @@ from contextlib import (
 from functools import partial
 from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar
 
-from pyetcd.certificates.clients import system_context
-from pyetcd.client.endpoints import Endpoints, Ranked
 from pyetcd.client.errors import Closed
 from pyetcd.client.event_loop import new_event_loop
-from pyetcd.client.exchange import BlockingTransport, complete
 from pyetcd.client.forks import Origin, PerProcess
 from pyetcd.client.v3.block import AsyncBlock, Block
 from pyetcd.client.v3.client import AsyncClient
@@ -35,10 +31,6 @@ from pyetcd.client.v3.wire import KeyValue
 P = ParamSpec("P")
 T = TypeVar("T")
 U = TypeVar("U")
-
-# Matches endpoints that need no DNS lookup. Only these can be called without the event loop,
-# because a blocking lookup could outlast the call's timeout.
-_WITHOUT_LOOKUP: Final = re.compile(r"unix:|http://(localhost|[\d.]+|\[[^]%]*\])(:|/|$)")
 
 # How long garbage collection and interpreter exit wait for a client to close
 _CLOSE_SECONDS: Final = 1.0
@@ -72,10 +64,9 @@ class LoopThread:
         self._workers = PerProcess(_Worker)
         # Start now, because no thread can be started for a first call in an `atexit` handler.
         self._workers.get()
-        self._direct = _direct_client(client._endpoints)
         # The parent client, if this is a namespace view. The reference keeps the parent alive.
         self._owner: Self | None = None
-        self._finalizer = weakref.finalize(self, _close, self._client, self._direct, self._workers)
+        self._finalizer = weakref.finalize(self, _close, self._client, self._workers)
 
     def __enter__(self) -> Self:
         return self
@@ -95,7 +86,6 @@ class LoopThread:
         view = copy.copy(self)
         view._owner = self
         view._client = self._client.namespace(prefix)
-        view._direct = None if self._direct is None else self._direct.namespace(prefix)
         return view
 
     def _check_open(self) -> None:
@@ -122,14 +112,8 @@ class LoopThread:
         *args: P.args,
         **options: P.kwargs,
     ) -> T:
-        """Make one request and return its result, bypassing the event loop if possible.
-
-        Handing the call to the loop's thread and back would take as long as the request itself.
-        """
-        if self._direct is None:
-            return self._run(method(self._client, *args, **options))
-        self._check_open()
-        return complete(method(self._direct, *args, **options))
+        """Call a method of the `AsyncClient`, and return its result."""
+        return self._run(method(self._client, *args, **options))
 
     def _scan(
         self,
@@ -137,12 +121,12 @@ class LoopThread:
         *args: P.args,
         **options: P.kwargs,
     ) -> Iterator[KeyValue]:
-        """Return a blocking iterator over a scan, which reads each page through `_call`."""
-        scan = method(self._client if self._direct is None else self._direct, *args, **options)
+        """Return a blocking iterator over a scan, which reads a page at a time."""
+        scan = method(self._client, *args, **options)
         assert isinstance(scan, Scan), "not a scan"
 
         def read_page() -> None:
-            if not self._call(lambda _: scan.read_page()):
+            if not self._run(scan.read_page()):
                 raise StopIteration
 
         return self._pull(scan.kvs.popleft, read_page)
@@ -279,33 +263,8 @@ def _run_loop(loop: asyncio.AbstractEventLoop) -> None:
         loop.run_forever()
 
 
-def _direct_client(endpoints: Endpoints) -> AsyncClient | None:
-    """Return a second client that calls the same endpoints directly, without an event loop.
-
-    Returns None if an endpoint needs a DNS lookup. Also returns None if TLS or credentials are
-    used, because all calls must then share the same connections and login.
-    """
-    if endpoints.has_tls or endpoints.credentials is not None:
-        return None
-    if not all(map(_WITHOUT_LOOKUP.match, endpoints.urls)):
-        return None
-    client = AsyncClient(Ranked(endpoints.urls), timeout_seconds=endpoints.timeout_seconds)
-    client._endpoints.transports = PerProcess(
-        partial(
-            BlockingTransport,
-            system_context,
-            connect_seconds=0,
-            answer_seconds=endpoints.timeout_seconds,
-            total_seconds=0,
-        )
-    )
-    return client
-
-
-def _close(client: AsyncClient, direct: AsyncClient | None, workers: PerProcess[_Worker]) -> None:
+def _close(client: AsyncClient, workers: PerProcess[_Worker]) -> None:
     """Close a client in this process. This also runs on garbage collection and at exit."""
-    if direct is not None:
-        complete(direct._endpoints.close())
     worker = workers.peek()
     if worker is not None and worker.thread.is_alive():
         worker.is_stopping = True

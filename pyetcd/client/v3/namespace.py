@@ -3,14 +3,13 @@
 It translates the JSON messages, so locks, watches and other features need no special handling.
 """
 
-import json
 from binascii import a2b_base64
 from typing import Any
 
 from pyetcd.client.errors import Refused
-from pyetcd.client.lines import Lines
-from pyetcd.client.request import json_object
+from pyetcd.client.messages import Messages
 from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.client.v3.streams import Relayed
 from pyetcd.client.v3.wire import Json, bytes_of, encoded, messages_of, prefix_end, texts_of
 
 
@@ -40,18 +39,9 @@ class Namespace(GatewayClient):
         self._remove_prefix(answer)
         return answer
 
-    async def open(self, path: str, fields: Json, **options: Any) -> Lines:
-        lines = await self._outer.open(path, self._add_prefix(fields), **options)
-
-        async def read() -> bytes:
-            data = bytearray()
-            while (not data or lines.has_next) and (line := await lines.next()) is not None:
-                message = json_object(line)
-                self._remove_prefix(message)
-                data += json.dumps(message).encode() + b"\n"
-            return bytes(data)
-
-        return Lines(read, lines.close, lines.endpoint)
+    async def open(self, path: str, fields: Json, **options: Any) -> Messages:
+        messages = await self._outer.open(path, self._add_prefix(fields), **options)
+        return Relayed(messages, lambda got: self._remove_prefix(got.fields if got else {}))
 
     async def log_in(self, old_token: str) -> None:
         await self._outer.log_in(old_token)

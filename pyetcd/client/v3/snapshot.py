@@ -9,9 +9,8 @@ from contextlib import closing
 from pathlib import Path
 from typing import IO, Final
 
-from pyetcd.client.errors import Attempt, Unavailable
-from pyetcd.client.lines import Lines
-from pyetcd.client.request import json_object, text_of
+from pyetcd.client.errors import Attempt, Refused, Unavailable
+from pyetcd.client.messages import Messages
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.wire import bytes_of
 from pyetcd.system.files import flush_directory, flush_file
@@ -26,10 +25,12 @@ async def save(gateway: GatewayClient, path: str | os.PathLike[str]) -> int:
     target, file = _create(path)
     try:
         with file:
-            lines = await gateway.open("maintenance/snapshot", {}, timeout_seconds=_STALL_SECONDS)
+            messages = await gateway.open(
+                "maintenance/snapshot", {}, timeout_seconds=_STALL_SECONDS
+            )
             size = 0
-            with closing(lines):
-                async for piece in _verified(lines):
+            with closing(messages):
+                async for piece in _verified(messages):
                     size += await asyncio.to_thread(file.write, piece)
             await asyncio.to_thread(_publish, file, target)
     except BaseException:
@@ -38,30 +39,28 @@ async def save(gateway: GatewayClient, path: str | os.PathLike[str]) -> int:
     return size
 
 
-async def _verified(lines: Lines) -> AsyncIterator[bytes]:
+async def _verified(messages: Messages) -> AsyncIterator[bytes]:
     """Yield the chunks of a snapshot. Raises Unavailable if the checksum does not match."""
     checksum, tail = hashlib.sha256(), b""
     problem = "it is incomplete or has the wrong checksum"
-    while True:
-        try:
+    try:
+        while True:
             async with asyncio.timeout(_STALL_SECONDS):
-                line = await lines.next()
-        except TimeoutError:
-            line, problem = None, f"nothing arrived for {_STALL_SECONDS:g} s"
-        match {} if line is None else json_object(line):
-            case {"result": dict(result)}:
-                piece = bytes_of(result, "blob")
-                tail += piece
-                checksum.update(tail[:-_CHECKSUM_BYTES])
-                tail = tail[-_CHECKSUM_BYTES:]
-                yield piece
-            case {"error": dict(error)}:
-                problem = text_of(error, "message")
-            case _:
+                received = await messages.next()
+            if received is None:
                 break
+            piece = bytes_of(received.fields, "blob")
+            tail += piece
+            checksum.update(tail[:-_CHECKSUM_BYTES])
+            tail = tail[-_CHECKSUM_BYTES:]
+            yield piece
+    except TimeoutError:
+        problem = f"nothing arrived for {_STALL_SECONDS:g} s"
+    except Refused as error:
+        problem = error.message
     if tail != checksum.digest():
-        reason = f"the snapshot from {lines.endpoint} was not saved: {problem}"
-        raise Unavailable((Attempt(lines.endpoint, reason, unreachable=False),))
+        reason = f"the snapshot from {messages.endpoint} was not saved: {problem}"
+        raise Unavailable((Attempt(messages.endpoint, reason, unreachable=False),))
 
 
 def _create(path: str | os.PathLike[str]) -> tuple[Path, IO[bytes]]:

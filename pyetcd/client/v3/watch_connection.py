@@ -1,12 +1,11 @@
 """`WatchConnection` reads the messages of one watch, and moves it to another member if needed."""
 
-import asyncio
 from typing import NamedTuple
 
 from pyetcd.client.errors import ClientError, Refused
-from pyetcd.client.lines import Lines
-from pyetcd.client.request import json_object, text_of
-from pyetcd.client.v3.gateway import RETRY_SECONDS, GatewayClient, until_answered
+from pyetcd.client.messages import Messages
+from pyetcd.client.request import text_of
+from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.wire import Event, Json, event_from, integer_of, messages_of, revision_of
 from pyetcd.system import real_time as time
 
@@ -76,7 +75,7 @@ class WatchConnection:
         self._reached = after
         # The revision for Compacted, once events have been missed
         self._compacted = 0
-        self._lines: Lines | None = None
+        self._stream: Messages | None = None
         # The token that the connection was opened with
         self._token = ""
         # Whether the watch has caused a login since a server last accepted it
@@ -96,9 +95,10 @@ class WatchConnection:
 
     def close(self) -> None:
         """Close the connection. A later `next` opens a new one."""
-        if self._lines is not None:
-            self._lines.close()
-            self._lines = None
+        if self._stream is not None:
+            self._heard_at = time.monotonic() - self._stream.silent_seconds
+            self._stream.close()
+            self._stream = None
 
     @property
     def next_revision(self) -> int:
@@ -108,7 +108,7 @@ class WatchConnection:
     @property
     def silent_seconds(self) -> float:
         """The number of seconds since the connection was lost, or 0 while connected."""
-        return 0.0 if self._lines is not None else time.monotonic() - self._heard_at
+        return 0.0 if self._stream is not None else time.monotonic() - self._heard_at
 
     async def next(self) -> Update:
         """Wait for events or a progress notification, reconnecting for as long as it takes.
@@ -124,7 +124,7 @@ class WatchConnection:
             self.close()
             raise
 
-    async def _connect(self) -> Lines:
+    async def _connect(self) -> Messages:
         request = {
             **self._key_range,
             **self._options,
@@ -134,29 +134,31 @@ class WatchConnection:
             "progress_notify": True,
         }
         gateway = self._gateway
-        self._lines = await gateway.open("watch", {"create_request": request}, reuses_token=True)
+        self._stream = await gateway.open(
+            "watch", {"create_request": request}, reuses_token=True, is_idle=True
+        )
         self._token = gateway.token
-        return self._lines
+        return self._stream
 
     async def _receive(self) -> Update | None:
         """Handle the next message, or the end of the connection."""
-        lines = self._lines
-        if lines is None:
-            await asyncio.sleep(RETRY_SECONDS)
-            lines = await until_answered(self._connect)
-        line = await self._gateway.background.liveness.next_line(lines, self._note_alive)
-        if line is not None:
-            self._note_alive()
-        fields = {} if line is None else json_object(line)
-        message = fields.get("result")
-        if line is None or not isinstance(message, dict):
+        stream = self._stream
+        if stream is None:
+            await self._gateway.background.outage.pause()
+            stream = await self._gateway.until_answered(self._connect)
+        received, reason = None, ""
+        try:
+            received = await stream.next()
+        except Refused as error:
             # Treat an error such as "no leader" like a closed connection. If the problem persists,
             # the attempt to reconnect will report it.
+            reason = error.args[1]
+        if received is None:
             self.close()
             if not self._reconnects:
-                error = fields.get("error")
-                raise Disconnected(text_of(error, "message") if isinstance(error, dict) else "")
+                raise Disconnected(reason)
             return None
+        message = received.fields
         if message.get("canceled"):
             self.close()
             self.cancellation = message
@@ -170,10 +172,7 @@ class WatchConnection:
         events = [event_from(fields) for fields in messages_of(message, "events")]
         # With events, ignore the header's revision: some events up to it may still be on their way.
         self._reach(events[-1].kv.mod_revision if events else revision_of(message))
-        return Update(self._reached, events, len(line), message)
-
-    def _note_alive(self) -> None:
-        self._heard_at = time.monotonic()
+        return Update(self._reached, events, received.size, message)
 
     async def _log_in_or_raise(self, reason: str) -> None:
         """Prepare to repeat a rejected watch with a new token, or raise Refused if that was tried.
@@ -184,7 +183,7 @@ class WatchConnection:
         if self._has_logged_in or not self._gateway.has_user:
             self._has_logged_in = False
             raise Refused(400, reason)
-        await until_answered(lambda: self._gateway.log_in(self._token))
+        await self._gateway.until_answered(lambda: self._gateway.log_in(self._token))
         self._has_logged_in = True
 
     async def _on_created(self, revision: int) -> None:

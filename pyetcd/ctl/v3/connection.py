@@ -1,12 +1,11 @@
 """Calls the v3 API, and maps errors to etcdctl 3's messages and exit codes."""
 
 import enum
-import json
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Any, Final, Self, TypeAlias, TypeVar
+from typing import Any, Final, Self, TypeAlias, TypeVar, cast
 
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.errors import (
@@ -15,12 +14,11 @@ from pyetcd.client.errors import (
     ClientError,
     NoEndpoints,
     NotEtcd,
-    Refused,
     Unavailable,
     has_hint,
 )
 from pyetcd.client.exchange import BlockingTransport, complete
-from pyetcd.client.lines import Lines
+from pyetcd.client.messages import Messages
 from pyetcd.client.request import EndpointRequest, json_object, path_hint
 from pyetcd.client.transport import Transport
 from pyetcd.client.v3.gateway import GatewayClient
@@ -121,36 +119,29 @@ class ClusterClient:
         If several RPC methods accept this request type, `method` names the one to call.
         """
         path, _, is_read = route_of(request, method)
-        call = partial(
-            self.gateway.call,
-            path,
-            json.loads(request.to_json()),
-            idempotent=is_read,
-            timeout_seconds=timeout_seconds,
-        )
+        send = partial(self.gateway.send, path, request.to_dict(), is_read, timeout_seconds, "")
         try:
-            return decoded(answer, await self.connected(call))
+            response = await self.connected(send)
         except TimeoutError as error:
             if not is_read:
                 error.add_note("the write may have been applied")
             raise
+        if response.encoding is None:
+            return decoded(answer, json_object(response.body))
+        try:
+            return cast(Answer, answer.decode(response.body))
+        except DecodeError:
+            raise NotEtcd from None
 
     async def execute(self, request: Message) -> Any:
         """Send a request and return the matching response, such as a PutResponse."""
         return await self.call(request, route_of(request).response)
 
-    async def open(self, request: Message, **options: Any) -> Lines:
+    async def open(self, request: Message, **options: Any) -> Messages:
         """Open a response stream, passing `options` to `GatewayClient`. Raises ClientError."""
         path = route_of(request, streams=True).path
-        fields = json.loads(request.to_json())
+        fields = request.to_dict()
         return await self.connected(partial(self.gateway.open, path, fields, **options))
-
-    async def next_update(self, lines: Lines, answer: type[Answer]) -> Answer | None:
-        """Like `receive`, for a stream that may be idle. Also returns None if the member hangs.
-
-        This needs an event loop.
-        """
-        return _streamed(await self.gateway.background.liveness.next_line(lines), answer)
 
     async def connected(self, attempt: Callable[[], Awaitable[Result]]) -> Result:
         """Retry refused connections until the dial timeout, in case the servers are starting."""
@@ -266,19 +257,10 @@ def connect_directly(
     return ClusterClient(settings, urls, user, transport)
 
 
-async def receive(lines: Lines, answer: type[Answer]) -> Answer | None:
+async def receive(messages: Messages, answer: type[Answer]) -> Answer | None:
     """Return the next response, or None at the end of the stream. Raises ClientError on failure."""
-    return _streamed(await lines.next(), answer)
-
-
-def _streamed(line: bytes | None, answer: type[Answer]) -> Answer | None:
-    if line is None:
-        return None
-    message = json_object(line)
-    if "error" in message:
-        error = message["error"]
-        raise Refused(500, str(error.get("message", "")) if isinstance(error, dict) else "")
-    return decoded(answer, message.get("result"))
+    received = await messages.next()
+    return None if received is None else decoded(answer, received.fields)
 
 
 def failure(reason: Exception | str, code: int = Exit.ERROR, hint: str = "") -> Failed:

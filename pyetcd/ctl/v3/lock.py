@@ -16,7 +16,7 @@ from pyetcd.client.v3.lock import Lock, acquire
 from pyetcd.ctl.grammar import GoCommand, arguments, raw_arguments, switch, whole_seconds
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.arguments import encoded
-from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, with_cluster
+from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, receive, with_cluster
 from pyetcd.ctl.v3.output import show_keys
 from pyetcd.ctl.v3.program import describe_end, run_program
 from pyetcd.ctl.v3.supervision import run_supervised
@@ -82,8 +82,8 @@ def elect(settings: Settings, name: str, value: str | None = None, *, listen: bo
         raise bad_arguments(wrong)
 
     async def observe(cluster: ClusterClient) -> None:
-        with closing(await cluster.open(LeaderRequest(encoded(name)))) as lines:
-            while answer := await cluster.next_update(lines, LeaderResponse):
+        with closing(await cluster.open(LeaderRequest(encoded(name)), is_idle=True)) as lines:
+            while answer := await receive(lines, LeaderResponse):
                 leader = [answer.kv] if answer.kv else []
                 show_keys(settings, RangeResponse(answer.header, leader, count=len(leader)))
         raise failure("elect: observer lost")

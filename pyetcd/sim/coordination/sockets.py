@@ -81,7 +81,7 @@ class _Socket(asyncio.Transport):
         self._connection.hang_up(reset=False)
         self._machine.call_soon(self._connection.stream.connection_lost, None)
 
-    def recv(self, size: int) -> bytes:
+    def recv(self, size: int, flags: int = 0) -> bytes:
         """Tell the pool whether an idle connection is still open."""
         if self._connection.is_over:
             return b""

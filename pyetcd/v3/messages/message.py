@@ -88,6 +88,10 @@ class Message:
         """Return the names of the mutually exclusive fields."""
         return ()
 
+    def to_dict(self) -> dict[str, object]:
+        """Return the JSON form as `json.loads` would parse it."""
+        return _to_json(self, None)
+
     def to_json(self) -> str:
         return _to_text(_to_json(self, None))
 

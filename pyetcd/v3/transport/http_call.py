@@ -14,17 +14,10 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import (
     CANCELED,
     DEADLINE_EXCEEDED,
-    FAILED_PRECONDITION,
-    INVALID_ARGUMENT,
-    NOT_FOUND,
     OK,
-    OUT_OF_RANGE,
-    PERMISSION_DENIED,
-    RESOURCE_EXHAUSTED,
-    UNAUTHENTICATED,
     UNAVAILABLE,
-    UNIMPLEMENTED,
     V3Error,
+    http_status,
 )
 from pyetcd.v3.messages import Message, Method, Parts
 from pyetcd.v3.messages.parts import json_pieces, release_pins
@@ -34,19 +27,6 @@ from pyetcd.v3.transport.deadline import timeout_seconds
 from pyetcd.v3.transport.json_lines import JsonLines
 from pyetcd.v3.transport.pacing import STEP_BYTES, send_paced, write_paced
 
-# The HTTP status for each gRPC code. All other codes map to 500.
-_STATUSES: Final = {
-    INVALID_ARGUMENT: 400,
-    DEADLINE_EXCEEDED: 504,
-    NOT_FOUND: 404,
-    PERMISSION_DENIED: 403,
-    RESOURCE_EXHAUSTED: 429,
-    FAILED_PRECONDITION: 400,
-    OUT_OF_RANGE: 400,
-    UNIMPLEMENTED: 501,
-    UNAVAILABLE: 503,
-    UNAUTHENTICATED: 401,
-}
 # How many messages of a client-streaming request are handled in one scheduler step
 _MESSAGES_PER_STEP: Final[StepSize] = 20
 
@@ -315,7 +295,7 @@ def respond_with_error(request: Request, error: V3Error) -> None:
 
 
 def _status_of(code: int) -> int:
-    return 200 if code == OK else _STATUSES.get(code, 500)
+    return 200 if code == OK else http_status(code)
 
 
 def _error_json(error: V3Error, codes: Mapping[str, int] = MappingProxyType({})) -> bytes:

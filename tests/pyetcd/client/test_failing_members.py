@@ -152,7 +152,8 @@ async def test_write_reaches_a_server_that_ignores_expect_continue(
 
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
-            await reader.readuntil(b"}")
+            if await reader.readexactly(4) == b"POST":
+                await reader.readuntil(b"}")
             writer.write(b'HTTP/1.0 200 OK\r\n\r\n{"header":{"revision":"7"}}')
         except asyncio.IncompleteReadError:
             pass

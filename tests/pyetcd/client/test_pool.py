@@ -94,7 +94,7 @@ async def test_connections_left_over_from_a_burst_are_closed(
     asked = peer.ask()
     writer = await peer.requests.get()
     assert len(peer.connections) == 3
-    monkeypatch.setattr("pyetcd.client.http._MAX_IDLE_SECONDS", -1)
+    monkeypatch.setattr("pyetcd.client.http.MAX_IDLE_SECONDS", -1)
     writer.write(OK)
     await asked
     await until(lambda: peer.connections <= {writer})

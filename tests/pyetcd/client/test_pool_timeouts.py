@@ -52,7 +52,7 @@ class SlowPool(Pool[SlowStream]):
         self.pieces, self.opening, self.receiving = pieces, opening, receiving
         self.streams: weakref.WeakSet[SlowStream] = weakref.WeakSet()
 
-    async def _open(self, address: Address, seconds: float | None) -> SlowStream:
+    async def open(self, address: Address, seconds: float | None) -> SlowStream:
         async with asyncio.timeout(seconds):
             await asyncio.sleep(self.opening)
         stream = SlowStream(self.pieces)

@@ -6,7 +6,10 @@ from typing import Any
 
 from pyetcd.client.endpoints import Endpoints
 from pyetcd.client.lines import Lines
+from pyetcd.client.messages import Messages
+from pyetcd.client.request import Answer
 from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.client.v3.streams import stream_of
 from pyetcd.client.v3.wire import encoded
 
 CREATED = {"header": {"revision": "4"}, "created": True}
@@ -22,7 +25,7 @@ class ScriptedGateway(GatewayClient):
         self.revision = revision
         self.connections = self.open_streams = 0
 
-    async def open(self, *_: object, **__: object) -> Lines:
+    async def open(self, *_: object, **__: object) -> Messages:
         async def read() -> bytes:
             if not self.messages:
                 await asyncio.Event().wait()
@@ -34,7 +37,8 @@ class ScriptedGateway(GatewayClient):
 
         self.connections += 1
         self.open_streams += 1
-        return Lines(read, close, "")
+        answer = Answer(200, b"", lines=Lines(read, close, ""))
+        return stream_of(answer, self._endpoints, None)
 
     async def call(self, *_: object, **__: object) -> dict[str, Any]:
         return {"header": {"revision": str(self.revision)}}

@@ -37,6 +37,7 @@ async def test_read_is_retried_after_a_lost_response(relay: Relay) -> None:
 
 async def test_write_is_executed_once_although_its_response_is_lost(relay: Relay) -> None:
     async with relay.client() as client:
+        await client.get("a")
         for version, write in enumerate(
             (client.put("a", "1"), client.txn([], [Put("a", "2")])), start=1
         ):
@@ -50,6 +51,7 @@ async def test_write_is_executed_once_although_its_response_is_lost(relay: Relay
 
 async def test_lease_works_although_its_grant_and_revoke_responses_are_lost(relay: Relay) -> None:
     async with relay.client() as client:
+        await client.get("a")
         relay.lose_answer()
         async with client.lease() as lease:
             assert lease.is_held
@@ -178,7 +180,8 @@ async def test_lost_token_is_replaced_once_for_all_requests() -> None:
 async def test_http_error_reason_is_reported(etcd_factory: Callable[..., Server]) -> None:
     etcd = etcd_factory("--host-whitelist=etcd.example.com")
     async with AsyncClient(etcd.url) as client, v2.Client(etcd.url) as client_v2:
-        for call in (client.get("a"), client_v2.get("a")):
+        # The list of host names applies to HTTP/1.1, which pyetcd's own methods use, not to gRPC.
+        for call in (client.history("a"), client_v2.get("a")):
             with pytest.raises(Refused, match="whitelist") as caught:
                 await call
             assert caught.value.status == 421

@@ -8,6 +8,8 @@ import pytest
 
 from pyetcd.client import AsyncClient, Client, liveness
 from pyetcd.client.endpoints import Ranked
+from pyetcd.client.grpc import channel
+from pyetcd.client.grpc.transport import GrpcTransport
 from pyetcd.testing import Server
 from tests.raft.transport.members import until
 
@@ -19,7 +21,7 @@ WAIT_SECONDS = 30
 @pytest.fixture(params=["crash", "cut"])
 def failing(request, etcd: Server, monkeypatch):
     """Return two endpoints, and a function that closes the first one or makes it hang."""
-    monkeypatch.setattr(liveness, "CHECK_SECONDS", 0.3)
+    monkeypatch.setattr(channel, "CHECK_SECONDS", 0.3)
     link = etcd.link()
     return Ranked([link.url, etcd.url]), getattr(link, request.param)
 
@@ -65,8 +67,13 @@ async def test_observer_that_is_always_cancelled_recovers_from_a_compaction(etcd
 
 
 @pytest.mark.asyncio
-async def test_hung_member_is_logged_once_and_an_idle_one_is_kept(etcd, monkeypatch, caplog):
-    monkeypatch.setattr(liveness, "CHECK_SECONDS", 0.5)
+@pytest.mark.parametrize("checker", [channel, liveness], ids=["grpc", "gateway"])
+async def test_hung_member_is_logged_once_and_an_idle_one_is_kept(
+    etcd, monkeypatch, caplog, checker
+):
+    monkeypatch.setattr(checker, "CHECK_SECONDS", 0.5)
+    if checker is liveness:
+        monkeypatch.setattr(GrpcTransport, "address_of", lambda *_: None)
     link, requests = etcd.link(), []
 
     def count(path: str) -> int:
@@ -75,7 +82,7 @@ async def test_hung_member_is_logged_once_and_an_idle_one_is_kept(etcd, monkeypa
     async with AsyncClient(Ranked([link.url, etcd.url])) as client:
         client._endpoints._trace = requests.append
         async with client.watch("a") as first, client.watch("a") as second:
-            await until(lambda: count("/version") >= 2)
+            await asyncio.sleep(1.2)
             assert (count("/v3/watch"), caplog.text) == (2, "")
             link.cut()
             etcd.client.put("a", "")
@@ -98,7 +105,7 @@ async def test_closing_stops_a_watch_that_is_reconnecting(etcd: Server):
 
 @pytest.mark.asyncio
 async def test_waiter_with_a_silent_watch_still_acquires_the_lock(etcd: Server, monkeypatch):
-    monkeypatch.setattr(liveness, "CHECK_SECONDS", 1000)
+    monkeypatch.setattr(channel, "CHECK_SECONDS", 1000)
     link = etcd.link()
     etcd.client.put("l/holder", "")
 

@@ -20,9 +20,9 @@ WAIT_SECONDS = 30
 # Runs pyetcdctl with quick probes, and with its endpoints in the given order
 PROGRAM = """
 import random, sys
-from pyetcd.client import liveness
+from pyetcd.client.grpc import channel
 from pyetcd.ctl.main import run
-liveness.CHECK_SECONDS, random.shuffle = 0.5, lambda urls: None
+channel.CHECK_SECONDS, random.shuffle = 0.5, lambda urls: None
 sys.exit(run(sys.argv[1:]))
 """
 

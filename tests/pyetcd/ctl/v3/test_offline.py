@@ -92,10 +92,11 @@ def test_command_waits_for_a_server_that_starts(monkeypatch: pytest.MonkeyPatch)
     """Scripts start the server in the background, and write the first keys at once."""
 
     def answer() -> None:
-        connection, _ = server.accept()
-        with connection:
-            connection.recv(4096)
-            connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
+        for _protocol in ("gRPC", "JSON"):
+            connection, _ = server.accept()
+            with connection:
+                connection.recv(4096)
+                connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}")
 
     def start(_: float) -> None:
         server.listen()

@@ -29,8 +29,7 @@ def watch(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]):
         monkeypatch.setattr("pyetcd.ctl.v3.connection.GatewayClient", lambda _: gateway)
         return run(["watch", "a", *flags]), *capsys.readouterr()
 
-    monkeypatch.setattr("pyetcd.client.v3.watch_connection.RETRY_SECONDS", 0)
-    monkeypatch.setattr("pyetcd.client.v3.gateway.RETRY_SECONDS", 0)
+    monkeypatch.setattr("pyetcd.client.outage._FIRST_SECONDS", 0)
     return call
 
 

@@ -1,18 +1,21 @@
-"""Calls of the blocking client, which need no event loop."""
+"""Calls of the blocking client, which wait for its event loop."""
 
 import socket
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import NoReturn
 
 import pytest
 
 from pyetcd.client import Client, ClientError, Unavailable
-from pyetcd.client.exchange import _SocketStream
 from pyetcd.testing import Server
 from scripts.harness.processes import wait_for
+from tests.pyetcd.client.grpc.channels import channels_of
 from tests.pyetcd.client.v3.interruption import interrupted
+
+
+def wait_for_request(client: Client) -> None:
+    wait_for(lambda: channels_of(client._client)[0].calls, 20, "the request")
 
 
 @pytest.mark.slow
@@ -43,31 +46,18 @@ def test_pending_call_fails_when_its_client_is_closed(etcd: Server) -> None:
     etcd.pause()
     thread = threading.Thread(target=wait)
     thread.start()
-    assert client._direct is not None
-    while not client._direct._endpoints.transports.get()._busy:  # type: ignore[attr-defined]
-        time.sleep(0.001)
+    wait_for_request(client)
     client.close()
     thread.join(3)  # Less than the timeout of the call
     assert errors == ["the client is closed"]
 
 
-def test_response_to_an_interrupted_call_is_not_returned_to_the_next_one(
-    etcd: Server, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    has_sent = False
-    receive = _SocketStream.receive
-
-    async def report_and_receive(stream: _SocketStream) -> bytes:
-        nonlocal has_sent
-        has_sent = True
-        return await receive(stream)
-
+def test_response_to_an_interrupted_call_is_not_returned_to_the_next_one(etcd: Server) -> None:
     with Client(etcd.url) as client:
         client.put("a", "1")
         client.put("b", "2")
         etcd.pause()
-        monkeypatch.setattr(_SocketStream, "receive", report_and_receive)
-        with interrupted(after=lambda: wait_for(lambda: has_sent, 20, "the request")):
+        with interrupted(after=lambda: wait_for_request(client)):
             client.get_value("a")
         etcd.resume()
         assert client.get_value("b") == b"2"

@@ -1,0 +1,244 @@
+"""One gRPC connection in an event loop: its calls' timeouts, and whether its member is alive."""
+
+import asyncio
+import logging
+import math
+from collections.abc import Callable
+from typing import Final, cast
+
+from pyetcd.client.async_stream import AsyncStream
+from pyetcd.client.grpc.connection import Call, Connection
+from pyetcd.client.reasons import reason_of
+from pyetcd.client.transport import CHECK_SECONDS, HUNG
+from pyetcd.framing.frames import Http2Error
+from pyetcd.framing.hpack import Field
+
+# Programs know this warning by the name of the module that checks the gateway's streams.
+log = logging.getLogger("pyetcd.client.liveness")
+
+# A connection gets no new calls once its member has owed a response for this long. It is short, so
+# that a lease's renewal can reach another member behind the same address within a second.
+STALL_SECONDS: Final = 0.5
+
+
+class TimedCall(Call):
+    """A call for which a task waits."""
+
+    __slots__ = (
+        "channel",
+        "due",
+        "error",
+        "heard_since",
+        "is_urgent",
+        "limit",
+        "patience",
+        "streams",
+        "waiter",
+    )
+
+    def __init__(
+        self, headers: tuple[Field, ...], request: bytes, is_open: bool, limit: float
+    ) -> None:
+        Call.__init__(self, headers, request, is_open)
+        # How long the call may make no progress, and when that time is up
+        self.limit = limit or math.inf
+        self.due = math.inf
+        # How long the call may wait for a connection
+        self.patience = math.inf
+        # The call is only sent to a member that has responded at or after this time.
+        self.heard_since = 0.0
+        self.is_urgent = False
+        # Whether the response is a stream, which is ended if its member hangs
+        self.streams = False
+        # The channel that carries the call, once it has left the queue
+        self.channel: Channel | None = None
+        # Why the client has given up the call
+        self.error: Exception | None = None
+        self.waiter: asyncio.Future[None] | None = None
+
+    def wake(self) -> None:
+        waiter, self.waiter = self.waiter, None
+        if waiter is not None and not waiter.done():
+            waiter.set_result(None)
+
+
+class Channel:
+    """Moves bytes between a stream and a `Connection`, and wakes the calls that have a result."""
+
+    def __init__(
+        self,
+        endpoint: str,
+        stream: AsyncStream,
+        connection: Connection,
+        probe_headers: tuple[Field, ...],
+        on_change: Callable[[], None],
+    ) -> None:
+        """Take over a connection. `on_change` is called whenever calls may have ended."""
+        self.connection = connection
+        self._endpoint = endpoint
+        self._stream = stream
+        self._probe_headers = probe_headers
+        self._on_change = on_change
+        self._loop = asyncio.get_running_loop()
+        # When the member last responded, and when it was first asked or checked after that
+        self.heard_at = self._loop.time()
+        self._asked_at = self._checked_at = math.inf
+        # Whether there is input that the event loop has not read yet, such as the connection's end
+        self._is_behind = False
+        self._may_ping = True
+        self._is_flushing = False
+        connection.changed.clear()
+
+    def open(self) -> None:
+        """Start to read."""
+        self._flush()
+        self._stream.forward(self._on_data, self._on_lost)
+
+    def close(self, reason: str = "") -> None:
+        self._stream.close()
+        self.connection.lose(reason)
+        self._wake_changed(self._loop.time())
+
+    @property
+    def calls(self) -> list[TimedCall]:
+        return cast("list[TimedCall]", [*self.connection.calls.values()])
+
+    @property
+    def has_room(self) -> bool:
+        """Whether the server allows another call. One stream is reserved for a probe."""
+        calls = self.connection.calls
+        return self.connection.is_accepting and (
+            len(calls) + 1 < self.connection.max_calls or not calls
+        )
+
+    def is_fresh(self, call: TimedCall, now: float) -> bool:
+        """Return whether the member has responded recently enough to be sent this call."""
+        return (
+            self.heard_at >= call.heard_since
+            and now - self._asked_at < STALL_SECONDS
+            and not self._is_behind
+        )
+
+    def is_unresponsive(self, now: float) -> bool:
+        return now - self._checked_at >= STALL_SECONDS
+
+    def look_for_input(self) -> None:
+        """Hold back new calls if the connection may have been closed while the loop was busy."""
+        if self._asked_at == math.inf and self._stream.has_input():
+            self._is_behind = True
+
+    # -------------------------------------------------------------------------------------- calls
+
+    def start(self, call: TimedCall, now: float) -> None:
+        call.channel, call.due = self, now + call.limit
+        self.connection.start(call)
+        self._ask(now)
+
+    def take(self, call: TimedCall) -> bytes:
+        message = self.connection.take(call)
+        self._flush_soon()
+        return message
+
+    def end_requests(self, call: TimedCall) -> None:
+        self.connection.end_requests(call)
+        self._flush_soon()
+
+    def cancel(self, call: TimedCall) -> None:
+        if not call.is_over:
+            self.connection.cancel(call)
+            self._flush_soon()
+            call.wake()
+
+    # ----------------------------------------------------------------------------------- liveness
+
+    def probe(self, now: float) -> None:
+        """Ask the member for a response, unless it already owes one to a check."""
+        if self._checked_at == math.inf:
+            connection = self.connection
+            if connection.is_accepting and len(connection.calls) < connection.max_calls:
+                self._checked_at = now
+                self.start(TimedCall(self._probe_headers, b"", False, CHECK_SECONDS), now)
+            else:
+                self._ping(now)
+
+    def _ping(self, now: float) -> None:
+        self._checked_at, self._may_ping = now, False
+        self.connection.ping()
+        self._ask(now)
+
+    def expire(self, now: float) -> float:
+        """End the calls that are overdue, and check an idle member. Return when to do so again."""
+        if any(call.streams for call in self.calls):
+            if now - self._checked_at >= CHECK_SECONDS:
+                self._give_up_streams()
+            elif now - self.heard_at >= CHECK_SECONDS and self._checked_at == math.inf:
+                # PINGs alternate with probes, because etcd closes a connection after repeated PINGs
+                # without a response in between, and because a proxy answers a PING itself.
+                (self._ping if self._may_ping else self.probe)(now)
+        due = math.inf
+        for call in self.calls:
+            if call.due <= now:
+                call.error = TimeoutError()
+                self.cancel(call)
+            else:
+                due = min(due, call.due)
+                if call.streams:
+                    checked_at = self.heard_at if self._checked_at == math.inf else self._checked_at
+                    due = min(due, checked_at + CHECK_SECONDS)
+        return due
+
+    def _give_up_streams(self) -> None:
+        """End the streams of a hung member. Other calls have timeouts of their own."""
+        log.warning(HUNG, self._endpoint, f"no response to a check within {CHECK_SECONDS:g} s")
+        self.connection.is_accepting = False
+        for call in self.calls:
+            if call.streams:
+                call.error = TimeoutError()
+                self.cancel(call)
+
+    # ---------------------------------------------------------------------------------------- I/O
+
+    def _ask(self, now: float) -> None:
+        if self._asked_at == math.inf:
+            # A lone request leaves at once. Those that follow it closely share one system call.
+            self._asked_at = now
+            self._flush()
+        else:
+            self._flush_soon()
+
+    def _flush_soon(self) -> None:
+        if self.connection.output and not self._is_flushing and not self._loop.is_closed():
+            self._is_flushing = True
+            self._loop.call_soon(self._flush)
+
+    def _flush(self) -> None:
+        self._is_flushing = False
+        if self.connection.output:
+            self._stream.write(self.connection.pop_output())
+
+    def _on_data(self, data: bytes) -> None:
+        connection, now = self.connection, self._loop.time()
+        awaited_pong = connection.awaits_pong
+        try:
+            connection.receive(data)
+        except Http2Error as error:
+            self.close(f"{self._endpoint} sent invalid HTTP/2: {error.text}")
+        # Other frames do not count, because a proxy sends them even if its member hangs.
+        if connection.changed or awaited_pong != connection.awaits_pong:
+            self.heard_at, self._asked_at, self._checked_at = now, math.inf, math.inf
+            self._is_behind = False
+            self._may_ping |= bool(connection.changed)
+        self._wake_changed(now)
+        self._flush_soon()
+        self._on_change()
+
+    def _on_lost(self, error: Exception | None) -> None:
+        self.close(reason_of(error or ConnectionResetError(), self._endpoint))
+        self._on_change()
+
+    def _wake_changed(self, now: float) -> None:
+        for call in cast("dict[TimedCall, None]", self.connection.changed):
+            call.due = now + call.limit
+            if call.is_over or (call.messages and (call.streams or call.is_open)):
+                call.wake()
+        self.connection.changed.clear()

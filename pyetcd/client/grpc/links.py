@@ -1,0 +1,128 @@
+"""Sends gRPC calls in an event loop. All calls to an endpoint share its `Link`."""
+
+import asyncio
+import math
+from collections.abc import Mapping
+from typing import Final
+
+from pyetcd.client.async_stream import AsyncStream
+from pyetcd.client.errors import Closed
+from pyetcd.client.grpc.channel import TimedCall
+from pyetcd.client.grpc.link import Link, OnlyGateway
+from pyetcd.client.grpc.methods import Rpc, answer_of, headers_of
+from pyetcd.client.grpc.transport import GrpcTransport
+from pyetcd.client.http import MAX_IDLE_SECONDS
+from pyetcd.client.messages import Messages, Received, end_of
+from pyetcd.client.pool import Pool
+from pyetcd.client.request import Answer, EndpointRequest
+from pyetcd.client.transport import FRESH_SECONDS, Address, NoAnswer
+
+# Replaces FRESH_SECONDS if there is no other endpoint, so that a probe only helps behind a balancer
+_LAST_FRESH_SECONDS: Final = 1.0
+# How often a call is sent to one endpoint if the server keeps declining it without looking at it
+_MAX_SENDS: Final = 5
+
+
+class Links(GrpcTransport[AsyncStream]):
+    """The transport of the Python clients."""
+
+    def __init__(self, pool: Pool[AsyncStream]) -> None:
+        super().__init__(pool)
+        self._links: dict[str, Link] = {}
+
+    def close(self) -> list[asyncio.Task[None]]:
+        """Fail all calls with Closed. Return the tasks that are still ending."""
+        return [task for link in self._links.values() for task in link.close()]
+
+    async def _call(
+        self,
+        endpoint: str,
+        address: Address,
+        method: Rpc,
+        request: EndpointRequest,
+        headers: Mapping[str, str],
+    ) -> Answer | None:
+        link = self._links.get(endpoint)
+        if link is None:
+            link = self._links[endpoint] = Link(self, endpoint, address)
+        fields = headers_of(method.path, link.headers, headers)
+        data = method.encode(request.fields or {})
+        limit, patience = self.pool.limits(request, headers)
+        is_careful, is_write = "Expect" in headers, not request.idempotent
+        max_silence = _LAST_FRESH_SECONDS if is_write else MAX_IDLE_SECONDS
+        max_silence = FRESH_SECONDS if is_careful else max_silence
+        sends = 0
+        while True:
+            if self.pool.is_closed:
+                raise Closed
+            call = TimedCall(fields, data, method.is_open, limit if method.answers_at_once else 0)
+            call.patience = patience or math.inf
+            call.is_urgent = request.is_urgent or sends > 0
+            call.streams = request.streams
+            call.waiter = waiter = link.loop.create_future()
+            link.submit(call, max_silence, is_write=is_write)
+            try:
+                await waiter
+            except BaseException:
+                link.withdraw(call)
+                raise
+            if call.messages and request.streams:
+                call.limit = call.due = math.inf
+                return Answer(200, b"", messages=_Messages(endpoint, method, link, call))
+            if call.messages and method.is_open and call.channel is not None:
+                # The server now ends the call, which unlike a cancellation is no error in its logs.
+                call.channel.end_requests(call)
+                break
+            if call.error is not None:
+                if isinstance(call.error, OnlyGateway):
+                    return None
+                raise self._failure(endpoint, call, is_careful and link.is_connected)
+            sends += 1
+            # Try again only if the server has declined the call, or cannot have got all of it.
+            if call.has_sent or call.http_status or sends == _MAX_SENDS:
+                break
+        return answer_of(call, method, endpoint)
+
+    def _failure(self, endpoint: str, call: TimedCall, is_silent: bool) -> Exception:
+        """Return a new exception for a call's error, which many calls may share."""
+        if isinstance(call.error, NoAnswer):
+            return NoAnswer(call.error.attempt)
+        assert call.error is not None, "the call has not failed"
+        unsent = not call.has_sent
+        return self.pool.failure(endpoint, call.error, unsent, is_silent and unsent)
+
+
+class _Messages(Messages):
+    def __init__(self, endpoint: str, method: Rpc, link: Link, call: TimedCall) -> None:
+        assert call.channel is not None, "a response to a call that was not sent"
+        self.endpoint = endpoint
+        self._method = method
+        self._link = link
+        self._call = call
+        self._channel = call.channel
+
+    @property
+    def is_hung(self) -> bool:
+        return isinstance(self._call.error, TimeoutError)
+
+    @property
+    def silent_seconds(self) -> float:
+        return self._link.loop.time() - self._channel.heard_at
+
+    async def next(self) -> Received | None:
+        call = self._call
+        if isinstance(call.error, Closed):
+            raise Closed
+        while not (call.messages or call.is_over):
+            call.waiter = waiter = self._link.loop.create_future()
+            await waiter
+            if isinstance(call.error, Closed):
+                raise Closed
+        if not call.messages:
+            return end_of(call.code, call.reason)
+        received = await Received.decode(self._method.response, call.messages[0])
+        self._channel.take(call)
+        return received
+
+    def close(self) -> None:
+        self._link.withdraw(self._call)

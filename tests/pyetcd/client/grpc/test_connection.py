@@ -1,0 +1,252 @@
+"""The client's HTTP/2, against the package h2, which rejects any violation of the protocol."""
+
+import pytest
+from h2 import events
+from h2.config import H2Configuration
+from h2.connection import H2Connection
+from h2.settings import SettingCodes
+from hypothesis import given
+from hypothesis import strategies as st
+
+from pyetcd.client.grpc.connection import NO_STATUS, STREAM_WINDOW, Call, Connection, NotHttp2
+from pyetcd.client.grpc.methods import COMMON, all_methods, common_headers, headers_of
+from pyetcd.client.transport import Address
+from pyetcd.framing import frames
+from pyetcd.framing.frames import Http2Error, frame, number
+from pyetcd.v3.messages.message import prefixed
+
+HEADERS = headers_of(b"/a/b", common_headers(Address("etcd", 2379, False, "")), {})
+GRPC = [(":status", "200"), ("content-type", "application/grpc")]
+OK = [("grpc-status", "0")]
+
+
+class Pair:
+    """A client and a server, which exchange bytes when the test calls `talk`."""
+
+    def __init__(self, **settings: int) -> None:
+        self.client = Connection()
+        self.server = H2Connection(H2Configuration(client_side=False))
+        self.server.initiate_connection()
+        self.server.update_settings({SettingCodes[name]: settings[name] for name in settings})
+        self.events: list[events.Event] = []
+        self.talk()
+
+    def talk(self, piece: int = 1 << 30) -> None:
+        while (answer := self.server.data_to_send()) or self.client.output:
+            for start in range(0, len(answer), piece):
+                self.client.receive(answer[start : start + piece])
+            self.events += self.server.receive_data(self.client.pop_output())
+
+    def start(self, request: bytes = b"", is_open: bool = False) -> tuple[Call, int]:
+        call = Call(HEADERS, request, is_open)
+        self.client.start(call)
+        self.talk()
+        return call, int.from_bytes(call.id)
+
+    def uploaded(self, stream: int) -> bytes:
+        received = (event for event in self.events if isinstance(event, events.DataReceived))
+        return b"".join(event.data for event in received if event.stream_id == stream)
+
+    def saw(self, kind: type[events.Event]) -> list[int]:
+        return [event.stream_id for event in self.events if isinstance(event, kind)]
+
+    def send(self, stream: int, data: bytes) -> int:
+        """Send as much as the client allows, and return how much that was."""
+        sent = 0
+        while size := min(len(data) - sent, self.server.local_flow_control_window(stream), 16384):
+            self.server.send_data(stream, data[sent : sent + size])
+            sent += size
+            self.talk()
+        return sent
+
+
+@given(
+    messages=st.lists(st.binary(max_size=40), max_size=4),
+    frame_size=st.integers(1, 60),
+    piece=st.integers(1, 80),
+    padding=st.none() | st.integers(0, 5),
+)
+def test_messages_arrive_however_they_are_divided(
+    messages: list[bytes], frame_size: int, piece: int, padding: int | None
+) -> None:
+    pair = Pair()
+    call, stream = pair.start(b"request")
+    assert pair.uploaded(stream) == prefixed(b"request")
+    pair.server.send_headers(stream, GRPC)
+    data = b"".join(map(prefixed, messages))
+    for start in range(0, len(data), frame_size):
+        pair.server.send_data(stream, data[start : start + frame_size], pad_length=padding)
+    pair.server.send_headers(stream, OK, end_stream=True)
+    pair.talk(piece)
+    assert ([*call.messages], call.code, pair.client.calls) == (messages, 0, {})
+
+
+def test_each_call_gets_its_own_status_while_the_header_table_changes() -> None:
+    pair = Pair()
+    for code in (3, 3, 3, 5, 3, 5, 5, 7, 3):
+        call, stream = pair.start()
+        pair.server.send_headers(stream, [*GRPC, ("grpc-status", str(code))], end_stream=True)
+        pair.talk()
+        assert call.code == code
+
+
+def test_long_error_message_spans_frames_and_is_unquoted() -> None:
+    pair = Pair()
+    call, stream = pair.start()
+    status = [("grpc-status", "3"), ("grpc-message", "%C3%BC 100%25" + "~" * 20_000)]
+    pair.server.send_headers(stream, GRPC + status, end_stream=True)
+    pair.talk()
+    assert (call.code, call.reason) == (3, "ü 100%" + "~" * 20_000)
+
+
+def test_headers_of_a_cancelled_call_still_update_the_table() -> None:
+    pair = Pair()
+    (first, one), (second, two) = pair.start(), pair.start()
+    for stream in (one, two):
+        pair.server.send_headers(stream, [*GRPC, ("grpc-status", "9")], end_stream=True)
+    pair.client.cancel(first)
+    pair.talk()
+    assert (first.code, second.code) == (NO_STATUS, 9)
+
+
+def test_uploads_wait_for_credit_and_share_it() -> None:
+    pair = Pair(INITIAL_WINDOW_SIZE=1 << 20)
+    (large, one), (small, two) = pair.start(bytes(500_000)), pair.start(b"renewal")
+    assert (large.has_sent, small.has_sent) == (False, False)
+    pair.server.increment_flow_control_window(20_000)
+    pair.talk()
+    assert (large.has_sent, small.has_sent) == (False, True)
+    pair.server.increment_flow_control_window(500_000)
+    pair.talk()
+    assert pair.uploaded(one) == prefixed(bytes(500_000))
+    assert pair.saw(events.StreamEnded) == [two, one]
+
+
+def test_new_initial_window_applies_to_calls_in_progress() -> None:
+    pair = Pair(INITIAL_WINDOW_SIZE=10, HEADER_TABLE_SIZE=0)
+    call, stream = pair.start(bytes(100))
+    assert len(pair.uploaded(stream)) == 10
+    pair.server.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 105})
+    pair.talk()
+    assert call.has_sent
+
+
+def test_slow_reader_buffers_one_window_and_holds_up_nobody() -> None:
+    pair = Pair()
+    (slow, one), (other, two) = pair.start(is_open=True), pair.start()
+    for stream in (one, two):
+        pair.server.send_headers(stream, GRPC)
+    events_ = prefixed(bytes(10_000)) * 200
+    assert pair.send(one, events_) == STREAM_WINDOW
+    # A message that is larger than the window gets through, because its reader waits for it.
+    assert pair.send(two, prefixed(bytes(2 * STREAM_WINDOW))) > 2 * STREAM_WINDOW
+    assert [*other.messages] == [bytes(2 * STREAM_WINDOW)]
+    while slow.messages:
+        pair.client.take(slow)
+    pair.talk()
+    assert pair.send(one, events_[STREAM_WINDOW:]) == STREAM_WINDOW
+
+
+def test_connection_gets_credit_for_cancelled_calls_too() -> None:
+    client = Pair().client
+    client._owed_bytes = frames.MAX_WINDOW // 2
+    client.receive(frame(frames.DATA, 0, number(1), b"x"))
+    credit = number(frames.MAX_WINDOW // 2 + 1)
+    assert client.output == [frame(frames.WINDOW_UPDATE, 0, frames.CONNECTION, credit)]
+
+
+def test_only_calls_that_the_server_disowns_count_as_unsent() -> None:
+    pair = Pair()
+    calls = [pair.start(b"write")[0] for _ in range(4)]
+    pair.server.reset_stream(1, frames.REFUSED_STREAM)
+    pair.server.reset_stream(3, frames.INTERNAL_ERROR)
+    pair.talk()
+    pair.client.receive(frame(frames.GOAWAY, 0, frames.CONNECTION, number(5) + number(0)))
+    assert not pair.client.is_accepting
+    assert [call.is_over for call in calls] == [True, True, False, True]
+    pair.client.lose("closed")
+    assert [call.has_sent for call in calls] == [False, True, True, False]
+
+
+def test_streams_are_released_however_a_call_ends() -> None:
+    pair = Pair(INITIAL_WINDOW_SIZE=10)
+    calls = [pair.start(is_open=True)[0] for _ in range(3)] + [pair.start(bytes(100))[0]]
+    pair.client.cancel(calls[0])
+    pair.client.end_requests(calls[1])
+    pair.talk()
+    for stream in (3, 5, 7):
+        pair.server.send_headers(stream, GRPC + OK, end_stream=True)
+    pair.talk()
+    assert (pair.server.open_inbound_streams, pair.client.calls) == (0, {})
+    assert pair.saw(events.StreamReset) == [1, 5, 7]
+
+
+def test_truncated_message_is_no_success() -> None:
+    pair = Pair()
+    call, stream = pair.start()
+    pair.server.send_headers(stream, GRPC)
+    pair.server.send_data(stream, prefixed(b"message")[:-1])
+    pair.server.send_headers(stream, OK, end_stream=True)
+    pair.talk()
+    assert (call.code, call.reason) == (NO_STATUS, "the response is incomplete")
+
+
+def test_error_page_is_kept_up_to_a_limit() -> None:
+    pair = Pair()
+    call, stream = pair.start()
+    pair.server.send_headers(stream, [(":status", "103")])
+    pair.server.send_headers(stream, [(":status", "502")])
+    for _ in range(3):
+        pair.server.send_data(stream, b"<" * 3000)
+    pair.talk()
+    assert (call.is_over, call.http_status, call.page) == (True, 502, b"<" * 6000)
+
+
+def test_pings_are_answered_in_both_directions() -> None:
+    pair = Pair()
+    pair.client.ping()
+    pair.server.ping(b"12345678")
+    assert pair.client.awaits_pong
+    pair.talk()
+    assert not pair.client.awaits_pong
+    assert isinstance(pair.events[-1], events.PingAckReceived)
+
+
+def test_stream_ids_are_not_reused() -> None:
+    pair = Pair()
+    pair.client._next_id = frames.MAX_WINDOW
+    assert pair.start()[1] == frames.MAX_WINDOW
+    assert not pair.client.is_accepting
+
+
+@pytest.mark.parametrize("answer", [b"HTTP/1.1 400 Bad Request\r\n", b"<!DOCTYPE", b"\x15\3\1\0\2"])
+def test_other_protocols_are_recognized(answer: bytes) -> None:
+    with pytest.raises(NotHttp2):
+        Connection().receive(answer)
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        frame(frames.DATA, 0, number(1), bytes(16385)),
+        frame(frames.DATA, 0, number(1), prefixed(bytes(16379))) * 33,
+        frame(frames.DATA, 0, number(1), b"\1\0\0\0\0"),
+        frame(frames.HEADERS, frames.END_HEADERS, number(1), b"\xff\x7f"),
+        frame(frames.HEADERS, 0, number(1), b"") + frame(frames.DATA, 0, number(1), b""),
+        frame(frames.HEADERS, 0, number(1), b"")
+        + frame(frames.CONTINUATION, 0, number(1), bytes(16384)) * 6,
+        frame(frames.CONTINUATION, 0, number(1), b""),
+        frame(frames.GOAWAY, 0, frames.CONNECTION, b""),
+        frame(frames.PUSH_PROMISE, 0, number(1), number(2)),
+    ],
+    ids=len,
+)
+def test_violations_are_errors(data: bytes) -> None:
+    pair = Pair()
+    pair.start()
+    with pytest.raises(Http2Error):
+        pair.client.receive(data)
+
+
+def test_common_methods_agree_with_the_table() -> None:
+    assert COMMON.items() <= all_methods().items()

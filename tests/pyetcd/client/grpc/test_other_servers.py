@@ -1,0 +1,159 @@
+"""The client and pyetcdctl with etcd, its gRPC proxy and nginx, in setups that people use."""
+
+import asyncio
+import shutil
+import socket
+import subprocess
+from collections.abc import Iterator
+from contextlib import AsyncExitStack, contextmanager
+from pathlib import Path
+
+import pytest
+
+from pyetcd.client import AsyncClient, Client, tls_context
+from pyetcd.client.grpc import channel
+from pyetcd.ctl.main import run
+from pyetcd.testing import Server
+from pyetcd.testing.certificates import Authority
+from scripts.harness.processes import free_port, wait_for
+from scripts.harness.real_etcd import ETCD, needs_etcd
+from tests.pyetcd.client.grpc.channels import channels_of
+
+pytestmark = [pytest.mark.slow, pytest.mark.asyncio, needs_etcd]
+
+NGINX = shutil.which("nginx") or ""
+# Debian's etcd is 3.4, whose TLS port uses another HTTP/2 server than its plain one.
+ETCD_3_4 = shutil.which("etcd") or ""
+NGINX_CONFIG = """
+daemon off; master_process off; pid nginx.pid; events {{}}
+http {{
+    access_log off; client_max_body_size 3m;
+    client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .;
+    uwsgi_temp_path .; scgi_temp_path .;
+    proxy_http_version 1.1; proxy_buffering off;
+    ssl_certificate {cert}; ssl_certificate_key {key};
+    http2_max_concurrent_streams 16; keepalive_requests 50;
+    server {{ listen 127.0.0.1:{port} ssl {protocol}; location / {{ {forward}; }} }}
+}}
+"""
+
+
+@pytest.fixture(scope="module")
+def without_gateway(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    port = free_port()
+    url = f"http://127.0.0.1:{port}"
+    command = ETCD, *etcd_flags(url), "--enable-grpc-gateway=false"
+    with listening(port, *command, directory=tmp_path_factory.mktemp("etcd")):
+        with Client(url, timeout_seconds=20) as client:
+            client.put("started", "")
+        yield url
+
+
+def etcd_flags(url: str) -> tuple[str, ...]:
+    return (
+        *(f"--listen-client-urls={url}", f"--advertise-client-urls={url}"),
+        f"--listen-peer-urls=http://127.0.0.1:{free_port()}",
+        *("--heartbeat-interval=20", "--election-timeout=200"),
+    )
+
+
+@contextmanager
+def listening(port: int, *command: object, directory: Path) -> Iterator[None]:
+    def is_open() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) == 0
+
+    with subprocess.Popen([*map(str, command)], cwd=directory) as process:
+        try:
+            wait_for(is_open, 30, "the port")
+            yield
+        finally:
+            process.kill()
+
+
+async def use(client: AsyncClient) -> None:
+    """Use more streams at once than nginx allows, and more data than any window."""
+    large = bytes(range(256)) * 5000
+    async with AsyncExitStack() as stack:
+        watches = await asyncio.gather(
+            *(stack.enter_async_context(client.watch("n", wait_seconds=20)) for _ in range(20))
+        )
+        lock = await stack.enter_async_context(client.lock("l"))
+        await client.put("large", large)
+        assert await client.get_value("large") == large
+        await client.delete("k")
+        await asyncio.gather(*(client.put("k", "v") for _ in range(150)))
+        assert (await client.get("k")).version == 150
+        assert await client.lease_renew(lock.lease) == 10
+        await client.put("n", "1")
+        assert [(await anext(watch)).kv.value for watch in watches] == [b"1"] * 20
+
+
+def check_pyetcdctl(capsys: pytest.CaptureFixture[str], *flags: str) -> None:
+    assert [run([*flags, *words]) for words in (["put", "c", "1"], ["get", "c"])] == [0, 0]
+    assert capsys.readouterr().out == "OK\nc\n1\n"
+
+
+async def test_grpc_proxy(without_gateway: str, tmp_path: Path, capsys) -> None:
+    port = free_port()
+    flags = f"--endpoints={without_gateway}", f"--listen-addr=127.0.0.1:{port}"
+    with listening(port, ETCD, "grpc-proxy", "start", *flags, directory=tmp_path):
+        async with AsyncClient(f"127.0.0.1:{port}") as client:
+            await use(client)
+        check_pyetcdctl(capsys, f"--endpoints=127.0.0.1:{port}")
+
+
+@pytest.mark.skipif(not NGINX, reason="needs nginx")
+@pytest.mark.parametrize(
+    ("protocol", "forward"), [("http2", "grpc"), ("http2", "proxy"), ("", "proxy")]
+)
+async def test_nginx(etcd: Server, tmp_path: Path, capsys, protocol: str, forward: str) -> None:
+    port, authority = free_port(), Authority(tmp_path)
+    cert, key = authority.issue("nginx")
+    target = f"grpc_pass {etcd.host}:{etcd.port}" if forward == "grpc" else f"proxy_pass {etcd.url}"
+    (tmp_path / "nginx.conf").write_text(
+        NGINX_CONFIG.format(port=port, cert=cert, key=key, protocol=protocol, forward=target)
+    )
+    with listening(port, NGINX, "-p", tmp_path, "-c", "nginx.conf", directory=tmp_path):
+        url = f"https://127.0.0.1:{port}"
+        async with AsyncClient(url, tls=tls_context(ca_file=authority.path)) as client:
+            await use(client)
+            assert client._gateway.is_multiplexed == (forward == "grpc")
+        check_pyetcdctl(capsys, f"--endpoints={url}", f"--cacert={authority.path}")
+
+
+@pytest.mark.skipif(not ETCD_3_4, reason="needs Debian's etcd")
+async def test_etcd_with_certificates_and_authentication(tmp_path: Path, capsys) -> None:
+    """The gateway of such an etcd refuses every certificate that has a common name."""
+    port, authority = free_port(), Authority(tmp_path)
+    cert, key = authority.issue("root")
+    url = f"https://127.0.0.1:{port}"
+    flags = (
+        *etcd_flags(url),
+        *(f"--cert-file={cert}", f"--key-file={key}", f"--trusted-ca-file={authority.path}"),
+        *("--client-cert-auth", "--bcrypt-cost=4"),
+    )
+    tls = tls_context(ca_file=authority.path, cert_file=cert, key_file=key)
+    with listening(port, ETCD_3_4, *flags, directory=tmp_path):
+        with Client(url, tls=tls, timeout_seconds=20) as root:
+            root.user_add("root", "secret")
+            root.role_add("root")
+            root.user_grant_role("root", "root")
+            root.auth_enable()
+        for login in ({}, {"username": "root", "password": "secret"}):
+            async with AsyncClient(url, tls=tls, **login) as client:
+                await use(client)
+        files = f"--cacert={authority.path}", f"--cert={cert}", f"--key={key}"
+        check_pyetcdctl(capsys, f"--endpoints={url}", *files)
+
+
+async def test_checks_stay_within_the_limit_on_pings(without_gateway: str) -> None:
+    """etcd closes a connection at the third PING that comes within five seconds of another."""
+    async with AsyncClient(without_gateway) as client, client.watch("idle"):
+        (idle,) = channels_of(client)
+        for _ in range(12):
+            idle.expire(idle.heard_at + channel.CHECK_SECONDS)
+            await asyncio.sleep(0.03)
+        await client.get("idle")
+        assert channels_of(client) == [idle]
+        assert idle.connection.is_accepting

@@ -1,0 +1,51 @@
+"""Everything in a client that waits for a member retries at one pace, in virtual time."""
+
+import asyncio
+from itertools import pairwise
+
+from pyetcd.client.errors import Unavailable
+from pyetcd.client.outage import Outage
+from pyetcd.sim.coordination.loop import ClientLoop
+from raft.sim import SECOND, Options, World
+
+
+def retry(tasks: int, is_down) -> tuple[list[float], list[float]]:
+    """Return the times of all attempts within a minute, and of each task's success."""
+    world = World(Options(1))
+    loop, outage = ClientLoop(world), Outage()
+    attempts, successes = [], []
+
+    async def attempt(number: int) -> None:
+        attempts.append(loop.time())
+        if is_down(number, loop.time()):
+            raise Unavailable(())
+        successes.append(loop.time())
+
+    async def start() -> None:
+        await asyncio.gather(*(outage.until_answered(lambda n=n: attempt(n)) for n in range(tasks)))
+
+    loop.create_task(start())
+    world.clock.run_until(60 * SECOND)
+    loop.shut_down()
+    return attempts, successes
+
+
+def test_delay_grows_to_a_second_and_varies() -> None:
+    attempts, _ = retry(1, lambda _, now: now < 30)
+    delays = [later - earlier for earlier, later in pairwise(attempts)]
+    assert delays[0] <= 0.11
+    assert all(0.5 <= delay <= 1.01 for delay in delays[7:])
+    assert max(delays[7:]) - min(delays[7:]) > 0.1
+
+
+def test_few_tasks_retry_until_one_succeeds_and_then_all(caplog) -> None:
+    attempts, successes = retry(100, lambda _, now: now < 10)
+    assert len(attempts) < 500
+    assert len(successes) == 100
+    assert max(successes) < 11.1
+    assert len(caplog.records) == 1
+
+
+def test_tasks_that_keep_failing_do_not_starve_another() -> None:
+    _, successes = retry(100, lambda number, now: number < 99 or now < 20)
+    assert successes[0] < 31

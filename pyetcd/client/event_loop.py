@@ -41,6 +41,11 @@ class _BackgroundLoop(asyncio.SelectorEventLoop):
         finally:
             _busy.discard(self)
 
+    def close(self) -> None:
+        # A forked child shares the parent's epoll instance, and would unregister its descriptors.
+        if self._generation == forks.generation():
+            super().close()
+
     def _wait(self, timeout: float | None = None) -> Any:
         """Wait for events.
 

@@ -21,6 +21,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
 from pyetcd.client import AsyncClient, Client, Closed, LeaseLost, tls_context, v2
+from pyetcd.client.event_loop import new_event_loop
 
 
 def connections() -> set[str]:
@@ -120,9 +121,9 @@ def busy_client(url: str, **options: object) -> None:
 
 
 def with_gevent(url: str) -> None:
-    """The loop's greenlet survives the fork, and must not continue to renew the parent's lease."""
+    """The loop's greenlet survives the fork, and must not register the parent's key again."""
     client = Client(url)
-    with client.lease(1):
+    with client.register("registered", "", ttl_seconds=1):
 
         def work() -> None:
             time.sleep(0.7)
@@ -130,7 +131,7 @@ def with_gevent(url: str) -> None:
             with client.lock("own"):
                 pass
 
-        in_child(work)
+        in_child(work, os._exit)
 
 
 def busy_loop(url: str) -> None:
@@ -150,6 +151,17 @@ def busy_loop(url: str) -> None:
     in_child(work)
     with client.lock("after"):
         pass
+
+
+def stopped_loop(url: str) -> None:
+    """The child exits without closing the client, and closes its copy of the parent's loop."""
+    client, loop = AsyncClient(url), new_event_loop()
+    loop.run_until_complete(client.put("k", "v"))
+    in_child(loop.close)
+    # Only the loop's wake-up socket can end this wait.
+    loop.run_until_complete(asyncio.to_thread(time.sleep, 0.01))
+    loop.run_until_complete(client.close())
+    loop.close()
 
 
 def asyncio_clients(url: str, **options: object) -> None:

@@ -25,6 +25,10 @@ def test_blocking_client_works_in_parent_and_child(etcd: Server, program: str) -
     run(program, etcd.url)
 
 
+def test_child_leaves_the_event_loop_of_its_parent_alone(etcd: Server) -> None:
+    run("stopped_loop", etcd.url)
+
+
 def test_child_does_not_continue_the_greenlet_of_its_parent(etcd: Server) -> None:
     pytest.importorskip("gevent")
     run("with_gevent", etcd.url)

@@ -19,8 +19,8 @@ def _print_warning(text: str) -> None:
     sys.stderr.write(f"{text}\n")
 
 
-# Without `repr`, so that no traceback shows the password.
-@dataclass(frozen=True, repr=False)
+# `repr` would show the password in tracebacks. `eq` and `frozen` would slow down pyetcdctl's start.
+@dataclass(repr=False, eq=False)
 class ConnectionSettings:
     """The settings, named after pyetcdctl's flags."""
 

@@ -38,7 +38,7 @@ class Failed(Exception):
         self.text = text
 
 
-@dataclass(frozen=True, repr=False)
+@dataclass(repr=False, eq=False)
 class Settings(ConnectionSettings):
     """The values of the global flags, with environment variables as the fallback."""
 

@@ -12,6 +12,7 @@ from pyetcd.client.errors import BadSetting
 from pyetcd.ctl.settings import Failed, Settings, with_client_folder
 
 URLS = "https://10.0.0.1:2379,https://10.0.0.2:2379"
+NO_FLAGS = Settings()
 
 
 @pytest.fixture(autouse=True)
@@ -56,7 +57,7 @@ def test_folder_supplies_what_the_flags_omit(folder: Path, endpoints: str) -> No
     ],
 )
 def test_flags_for_another_cluster_are_left_alone(given: Settings) -> None:
-    assert complete(given) == given
+    assert complete(given) is given
 
 
 @pytest.mark.parametrize("planted", [ENDPOINTS, CA, KEY, "link"])
@@ -73,7 +74,7 @@ def test_planted_files_are_ignored_until_the_user_opts_in(
     else:
         (copy / planted).write_text("https://10.0.0.9:2379")
     warnings: list[str] = []
-    assert with_client_folder(given, warnings.append) == given
+    assert with_client_folder(given, warnings.append) is given
     assert VARIABLE in warnings[0]
     monkeypatch.setenv(VARIABLE, str(copy))
     assert complete(given).key == str(copy / KEY)
@@ -82,7 +83,7 @@ def test_planted_files_are_ignored_until_the_user_opts_in(
 def test_planted_pipe_does_not_block_the_command(folder: Path) -> None:
     (folder / CA).unlink()
     os.mkfifo(folder / CA)
-    assert with_client_folder(Settings(), lambda _: None) == Settings()
+    assert with_client_folder(NO_FLAGS, lambda _: None) is NO_FLAGS
 
 
 def test_folder_cannot_mark_itself_as_trusted(
@@ -91,14 +92,14 @@ def test_folder_cannot_mark_itself_as_trusted(
     (folder.parent / "config").rename(folder / "config")
     monkeypatch.setenv("XDG_CONFIG_HOME", "config")
     monkeypatch.setenv("HOME", str(folder.parent))
-    assert with_client_folder(Settings(), lambda _: None) == Settings()
+    assert with_client_folder(NO_FLAGS, lambda _: None) is NO_FLAGS
 
 
 def test_system_wide_folder_applies_in_any_other_directory(
     folder: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(folder.parent)
-    assert complete(Settings()) == Settings()
+    assert complete(NO_FLAGS) is NO_FLAGS
     system = shutil.copytree(folder, Path(client_folder.SYSTEM_FOLDER))
     assert complete(Settings()).key == str(system / KEY)
     monkeypatch.chdir(folder)

@@ -5,6 +5,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 from typing import Final
 
+from pyetcd.client.messages import pause
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.wire import (
     Get,
@@ -14,6 +15,7 @@ from pyetcd.client.v3.wire import (
     Txn,
     TxnResult,
     counted,
+    kv_from,
     listing_from,
     revision_of,
     txn_result,
@@ -24,7 +26,15 @@ DEFAULT_PAGE_SIZE: Final = 1000
 
 async def read(gateway: GatewayClient, get: Get) -> Listing:
     answer = await gateway.call("kv/range", get.to_json()["request_range"], idempotent=True)
-    return listing_from(answer, get)
+    kvs = answer.get("kvs")
+    if not isinstance(kvs, list) or len(kvs) <= DEFAULT_PAGE_SIZE:
+        return listing_from(answer, get)
+    # Convert a long list in steps, so that watches and renewals continue.
+    converted: list[KeyValue] = []
+    for start in range(0, len(kvs), DEFAULT_PAGE_SIZE):
+        converted += map(kv_from, kvs[start : start + DEFAULT_PAGE_SIZE])
+        await pause()
+    return replace(listing_from(answer | {"kvs": []}, get), kvs=tuple(converted))
 
 
 async def execute(

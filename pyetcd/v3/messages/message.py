@@ -218,7 +218,9 @@ def _to_json(message: Message, long: list[bytes] | None) -> dict[str, object]:
         value = getattr(message, name)
         if value is default or value == default:
             continue
-        if isinstance(kind, list):
+        if kind is INT64 or kind is UINT64:  # Most fields are, so this avoids a call.
+            result[name] = str(value)
+        elif isinstance(kind, list):
             result[name] = [_value_to_json(kind[0], item, long) for item in value]
         else:
             result[name] = _value_to_json(kind, value, long)

@@ -16,6 +16,7 @@ UINT32_MASK: Final = 2**32 - 1
 # The maximum length of a packed list. This is enough because only short lists of enums are packed.
 MAX_PACKED: Final = 1000
 
+_SIGN: Final = 2**63
 _VARINT: Final = 0
 _BYTES: Final = 2
 _FIXED_SIZES: Final = {1: 8, 5: 4}
@@ -138,21 +139,12 @@ def read_varint(data: bytes, at: int) -> tuple[int, int]:
         if byte < 128:
             return number, position
         shift += 7
-    return _read_long_varint(data, at)
-
-
-def _read_long_varint(data: bytes, at: int) -> tuple[int, int]:
-    number = 0
-    for shift in range(0, 70, 7):
-        if at >= len(data):
-            raise DecodeError("the message is truncated")
-        byte = data[at]
-        at += 1
-        number |= (byte & 127) << shift
-        if byte < 128:
-            number &= UINT64_MASK
-            return (number if number < 1 << 63 else number - (1 << 64)), at
-    raise DecodeError("an integer has more than 10 bytes")
+    if position >= end:
+        raise DecodeError("the message is truncated")
+    if data[position] > 127:
+        raise DecodeError("an integer has more than 10 bytes")
+    # The tenth byte holds only the sign.
+    return (int(number) - _SIGN if data[position] & 1 else int(number)), position + 1
 
 
 def read_packed(data: bytes) -> list[int]:

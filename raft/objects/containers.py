@@ -8,14 +8,21 @@ from collections.abc import Mapping
 from typing import Any, Final, Generic
 
 from raft.errors import InvalidRequest, RaftError, TimedOut
-from raft.objects.handle import Call, Handle, S_co, V, check_number, check_string, operation
+from raft.objects.handle import (
+    Abandon,
+    Call,
+    Handle,
+    S_co,
+    V,
+    check_number,
+    check_string,
+    detach,
+    operation,
+)
 from raft.objects.state import decode
 
 # How often a blocking `take` polls this server's copy of the queue.
 _POLL_SECONDS: Final = 0.02
-# The tasks that put items back after a cancelled `take`. They are referenced here because the event
-# loop holds only weak references to tasks.
-_returning: Final[set[asyncio.Task[None]]] = set()
 
 log = logging.getLogger(__name__)
 
@@ -113,21 +120,30 @@ class Queue(Handle[S_co], Generic[V, S_co]):
         return self._change("put", json.dumps(item), timeout=timeout)
 
     @operation
-    def take(self, *, block: bool = False, timeout: float | None = None) -> Call[V | None]:
+    def take(
+        self, *, block: bool = False, timeout: float | None = None
+    ) -> tuple[Call[V | None], Abandon]:
         """Remove the first item and return it, or return None if the queue is empty.
 
         If `block` is true, wait for an item instead, and raise TimedOut if none arrives within
-        `timeout`. If the call is cancelled after removing an item, the item is put back at the end
-        of the queue.
+        `timeout`. If the call is cancelled or interrupted after removing an item, the item is put
+        back at the end of the queue.
         """
-        return self._take(block, timeout)
+        taken: list[str] = []
+
+        def put_back() -> None:
+            if taken:
+                _ = detach(self._put_back(taken.pop()))
+
+        return self._take(block, timeout, taken), put_back
 
     @operation
     def size(self, *, timeout: float | None = None) -> Call[int]:
         """Return the number of items."""
         return self._read(len, (), timeout)
 
-    async def _take(self, block: bool, timeout: float | None) -> Any:
+    async def _take(self, block: bool, timeout: float | None, taken: list[str]) -> Any:
+        """Return an item, and add its encoded form to `taken`."""
         clock = asyncio.get_running_loop().time
         deadline = clock() + (math.inf if timeout is None else timeout)
         while True:
@@ -139,7 +155,9 @@ class Queue(Handle[S_co], Generic[V, S_co]):
                 # A proposal cannot be withdrawn, so put the item back if the take succeeds.
                 attempt.add_done_callback(self._on_abandoned)
                 raise
-            if text is not None or not block:
+            if text is not None:
+                taken.append(text)
+            if taken or not block:
                 return decode(text)
             # Poll the local copy, which sees every `put`, so that waiting adds no log entries.
             while True:
@@ -153,9 +171,7 @@ class Queue(Handle[S_co], Generic[V, S_co]):
     def _on_abandoned(self, attempt: asyncio.Task[str | None]) -> None:
         if attempt.cancelled() or attempt.exception() or (text := attempt.result()) is None:
             return
-        task = asyncio.create_task(self._put_back(text))
-        _returning.add(task)
-        task.add_done_callback(_returning.discard)
+        _ = detach(self._put_back(text))
 
     async def _put_back(self, text: str) -> None:
         try:

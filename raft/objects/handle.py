@@ -38,6 +38,12 @@ _RETRY_PAUSE_SECONDS: Final = 0.1
 P = ParamSpec("P")
 T = TypeVar("T")
 Call: TypeAlias = Coroutine[Any, Any, T]
+# Cleans up after a blocking call whose caller was interrupted, and so may have missed its result.
+# It runs in the server's thread, at any stage of the call.
+Abandon: TypeAlias = Callable[[], object]
+
+# The tasks that outlive their callers. The event loop holds only weak references to tasks.
+_detached: Final[set[asyncio.Task[None]]] = set()
 
 if TYPE_CHECKING:
     # Use `typing_extensions` because `typing.TypeVar` supports defaults only from Python 3.13. The
@@ -81,8 +87,15 @@ class Handle(Generic[S_co]):
         if not isinstance(self._server.application, Objects):
             raise InvalidRequest("the application of this server must be a raft.objects.Objects")
 
-    def _call(self, call: Call[Any]) -> Any:
-        return call if self._blocking is None else self._blocking.run(call)
+    def _call(self, call: Call[Any], abandon: Abandon | None = None) -> Any:
+        if self._blocking is None:
+            return call
+        try:
+            return self._blocking.run(call)
+        except BaseException as error:
+            if abandon is not None and not isinstance(error, RaftError):
+                self._blocking._call_soon(abandon)
+            raise
 
     def _peek(self, default: Any = None) -> Any:
         """Return this server's copy of the object, which may be stale."""
@@ -143,15 +156,27 @@ class Operation(Protocol[P, T]):  # type: ignore[misc]  # T appears only in what
     def __get__(self, instance: Any, owner: Any) -> Callable[..., Any]: ...
 
 
-def operation(method: Callable[Concatenate[Any, P], Call[T]]) -> Operation[P, T]:
+def operation(
+    method: Callable[Concatenate[Any, P], Call[T] | tuple[Call[T], Abandon]],
+) -> Operation[P, T]:
     """Decorate a method so that it validates its timeout, and blocks on a `BlockingServer`."""
 
     @functools.wraps(method)
     def call(self: Handle[Any], /, *arguments: P.args, **keywords: P.kwargs) -> Any:
         check_timeout(keywords.get("timeout"))
-        return self._call(method(self, *arguments, **keywords))
+        prepared = method(self, *arguments, **keywords)
+        work, abandon = prepared if isinstance(prepared, tuple) else (prepared, None)
+        return self._call(work, abandon)
 
     return cast("Operation[P, T]", call)
+
+
+def detach(work: Call[None]) -> asyncio.Task[None]:
+    """Run `work` in a task that continues even if its caller is cancelled."""
+    task = asyncio.create_task(work)
+    _detached.add(task)
+    task.add_done_callback(_detached.discard)
+    return task
 
 
 def check_timeout(timeout: object) -> None:

@@ -11,10 +11,20 @@ import json
 import math
 import secrets
 import time
+from functools import partial
 from typing import Final
 
 from raft.errors import InvalidRequest, OutcomeUnknown, ProposalDropped, RaftError, TimedOut
-from raft.objects.handle import Call, Handle, S_co, check_number, check_timeout, operation
+from raft.objects.handle import (
+    Abandon,
+    Call,
+    Handle,
+    S_co,
+    check_number,
+    check_timeout,
+    detach,
+    operation,
+)
 from raft.objects.state import decode
 
 # The name of an internal queue that records each recovery's index and token offset.
@@ -64,8 +74,7 @@ class Lock(Handle[S_co]):
         # The event loop's clock, and the time on that clock at which the lease may expire.
         self._clock = time.monotonic
         self._until = -math.inf
-        # The task that renews the lock, or releases it after a failed call.
-        self._task: asyncio.Task[None] | None = None
+        self._renewing: asyncio.Task[None] | None = None
 
     @property
     def is_held(self) -> bool:
@@ -76,24 +85,25 @@ class Lock(Handle[S_co]):
         return self._clock() < self._until
 
     @operation
-    def acquire(self, timeout: float | None = None) -> Call[int]:
+    def acquire(self, timeout: float | None = None) -> tuple[Call[int], Abandon]:
         """Wait for the lock, and return the fencing token.
 
         Raises TimedOut if `timeout` elapses while the lock is taken or there is no quorum.
         """
         check_timeout(timeout)
-        return self._acquire(timeout)
+        owner = secrets.token_hex(8)
+        return self._acquire(owner, timeout), partial(self._give_up, owner)
 
     @operation
-    def release(self, *, timeout: float | None = None) -> Call[None]:
+    def release(self, *, timeout: float | None = None) -> tuple[Call[None], Abandon]:
         """Release the lock. Raises TimedOut if it may already have expired.
 
         Without quorum, this returns after `timeout`, and the lock expires later.
         """
-        return self._release(timeout)
+        return self._release(timeout), partial(self._give_up, self._owner)
 
     async def __aenter__(self) -> int:
-        return await self._acquire(None)
+        return await self._acquire(secrets.token_hex(8), None)
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         await self._release(None, quietly=kind is not None)
@@ -101,28 +111,35 @@ class Lock(Handle[S_co]):
     def __enter__(self) -> int:
         if self._blocking is None:
             raise InvalidRequest("with a raft.Server, use `async with` to acquire a lock")
-        return self._blocking.run(self._acquire(None))
+        return self.acquire()  # type: ignore[no-any-return]  # `cast` could be interrupted.
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        self._call(self._release(None, quietly=kind is not None))
+        owner = self._owner
+        try:
+            self._call(self._release(None, quietly=kind is not None))
+        except BaseException:
+            # An interrupt may have kept the release from starting.
+            if self._blocking is not None:
+                self._blocking._call_soon(partial(self._give_up, owner))
+            raise
 
-    async def _acquire(self, timeout: float | None) -> int:
+    async def _acquire(self, owner: str, timeout: float | None) -> int:
         if self._owner:
             raise InvalidRequest(
                 f"this Lock is in use: create another Lock(server, {self._name!r})"
             )
-        self._owner = secrets.token_hex(8)
+        self._owner = owner
         self._clock = asyncio.get_running_loop().time
         try:
             token = await self._wait_for_token(None if timeout is None else self._clock() + timeout)
         except BaseException as error:
             # Unlock, because the `lock` command may take effect despite an error or cancellation.
-            self._task = asyncio.create_task(self._unlock(self._give_up(), None))
+            self._give_up(owner)
             if timeout is not None and isinstance(error, ProposalDropped | OutcomeUnknown):
                 kind = _NoQuorum if isinstance(error, ProposalDropped) else _NoAnswer
                 raise kind(f"the lock {self._name!r} was not acquired in time: {error}") from error
             raise
-        self._task = asyncio.create_task(self._renew())
+        self._renewing = asyncio.create_task(self._renew())
         return token
 
     async def _wait_for_token(self, deadline: float | None) -> int:
@@ -185,9 +202,8 @@ class Lock(Handle[S_co]):
                 f"cannot release the lock {self._name!r}: this object does not hold it"
             )
         was_held = self.is_held
-        if self._task is not None:
-            self._task.cancel()
-        await self._unlock(self._give_up(), timeout)
+        if unlocking := self._give_up(self._owner, timeout):
+            await asyncio.shield(unlocking)
         if not was_held and not quietly:
             raise TimedOut(
                 f"the lock {self._name!r} expired before its owner released it, because it could"
@@ -195,10 +211,14 @@ class Lock(Handle[S_co]):
                 " since then"
             )
 
-    def _give_up(self) -> str:
-        """Reset the local lock state, and return the previous owner ID."""
-        owner, self._owner, self._until = self._owner, "", -math.inf
-        return owner
+    def _give_up(self, owner: str, timeout: float | None = None) -> asyncio.Task[None] | None:
+        """Stop holding or waiting as `owner`, and start to unlock, unless that has been done."""
+        if not owner or owner != self._owner:
+            return None
+        self._owner, self._until = "", -math.inf
+        if self._renewing is not None:
+            self._renewing.cancel()
+        return detach(self._unlock(owner, timeout))
 
     async def _unlock(self, owner: str, timeout: float | None) -> None:
         try:

@@ -4,10 +4,12 @@ import asyncio
 import os
 import threading
 from collections.abc import Callable, Coroutine
-from concurrent.futures import CancelledError, Future
+from concurrent.futures import Future
+from contextlib import suppress
 from typing import Any, Generic, Self, TypeVar
 
 from raft.errors import InvalidRequest, Stopped
+from raft.runtime.pending_call import PendingCall
 from raft.runtime.server import Server
 
 R = TypeVar("R")
@@ -96,24 +98,27 @@ class BlockingServer(Generic[R]):
             raise InvalidRequest(
                 f"{call!r} is not a coroutine: only `async` methods of raft.Server need `run`"
             )
+        pending = None
         try:
-            future = self._begin(call)
+            self._check()
+            with self._lock:
+                if self._thread is None or self._loop is None:
+                    raise Stopped("the server is not running: call `start`, or use `with`")
+                pending = PendingCall(call)
+                self._loop.call_soon_threadsafe(pending.start)
+            return pending.result()
         except BaseException:
-            call.close()
+            if pending is None:
+                call.close()
+            else:
+                self._call_soon(pending.cancel)
             raise
-        try:
-            return future.result()
-        except CancelledError:
-            raise Stopped("the server was stopped") from None
-        finally:
-            future.cancel()
 
-    def _begin(self, call: Coroutine[Any, Any, T]) -> Future[T]:
-        self._check()
-        with self._lock:
-            if self._thread is None or self._loop is None:
-                raise Stopped("the server is not running: call `start`, or use `with`")
-            return asyncio.run_coroutine_threadsafe(call, self._loop)
+    def _call_soon(self, callback: Callable[[], object]) -> None:
+        """Call a function in the server's thread, unless that has exited. This does not wait."""
+        if self._loop is not None and not self._is_forked():
+            with suppress(RuntimeError):  # The loop is closed.
+                self._loop.call_soon_threadsafe(callback)
 
     def _is_forked(self) -> bool:
         return self._thread is not None and self._process != os.getpid()

@@ -6,6 +6,7 @@ the caller continues, and the cleanup is retried until it succeeds or the client
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from http import HTTPStatus
 from typing import Final, TypeVar
 
@@ -20,6 +21,8 @@ _LAST_RETRY_SECONDS: Final = 10.0
 _RETRY_GROWTH: Final = 1.1
 # The least time for which a caller should wait. It is enough for a member that works.
 MIN_WAIT_SECONDS: Final = 1.0
+# How long a cleanup may delay a caller that has given up, for example at its deadline
+_BRIEF_SECONDS: Final = 1.5
 
 
 class Cleanup:
@@ -43,6 +46,12 @@ class Cleanup:
     async def wait(self) -> None:
         """Wait until the cleanup has finished, has failed on every endpoint, or is overdue."""
         await self._settled.wait()
+
+    async def wait_briefly(self) -> None:
+        """Like `wait`, but only for as long as a member that works would need."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(_BRIEF_SECONDS):
+                await self.wait()
 
     async def send(self, request: Callable[[bool], Awaitable[T]]) -> T:
         """Call `request(is_retry)` until a member executes or rejects it, and return its result.

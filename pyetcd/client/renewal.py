@@ -51,11 +51,16 @@ class Renewal:
         self.origin = Origin()
 
     @property
+    def expires_at(self) -> float:
+        """The time of the expiry, on the monotonic clock."""
+        return self._renewed_at + self._ttl_seconds
+
+    @property
     def seconds_left(self) -> float:
         """The time until the expiry, or 0 after that and in a forked child. Thread-safe."""
         if self.origin.is_inherited:
             return 0
-        return max(self._renewed_at + self._ttl_seconds - time.monotonic(), 0)
+        return max(self.expires_at - time.monotonic(), 0)
 
     def start(self, asked_at: float, ttl_seconds: float) -> None:
         """Record a TTL that was granted to a request sent at `asked_at`, on the monotonic clock."""
@@ -64,6 +69,18 @@ class Renewal:
     def stop(self) -> None:
         """Count the TTL as expired from now on."""
         self._ttl_seconds = 0.0
+
+    async def make_fresh(self, renewals: "Renewals", renew: Renew) -> None:
+        """Renew now if the first request took half of the TTL, as it can in a failover.
+
+        This may revive an expired TTL, so call it only before anything relies on it.
+        """
+        if self.seconds_left < self._ttl_seconds / 2:
+            with renewals.race(renew) as race:
+                await asyncio.wait([race.winner], timeout=self._ttl_seconds)
+            if race.winner.done():
+                asked_at, ttl_seconds, _ = race.winner.result()
+                self.start(asked_at, ttl_seconds)
 
     async def run(self, renewals: "Renewals", renew: Renew) -> None:
         """Renew periodically, and return once the TTL has expired here or on the server."""

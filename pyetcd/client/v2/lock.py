@@ -102,7 +102,7 @@ class Lock:
             self.token = await candidate.enqueue()
             await candidate.wait_first()
         except BaseException:
-            await candidate.withdraw().wait()
+            await candidate.withdraw().wait_briefly()
             raise
 
     async def release(self) -> None:
@@ -158,6 +158,7 @@ class _Candidate:
         """Wait for the key, start keeping it alive, and return its index."""
         await asyncio.wait([self._creation])
         self._token = self._creation.result().created_index
+        await self._renewal.make_fresh(self._client._background.renewals, self._refresh)
         self._keeper = self._client._background.start(self._keep())
         self._keeper.add_done_callback(self._on_lost)
         return self._token

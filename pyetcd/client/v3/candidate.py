@@ -9,7 +9,6 @@ Every candidate has a key of its own, so a delayed request of one can never affe
 
 import asyncio
 import secrets
-from collections.abc import Sequence
 from contextlib import closing, nullcontext, suppress
 from typing import Final
 
@@ -20,6 +19,7 @@ from pyetcd.client.v3.admission import Admission
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.kv import execute
 from pyetcd.client.v3.lease import NOT_FOUND, Lease
+from pyetcd.client.v3.queue_view import WATCH_RETRY_SECONDS, wait_for_slot
 from pyetcd.client.v3.tenure import LeaseLost, Tenure, running
 from pyetcd.client.v3.watch_connection import Compacted, WatchConnection
 from pyetcd.client.v3.wire import (
@@ -32,7 +32,6 @@ from pyetcd.client.v3.wire import (
     TxnResult,
     encoded,
     integer_of,
-    range_request,
 )
 
 # Marks a holder's watch on its own key, so that the test fixtures can tell it from the program's
@@ -66,18 +65,25 @@ class Candidate:
         # The create revision of the key, or 0 until it is known
         self.token = 0
         self.tenure = Tenure()
+        self.is_admitted = False
         self._creation: asyncio.Task[None] | None = None
-        self._is_admitted = False
+        # The keys that were in the way at the last read of the queue, and that read's revision
+        self._blockers: list[KeyValue] = []
+        self._revision = 0
         self._was_lost = False
         # Whether a request that creates the key may still be on its way
         self._is_in_doubt = False
 
-    async def join(self, value: str | bytes) -> None:
-        """Create the key. Raises LeaseLost if the lease no longer exists."""
+    async def join(self, value: str | bytes, *, retries: bool) -> None:
+        """Create the key, and read the queue. Raises LeaseLost if the lease no longer exists.
+
+        If `retries` is true, the read is repeated until a member responds.
+        """
         # Cancelling the caller must not abandon the request, or the cleanup could overtake it.
         self._creation = asyncio.create_task(self._create(value))
         await asyncio.wait([self._creation])
         self._creation.result()
+        await (self._gateway.until_answered(self._read_queue) if retries else self._read_queue())
 
     async def _create(self, value: str | bytes) -> None:
         txn = Txn([created_at(self.key, 0)], [Put(self.key, value, self._lease)], [Get(self.key)])
@@ -97,24 +103,17 @@ class Candidate:
         existing = next(iter(result.found), None)
         self.token = result.revision if existing is None else existing.create_revision
 
-    async def wait(self, *, can_wait: bool) -> None:
-        """Wait until the candidate is admitted. Raises LeaseLost if it loses its place.
-
-        If `can_wait` is false, raises TimeoutError instead of waiting for another candidate.
-        """
-        while True:
-            # Read the others in the transaction that checks our key, because our place in the queue
-            # is only valid while the key exists.
-            result = await self._read([], self._admission.reads(self._name, self.token))
-            if not result.succeeded or not self._lease.is_held:
-                raise LeaseLost(self._lease.id)
-            blockers = self._admission.blockers(result)
-            if not blockers:
-                self._is_admitted = True
-                return
-            if not can_wait:
-                raise TimeoutError
-            await self._wait_for_deletion(blockers, result.revision)
+    async def wait(self) -> None:
+        """Wait until the candidate is admitted. Raises LeaseLost if it loses its place."""
+        limit = self._admission.limit
+        while not self.is_admitted:
+            if limit == 1:
+                # Watching only the nearest key in the way makes a release wake only one waiter.
+                await self._wait_for_deletion(self._blockers[0], self._revision)
+            else:
+                own = KeyValue(self.key, create_revision=self.token)
+                await wait_for_slot(self._gateway, self._name, limit, own, self._check_seconds)
+            await self._gateway.until_answered(self._read_queue)
 
     async def guard(self) -> None:
         """End the tenure when the key is deleted."""
@@ -122,11 +121,11 @@ class Candidate:
         while True:
             await asyncio.sleep(_UNWATCHED_SECONDS)
             try:
-                result = await self._read([])
+                result = await self._check()
                 if not result.succeeded:
                     self.tenure.end()
                     return
-                await self._wait_for_deletion([own], result.revision)
+                await self._wait_for_deletion(own, result.revision)
             except ClientError:
                 # The user may no longer read the key, or a proxy does not allow watches.
                 await asyncio.sleep(self._check_seconds)
@@ -136,50 +135,60 @@ class Candidate:
         self._was_lost = self.tenure.is_over
         # End the tenure first, because the next holder may start before our response arrives.
         self.tenure.end()
-        had_lease = await self._lease._clean_up(self._remove, ends_lease=self._owns_lease)
+        had_lease = await self._lease._clean_up(
+            self._remove, ends_lease=self._owns_lease, is_urgent=not self.is_admitted
+        )
         return had_lease and not self._was_lost
 
     @property
     def _check_seconds(self) -> float:
         return self._lease.ttl_seconds / RENEWALS_PER_TTL
 
-    async def _read(self, conditions: Sequence[Compare], reads: Sequence[Get] = ()) -> TxnResult:
-        """Execute `reads` if our key exists and `conditions` hold. Retries through outages."""
-        txn = Txn([created_at(self.key, self.token), *conditions], reads)
+    async def _read_queue(self) -> None:
+        # Read the others in the transaction that checks our key, because our place in the queue is
+        # only valid while the key exists.
+        reads = self._admission.reads(self._name, self.token)
+        result = await execute(self._gateway, Txn([created_at(self.key, self.token)], reads))
+        if not result.succeeded or not self._lease.is_held:
+            raise LeaseLost(self._lease.id)
+        self._blockers, self._revision = self._admission.blockers(result), result.revision
+        self.is_admitted = not self._blockers
+
+    async def _check(self, *conditions: Compare) -> TxnResult:
+        """Test whether our key exists and `conditions` hold. Retries through outages."""
+        txn = Txn([created_at(self.key, self.token), *conditions], [])
         return await self._gateway.until_answered(lambda: execute(self._gateway, txn))
 
-    async def _wait_for_deletion(self, kvs: Sequence[KeyValue], revision: int) -> None:
-        """Return when our key or one of `kvs` may have been deleted after `revision`."""
-        # A watch takes ten seconds to leave a hung member, and may not cover our key, so poll too.
-        oldest = [created_at(kvs[0].key, kvs[0].create_revision)]
+    async def _wait_for_deletion(self, kv: KeyValue, revision: int) -> None:
+        """Return when our key or `kv` may have been deleted after `revision`."""
 
+        # A watch takes ten seconds to leave a hung member, and may not cover our key, so poll too.
         async def poll() -> None:
             while True:
                 await asyncio.sleep(self._check_seconds)
                 async with self._gateway.background.key_checks:
-                    if not (await self._read(oldest)).succeeded:
+                    if not (await self._check(created_at(kv.key, kv.create_revision))).succeeded:
                         return
 
-        keys = {kv.key for kv in kvs}
-        with running(self._watch(keys, revision)) as watching, running(poll()) as polling:
+        with running(self._watch(kv.key, revision)) as watching, running(poll()) as polling:
             done, _ = await asyncio.wait([watching, polling], return_when=asyncio.FIRST_COMPLETED)
             for task in done:
                 task.result()
 
-    async def _watch(self, keys: set[str], revision: int) -> None:
-        # With a single key, a release wakes only the next waiter.
-        key_range = {"key": encoded(*keys)} if len(keys) == 1 else range_request(f"{self._name}/")
-        watch_id = OWN_KEY_WATCH_ID if self._is_admitted else 0
+    async def _watch(self, key: str, revision: int) -> None:
+        key_range = {"key": encoded(key)}
+        watch_id = OWN_KEY_WATCH_ID if self.is_admitted else 0
         connection = WatchConnection(self._gateway, key_range, after=revision, watch_id=watch_id)
-        async with self._gateway.background.holder_watches if self._is_admitted else nullcontext():
-            with closing(connection), suppress(Compacted, Unavailable):
-                await connection.open()
-                deleted: set[str] = set()
-                while not deleted & keys:
-                    events = (await connection.next()).events
-                    deleted = {event.kv.key for event in events if event.is_deletion}
-                    if self.key in deleted:
+        async with self._gateway.background.holder_watches if self.is_admitted else nullcontext():
+            try:
+                with closing(connection), suppress(Compacted):
+                    await connection.open()
+                    while not any(event.is_deletion for event in (await connection.next()).events):
+                        pass
+                    if key == self.key:
                         self.tenure.end()
+            except Unavailable:
+                await asyncio.sleep(WATCH_RETRY_SECONDS)
 
     async def _remove(self, cleanup: Cleanup) -> None:
         """Delete the key and, if it is ours, the lease."""
@@ -194,7 +203,7 @@ class Candidate:
             await cleanup.send(self._delete)
             return
         # Revoking is not enough for a holder, whose `put` may have detached the key from the lease.
-        if self._is_admitted:
+        if self.is_admitted:
             with suppress(Refused):
                 await cleanup.send(self._delete)
         await self._lease._send_revocation(cleanup)

@@ -93,16 +93,24 @@ class Lease:
         """
         return await self._clean_up(self._send_revocation, ends_lease=True)
 
+    async def _make_fresh(self) -> None:
+        renewals = self._gateway.background.renewals
+        await self._renewal.make_fresh(renewals, partial(keep_alive, self._gateway, self.id))
+
     def _end(self) -> None:
         self._renewal.stop()
         self._tenure.end()
 
     async def _clean_up(
-        self, work: Callable[[Cleanup], Awaitable[object]], *, ends_lease: bool
+        self,
+        work: Callable[[Cleanup], Awaitable[object]],
+        *,
+        ends_lease: bool,
+        is_urgent: bool = False,
     ) -> bool:
         """Start a cleanup of the lease or of one of its keys, and wait for it within reason.
 
-        Returns False if the lease turns out to have been lost.
+        If `is_urgent` is true, the wait is brief. Returns False if the lease has been lost.
         """
         if self._renewal.origin.is_inherited:
             return False
@@ -120,7 +128,8 @@ class Lease:
             elif was_held:
                 log.warning("a lock on lease %x has not been released: %s", self.id, error)
 
-        await self._gateway.background.cleanups.start(work, wait_seconds, report).wait()
+        cleanup = self._gateway.background.cleanups.start(work, wait_seconds, report)
+        await (cleanup.wait_briefly() if is_urgent else cleanup.wait())
         return was_held and not self._was_missing
 
     async def _send_revocation(self, cleanup: Cleanup) -> None:
@@ -152,12 +161,30 @@ async def keep_alive(
     return integer_of(result, "TTL")
 
 
+async def create(gateway: GatewayClient, ttl_seconds: int) -> Lease:
+    """Grant a lease, and return it with at least half of its TTL left if the cluster allows."""
+    lease = await _grant_fresh(gateway, ttl_seconds)
+    if not lease.is_held:  # It has expired while the response to its grant was delayed.
+        lease = await _grant_fresh(gateway, ttl_seconds)
+    if not lease.is_held:
+        raise LeaseLost(lease.id)
+    return lease
+
+
+async def _grant_fresh(gateway: GatewayClient, ttl_seconds: int) -> Lease:
+    lease = Lease(gateway, ttl_seconds)
+    await lease.grant()
+    await lease._make_fresh()
+    return lease
+
+
 async def adopt(gateway: GatewayClient, lease_id: int) -> Lease:
     """Renew an existing lease, and return a `Lease` for it. Raises LeaseLost if it is gone."""
     asked_at = time.monotonic()
     lease = Lease(gateway, await keep_alive(gateway, lease_id))
     lease.id = lease_id
     lease._renewal.start(asked_at, lease.ttl_seconds)
+    await lease._make_fresh()
     if not lease.is_held:
         error = LeaseLost(lease_id)
         error.add_note(f"no lease has the ID {lease_id}; to set a TTL, pass ttl_seconds instead")
@@ -183,8 +210,7 @@ async def hold(gateway: GatewayClient, ttl_seconds: int) -> AsyncIterator[Lease]
 
     If the lease is lost, the block is cancelled and LeaseLost is raised.
     """
-    lease = Lease(gateway, ttl_seconds)
-    await lease.grant()
+    lease = await create(gateway, ttl_seconds)
     with kept_alive(lease):
         try:
             with lease._tenure.interrupting(lease.id):

@@ -11,8 +11,9 @@ from pyetcd.client.endpoints import check_wait, warn
 from pyetcd.client.v3.admission import Admission
 from pyetcd.client.v3.block import async_block
 from pyetcd.client.v3.candidate import Candidate, created_at
+from pyetcd.client.v3.deadline import Deadline
 from pyetcd.client.v3.gateway import GatewayClient
-from pyetcd.client.v3.lease import Lease, adopt, kept_alive
+from pyetcd.client.v3.lease import Lease, adopt, create, kept_alive
 from pyetcd.client.v3.tenure import LeaseLost, Tenure, running
 from pyetcd.client.v3.wire import Compare, id_of
 
@@ -68,24 +69,21 @@ async def acquire(
 ) -> AsyncIterator[Lock]:
     """Hold a lock for the duration of an `async with` block, as `AsyncClient.lock` describes."""
     check_name(name)
-    wait_seconds = check_wait(wait_seconds)
+    deadline = Deadline(check_wait(wait_seconds), admission.noun, name)
     if value is None:
         value = f"{socket.gethostname()}:{os.getpid()}"
-    used = await _lease_for(gateway, lease, ttl_seconds)
+    async with deadline.responding():
+        used = await _lease_for(gateway, lease, ttl_seconds)
     candidate = Candidate(gateway, name, admission, used, owns_lease=lease is None)
     with nullcontext() if used is lease else kept_alive(used):
         tenure = candidate.tenure
         try:
             with used._tenure.on_end(tenure.end), tenure.interrupting(used.id):
-                try:
-                    # `wait_seconds=0` means "try once", but a timeout of 0 would cancel that.
-                    async with asyncio.timeout(wait_seconds or None):
-                        await candidate.join(value)
-                        await candidate.wait(can_wait=wait_seconds != 0)
-                except TimeoutError:
-                    text = f"did not get the {admission.noun} {name} within {wait_seconds} s"
-                    owner = f"the value of the oldest key below {name}/ names the owner"
-                    raise TimeoutError(f"{text}; {owner}") from None
+                async with deadline.responding():
+                    await candidate.join(value, retries=not deadline.is_single_try)
+                if not candidate.is_admitted:
+                    async with deadline.waiting():
+                        await candidate.wait()
                 with running(candidate.guard()):
                     yield Lock(candidate.key, candidate.token, used, _tenure=tenure)
         finally:
@@ -96,14 +94,19 @@ async def acquire(
 
 async def _lease_for(gateway: GatewayClient, lease: Lease | int | None, ttl_seconds: int) -> Lease:
     """Return the lease for a lock. Unless that is `lease` itself, the lock must keep it alive."""
-    if lease is None:
-        lease = Lease(gateway, ttl_seconds)
-        await lease.grant()
-    elif not isinstance(lease, Lease) or lease._gateway.background is not gateway.background:
-        lease = await adopt(gateway, id_of(lease))
-    elif not lease.is_held:
-        raise LeaseLost(lease.id)
-    return lease
+    if isinstance(lease, Lease) and lease._gateway.background is gateway.background:
+        if not lease.is_held:
+            raise LeaseLost(lease.id)
+        return lease
+    request = asyncio.create_task(
+        create(gateway, ttl_seconds) if lease is None else adopt(gateway, id_of(lease))
+    )
+    try:
+        return await asyncio.shield(request)
+    except asyncio.CancelledError:
+        # Let the request fail over, or a caller with a short deadline would stay on a hung member.
+        gateway.background.cleanups.start(lambda _: request, 0)
+        raise
 
 
 async def wait_lost(gateway: GatewayClient, held: Lock | Lease, wait_seconds: float | None) -> bool:

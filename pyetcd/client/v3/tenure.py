@@ -55,13 +55,17 @@ class Tenure:
         assert task is not None, "no task"
         cancellations = task.cancelling()
         try:
-            with self.on_end(task.cancel):
-                yield
-        except BaseException as error:
-            is_canceled = isinstance(error, asyncio.CancelledError)
+            try:
+                with self.on_end(task.cancel):
+                    yield
+            finally:
+                # A block that catches the cancellation may or may not have withdrawn it.
+                if self.is_over and task.cancelling() > cancellations:
+                    task.uncancel()
+        except asyncio.CancelledError:
             # Raise LeaseLost only if the loss alone cancelled the task, so that other cancellations
             # still propagate. `asyncio.timeout` makes the same check.
-            if self.is_over and task.uncancel() <= cancellations and is_canceled:
+            if self.is_over and task.cancelling() <= cancellations:
                 raise LeaseLost(lease_id) from None
             raise
 

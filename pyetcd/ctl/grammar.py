@@ -239,7 +239,7 @@ def whole_seconds(*names: str, text: str, default: int = 0) -> Callable[[Any], A
     )
 
 
-def duration(*names: str, text: str, default: str) -> Callable[[Any], Any]:
+def duration(*names: str, text: str, default: str | None) -> Callable[[Any], Any]:
     """Add a flag that takes a duration such as 500ms or 1m30s and converts it to seconds."""
     return click.option(
         *names, default=default, callback=_to_seconds, metavar="DURATION", help=text
@@ -384,7 +384,9 @@ def _to_number(
     raise _not_parsed(param, text, f'strconv.ParseInt: parsing "{text}": invalid syntax', hint)
 
 
-def _to_seconds(_ctx: click.Context, param: click.Parameter, text: str) -> float:
+def _to_seconds(_ctx: click.Context, param: click.Parameter, text: str | None) -> float | None:
+    if text is None:
+        return None
     seconds = parse_duration(text)
     if seconds is None or seconds < 0:
         problem = "missing unit in" if re.fullmatch(r"[-+]?[\d.]+", text) else "invalid"

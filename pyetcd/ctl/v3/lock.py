@@ -6,17 +6,21 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from typing import Final
 
 import click
 
+from pyetcd.client.errors import NO_QUORUM
 from pyetcd.client.v3.admission import EXCLUSIVE
+from pyetcd.client.v3.deadline import Unanswered
 from pyetcd.client.v3.lease import LeaseLost
 from pyetcd.client.v3.lock import Lock, acquire
-from pyetcd.ctl.grammar import GoCommand, arguments, raw_arguments, switch, whole_seconds
+from pyetcd.ctl.grammar import GoCommand, arguments, duration, raw_arguments, switch, whole_seconds
 from pyetcd.ctl.settings import Settings, pass_settings
 from pyetcd.ctl.v3.arguments import encoded
 from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, receive, with_cluster
+from pyetcd.ctl.v3.once import run_once
 from pyetcd.ctl.v3.output import show_keys
 from pyetcd.ctl.v3.program import describe_end, run_program
 from pyetcd.ctl.v3.supervision import run_supervised
@@ -26,6 +30,8 @@ from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
 _TTL_SECONDS: Final = 60
 # etcdctl's exit code when the program was killed by a signal
 _SIGNALED: Final = 255
+# The exit code when --wait has run out. It is EX_TEMPFAIL, which few programs return themselves.
+_TAKEN: Final = 75
 
 
 @click.command("lock", cls=GoCommand)
@@ -33,15 +39,32 @@ _SIGNALED: Final = 255
     "--ttl", default=_TTL_SECONDS, text="seconds until the lock expires if its holder crashes"
 )
 @switch("--kill-on-loss", text="terminate the program and its children if the lock is lost")
+@duration(
+    "--wait",
+    default=None,
+    text="give up if the lock is still taken after this time, such as 0s or 5m",
+)
+@click.option(
+    "--once-for",
+    metavar="PERIOD",
+    help='skip the program if it has succeeded for this period, such as "$(date -I)"',
+)
 @raw_arguments("<name> [program args...]")
 @pass_settings
-def lock(settings: Settings, args: tuple[str, ...], ttl: int, kill_on_loss: bool) -> None:
+def lock(
+    settings: Settings,
+    args: tuple[str, ...],
+    ttl: int,
+    kill_on_loss: bool,
+    wait: float | None,
+    once_for: str | None,
+) -> None:
     """Acquire a lock, and hold it until interrupted or while a program runs.
 
     The program's environment contains ETCD_LOCK_KEY and ETCD_LOCK_REV. Even after a signal, the
     lock is held until the program exits. This command returns the program's exit code, or 1 if the
     program succeeded but the lock was lost or could not be released. If the lock is lost, the
-    program keeps running unless you pass --kill-on-loss.
+    program keeps running unless you pass --kill-on-loss. If --wait runs out, the exit code is 75.
     """
     if not args:
         raise bad_arguments("lock takes a lock name argument and an optional command to execute")
@@ -51,6 +74,10 @@ def lock(settings: Settings, args: tuple[str, ...], ttl: int, kill_on_loss: bool
     name, *program = args
     if kill_on_loss and not program:
         raise bad_arguments("--kill-on-loss requires a program; add -- PROGRAM")
+    if once_for is not None and not program:
+        raise bad_arguments("--once-for requires a program; add -- PROGRAM")
+    if once_for is not None and not once_for.strip():
+        raise bad_arguments("--once-for is empty", 'name the period, as in --once-for="$(date -I)"')
     if kill_on_loss and sys.platform == "win32":
         raise bad_arguments("--kill-on-loss is not supported on Windows")
 
@@ -58,14 +85,20 @@ def lock(settings: Settings, args: tuple[str, ...], ttl: int, kill_on_loss: bool
         variables = {"ETCD_LOCK_KEY": lock.key, "ETCD_LOCK_REV": str(lock.token)}
         try:
             if kill_on_loss:
-                return await run_supervised(program, variables, _signals())
+                return await run_supervised(program, variables, lock, _signals())
             return await _run(program, variables, lock)
         except (OSError, ValueError) as error:
             raise failure(error) from error
 
-    _with_signals(
-        settings, lambda cluster: _own(cluster, name, None, ttl, run if program else None)
-    )
+    async def act(cluster: ClusterClient) -> None:
+        async def run_if_due(lock: Lock) -> int:
+            if once_for is None:
+                return await run(lock)
+            return await run_once(cluster.gateway, name, once_for, lock, partial(run, lock))
+
+        await _own(cluster, name, None, ttl, run_if_due if program else None, wait)
+
+    _with_signals(settings, act)
 
 
 @click.command("elect", cls=GoCommand)
@@ -103,6 +136,7 @@ async def _own(
     value: str | None,
     ttl: int,
     run: Callable[[Lock], Awaitable[int]] | None = None,
+    wait_seconds: float | None = None,
 ) -> None:
     """Acquire a lock or leadership, and hold it until a signal arrives or `run` finishes.
 
@@ -113,7 +147,14 @@ async def _own(
     # The message to print if the lock's key or lease disappears
     loss = f"{name} was not acquired"
     try:
-        async with acquire(cluster.gateway, name, EXCLUSIVE, value=value, ttl_seconds=ttl) as lock:
+        async with acquire(
+            cluster.gateway,
+            name,
+            EXCLUSIVE,
+            value=value,
+            ttl_seconds=ttl,
+            wait_seconds=wait_seconds,
+        ) as lock:
             loss = f"{name} was lost, so another program may have owned it meanwhile"
             with _without_warnings():
                 if run is None:
@@ -126,6 +167,10 @@ async def _own(
             raise failure(f"{name} was not released; it expires within {ttl} s")
     except asyncio.CancelledError:
         raise failure("context canceled") from None
+    except Unanswered as error:
+        raise failure(str(error), hint=NO_QUORUM) from error
+    except TimeoutError as error:
+        raise failure(str(error), _TAKEN) from error
     except LeaseLost as error:
         if not code:
             raise failure(error, hint=loss) from error

@@ -1,92 +1,97 @@
 """Runs the program of `lock --kill-on-loss`, which must not outlive its lock.
 
 The program gets a session of its own, so that all the processes of a shell script can be found,
-even those that start a new process group, as `timeout` does.
+even those that start a new process group, as `timeout` does. `watchdog` terminates them.
 """
 
 import asyncio
-import os
 import signal
 import subprocess
 import sys
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
-from pathlib import Path
+import time
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from typing import Final
 
 import click
 
+from pyetcd.client.v3.lease import Lease, LeaseLost
+from pyetcd.client.v3.lock import Lock
+from pyetcd.ctl.v3 import watchdog
 from pyetcd.ctl.v3.program import starting
 
-# The time between SIGTERM and SIGKILL. It is short, because the next holder may already be running.
+# The time between SIGTERM and SIGKILL. It is short, because the next holder may already be running,
+# and because an outage that reaches into it costs the program its lock.
 _GRACE_SECONDS: Final = 2.0
-_POLL_SECONDS: Final = 0.05
+_GRACE_PER_TTL: Final = 0.25
+# How long before the lease expires SIGKILL is sent, since finding the processes takes time
+_MARGIN_SECONDS: Final = 0.1
+# How soon the watchdog learns of a renewal
+_REPORT_SECONDS: Final = 0.1
 
 
 async def run_supervised(
-    program: Sequence[str], variables: Mapping[str, str], forwarded: Iterable[int]
+    program: Sequence[str], variables: Mapping[str, str], lock: Lock, forwarded: Iterable[int]
 ) -> int:
     """Run a program, and return its exit code. Cancelling this call terminates the program.
 
-    The signals in `forwarded` are passed on to the program, which no longer receives them from the
-    terminal. Raises OSError if the program cannot be started.
+    So does a lease that is about to expire, which raises LeaseLost. The signals in `forwarded` are
+    passed on to the program, which no longer receives them from the terminal. Raises OSError if the
+    program cannot be started.
     """
     if sys.platform == "win32":
         raise AssertionError("Windows has no sessions")
     loop = asyncio.get_running_loop()
-    with _watchdog() as guard:
+    variable = f"ETCD_LOCK_KEY={lock.key}"
+    times = _times_to_stop(lock.lease)
+    with _Watchdog(variable, *times) as guard:
         # asyncio's own subprocesses cannot be started without an `await`, which could be cancelled.
         with starting(program, variables) as options:
             process = subprocess.Popen(program, start_new_session=True, **options)  # noqa: ASYNC220
-        session = process.pid
-        guard(session)
+        guard.tell(process.pid)
+        job = watchdog.Job(variable, process.pid)
         for number in forwarded:
-            loop.add_signal_handler(number, _signal_session, session, number)
-        # Ctrl-Z would stop the renewals, but not the program.
+            loop.add_signal_handler(number, job.signal_session, number)
+        # Ctrl-Z would stop the renewals, and so have the program terminated.
         loop.add_signal_handler(signal.SIGTSTP, lambda: None)
+        exited = loop.run_in_executor(None, process.wait)
         try:
-            return await asyncio.to_thread(process.wait)
+            while not exited.done():
+                await asyncio.wait([exited], timeout=_REPORT_SECONDS)
+                if (later := _times_to_stop(lock.lease)) > times:
+                    times = later
+                    guard.tell(*times)
         except asyncio.CancelledError:
-            _signal_session(session, signal.SIGTERM)
-            click.echo("Warning: the lock is lost; terminating the program", err=True)
-            deadline = loop.time() + _GRACE_SECONDS
-            while _signal_session(session, 0) and loop.time() < deadline:  # noqa: ASYNC110
-                await asyncio.sleep(_POLL_SECONDS)
-            _signal_session(session, signal.SIGKILL)
+            _warn_of_loss()
+            guard.tell(0, time.monotonic() + _GRACE_SECONDS)
+            guard.wait()
+            job.kill()  # in case the watchdog was gone before it could act
             raise
+        guard.tell()
+        if guard.wait() == watchdog.TERMINATED:
+            _warn_of_loss()
+            raise LeaseLost(lock.lease.id)
+        return exited.result()
 
 
-def _signal_session(session: int, number: int) -> bool:
-    """Send a signal to the processes of a session, and return whether there were any.
-
-    Without /proc, only the session's first process group can be found.
-    """
-    if sys.platform == "win32":
-        raise AssertionError("Windows has no sessions")
-    groups, has_processes = {session}, False
-    for path in Path("/proc").glob("[0-9]*"):
-        with suppress(OSError):  # The process has exited.
-            if os.getsid(int(path.name)) == session:
-                groups.add(os.getpgid(int(path.name)))
-    for group in groups:
-        with suppress(OSError):
-            os.killpg(group, number)
-            has_processes = True
-    return has_processes
+def _times_to_stop(lease: Lease) -> tuple[float, float]:
+    """Return when the program gets SIGTERM and SIGKILL, unless the lease is renewed before."""
+    kill_at = lease._renewal.expires_at - _MARGIN_SECONDS
+    return kill_at - min(_GRACE_SECONDS, _GRACE_PER_TTL * lease.ttl_seconds), kill_at
 
 
-@contextmanager
-def _watchdog() -> Iterator[Callable[[int], object]]:
-    """Provide a function that has a session killed unless the block finishes.
+def _warn_of_loss() -> None:
+    click.echo("Warning: the lock is lost; terminating the program", err=True)
 
-    That includes this process being killed, after which nobody would renew the lock. A shell reads
-    the session's ID, and acts if its input is closed without a second line.
-    """
-    script = "read id && ! read line && { kill -s KILL -- -$id; pkill -KILL -s $id; } 2>/dev/null"
-    with subprocess.Popen(
-        ["/bin/sh", "-c", script], stdin=subprocess.PIPE, bufsize=0, start_new_session=True
-    ) as watchdog:
-        pipe = watchdog.stdin
-        assert pipe is not None, "no pipe"
-        yield lambda session: pipe.write(b"%d\n" % session)
-        watchdog.communicate(b"\n")
+
+class _Watchdog(subprocess.Popen[bytes]):
+    """The watchdog's process. Leaving its `with` block without notice has the program killed."""
+
+    def __init__(self, variable: str, *times: float) -> None:
+        command = [sys.executable, "-I", "-S", watchdog.__file__, variable, *map(str, times)]
+        super().__init__(command, stdin=subprocess.PIPE, bufsize=0, start_new_session=True)
+
+    def tell(self, *numbers: float) -> None:
+        assert self.stdin is not None, "no pipe"
+        with suppress(BrokenPipeError):  # The watchdog has exited.
+            self.stdin.write(f"{' '.join(map(str, numbers))}\n".encode())

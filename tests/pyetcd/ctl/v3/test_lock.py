@@ -1,5 +1,7 @@
-"""`lock --kill-on-loss`, and the commands that must survive a member that hangs."""
+"""The flags of `lock`, and the commands that must survive a member that hangs."""
 
+import os
+import re
 import select
 import signal
 import subprocess
@@ -7,6 +9,7 @@ import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import pytest
 
@@ -61,13 +64,18 @@ def job(endpoints: str, script: str, *flags: str) -> Iterator[subprocess.Popen[b
             "(trap 'echo stopping; exit' TERM; echo ready; sleep 100 & wait); echo next",
             b"stopping\n",
         ),
-        ("trap '' TERM; echo ready; sleep 100; echo next", b""),
         (
             "timeout 99 sh -c 'trap \"echo stopping; exit\" TERM; echo ready; sleep 99 & wait'; :",
             b"stopping\n",
         ),
+        (
+            # One child is only a descendant, and the other only has the lock's variable.
+            "setsid -f sh -c 'trap \"echo stopping; exit\" TERM; echo; sleep 99 & wait' | "
+            "env -i setsid sh -c 'trap \"\" TERM; read line; echo ready; cat; sleep 99'",
+            b"stopping\n",
+        ),
     ],
-    ids=["graceful", "ignores SIGTERM", "own process group"],
+    ids=["graceful", "own process group", "own session, and ignores SIGTERM"],
 )
 def test_program_and_its_children_are_terminated_on_loss(etcd: Server, script, output):
     with job(etcd.url, script) as lock:
@@ -79,16 +87,27 @@ def test_program_and_its_children_are_terminated_on_loss(etcd: Server, script, o
     assert b"job was lost" in stderr
 
 
-def test_program_is_terminated_when_no_member_renews_its_lease(etcd: Server):
-    link = etcd.link()
-    with job(link.url, "echo ready; sleep 100", "--ttl=3") as lock:
-        link.cut()
-        lock.communicate(timeout=WAIT_SECONDS)
-    assert lock.returncode == 1
+@pytest.mark.parametrize("fault", ["partition", "suspension"])
+def test_program_is_gone_before_the_next_holder_starts(etcd: Server, tmp_path, fault: str):
+    link, beats = etcd.link(), tmp_path / "beats"
+    script = f"trap 'echo stopping' TERM; echo ready; while :; do echo >>{beats}; sleep 0.05; done"
+    with job(link.url, script, "--ttl=3") as lock:
+        if fault == "partition":
+            link.cut()
+        else:
+            lock.send_signal(signal.SIGSTOP)
+        with etcd.client.lock("job", wait_seconds=WAIT_SECONDS):
+            size = beats.stat().st_size
+            time.sleep(0.3)
+            assert beats.stat().st_size == size
+        lock.send_signal(signal.SIGCONT)
+        stdout, stderr = lock.communicate(timeout=WAIT_SECONDS)
+    assert (lock.returncode, stdout) == (1, b"stopping\n")
+    assert b"job was lost" in stderr
 
 
 def test_program_is_terminated_when_the_command_is_killed(etcd: Server):
-    with job(etcd.url, "sleep 1; echo ready; sleep 100; echo next") as lock:
+    with job(etcd.url, "setsid -f sleep 100; echo ready; sleep 100; echo next") as lock:
         lock.kill()
         assert lock.communicate(timeout=WAIT_SECONDS) == (b"", b"")
 
@@ -112,7 +131,7 @@ def test_ctrl_z_does_not_stop_the_supervision(etcd: Server):
 
 
 def test_program_that_keeps_its_lock_is_left_alone(etcd: Server):
-    with job(etcd.url, "echo ready; (sleep 1; echo background) &") as lock:
+    with job(etcd.url, "echo ready; sleep 4; (sleep 1; echo background) &", "--ttl=4") as lock:
         assert lock.communicate(timeout=WAIT_SECONDS) == (b"background\n", b"")
     assert lock.returncode == 0
 
@@ -135,6 +154,61 @@ def test_kill_on_loss_needs_a_program_that_exists(etcd: Server, capsys):
     assert run([*command, "--", "nosuch"]) == 1
     assert "not found in $PATH" in capsys.readouterr().err
     assert etcd.client.leader("job") is None
+
+
+def test_wait_gives_up_on_a_taken_lock_and_tells_that_from_an_outage(etcd: Server, capfd):
+    link = etcd.link()
+
+    def lock(wait: str) -> tuple[int, str, str]:
+        return run(
+            [f"--endpoints={link.url}", "lock", wait, "job", "echo", "ran"]
+        ), *capfd.readouterr()
+
+    with etcd.client.lock("job"):
+        for wait in ("--wait=0", "--wait=50ms"):
+            code, stdout, stderr = lock(wait)
+            assert (code, stdout) == (75, "")
+            assert "names the owner" in stderr
+    assert lock("--wait=0s") == (0, "ran\n", "")
+    link.cut()
+    code, stdout, stderr = lock("--wait=1s")
+    assert (code, stdout) == (1, "")
+    assert "no member responded in time" in stderr
+
+
+def test_cron_recipe_of_the_manual_runs_the_job_once_per_day(etcd: Server, tmp_path):
+    def start_machines(number: int) -> list[int]:
+        command = ["sh", "-c", f'pyetcdctl() {{ "$PYTHON" -m pyetcd.ctl "$@"; }}; {recipe}']
+        machines = [subprocess.Popen(command, cwd=tmp_path, env=environment) for _ in range(number)]
+        return [machine.wait(WAIT_SECONDS) for machine in machines]
+
+    def install(name: str, script: str) -> None:
+        (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
+        (tmp_path / name).chmod(0o755)
+
+    root = Path(__file__).parents[4]
+    (recipe,) = re.findall(r"0 3 \* \* \* (.*)", (root / "docs/pyetcdctl.md").read_text())
+    assert "%" not in recipe, "cron takes % for the end of the line"
+    environment = os.environ | {"PYTHON": sys.executable, "ETCDCTL_ENDPOINTS": etcd.url}
+    environment["PATH"] = f"{tmp_path}:{environment['PATH']}"
+    install("report.sh", "date >>runs")
+    install("date", "echo monday")
+    assert start_machines(2) + start_machines(1) == [0, 0, 0]
+    install("date", "echo tuesday")
+    assert start_machines(1) == [0]
+    assert (tmp_path / "runs").read_text().split() == ["monday", "tuesday"]
+
+
+def test_period_counts_as_done_only_after_a_success(etcd: Server, capfd):
+    command = ["--endpoints", etcd.url, "lock", "--once-for=monday", "job", "--", "sh", "-c"]
+    assert [run([*command, f"echo {code}; exit {code}"]) for code in (7, 0, 8)] == [7, 0, 0]
+    assert capfd.readouterr().out == "7\n0\n"
+
+
+@pytest.mark.parametrize("words", [["--once-for=", "job", "true"], ["--once-for=monday", "job"]])
+def test_once_for_needs_a_period_and_a_program(etcd: Server, capsys, words: list[str]):
+    assert run(["--endpoints", etcd.url, "lock", *words]) == 128
+    assert "Error: --once-for" in capsys.readouterr().err
 
 
 def test_watch_fails_over_from_a_hung_member(etcd: Server):

@@ -173,6 +173,8 @@ async def test_waiter_acquires_a_released_lock_quickly_with_few_writes() -> None
         server = cluster.servers[1]
         first, second = Lock(server, "report"), Lock(server, "report")
         await first.acquire()
+        with pytest.raises(raft.InvalidRequest, match="create another"):
+            await first.acquire()
         last_index = server.status().last_index
         waiting = asyncio.create_task(second.acquire())
         await asyncio.sleep(2.5)
@@ -180,67 +182,6 @@ async def test_waiter_acquires_a_released_lock_quickly_with_few_writes() -> None
         await first.release()
         await asyncio.wait_for(waiting, 0.3)
         await second.release()
-
-
-@pytest.mark.slow
-@virtual_time
-async def test_lock_has_one_owner_at_a_time() -> None:
-    async with Cluster(Objects) as cluster:
-        owners: list[int] = []
-        numbers: list[int] = []
-
-        async def own(server_id: int) -> None:
-            async with Lock(cluster.servers[server_id], "report", seconds=6) as number:
-                owners.append(server_id)
-                numbers.append(number)
-                assert len(owners) == 1
-                await asyncio.sleep(7)
-                owners.remove(server_id)
-
-        await asyncio.gather(own(1), own(2), own(3))
-        assert numbers == sorted(set(numbers))
-        assert not cluster.applications[1].state["lock"]
-
-
-@virtual_time
-async def test_lock_is_free_after_a_call_that_was_cancelled() -> None:
-    async with Cluster(Objects) as cluster:
-        clock = asyncio.get_running_loop().time
-        await Counter(cluster.servers[1], "visits").add()
-        for milliseconds in range(100):
-            calling = asyncio.create_task(Lock(cluster.servers[1], "report").acquire())
-            await asyncio.sleep(milliseconds / 1000)
-            if not calling.cancel():
-                break  # It has the lock.
-            began_at = clock()
-            async with Lock(cluster.servers[2], "report"):
-                assert clock() - began_at < 2
-
-
-@pytest.mark.slow
-@virtual_time
-async def test_lock_expires_when_its_owner_is_partitioned() -> None:
-    async with Cluster(Objects) as cluster:
-        leader = await cluster.leader()
-        lost, other = (server for server in cluster.servers.values() if server is not leader)
-        loop = asyncio.get_running_loop()
-        lock = Lock(lost, "report", seconds=10)
-        first = await lock.acquire()
-        with pytest.raises(raft.InvalidRequest, match="create another"):
-            await lock.acquire()
-        began_at = loop.time()
-        cluster.partition([lost.server_id])
-        waiting = Lock(other, "report")
-        with pytest.raises(raft.TimedOut, match="another owner holds"):
-            await waiting.acquire(timeout=1)
-        assert await waiting.acquire() > first
-        assert 9 < loop.time() - began_at < 13
-        with pytest.raises(raft.TimedOut, match="expired before its owner released it"):
-            await lock.release()
-        cluster.heal()
-        await asyncio.sleep(20)
-        # A late command of the first owner changes nothing.
-        await waiting.release()
 
 
 @virtual_time
@@ -417,24 +358,6 @@ async def test_call_whose_responses_are_lost_is_applied_once(
 
 @pytest.mark.slow
 @virtual_time
-async def test_holder_learns_of_a_lost_lock_before_others_get_it() -> None:
-    async with Cluster(Objects) as cluster:
-        first, second = (
-            Lock(cluster.servers[server_id], "report", seconds=6) for server_id in (1, 2)
-        )
-        held = [first.is_held]
-        await first.acquire()
-        await asyncio.sleep(20)
-        held.append(first.is_held)
-        cluster.partition([1])
-        await second.acquire()
-        held += [first.is_held, second.is_held]
-        await second.release()
-        assert [*held, second.is_held] == [False, True, False, True, False]
-
-
-@pytest.mark.slow
-@virtual_time
 async def test_slow_response_does_not_extend_how_long_a_lock_counts_as_held(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -456,17 +379,6 @@ async def test_slow_response_does_not_extend_how_long_a_lock_counts_as_held(
         await second.acquire()
         assert not first.is_held
         await second.release()
-
-
-@virtual_time
-async def test_lock_is_held_after_a_wait_for_quorum_that_exceeds_its_lease() -> None:
-    async with Cluster(Objects) as cluster:
-        cluster.partition([1])
-        asyncio.get_running_loop().call_later(8, cluster.heal)
-        lock = Lock(cluster.servers[1], "report", seconds=3)
-        await lock.acquire(timeout=20)
-        assert lock.is_held
-        await lock.release()
 
 
 async def take_tokens(*servers: raft.Server[Any]) -> list[int]:

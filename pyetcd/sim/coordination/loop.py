@@ -6,7 +6,7 @@ from collections.abc import Callable
 from contextvars import Context
 from functools import partial
 from itertools import count
-from math import ceil
+from math import ceil, inf
 from typing import Any, Final, TypeVarTuple
 
 from pyetcd.sim.loop import running
@@ -102,8 +102,9 @@ class ClientLoop(asyncio.AbstractEventLoop):
         context: Context | None = None,
     ) -> asyncio.TimerHandle:
         handle = asyncio.TimerHandle(when, callback, args, self, context)
-        delay_us = max(ceil((when - self.time()) * SECOND), 0)
-        self._world.clock.after(delay_us, partial(self._add, handle))
+        if when < inf:
+            delay_us = max(ceil((when - self.time()) * SECOND), 0)
+            self._world.clock.after(delay_us, partial(self._add, handle))
         return handle
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:

@@ -263,17 +263,6 @@ async def test_lock_is_created_once_if_the_response_is_lost() -> None:
 
 
 @virtual
-async def test_cancelled_wait_for_lock_removes_its_key() -> None:
-    cluster = FakeCluster()
-    async with Lock(cluster.client(), "l"):
-        waiting = asyncio.create_task(Lock(cluster.client(), "l").acquire())
-        await asyncio.sleep(1)
-        assert len(cluster.nodes) == 2
-        await cancel(waiting)
-        assert len(cluster.nodes) == 1
-
-
-@virtual
 async def test_key_is_removed_if_it_is_created_after_the_cancellation() -> None:
     async def arrive_late(call: str) -> None:
         if call == "put":

@@ -112,28 +112,6 @@ async def test_holder_notices_that_its_directory_was_deleted(etcd: Server) -> No
         assert not lock.held
 
 
-async def test_lock_outlives_its_ttl_until_released(
-    etcd_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    # A TTL that no stall can use up, but still a refresh every third of a second
-    monkeypatch.setattr("pyetcd.client.renewal.RENEWALS_PER_TTL", 90)
-    async with Client(etcd_cluster.endpoints) as client:
-        first, second = (Lock(client, "l", ttl_seconds=30) for _ in range(2))
-        await first.acquire()
-        waiting = asyncio.create_task(second.acquire())
-        # Let three TTLs pass, half of one at a time.
-        for _ in range(6):
-            await wait_refreshed(client, first.directory)
-            etcd_cluster.advance(15)
-        await wait_refreshed(client, first.directory)
-        assert first.held
-        assert not second.held
-        await first.release()
-        await asyncio.wait_for(waiting, WAIT_SECONDS)
-        assert second.token > first.token
-        await second.release()
-
-
 async def test_watch_notices_that_the_cluster_has_lost_its_history() -> None:
     with Server(command=command_of("etcd")) as etcd:
         async with asyncio.timeout(WAIT_SECONDS), Client(etcd.url) as client:

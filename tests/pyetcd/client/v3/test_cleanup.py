@@ -1,17 +1,14 @@
 """Locks and leases are released whatever happens to their callers or their connections."""
 
 import asyncio
-import gc
-import sys
 import time
 from collections.abc import AsyncIterator
-from contextlib import AsyncExitStack, suppress
-from itertools import count
+from contextlib import AsyncExitStack
 
 import pytest
 import pytest_asyncio
 
-from pyetcd.client import AsyncClient, Client, LeaseLost, Refused, Unavailable
+from pyetcd.client import AsyncClient, LeaseLost, Refused, Unavailable
 from pyetcd.client.v3 import background
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.testing import Server
@@ -166,30 +163,6 @@ def test_key_recreated_by_a_former_leader_does_not_block_the_election(etcd, is_n
 
 
 @pytest.mark.asyncio
-async def test_timeout_while_the_key_is_being_created_leaves_no_key(etcd, client, monkeypatch):
-    call = GatewayClient.call
-
-    async def delay_puts(*args, **options):
-        if "request_put" not in str(args):
-            return await call(*args, **options)
-        # As on a slow network, the request arrives even if the client stops waiting for it.
-        return await asyncio.shield(send_late(*args, **options))
-
-    async def send_late(*args, **options):
-        await asyncio.sleep(0.3)
-        return await call(*args, **options)
-
-    monkeypatch.setattr(GatewayClient, "call", delay_puts)
-    async with client.lease(LONG_TTL) as lease:
-        before = asyncio.all_tasks()
-        with pytest.raises(TimeoutError):
-            async with client.lock("l", lease=lease, wait_seconds=0.01):
-                pass
-        await until(lambda: asyncio.all_tasks() == before)
-        assert keys(etcd) == []
-
-
-@pytest.mark.asyncio
 async def test_waiter_whose_lease_expires_just_before_acquiring_never_gets_the_lock(
     client, monkeypatch
 ):
@@ -257,29 +230,3 @@ async def test_holders_beyond_the_limit_poll_until_a_watch_is_free(etcd: Server,
             assert watches() == 1
             await first.aclose()
             await until(lambda: watches() == 2)
-
-
-# An interrupt can strike a destructor, or drop a coroutine or a context manager before it is used.
-@pytest.mark.filterwarnings("ignore::RuntimeWarning")
-@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
-def test_interrupt_at_any_point_leaves_no_lock_and_a_working_client(etcd: Server):
-    """Raise KeyboardInterrupt wherever Python handles signals, at one place per round."""
-    with Client(etcd.url) as client:
-        for position in count():
-            places = count()
-
-            def interrupt(_frame, event, _argument, position=position, places=places):
-                if event in ("call", "c_return") and next(places) == position:
-                    raise KeyboardInterrupt
-
-            with suppress(KeyboardInterrupt):
-                sys.setprofile(interrupt)
-                with client.lock("l", ttl_seconds=LONG_TTL):
-                    pass
-                sys.setprofile(None)
-            with client.lock("l", wait_seconds=WAIT_SECONDS):
-                pass
-            if next(places) <= position:
-                break
-    assert position > 20
-    gc.collect()

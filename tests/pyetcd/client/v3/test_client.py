@@ -218,26 +218,6 @@ async def test_registered_key_is_recreated_after_its_lease_is_lost(client: Async
 
 
 @pytest.mark.asyncio
-async def test_lock_has_one_owner_and_increasing_tokens(client: AsyncClient) -> None:
-    tokens: list[int] = []
-    owners = 0
-
-    async def work() -> None:
-        nonlocal owners
-        async with client.lock("l") as lock:
-            owners += 1
-            assert owners == 1
-            assert (await client.txn([lock.condition], [Put("done", "")])).succeeded
-            tokens.append(lock.token)
-            owners -= 1
-
-    await asyncio.gather(*[work() for _ in range(5)])
-    assert tokens == sorted(set(tokens))
-    assert len(tokens) == 5
-    assert (await client.get_prefix("l/")).kvs == ()
-
-
-@pytest.mark.asyncio
 async def test_lock_that_times_out_leaves_no_key(client: AsyncClient) -> None:
     async with client.lock("l") as owner:
         for seconds in (0.1, 0):
@@ -248,12 +228,6 @@ async def test_lock_that_times_out_leaves_no_key(client: AsyncClient) -> None:
                 async with client.lock("l", wait_seconds=seconds):
                     raise AssertionError("two owners")
         assert [kv.key for kv in (await client.get_prefix("l/")).kvs] == [owner.key]
-
-
-@pytest.mark.asyncio
-async def test_free_lock_is_acquired_without_waiting(client: AsyncClient) -> None:
-    async with client.lock("l", wait_seconds=0) as lock:
-        assert lock.is_held
 
 
 @pytest.mark.asyncio

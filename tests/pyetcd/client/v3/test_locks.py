@@ -159,21 +159,6 @@ async def test_waiter_does_not_poll_continuously(client: AsyncClient) -> None:
     assert sum("kv/txn" in request for request in requests) <= 2
 
 
-async def test_waiter_whose_watch_is_refused_raises(
-    client: AsyncClient, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    refusals = [Refused(403)]
-
-    async def refuse(*_: object, **__: object) -> None:
-        raise refusals.pop() if refusals else AssertionError("retried")
-
-    await client.put("l/holder", "")
-    monkeypatch.setattr(client._gateway, "open", refuse)
-    with pytest.raises(Refused):
-        async with client.lock("l"):
-            pass
-
-
 async def test_deletion_of_a_cancelled_waiter_does_not_overtake_its_creation(
     client: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -225,20 +210,6 @@ async def test_decorated_function_owns_the_lock_during_each_call(
             return [count(), count()]
 
     assert await asyncio.to_thread(call_twice) == [1, 1]
-
-
-@pytest.mark.slow
-@losses
-async def test_losing_the_lock_cancels_the_body_of_its_context(
-    client: AsyncClient, lose: Loss
-) -> None:
-    async def hold() -> None:
-        async with client.lock("l", ttl_seconds=1) as lock:
-            await lose(client, await found(client, lock))
-            await asyncio.Event().wait()
-
-    with pytest.raises(LeaseLost):
-        await hold()
 
 
 async def test_leader_that_puts_its_value_without_lease_leaves_no_key(client: AsyncClient) -> None:

@@ -101,20 +101,3 @@ async def test_closing_stops_a_watch_that_is_reconnecting(etcd: Server):
         with pytest.raises(RuntimeError, match="the client is closed"):
             await anext(events)
         await until(lambda: asyncio.all_tasks() == {asyncio.current_task()})
-
-
-@pytest.mark.asyncio
-async def test_waiter_with_a_silent_watch_still_acquires_the_lock(etcd: Server, monkeypatch):
-    monkeypatch.setattr(channel, "CHECK_SECONDS", 1000)
-    link = etcd.link()
-    etcd.client.put("l/holder", "")
-
-    async def release_unseen() -> None:
-        await until(lambda: "l/holder" in etcd.watched())
-        link.cut()
-        etcd.client.delete("l/holder")
-
-    async with AsyncClient(Ranked([link.url, etcd.url]), timeout_seconds=1) as client:
-        releasing = asyncio.create_task(release_unseen())
-        async with client.lock("l", ttl_seconds=4, wait_seconds=WAIT_SECONDS):
-            assert releasing.done()

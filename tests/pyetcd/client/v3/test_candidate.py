@@ -1,0 +1,196 @@
+"""How the waiters of v3 locks and semaphores watch their queue, in virtual time."""
+
+import asyncio
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from pyetcd.client import LeaseLost, Refused, Unavailable
+from pyetcd.client.v3.deadline import Unanswered
+from pyetcd.client.v3.watch_connection import WatchConnection
+from pyetcd.sim.coordination.machine import Route
+from tests.locks.sites import (
+    LONG_TTL,
+    NAME,
+    EtcdSite,
+    LeaseProgram,
+    SemaphoreProgram,
+    V3Program,
+    etcd_site,
+)
+
+
+@pytest.fixture(params=[V3Program, SemaphoreProgram])
+def site(request: pytest.FixtureRequest) -> Iterator[EtcdSite]:
+    with etcd_site(request.param) as opened:
+        yield opened
+
+
+class Watches:
+    """Counts the watches that clients open, and delays them or makes them fail."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.count = 0
+        self.delay_seconds = 0.0
+        self.error: Exception | None = None
+        original = WatchConnection.open
+
+        async def open_watch(connection: WatchConnection) -> None:
+            self.count += 1
+            await asyncio.sleep(self.delay_seconds)
+            if self.error is not None:
+                raise self.error
+            await original(connection)
+
+        monkeypatch.setattr(WatchConnection, "open", open_watch)
+
+
+@pytest.fixture
+def watches(monkeypatch: pytest.MonkeyPatch) -> Watches:
+    return Watches(monkeypatch)
+
+
+def test_waiter_notices_a_release_just_before_its_watch(site: EtcdSite, watches: Watches):
+    watches.delay_seconds = 0.1
+    program, (_, holder) = site.program(), site.holder()
+    waiter = program.attempt()
+    assert site.within(0.1, lambda: watches.count)
+    holder.release()
+    assert site.within(0.3, lambda: waiter.holds)
+
+
+def test_waiter_pauses_while_watches_fail_and_watches_again_later(site: EtcdSite, watches: Watches):
+    watches.error = Unavailable(())
+    program, holder = site.holder()
+    first = site.program().attempt()
+    site.run(4)
+    assert watches.count < 20
+    holder.release()
+    assert site.within(1, lambda: first.holds)
+
+    second = program.attempt()
+    site.run(1)
+    watches.error = None
+    site.run(1)
+    watches.count = 0
+    site.run(2)
+    first.release()
+    assert site.within(0.1, lambda: second.holds)
+    assert watches.count == 0
+
+
+def test_waiter_whose_watch_is_refused_raises(site: EtcdSite, watches: Watches):
+    watches.error = Refused(403)
+    program, _ = site.holder()
+    waiters = [program.attempt(), program.attempt()]
+    site.run(0.2)
+    assert [waiter.error for waiter in waiters] == [watches.error] * 2
+
+
+def test_waiter_whose_watch_hangs_notices_a_release_at_its_check(site: EtcdSite, watches: Watches):
+    watches.delay_seconds = LONG_TTL
+    _, holder = site.holder()
+    waiter = site.program(8).attempt()
+    site.run(0.1)
+    holder.release()
+    assert site.within(2.1, lambda: waiter.holds)
+
+
+@pytest.mark.parametrize("watch_error", [None, Unavailable(())])
+def test_waiter_raises_if_its_key_is_deleted(site: EtcdSite, watches: Watches, watch_error):
+    async def evict_newest() -> None:
+        kvs = (await program.client.get_prefix(f"{NAME}/")).kvs
+        await program.evict(max(kv.create_revision for kv in kvs))
+
+    watches.error = watch_error
+    program, holder = site.holder()
+    waiter = site.program(4).attempt()
+    site.run(0.1)
+    program.machine.start("evicting", evict_newest())
+    assert site.within(1.1, waiter.task.done)
+    assert isinstance(waiter.error, LeaseLost)
+    assert holder.holds
+
+
+def test_waiters_of_a_semaphore_share_a_watch_and_read_the_queue_only_twice(watches: Watches):
+    async def work(space: str) -> None:
+        async with client.namespace(space).semaphore(NAME, 2, lease=leases[0]):
+            await asyncio.sleep(0.2 if len(entered) < 4 else 0.01)
+            entered.append(space)
+
+    async def count_reads(path: str, fields: Any, **options: Any) -> Any:
+        reads.append("max_create_revision" in str(fields))
+        return await call(path, fields, **options)
+
+    async def main() -> None:
+        async with client.lease(LONG_TTL) as lease:
+            leases.append(lease)
+            await asyncio.gather(*(work(space) for space in ["a/", "b/"] * 10))
+
+    entered, reads, leases = [], [], []
+    with etcd_site(V3Program) as site:
+        program = site.program()
+        client, call = program.client, program.client._gateway.call
+        client._gateway.call = count_reads
+        task = program.loop.create_task(main())
+        assert site.within(1, task.done)
+        task.result()
+    assert (len(entered), watches.count, sum(reads)) == (20, 2, 4 + 2 * 16)
+
+
+def test_try_lock_does_not_wait_for_an_outage_to_end(monkeypatch: pytest.MonkeyPatch):
+    async def fail_reads(path: str, fields: Any, **options: Any) -> Any:
+        if "max_create_revision" in str(fields):
+            raise Unavailable(())
+        return await call(path, fields, **options)
+
+    with etcd_site(V3Program) as site:
+        program = site.program()
+        call = program.client._gateway.call
+        monkeypatch.setattr(program.client._gateway, "call", fail_reads)
+        attempt = program.attempt(0)
+        assert site.within(0.1, attempt.task.done)
+        assert isinstance(attempt.error, Unavailable)
+
+
+@pytest.mark.slow
+def test_attempts_with_a_short_deadline_leave_a_hung_member():
+    with etcd_site(V3Program, 3) as site:
+        program, attempt = site.holder()
+        attempt.release()
+        site.run(0.1)
+        preferred = program.client._endpoints.preferred.split(":")[1]
+        program.machine.route(int(preferred.rpartition(".")[2]), Route.BLACK_HOLED)
+        errors = []
+        while len(errors) < 12:
+            attempt = program.attempt(1)
+            site.run(1.1)
+            if attempt.holds:
+                break
+            errors.append(type(attempt.error))
+        assert attempt.holds
+        assert {*errors} == {Unanswered}
+
+
+@pytest.mark.parametrize("slow_path", ["lease/grant", "lease/keepalive"])
+def test_lock_is_acquired_although_the_response_about_its_lease_is_late(slow_path: str):
+    """A new lease expires meanwhile, whereas an existing one is kept alive by its owner."""
+
+    async def delay_once(path: str, fields: Any, **options: Any) -> Any:
+        response = await call(path, fields, **options)
+        await asyncio.sleep(delays.pop(path, 0))
+        return response
+
+    async def work() -> bool:
+        async with program.client.lock(NAME, ttl_seconds=3, lease=lease_id) as lock:
+            return lock.is_held
+
+    delays = {slow_path: 4}
+    with etcd_site(LeaseProgram) as site:
+        lease_id = site.program(3).lease.id if slow_path == "lease/keepalive" else None
+        program = site.program()
+        call, program.client._gateway.call = program.client._gateway.call, delay_once
+        task = program.loop.create_task(work())
+        assert site.within(4.5, task.done)
+        assert task.result()

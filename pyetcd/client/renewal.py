@@ -27,8 +27,8 @@ from pyetcd.system import real_time as time
 Renew: TypeAlias = Callable[[str, float], Awaitable[float]]
 
 RENEWALS_PER_TTL: Final = 4
-# How many of a client's locks watch their own key. Each watch takes a connection, and a client that
-# ran out of file descriptors could not renew any of them.
+# How many of a client's locks watch their own key over HTTP/1.1. Each watch takes a connection, and
+# a client that ran out of file descriptors could not renew any of them.
 MAX_HOLDER_WATCHES: Final = 100
 # Every endpoint is retried within this time, which leaves the rest of a second for the response.
 _ROUND_SECONDS: Final = 0.6

@@ -5,6 +5,7 @@ block of a program. Nothing happens between the calls of `Site.run`.
 """
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AbstractAsyncContextManager, ExitStack, asynccontextmanager, contextmanager
 from functools import partial
@@ -149,6 +150,17 @@ class V3Program(EtcdProgram):
 
     def _manager(self, **options: Any) -> Any:
         return self.client.lock(NAME, **options)
+
+
+class GatewayProgram(V3Program):
+    """Uses the JSON gateway, as it would behind a proxy that only speaks HTTP/1.1."""
+
+    async def _live(self) -> None:
+        await self.client.get(NAME)
+        grpc = self.client._endpoints.transports.get()._pool.grpc
+        grpc._gateway_until = dict.fromkeys(self.client._endpoints.urls, math.inf)
+        assert not self.client._gateway.is_multiplexed
+        await super()._live()
 
 
 class SemaphoreProgram(V3Program):
@@ -316,6 +328,7 @@ def raft_site() -> Iterator[RaftSite]:
 SITES: dict[str, Callable[[], Any]] = {
     "service": partial(etcd_site, ServiceProgram),
     "v3": partial(etcd_site, V3Program),
+    "v3 through the gateway": partial(etcd_site, GatewayProgram),
     "v3 on an existing lease": partial(etcd_site, ExistingLeaseProgram),
     "v3 semaphore": partial(etcd_site, SemaphoreProgram),
     "v2": partial(etcd_site, V2Program),

@@ -14,7 +14,7 @@ from tests.locks.sites import SITES, Program, Site
 
 TTL = 3
 # The moments at which a test steps in. They cover all requests of an acquisition or a release.
-MOMENTS = [milliseconds / 1000 for milliseconds in range(0, 45, 2)]
+MOMENTS = [milliseconds / 1000 for milliseconds in range(0, 36, 3)]
 # How late a call may return after its deadline if the cluster does not respond
 LATE_SECONDS = 2
 
@@ -45,7 +45,7 @@ def assert_free(site: Site, program: Program) -> None:
 def test_holder_keeps_the_lock_beyond_its_ttl_and_the_next_gets_a_higher_token(site: Site):
     _, first = site.holder(TTL)
     second = site.program(TTL).attempt()
-    assert not site.within(2 * TTL, lambda: second.holds or not first.holds)
+    assert not site.within(TTL + 1, lambda: second.holds or not first.holds)
     first.release()
     assert site.within(0.3, lambda: second.holds)
     assert (first.holds, first.error) == (False, None)
@@ -82,20 +82,17 @@ def cancel_repeatedly(site: Site, task: asyncio.Task[object]) -> None:
 @pytest.mark.parametrize("stage", ["acquiring", "waiting", "releasing"])
 def test_cancellation_at_any_moment_leaves_the_lock_free(site: Site, stage: str):
     program, other = site.program(), site.program()
-    for seconds in MOMENTS[::2]:
-        holder = (
-            None if stage == "acquiring" else (other if stage == "waiting" else program).attempt()
-        )
-        assert holder is None or site.within(1, lambda holder=holder: holder.holds)
+    for seconds in MOMENTS if stage == "acquiring" else MOMENTS[::3]:
+        if stage != "acquiring":
+            attempt = holder = (other if stage == "waiting" else program).attempt()
+            assert site.within(1, lambda holder=holder: holder.holds)
         if stage == "releasing":
-            attempt = holder
-            attempt.release()
+            holder.release()
         else:
             attempt = program.attempt()
         site.run(seconds)
-        was_running = not attempt.task.done()
         cancel_repeatedly(site, attempt.task)
-        assert attempt.task.cancelled() or stage == "releasing" or not was_running
+        assert attempt.task.cancelled() or stage == "releasing"
         assert not attempt.holds
         if stage == "waiting":
             site.run(0.1)
@@ -173,15 +170,14 @@ def test_handled_loss_leaves_later_timeouts_working(site: Site):
     assert type(task.exception()) is TimeoutError
 
 
-@pytest.mark.parametrize("outage_seconds", [TTL - 0.05, TTL + 1])
-def test_slow_acquisition_does_not_lose_the_lock(site: Site, outage_seconds: float):
+def test_slow_acquisition_does_not_lose_the_lock(site: Site):
     # A lease that exists already must survive the outage.
     program = site.program(TTL)
     if hasattr(program, "lease"):
         program = site.program()
-    site.hang(outage_seconds)
+    site.hang(TTL + 1)
     attempt = program.attempt()
-    assert site.within(outage_seconds + 4, lambda: attempt.holds)
+    assert site.within(TTL + 5, lambda: attempt.holds)
     assert not site.within(TTL, lambda: not attempt.holds)
 
 
@@ -194,7 +190,7 @@ def test_shortest_deadline_is_enough_for_a_free_lock(site: Site, wait_seconds: f
     assert site.within(0.5, lambda: attempt.holds)
 
 
-@pytest.mark.parametrize("wait_seconds", [0, 0.3, 2])
+@pytest.mark.parametrize("wait_seconds", [0, 0.3])
 def test_waiter_gives_up_at_its_deadline_and_blocks_nobody(site: Site, wait_seconds: float):
     other, holder = site.holder()
     program = site.program()

@@ -1,7 +1,6 @@
 """The work that a client does on its own, whether or not a caller is waiting."""
 
 import asyncio
-from typing import Final
 
 from pyetcd.client.cleanup import Cleanups
 from pyetcd.client.endpoints import Endpoints
@@ -10,10 +9,6 @@ from pyetcd.client.liveness import Liveness
 from pyetcd.client.outage import Outage
 from pyetcd.client.renewal import MAX_HOLDER_WATCHES, Renewals
 from pyetcd.client.v3.feed import Feed
-
-# How many locks and registrations check their key at once. In an outage, all of them would
-# otherwise open a connection and wait.
-_MAX_KEY_CHECKS: Final = 32
 
 
 class Background:
@@ -26,7 +21,6 @@ class Background:
         self.liveness = Liveness(endpoints)
         self.outage = Outage()
         self.feeds: set[Feed] = set()
-        self.key_checks = asyncio.Semaphore(_MAX_KEY_CHECKS)
         self.holder_watches = asyncio.Semaphore(MAX_HOLDER_WATCHES)
 
     async def close(self) -> None:

@@ -161,16 +161,25 @@ class Candidate:
 
     async def _wait_for_deletion(self, kv: KeyValue, revision: int) -> None:
         """Return when our key or `kv` may have been deleted after `revision`."""
+        if self.is_admitted and self._gateway.is_multiplexed:
+            await self._watch(kv.key, revision)
+            return
 
-        # A watch takes ten seconds to leave a hung member, and may not cover our key, so poll too.
+        async def watch() -> None:
+            # Through the gateway, each watch takes a connection, so only some holders get one.
+            async with (
+                self._gateway.background.holder_watches if self.is_admitted else nullcontext()
+            ):
+                await self._watch(kv.key, revision)
+
+        # This stands in for a holder's missing watch, and notices the deletion of a waiter's key.
         async def poll() -> None:
             while True:
                 await asyncio.sleep(self._check_seconds)
-                async with self._gateway.background.key_checks:
-                    if not (await self._check(created_at(kv.key, kv.create_revision))).succeeded:
-                        return
+                if not (await self._check(created_at(kv.key, kv.create_revision))).succeeded:
+                    return
 
-        with running(self._watch(kv.key, revision)) as watching, running(poll()) as polling:
+        with running(watch()) as watching, running(poll()) as polling:
             done, _ = await asyncio.wait([watching, polling], return_when=asyncio.FIRST_COMPLETED)
             for task in done:
                 task.result()
@@ -179,16 +188,15 @@ class Candidate:
         key_range = {"key": encoded(key)}
         watch_id = OWN_KEY_WATCH_ID if self.is_admitted else 0
         connection = WatchConnection(self._gateway, key_range, after=revision, watch_id=watch_id)
-        async with self._gateway.background.holder_watches if self.is_admitted else nullcontext():
-            try:
-                with closing(connection), suppress(Compacted):
-                    await connection.open()
-                    while not any(event.is_deletion for event in (await connection.next()).events):
-                        pass
-                    if key == self.key:
-                        self.tenure.end()
-            except Unavailable:
-                await asyncio.sleep(WATCH_RETRY_SECONDS)
+        try:
+            with closing(connection), suppress(Compacted):
+                await connection.open()
+                while not any(event.is_deletion for event in (await connection.next()).events):
+                    pass
+                if key == self.key:
+                    self.tenure.end()
+        except Unavailable:
+            await asyncio.sleep(WATCH_RETRY_SECONDS)
 
     async def _remove(self, cleanup: Cleanup) -> None:
         """Delete the key and, if it is ours, the lease."""

@@ -52,6 +52,5 @@ async def _wait_until_missing(gateway: GatewayClient, key: str, interval_seconds
         await asyncio.sleep(interval_seconds)
         # The cluster may be unavailable, or the user may only be allowed to write the key.
         with suppress(ClientError):
-            async with gateway.background.key_checks:
-                if not (await execute(gateway, exists)).succeeded:
-                    return
+            if not (await execute(gateway, exists)).succeeded:
+                return

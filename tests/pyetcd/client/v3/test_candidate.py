@@ -1,12 +1,14 @@
-"""How the waiters of v3 locks and semaphores watch their queue, in virtual time."""
+"""How v3 locks and semaphores watch their keys and cope with slow members, in virtual time."""
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 import pytest
 
 from pyetcd.client import LeaseLost, Refused, Unavailable
+from pyetcd.client.v3 import background
 from pyetcd.client.v3.deadline import Unanswered
 from pyetcd.client.v3.watch_connection import WatchConnection
 from pyetcd.sim.coordination.machine import Route
@@ -14,6 +16,7 @@ from tests.locks.sites import (
     LONG_TTL,
     NAME,
     EtcdSite,
+    GatewayProgram,
     LeaseProgram,
     SemaphoreProgram,
     V3Program,
@@ -137,6 +140,43 @@ def test_waiters_of_a_semaphore_share_a_watch_and_read_the_queue_only_twice(watc
         assert site.within(1, task.done)
         task.result()
     assert (len(entered), watches.count, sum(reads)) == (20, 2, 4 + 2 * 16)
+
+
+def hold(program: V3Program, name: str, ttl_seconds: int) -> asyncio.Task[None]:
+    async def work() -> None:
+        with suppress(LeaseLost):
+            async with program.client.lock(name, ttl_seconds=ttl_seconds):
+                await asyncio.Event().wait()
+
+    return program.loop.create_task(work())
+
+
+def test_holders_on_grpc_all_watch_and_never_poll(watches: Watches, monkeypatch):
+    monkeypatch.setattr(background, "MAX_HOLDER_WATCHES", 1)
+    with etcd_site(V3Program) as site:
+        program, requests = site.program(), []
+        holders = [hold(program, name, 4) for name in "ab"]
+        site.run(0.5)
+        program.client._endpoints._trace = requests.append
+        site.run(2)
+        assert watches.count == len(holders)
+        assert {request.split("/v3/")[1].split()[0] for request in requests} == {"lease/keepalive"}
+
+
+def test_holders_on_the_gateway_poll_until_a_watch_is_free(watches: Watches, monkeypatch):
+    monkeypatch.setattr(background, "MAX_HOLDER_WATCHES", 1)
+    with etcd_site(GatewayProgram) as site:
+        program = site.program()
+        first = hold(program, "first", LONG_TTL)
+        site.run(0.1)
+        polling, last = hold(program, "polling", 4), hold(program, "last", LONG_TTL)
+        site.run(0.5)
+        program.loop.create_task(program.client.delete_prefix("polling/"))
+        assert site.within(1.3, polling.done)
+        assert watches.count == 1
+        first.cancel()
+        site.run(0.1)
+        assert (watches.count, last.done()) == (2, False)
 
 
 def test_try_lock_does_not_wait_for_an_outage_to_end(monkeypatch: pytest.MonkeyPatch):

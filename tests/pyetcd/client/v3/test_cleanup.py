@@ -9,7 +9,6 @@ import pytest
 import pytest_asyncio
 
 from pyetcd.client import AsyncClient, LeaseLost, Refused, Unavailable
-from pyetcd.client.v3 import background
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.testing import Server
 from tests.raft.transport.members import until
@@ -205,28 +204,3 @@ async def test_ordinary_lock_on_a_shared_lease_leaves_no_background_work(client)
         async with client.lock("l", lease=lease):
             pass
         await until(lambda: asyncio.all_tasks() == before)
-
-
-@pytest.mark.asyncio
-async def test_holders_beyond_the_limit_poll_until_a_watch_is_free(etcd: Server, monkeypatch):
-    monkeypatch.setattr(background, "MAX_HOLDER_WATCHES", 1)
-    requests = []
-
-    def watches() -> int:
-        return sum("/v3/watch" in request for request in requests)
-
-    async with AsyncClient(etcd.url) as client, AsyncExitStack() as first:
-        client._endpoints._trace = requests.append
-        await first.enter_async_context(client.lock("first", ttl_seconds=LONG_TTL))
-        await until(lambda: watches() == 1)
-        with pytest.raises(LeaseLost):  # noqa: PT012
-            async with client.lock("polled", ttl_seconds=5) as lock:
-                await asyncio.sleep(0.5)
-                etcd.client.delete(lock.key)
-                await asyncio.sleep(WAIT_SECONDS)
-                raise AssertionError("not noticed")
-        async with client.lock("last", ttl_seconds=LONG_TTL):
-            await asyncio.sleep(0.5)
-            assert watches() == 1
-            await first.aclose()
-            await until(lambda: watches() == 2)

@@ -119,6 +119,8 @@ COMPILED = {
         "pyetcd/v3/store/history.py",
         "pyetcd/v3/store/frozen.py",
         "pyetcd/v3/store/snapshot.py",
+        "pyetcd/v3/store/deletions.py",
+        "pyetcd/v3/store/resumption.py",
         "pyetcd/v3/store/large_range.py",
         "pyetcd/v3/store/reading.py",
         "pyetcd/v3/store/store.py",

@@ -24,7 +24,7 @@ from pyetcd.server.requests.waiters import Result
 from pyetcd.server.server import MemberServer
 from pyetcd.step_size import StepSize
 from pyetcd.system.throttled_log import ThrottledLog
-from pyetcd.v3.machine.commands import Compact
+from pyetcd.v3.machine.commands import AUTOMATIC, Compact
 from pyetcd.v3.machine.state import V3State
 
 log = logging.getLogger(__name__)
@@ -67,7 +67,7 @@ class AutoCompaction:
         if revision > max(self._store.compact_revision, 1):
             self._log_compaction(revision)
             # If this fails, the next check tries again.
-            self._server.propose(Compact(revision), lambda _: None)
+            self._server.propose(Compact(revision), lambda _: None, user=AUTOMATIC)
         elif self._store.history_size > self._limit():
             self._begin_compaction()
 
@@ -212,7 +212,8 @@ class AutoCompaction:
             )
         else:
             self._log_compaction(revision)
-        self._server.propose(Compact(revision), partial(self._on_compacted, revision))
+        done = partial(self._on_compacted, revision)
+        self._server.propose(Compact(revision), done, user=AUTOMATIC)
 
     def _remedy(self) -> str:
         limit = self._budget.history_setting

@@ -4,7 +4,11 @@ Put, DeleteRange and Txn need no class here, because the request itself is the c
 `state.py` declares every command. Commands contain only hashes of passwords and tokens.
 """
 
-from typing import NamedTuple
+from typing import Final, NamedTuple
+
+# The user of a `Compact` that no client has requested. Earlier releases ignore that user, whereas
+# they would reject a new field or command.
+AUTOMATIC: Final = "(automatic)"
 
 
 class Compact(NamedTuple):

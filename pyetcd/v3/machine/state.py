@@ -33,6 +33,7 @@ from pyetcd.v3.messages.lease import LeaseRevokeRequest
 from pyetcd.v3.messages.maintenance import AlarmType
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, TxnRequest
 from pyetcd.v3.store import Store
+from pyetcd.v3.store.deletions import Deletions
 from pyetcd.v3.store.leases import LEASE_BYTES, MAX_TTL
 from pyetcd.v3.store.version import OVERHEAD_BYTES
 
@@ -175,18 +176,39 @@ class V3State:
 
     def capture(self) -> Iterator[bytes]:
         times, alarms = self.revision_times.capture(), [encode_alarms(self.alarms)]
-        return chain(times, self.auth.capture(), alarms, self.store.capture())
+        return chain(
+            self._capture_deletions(), times, self.auth.capture(), alarms, self.store.capture()
+        )
+
+    def _capture_deletions(self) -> Iterator[bytes]:
+        """Return the chunks that let a restored store resume the watches that this one can.
+
+        Releases up to 1.4 take the record for a list of users, which the revision times that follow
+        then overwrite. So it is omitted until there are such times.
+        """
+        store = self.store
+        is_empty = store.deletions.first_revision >= store.compact_revision
+        if is_empty or self.revision_times.offset is None:
+            return iter(())
+        return map(_encode_deletions, store.capture_deletions())
 
     def restore_in_steps(self, chunks: Iterator[bytes]) -> Steps[Callable[[], None]]:
         times = RevisionTimes()
         try:
-            while times.take(value := _unpack(next(filter(None, chunks), b""))):
+            value = _unpack_next(chunks)
+            deletions = _decode_deletions(value)
+            if deletions is not None:
+                value = _unpack_next(chunks)
+            while times.take(value):
                 yield
+                value = _unpack_next(chunks)
         except (ValueError, TypeError, msgpack.UnpackException) as error:
             raise BadAuth(f"invalid auth state or revision times: {error}") from error
         auth = V3Auth.decode(value)
         alarms = decode_alarms(next(chunks, b""))
         store = yield from Store.restore_in_steps(chunks)
+        if deletions is not None:
+            store.deletions = deletions
         times.drop_sampled_times(store.compact_revision)
 
         def install() -> None:
@@ -200,8 +222,24 @@ class V3State:
         return install
 
 
-def _unpack(chunk: bytes) -> object:
-    return msgpack.unpackb(chunk, unicode_errors="surrogateescape")
+def _unpack_next(chunks: Iterator[bytes]) -> object:
+    return msgpack.unpackb(next(filter(None, chunks), b""), unicode_errors="surrogateescape")
+
+
+def _encode_deletions(deletions: Deletions | None) -> bytes:
+    if deletions is None:
+        return b""
+    packed: bytes = msgpack.packb(("times", (), (("deletions", *deletions.encode()),)))
+    return packed
+
+
+def _decode_deletions(value: object) -> Deletions | None:
+    """Decode a record, or return None if it is of another kind. Raises ValueError if malformed."""
+    match value:
+        case ["times", [], [["deletions", int(first_revision), [*spans]]]]:
+            return Deletions.decode(first_revision, spans)
+        case _:
+            return None
 
 
 # ----------------------------------------------------------------------------------------- commands
@@ -220,7 +258,7 @@ def _txn(state: V3State, command: TxnRequest, now: int, user: str) -> object:
 
 
 def _compact(state: V3State, command: commands.Compact, now: int, user: str) -> None:
-    state.store.compact(command.revision)
+    state.store.compact(command.revision, is_automatic=user == commands.AUTOMATIC)
     state.revision_times.compact(command.revision)
     state.discard()
 

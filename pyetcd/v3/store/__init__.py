@@ -9,6 +9,8 @@
     branch.py, compare.py   transaction comparisons
     leases.py               leases, ordered by expiration
     watch.py, watchers.py   watchers, and the changes that they receive
+    resumption.py           proves that a watcher has missed no compacted change
+    deletions.py            the compacted deletions, summarized for that proof
     prefixes.py             finds the watchers of a key
     frozen.py, snapshot.py  a point-in-time view of the store, and its encoding
     pins.py, kept.py        compacted versions that readers still need

@@ -16,6 +16,8 @@ _mod_revision: Final = attrgetter("mod_revision")
 _NOTIFIED_BYTES: Final[StepSize] = 64 << 10
 # The number of changes that an iterator copies from the list at a time
 _COPIED_CHANGES: Final[StepSize] = 100
+# The number of changes per page of `pages_before`
+_PAGE_CHANGES: Final[StepSize] = 1000
 # A placeholder for discarded versions, which avoids shifting the list on every discard
 _DISCARDED: Final = Version()
 
@@ -114,15 +116,29 @@ class History:
             return False
         return versions[self._discarded].mod_revision < revision
 
+    def pages_before(self, revision: int) -> Iterator[list[Version]]:
+        """Yield the changes older than a revision, except those that are discarded meanwhile."""
+        position = 0
+        while True:
+            start = max(position - self._removed, self._discarded)
+            end = min(start + _PAGE_CHANGES, self._position(revision))
+            if start >= end:
+                return
+            position = self._removed + end
+            yield self._versions[start:end]
+
     def take_before(self, revision: int, limit: int) -> list[Version]:
         """Remove and return up to `limit` changes older than a revision, oldest first."""
         versions = self._versions
-        taken: list[Version] = []
-        while len(taken) < limit and self.has_before(revision):
-            taken.append(versions[self._discarded])
+        start = self._discarded
+        end = min(start + limit, len(versions))
+        if start < end and versions[end - 1].mod_revision >= revision:
+            end = bisect_left(versions, revision, start, end, key=_mod_revision)
+        taken = versions[start:end]
+        if taken:
             self.discarded_revision = taken[-1].mod_revision
-            versions[self._discarded] = _DISCARDED
-            self._discarded += 1
+            versions[start:end] = [_DISCARDED] * len(taken)
+            self._discarded = end
         if 2 * self._discarded > len(versions):
             # Delete in place, because a copy would touch every version and stall all requests.
             del versions[: self._discarded]

@@ -31,11 +31,13 @@ from pyetcd.v3.messages.rpc import (
     TxnResponse,
 )
 from pyetcd.v3.store.branch import Branch
+from pyetcd.v3.store.deletions import Deletions
 from pyetcd.v3.store.frozen import FrozenStore
 from pyetcd.v3.store.history import History
 from pyetcd.v3.store.keys import PAGE_KEYS, Keys
 from pyetcd.v3.store.leases import NANOSECONDS, Lease, Leases
 from pyetcd.v3.store.reading import ReadableStore
+from pyetcd.v3.store.resumption import skip_compacted
 from pyetcd.v3.store.snapshot import CorruptSnapshot, Decoder, encode
 from pyetcd.v3.store.version import OVERHEAD_BYTES, Version
 from pyetcd.v3.store.watch import KeyChange, RangeWatcher
@@ -64,6 +66,7 @@ class Store(ReadableStore):
     def __init__(self) -> None:
         super().__init__()
         self.leases = Leases()
+        self.deletions = Deletions(self.revision)
         self._watchers = Watchers()
         # Watchers that are still catching up on past changes. None of them is in `_watchers`.
         self._behind: set[RangeWatcher] = set()
@@ -294,10 +297,11 @@ class Store(ReadableStore):
 
     # -------------------------------------------------------------------------------- compaction
 
-    def compact(self, revision: int) -> None:
+    def compact(self, revision: int, *, is_automatic: bool = False) -> None:
         """Make all revisions before `revision` unreadable.
 
-        The caller frees the memory afterwards by calling `discard` repeatedly. Raises V3Error if
+        After an automatic compaction, a watch can still start there if it has missed nothing. The
+        caller frees the memory afterwards by calling `discard` repeatedly. Raises V3Error if
         `revision` is in the future or has already been compacted.
         """
         if revision <= self.compact_revision:
@@ -305,6 +309,8 @@ class Store(ReadableStore):
         if revision > self.revision:
             raise V3Error(*FUTURE_REVISION)
         self.compact_revision = revision
+        if not is_automatic:
+            self.deletions.forget_before(revision)
 
     @property
     def is_discarding(self) -> bool:
@@ -336,7 +342,10 @@ class Store(ReadableStore):
                 if has_pins:
                     end = previous.mod_revision if previous.is_deletion else version.mod_revision
                     discarded.append((previous, end))
-            if version.is_deletion and self._keys.forget(version):
+            if not version.is_deletion:
+                continue
+            self.deletions.add(version)
+            if self._keys.forget(version):
                 self.history_size -= version.size
                 self.deleted_size -= version.size
                 if has_pins:
@@ -422,7 +431,8 @@ class Store(ReadableStore):
 
         Raises V3Error if a new watcher starts at a compacted revision. A running watcher is treated
         more leniently, because one large change can be enough to make it fall behind: it fails only
-        once a change that it needs has been discarded.
+        once a change that it needs has been discarded. Neither fails if the compaction was
+        automatic, and the watcher has provably missed nothing.
         """
         needed = watcher.next_revision
         if self.is_dropped and needed <= self.revision:
@@ -431,7 +441,8 @@ class Store(ReadableStore):
         if needed < self.compact_revision and (
             not watcher.has_begun or needed <= self._history.discarded_revision
         ):
-            raise V3Error(*COMPACTED)
+            skip_compacted(watcher, self._keys, self.deletions, self.compact_revision, limit)
+            return False
         watcher.has_begun = True
         matching, is_complete = self._history.read(watcher, limit)
         if is_complete:
@@ -477,6 +488,13 @@ class Store(ReadableStore):
         """
         frozen = self.freeze()
         return frozen.pin.release_after(encode(frozen))
+
+    def capture_deletions(self) -> Iterator[Deletions | None]:
+        """Return steps, the last of which yields a summary of the deletions that `capture` omits.
+
+        The summary may also include later ones.
+        """
+        return _complete(self.deletions, self.history.pages_before(self.compact_revision))
 
     def freeze(self) -> FrozenStore:
         """Return a view of the current state that stays valid until its pin is released.
@@ -524,6 +542,7 @@ class Store(ReadableStore):
         store = Store()
         store.revision = revision
         store.compact_revision = compact_revision
+        store.deletions = Deletions(max(compact_revision, 1))
         store._history = History(history, compact_revision - 1)
         store._keys = yield from Keys.create_in_steps(newest)
         for count, version in enumerate(newest.values()):
@@ -545,6 +564,7 @@ class Store(ReadableStore):
         A restored cluster does this because clients may have seen revisions newer than the backup.
         """
         self.revision = self.compact_revision = revision
+        self.deletions.forget_before(revision)
 
     def drop_keys(self) -> None:
         """Free the keys and their history. Until the next `install`, reads raise V3Error."""
@@ -572,6 +592,7 @@ class Store(ReadableStore):
         self.leases = store.leases
         self.history_size = store.history_size
         self.deleted_size = store.deleted_size
+        self.deletions = store.deletions
         self._keys = store._keys
         self._history = store._history
         self.pins.retire()
@@ -598,3 +619,13 @@ class Store(ReadableStore):
         self.pins.check()
         sizes = self.history_size, self.deleted_size
         assert sizes == self._measure_history(), "the size of the history is wrong"
+
+
+def _complete(deletions: Deletions, pages: Iterator[list[Version]]) -> Iterator[Deletions | None]:
+    """Add the deletions that `Store.discard` has not reached yet, and yield the summary."""
+    for page in pages:
+        for version in page:
+            if version.is_deletion:
+                deletions.add(version)
+        yield None
+    yield deletions

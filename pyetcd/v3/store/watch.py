@@ -76,6 +76,7 @@ class RangeWatcher:
         "on_changes",
         "on_error",
         "on_outdated",
+        "proven",
         "range_end",
         "received",
     )
@@ -100,6 +101,9 @@ class RangeWatcher:
         # The matches are delivered together once the whole revision has been examined.
         self.examined = 0
         self.received: list[KeyChange] = []
+        # While `skip_compacted` is partway through the range: the last key that it examined, and
+        # the revision up to which the keys so far are unchanged
+        self.proven: tuple[bytes, int] | None = None
         # Called with a revision and all undelivered matching changes up to that revision. The list
         # of changes is shared with other watchers.
         self.on_changes = on_changes

@@ -8,12 +8,15 @@ import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from pyetcd.maintenance.backup import create_members
+from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.etcd.files import open_snapshot_file
 from pyetcd.maintenance.reading import read, read_member
 from pyetcd.server.apply import Applier
 from pyetcd.server.branches.revision_floor import SKIPPED_REVISIONS
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v2.state import V2State
+from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine import commands, database
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages.rpc import (
@@ -24,7 +27,7 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
 )
 from pyetcd.v3.store.watch import RangeWatcher
-from raft import StorageConfig
+from raft import NORMAL, Entry, StorageConfig
 from tests.pyetcd.maintenance import sources
 from tests.pyetcd.maintenance.archive.machines import ctl, without_threads
 from tests.pyetcd.maintenance.sample_member import IDENTITY
@@ -178,6 +181,18 @@ def test_restore_that_writes_other_data_fails_and_leaves_nothing(
     assert difference in outcome.err
     assert not [*(tmp_path / "new").iterdir()]
     assert ctl(*command).status == 0
+
+
+def test_no_watch_resumes_from_before_the_history_of_a_planned_move(tmp_path: Path) -> None:
+    v2, v3 = V2State(), V3State()
+    for command in (commands.SetClock(10**18, 0), PutRequest(b"a"), PutRequest(b"a")):
+        v3.execute(command, 0)
+    v3.execute(commands.Compact(3), 0, commands.AUTOMATIC)
+    members = [(Target("m", tmp_path / "new"), IDENTITY)]
+    create_members((Entry(5, 1, NORMAL, b"", 0), v2, v3), members, skipped_revisions=0)
+    _, _, moved = read(tmp_path / "new")
+    with pytest.raises(V3Error, match="compacted"):
+        moved.store.watch(RangeWatcher(b"quiet", b"", 2, print, print), 100)
 
 
 def test_members_with_and_without_history_are_different_clusters(tmp_path: Path) -> None:

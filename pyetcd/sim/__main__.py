@@ -6,6 +6,7 @@ from pyetcd.sim.application import simulate_world
 from pyetcd.sim.options import (
     draw_bad_clients,
     draw_bystanders,
+    draw_idle_watches,
     draw_permissions,
     draw_small_steps,
     draw_world,
@@ -27,6 +28,7 @@ if __name__ == "__main__":
                     "bad-clients": draw_bad_clients,
                     "bystanders": draw_bystanders,
                     "permissions": draw_permissions,
+                    "idle-watches": draw_idle_watches,
                 },
             )
         )

@@ -11,7 +11,8 @@ It checks these properties in addition to Raft's:
 3. Each accepted request was permitted by the users and roles at that time, and each denied one
    was not (`records/v2_rights.py`, `records/v3_rights.py`).
 4. A watcher receives every matching event exactly once and in order, even if it reads slowly or
-   resumes on another member (`v2/watchers.py`, `v3/watchers.py`).
+   resumes on another member (`v2/watchers.py`, `v3/watchers.py`). That includes a watch which
+   resumes from a compacted revision (`v3/idle_watches.py`).
 5. No key or lease expires before its TTL has elapsed, and each expires soon afterwards if there is
    a leader (`v2/ttl_checker.py`).
 6. A running member responds within the request timeout. It never serves state older than what had
@@ -36,6 +37,7 @@ from typing import Final
 
 from pyetcd.bootstrap import first_entries
 from pyetcd.server.cluster.membership import Member
+from pyetcd.sim.actor import Actor
 from pyetcd.sim.lost_disks import LostDisks
 from pyetcd.sim.member import SimulatedMember, WallClock, peer_url
 from pyetcd.sim.network.link import do_nothing
@@ -48,6 +50,7 @@ from pyetcd.sim.v2.clients import Client
 from pyetcd.sim.v2.request_checker import Entry, RequestChecker, Session
 from pyetcd.sim.v2.requests import KeyRequest
 from pyetcd.sim.v2.watchers import V2Watcher
+from pyetcd.sim.v3.idle_watches import Compactor
 from pyetcd.sim.v3.load import V3Load
 from pyetcd.sim.verdicts import VerdictCheck
 from pyetcd.v2.store import Store
@@ -79,7 +82,7 @@ class Etcd:
         self._machines = count(world.options.servers + 1)
         # Every member that has ever been added, by ID.
         self.known: dict[int, Member] = {}
-        self._clients: list[AuthAdmin | Client | V2Watcher] = []
+        self._clients: list[Actor | Client | V2Watcher] = []
         self._is_calm = False
 
     # ------------------------------------------------------------------- raft.sim.Application
@@ -117,6 +120,8 @@ class Etcd:
             for number in range(self.load.watchers)
         ]
         self._v3_load = V3Load(world, self.load, self.v3_history, self._some_member)
+        if self.load.idle_watches:
+            self._clients.append(Compactor(world, self.v3_history, self._some_member))
         if self.load.outage_seconds:
             self._plan_outage()
         if self.load.jump_seconds:
@@ -164,7 +169,10 @@ class Etcd:
     def verify(self, leader: Process) -> None:
         for member in self.members.values():
             # Finish pending compactions; otherwise, equal states could be encoded differently.
-            member.v3_state.store.discard(sys.maxsize)
+            store = member.v3_state.store
+            store.discard(sys.maxsize)
+            # The summaries of the compacted deletions need not be equal.
+            store.deletions.forget_before(store.compact_revision)
         own = self.members[leader.server_id]
         state = list(own.capture())
         for server_id in leader.core.configuration.servers:

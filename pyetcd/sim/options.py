@@ -54,6 +54,8 @@ class Load:
     disk_loss_seconds: float = 0.0
     # Whether the run ends by checking health verdicts under persistent faults. See `verdicts.py`.
     checks_verdict: bool = False
+    # Whether members compact automatically while watches resume. See `v3/idle_watches.py`.
+    idle_watches: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,6 +133,22 @@ def draw_permissions(seed: int) -> World:
     return World(options, Load(watchers=0, v3_clients=1, auth_seconds=0.2))
 
 
+def draw_idle_watches(seed: int) -> World:
+    """Return a run in which members restart from snapshots while old watches resume."""
+    options = Options(
+        seed,
+        fault_seconds=15,
+        snapshot_entries=0,
+        small_steps=seed % 2 == 0,
+        clients=0,
+        think_us=100 * MILLISECOND,
+        kill_seconds=2.0,
+        catch_up_entries=5,
+    )
+    load = Load(watchers=0, snapshot_count=20, v3_clients=1, json_clients=False, idle_watches=True)
+    return World(options, load)
+
+
 def draw_world(seed: int) -> World:
     rng = random.Random(f"etcd {seed}")
     choice = rng.choice
@@ -166,6 +184,7 @@ def draw_world(seed: int) -> World:
         outage_seconds=choice((0.0, 0.0, 0.0, 15.0)),
         checks_verdict=seed % 2 == 0,
     )
+    load.idle_watches = bool(load.v3_clients) and seed % 3 == 0
     if load.v3_clients and load.bad_clients:
         # Keep the longest stall rare, because simulating it takes as much CPU time as several runs.
         stall_seconds = choice((0, 0, 0, 0, 0, 40, 40, 40, 40, 40, 40, _LONGEST_STALL_SECONDS))

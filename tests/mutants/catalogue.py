@@ -9,13 +9,14 @@ import pytest
 from raft.lab import mutants
 from raft.lab.mutants import find_mutants
 from raft.lab.mutants.mutant import find_failure
-from tests.mutants import clients, coordination, machines, v2, v3
+from tests.mutants import clients, coordination, idle_watches, machines, v2, v3
 from tests.mutants.simulations import SIMULATIONS
 
 MUTANTS: Final = (
     mutants.MUTANTS
     | find_mutants(v2)
     | find_mutants(v3)
+    | find_mutants(idle_watches)
     | find_mutants(clients)
     | find_mutants(coordination)
     | find_mutants(machines)

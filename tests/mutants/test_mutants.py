@@ -32,3 +32,9 @@ def test_simulation_detects_bug_within_a_second(name: str) -> None:
 def test_simulation_notices_a_watch_that_outlives_its_permission() -> None:
     _, problem, _ = notice("continue_v3_watches_after_a_revocation")
     assert "a read was permitted" in problem
+
+
+@pytest.mark.slow
+def test_simulation_notices_a_watch_that_resumes_past_a_deletion() -> None:
+    _, problem, _ = notice("resume_despite_a_compacted_deletion")
+    assert "a watch of" in problem

@@ -77,6 +77,8 @@ class V3History:
         self.answered_revision = revision
         # The highest revision that a client has asked to compact, or that the members may compact
         self.compact_revision = 0
+        # The revisions of some explicit compactions, each with the store's revision afterwards
+        self.explicit_compactions: list[tuple[int, int]] = []
         self.leases: dict[int, V3Lease] = {}
         self.rights = V3Rights()
         # The (key, value) pairs of the puts that were rejected, and of those that were applied
@@ -214,7 +216,7 @@ class V3History:
             change
             for revision in range(first, last + 1)
             for change in self.changes[revision]
-            if _selects(*key_range, change[0])
+            if selects(*key_range, change[0])
         ]
         received = [(kv_of(event).key, encode(event)) for event in events]
         if received != expected:
@@ -253,7 +255,7 @@ def encode(event: Event) -> bytes:
     return Event(event.type, event.kv).encode()
 
 
-def _selects(key: bytes, range_end: bytes, changed: bytes) -> bool:
+def selects(key: bytes, range_end: bytes, changed: bytes) -> bool:
     if not range_end:
         return changed == key
     return key <= changed and (range_end == ALL or changed < range_end)

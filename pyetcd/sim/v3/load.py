@@ -13,6 +13,7 @@ from pyetcd.sim.v2.auth_admin import ROOT
 from pyetcd.sim.v3.bystanders import Bystanders
 from pyetcd.sim.v3.clients import V3Client
 from pyetcd.sim.v3.downloads import V3Downloader
+from pyetcd.sim.v3.idle_watches import IdleWatcher, QuietWriter
 from pyetcd.sim.v3.member_channel import Member
 from pyetcd.sim.v3.process import ClientProcess
 from pyetcd.sim.v3.users import V3Admin, V3User
@@ -22,6 +23,7 @@ from raft.sim import World
 
 # The number of revisions that compactions retain
 _KEPT_REVISIONS: Final = 30
+_IDLE_WATCHERS: Final = 8
 
 
 class V3Load:
@@ -67,6 +69,13 @@ class V3Load:
                 self._watch(reader, RANGES[1 + (world.options.seed + number) % (len(RANGES) - 1)]),
             ]
             self._downloaders.append(V3Downloader(reader, history, number))
+        if load.idle_watches:
+            process = self._start(ROOT[0])
+            self._actors.append(QuietWriter(process))
+            self._actors += (
+                IdleWatcher(process.world, history, next(self._numbers), process.find, EVERYTHING)
+                for _ in range(_IDLE_WATCHERS)
+            )
         if load.v3_clients and load.auth_seconds:
             admin, user = self._start(ROOT[0]), self._start(USER)
             self._actors += (

@@ -13,6 +13,7 @@ from pyetcd.framing.hpack import Decoder, Encoder, Field
 from pyetcd.http.request_head import Headers, read_header
 from pyetcd.testing.next_write import WRITES, NextWrite, Plan
 from pyetcd.testing.relay import Link, Relay, read, write
+from pyetcd.v3.errors import RESOURCE_EXHAUSTED, TIMED_OUT
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.message import PREFIX_BYTES
 from pyetcd.v3.messages.services import SERVICES
@@ -21,12 +22,6 @@ _HEAD_END: Final = b"\r\n\r\n"
 _REFUSAL: Final = (
     b"HTTP/1.1 429 Too Many Requests\r\nContent-Type: application/json\r\nConnection: close\r\n\r\n"
     b'{"code":8,"message":"etcdserver: too many requests"}'
-)
-_REFUSED_CALL: Final = (
-    (b":status", b"200"),
-    (b"content-type", b"application/grpc"),
-    (b"grpc-status", b"8"),
-    (b"grpc-message", b"etcdserver: too many requests"),
 )
 # The request class for each write method, keyed by gRPC path and by JSON path without "/v3"
 _REQUESTS: Final = {
@@ -163,13 +158,36 @@ class _Http2:
         # The server never sees the last DATA frame, so refund that frame's flow-control credit.
         update = frames.frame(frames.WINDOW_UPDATE, 0, frames.CONNECTION, frames.number(size))
         await write(self._link.client, update)
-        await self._send(_Frame(frames.HEADERS, frames.END_STREAM, stream, _REFUSED_CALL))
+        await self._fail(stream, RESOURCE_EXHAUSTED, "etcdserver: too many requests")
+
+    async def _lose(self, frame: _Frame) -> None:
+        """Drop a frame of a response, and fail its call without affecting the other calls."""
+        if frame.kind == frames.DATA and frame.content:
+            # The client never sees this frame, so refund its flow-control credit.
+            credit = frames.number(len(frame.content))
+            for window in (frames.CONNECTION, frame.stream):
+                await write(self._link.server, frames.frame(frames.WINDOW_UPDATE, 0, window, credit))
+        if frame.flags & frames.END_STREAM:
+            del self._plans[frame.stream]
+            await self._fail(frame.stream, *TIMED_OUT)
+
+    async def _fail(self, stream: bytes, code: int, message: str) -> None:
+        fields = (
+            (b":status", b"200"),
+            (b"content-type", b"application/grpc"),
+            (b"grpc-status", b"%d" % code),
+            (b"grpc-message", message.encode()),
+        )
+        await self._send(_Frame(frames.HEADERS, frames.END_STREAM, stream, fields))
 
     async def answer(self) -> None:
         async with TaskGroup() as delays:
             while True:
                 frame = await self._next_answer()
-                if frame.kind == frames.HEADERS and frame.stream in self._plans:
+                if frame.kind in (frames.HEADERS, frames.DATA) and frame.stream in self._plans:
+                    if self._plans[frame.stream].fault == "lost":
+                        await self._lose(frame)
+                        continue
                     self._held[frame.stream] = []
                     delays.create_task(self._disturb(frame.stream, self._plans.pop(frame.stream)))
                 if frame.stream in self._held:

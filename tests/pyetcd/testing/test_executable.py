@@ -1,5 +1,7 @@
 """The same tests run with a real etcd in another process."""
 
+import asyncio
+import base64
 import shutil
 import sys
 import time
@@ -10,15 +12,16 @@ from unittest import SkipTest
 import grpc
 import pytest
 
-from pyetcd.client import ClientError, LeaseLost
+from pyetcd.client import AsyncClient, ClientError, LeaseLost, Unavailable
 from pyetcd.testing import Cluster, Server
+from pyetcd.testing.gateway import call
 from pyetcd.v3.messages.rpc import PutRequest
 from tests.pyetcd.testing.calls import put_for
 
 pytestmark = pytest.mark.slow
 
-# Of a client that uses JSON, and of one that uses gRPC
-FAILURES = (ClientError, grpc.RpcError)
+# Of our client, of a JSON request, and of grpcio
+FAILURES = (ClientError, OSError, grpc.RpcError)
 
 PYETCD = f"{sys.executable} -m pyetcd"
 ETCD = shutil.which("etcd")
@@ -45,12 +48,17 @@ def server(command: str) -> Iterator[Server]:
 @contextmanager
 def writer(transport: str, server: Server) -> Iterator[Callable[[str, str], object]]:
     """Return a function that sets a key."""
-    if transport == "json":
-        yield server.client.put
+
+    def put_json(key: str, value: str) -> object:
+        key, value = (base64.b64encode(text.encode()).decode() for text in (key, value))
+        return call(server.url, "kv/put", key=key, value=value)
+
+    if transport != "grpcio":
+        yield put_json if transport == "json" else server.client.put
         return
     with grpc.insecure_channel(f"{server.host}:{server.port}") as channel:
-        call = channel.unary_unary("/etcdserverpb.KV/Put")
-        yield lambda key, value: call(PutRequest(key.encode(), value.encode()).encode(), timeout=10)
+        put = channel.unary_unary("/etcdserverpb.KV/Put")
+        yield lambda key, value: put(PutRequest(key.encode(), value.encode()).encode(), timeout=10)
 
 
 def test_executable_restarts_with_its_keys(server: Server) -> None:
@@ -105,8 +113,13 @@ def test_executable_skips_tests_that_ask_for_watched_keys(server: Server) -> Non
         server.watched()
 
 
-@pytest.mark.parametrize("transport", ["json", "grpc"])
-def test_single_writes_to_an_executable_are_disturbed(server: Server, transport: str) -> None:
+def test_single_writes_to_an_executable_are_disturbed(server: Server) -> None:
+    for transport in ("pyetcd.client", "json", "grpcio"):
+        disturb_single_writes(server, transport)
+    asyncio.run(disturb_writes_beside_other_calls(server))
+
+
+def disturb_single_writes(server: Server, transport: str) -> None:
     with writer(transport, server) as put:
         put("a", "1")
         server.disturb_next_write("lost", key="b")
@@ -125,6 +138,21 @@ def test_single_writes_to_an_executable_are_disturbed(server: Server, transport:
         server.disturb_next_write("refused")
         server.end_faults()
         put("b", "3")
+
+
+async def disturb_writes_beside_other_calls(server: Server) -> None:
+    """Check that a fault affects only its write, although all calls share one connection."""
+    async with AsyncClient(server.url) as client, client.watch("late", wait_seconds=10) as events:
+        server.disturb_next_write("late", delay_seconds=60)
+        late = asyncio.create_task(client.put("late", "1"))
+        assert (await anext(events)).kv.value == b"1"
+        server.disturb_next_write("lost")
+        with pytest.raises(Unavailable) as lost:
+            await client.put("lost", "1")
+        assert lost.value.maybe_done
+        assert await client.get_value("lost") == b"1"
+        assert not late.done()
+        late.cancel()
 
 
 def test_executable_with_tls_skips_tests_that_disturb_writes(command: str) -> None:

@@ -9,9 +9,11 @@ from http.client import HTTPConnection
 
 import pytest
 
-from pyetcd.client import Delete, Put, Refused, Txn, Unavailable
+from pyetcd.client import AsyncClient, Client, Delete, Put, Refused, Txn, Unavailable, pool
+from pyetcd.client.endpoints import Ranked
 from pyetcd.testing import Server
 from pyetcd.testing.faults import Faults
+from pyetcd.testing.leaks import LeakCheck
 from scripts.harness.processes import wait_for
 
 
@@ -27,6 +29,43 @@ def test_closing_the_fault_injector_closes_connections_to_an_unresponsive_server
                 wait_for(lambda: asyncio.all_tasks(loop), 10, "the connection")
                 faults.close()
                 assert client.recv(1) == b""
+
+
+@pytest.mark.asyncio
+async def test_late_write_delays_no_other_call(etcd: Server) -> None:
+    async with AsyncClient(etcd.url) as client, client.watch("k", wait_seconds=10) as events:
+        etcd.disturb_next_write("late", delay_seconds=60)
+        late = asyncio.create_task(client.put("k", "1"))
+        assert (await anext(events)).kv.value == b"1"
+        await client.put("k", "2")
+        assert not late.done()
+        late.cancel()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["pause", "cut"])
+def test_write_right_after_a_hang_fails_over(etcd: Server, fault: str, monkeypatch) -> None:
+    with Server() as hung:
+        link = hung.link()
+        with Client(Ranked([link.url, etcd.url])) as client:
+            client.put("k", "1")
+            monkeypatch.setattr(pool, "CONTINUE_SECONDS", 0.2)
+            (hung.pause if fault == "pause" else link.cut)()
+            client.put("k", "2")
+        assert etcd.client.get_value("k") == b"2"
+
+
+def test_closed_watch_is_no_leak_although_its_connection_stays_open(etcd: Server) -> None:
+    leaks = LeakCheck(etcd)
+    with Client(etcd.url) as client, client.watch("older"):
+        leaks.begin_test()
+        with client.watch("leaked"):
+            with client.watch("closed"):
+                pass
+            wait_for(lambda: "closed" not in etcd.watched(), 10, "the end of the watch")
+            assert set(etcd._backend.ever_watched()) == {"leaked", "older"}
+            assert leaks.end_test("test", has_program=True) == []
+        assert leaks.end_session() == []
 
 
 def test_next_write_is_lost_refused_or_late(etcd: Server) -> None:

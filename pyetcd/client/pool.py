@@ -148,6 +148,8 @@ class Pool(ABC, Generic[S]):
             if isinstance(error, OSError | BadAnswer | ValueError):
                 raise self._failure(endpoint, address, connection, error) from error
             raise
+        if status >= 500:
+            connection.close()  # Behind a balancer, a new connection can lead to a healthy member.
         self._release(address, connection)
         return Answer(status, body, etcd_index(fields)), fields.get("location", "")
 

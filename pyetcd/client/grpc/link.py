@@ -2,7 +2,8 @@
 
 Normally there is one connection. A second one is opened if the server allows no more streams on the
 first, is closing it, or does not respond on it. In the last case, calls take whichever connection
-responds first, because behind a balancer a new connection can lead to a healthy member.
+responds first, because behind a balancer a new connection can lead to a healthy member. For the
+same reason, a connection is replaced if its member responds but cannot serve, as without a quorum.
 """
 
 import asyncio
@@ -81,6 +82,13 @@ class Link:
             self._queue.remove(call)
             call.wake()
 
+    def replace(self, call: TimedCall) -> None:
+        """Open a successor to a call's connection, which stays in use until that has succeeded."""
+        now = self.loop.time()
+        is_newest = bool(self._channels) and call.channel is self._channels[0]
+        if is_newest and now - self._dialed_at >= STALL_SECONDS:
+            self._start_dial(now)
+
     def close(self) -> list[asyncio.Task[None]]:
         """Fail all calls with Closed. Return the tasks that are still ending."""
         self._fail_queue(Closed())
@@ -128,10 +136,13 @@ class Link:
         # A further attempt helps if packets were lost, or if a balancer has chosen a hung member.
         pause = STALL_SECONDS * (1 if self._queue[0].is_urgent else 2 ** len(self._dials))
         if not is_promising and (not self._dials or now - self._dialed_at >= pause):
-            if len(self._dials) == _MAX_DIALS:
-                self._cancel_dial([*self._dials][1])  # On a slow network, only the oldest succeeds.
-            self._dialed_at = now
-            self._dials[self.loop.create_task(self._dial())] = False
+            self._start_dial(now)
+
+    def _start_dial(self, now: float) -> None:
+        if len(self._dials) == _MAX_DIALS:
+            self._cancel_dial([*self._dials][1])  # On a slow network, only the oldest succeeds.
+        self._dialed_at = now
+        self._dials[self.loop.create_task(self._dial())] = False
 
     def _cancel_dial(self, dial: asyncio.Task[None]) -> None:
         del self._dials[dial]

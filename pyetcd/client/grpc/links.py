@@ -7,7 +7,7 @@ from typing import Final
 
 from pyetcd.client.async_stream import AsyncStream
 from pyetcd.client.errors import Closed
-from pyetcd.client.grpc.channel import TimedCall
+from pyetcd.client.grpc.channel import STALL_SECONDS, TimedCall
 from pyetcd.client.grpc.link import Link, OnlyGateway
 from pyetcd.client.grpc.methods import Rpc, answer_of, headers_of
 from pyetcd.client.grpc.transport import GrpcTransport
@@ -21,6 +21,8 @@ from pyetcd.client.transport import FRESH_SECONDS, Address, NoAnswer
 _LAST_FRESH_SECONDS: Final = 1.0
 # How often a call is sent to one endpoint if the server keeps declining it without looking at it
 _MAX_SENDS: Final = 5
+# The gRPC status with which a member reports that it has no leader, or that a request timed out
+_UNAVAILABLE: Final = 14
 
 
 class Links(GrpcTransport[AsyncStream]):
@@ -61,11 +63,20 @@ class Links(GrpcTransport[AsyncStream]):
             call.streams = request.streams
             call.waiter = waiter = link.loop.create_future()
             link.submit(call, max_silence, is_write=is_write)
+            # A renewal cannot wait until a member without a quorum reports a timeout.
+            stall = None
+            if request.is_urgent:
+                stall = link.loop.call_later(STALL_SECONDS, link.replace, call)
             try:
                 await waiter
             except BaseException:
                 link.withdraw(call)
                 raise
+            finally:
+                if stall is not None:
+                    stall.cancel()
+            if call.code == _UNAVAILABLE:
+                link.replace(call)
             if call.messages and request.streams:
                 call.limit = call.due = math.inf
                 return Answer(200, b"", messages=_Messages(endpoint, method, link, call))

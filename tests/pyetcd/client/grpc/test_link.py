@@ -36,7 +36,7 @@ async def balancer(etcd: Server) -> AsyncIterator[Balancer]:
 @pytest.fixture
 def hurried(monkeypatch: pytest.MonkeyPatch) -> None:
     """Notice hung connections at once. A healthy one may then be replaced too."""
-    for module in (channel, link, connections):
+    for module in (channel, link, links, connections):
         monkeypatch.setattr(module, "STALL_SECONDS", 0.02)
 
 
@@ -168,6 +168,51 @@ async def test_renewal_leaves_a_hung_member_behind_a_balancer(
         assert (await first)["result"]["TTL"] == "60"
         if not is_http1:
             await until(lambda: len(channels_of(client)) == 1)
+
+
+@pytest.mark.parametrize("is_http1", [False, True])
+async def test_connection_is_replaced_if_its_member_is_unavailable(
+    etcd: Server, is_http1: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with Balancer(etcd.url, is_http1=is_http1) as proxy, AsyncClient(proxy.url) as client:
+        await client.put("k", "v")
+        monkeypatch.setattr(link, "STALL_SECONDS", 0)
+        before = len(proxy.sent)
+        etcd.disturb_next_write("lost")
+        with pytest.raises(Unavailable, match="timed out"):
+            await client.put("k", "v")
+        if not is_http1:
+            (old,) = channels_of(client)
+            await until(lambda: old not in channels_of(client))
+        await client.put("k", "next value")
+        assert len(proxy.sent) > before
+        assert (b"next value" in proxy.sent[-1]) != is_http1
+
+
+async def test_repeated_failures_open_few_connections(
+    etcd: Server, balancer: Balancer, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(link, "STALL_SECONDS", 60)
+    async with AsyncClient(balancer.url) as client:
+        for _ in range(5):
+            etcd.disturb_next_write("lost")
+            with pytest.raises(Unavailable, match="timed out"):
+                await client.put("k", "v")
+    assert len(balancer.sent) == 1
+
+
+async def test_connection_is_replaced_if_an_urgent_call_stalls_on_a_responsive_member(
+    etcd: Server, balancer: Balancer, hurried: None
+) -> None:
+    async with AsyncClient(balancer.url) as client:
+        await client.get("k")
+        etcd.disturb_next_write("late", delay_seconds=60)
+        put = client._gateway.call("kv/put", {"key": "aw=="}, endpoint=balancer.url)
+        stalled = asyncio.create_task(put)
+        await until(lambda: len(channels_of(client)) == 2)
+        assert not stalled.done()
+        stalled.cancel()
+        await until(lambda: len(channels_of(client)) == 1)
 
 
 @pytest.mark.slow

@@ -71,7 +71,7 @@ class Balancer:
                         source, sink = await asyncio.open_connection(url.hostname, url.port)
                 except OSError:
                     continue
-                await asyncio.gather(_copy(reader, sink), _copy(source, writer))
+                await asyncio.gather(copy(reader, sink), copy(source, writer))
                 return
 
 
@@ -87,7 +87,8 @@ def _is_ready(connection: http.client.HTTPConnection) -> bool:
     return response.status == http.client.OK
 
 
-async def _copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
+async def copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
+    """Forward one direction of a connection, and close `sink` at its end."""
     with closing(sink), suppress(OSError):
         while data := await source.read(1 << 16):
             sink.write(data)

@@ -66,6 +66,3 @@ class Fault:
     fills: bool = False
     # Whether members of the last release take part.
     has_old_members: bool = False
-    # Whether it triggers a known bug of the Python client: behind a balancer, a watch stays silent
-    # for as long as its member hangs. The round then prints such stalls, but does not fail.
-    stalls_balanced_watches: bool = False

@@ -108,9 +108,5 @@ FAULTS: Final = (
     ),
     Fault("snapshot over a slow link", snapshot_over_a_slow_link),
     Fault("pause the leader for 3 s", partial(pause_leader, seconds=3.0), mixes=True),
-    Fault(
-        "pause the leader for 30 s",
-        partial(pause_leader, seconds=30.0),
-        stalls_balanced_watches=True,
-    ),
+    Fault("pause the leader for 30 s", partial(pause_leader, seconds=30.0)),
 )

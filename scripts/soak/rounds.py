@@ -99,7 +99,6 @@ class Round:
             paused = (self.v3_keys, self.coordination)
             self.workloads = tuple(kind for kind in self.workloads if kind not in paused)
         self.coordination.has_old_members = any(fault.has_old_members for fault in faults)
-        self.coordination.excuses_balanced = any(fault.stalls_balanced_watches for fault in faults)
         async with asyncio.TaskGroup() as group:
             for workload in self.workloads:
                 for client in workload.clients():
@@ -120,8 +119,6 @@ class Round:
             found = await workload.check(checker)
             problems += [f"{workload.name}: {problem}" for problem in found]
             totals.wrong[workload.name] += len(found)
-        for problem in self.coordination.excused:
-            self.scene.note(f"KNOWN BUG of the Python client: {problem}")
         problems += await self._cluster.agree()
         for member in self._cluster.members:
             problems += [f"{member.name} logs {line}" for line in member.alarming()]

@@ -23,6 +23,7 @@ from raft.sim.clock import Clock
 from scripts.harness.credentials import Credentials
 from scripts.soak.coordination import checks, go_contender, observers
 from scripts.soak.coordination.grpc_contender import GrpcContender
+from scripts.soak.coordination.proxy import http1_proxy
 from scripts.soak.coordination.python_contender import PythonContender
 from scripts.soak.coordination.stage import Stage, connect
 from scripts.soak.endpoints import Endpoint
@@ -34,6 +35,8 @@ GRPC_CONTENDERS: Final = 3
 # Each Python client keeps a lease with one of these TTLs. The longest is for the client behind the
 # balancer, which sends connections to a failed member for up to three seconds.
 KEPT_TTLS: Final = (3, 6, 12)
+# The TTL for one more client, which only gets HTTP/1.1 through
+PROXIED_TTL: Final = 6
 
 
 async def main() -> None:
@@ -65,9 +68,10 @@ async def run(stage: Stage, arguments: argparse.Namespace) -> None:
     """Run all clients until the input is closed, and let them finish."""
     # The Python clients stay open until the end, because they clean up in the background.
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
+        proxies = [await stack.enter_async_context(http1_proxy(member)) for member in stage.members]
         clients = [
             await stack.enter_async_context(connect(endpoints))
-            for endpoints in stage.routes(len(KEPT_TTLS))
+            for endpoints in (*stage.routes(len(KEPT_TTLS)), proxies)
         ]
         background = list(map(group.create_task, _observers(stage, clients)))
         contenders = list(map(group.create_task, _contenders(stage, clients, arguments)))
@@ -103,11 +107,12 @@ def _contenders(
 def _observers(stage: Stage, clients: list[AsyncClient]) -> Iterator[Coroutine[Any, Any, None]]:
     for channel in stage.channels.all:
         yield observers.send_beacon(stage, channel)
-    for client, ttl_seconds in zip(clients, KEPT_TTLS, strict=True):
+    routes = ("over gRPC", "over gRPC", "behind the balancer" if stage.balancer else "over gRPC")
+    settings = (*zip(KEPT_TTLS, routes, strict=True), (PROXIED_TTL, "over HTTP/1.1"))
+    for client, (ttl_seconds, route) in zip(clients, settings, strict=True):
         yield observers.keep_lease(stage, client, ttl_seconds)
-        is_balanced = stage.balancer is not None and client is clients[-1]
         for reader in (observers.watch, observers.observe, observers.mapping):
-            yield observers.follow(stage, client, reader, is_balanced=is_balanced)
+            yield observers.follow(stage, client, reader, route)
 
 
 async def _settle(stage: Stage) -> list[str]:

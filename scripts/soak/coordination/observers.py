@@ -22,8 +22,6 @@ BEACON_SECONDS: Final = 0.2
 POLL_SECONDS: Final = 0.05
 # The `wait_seconds` of the polling loops. With None, the caller cancels each wait instead.
 WAITS: Final = (0, 0.01, 0.1, 1, None)
-# Ends the names of the views whose client knows only the balancer
-BALANCED: Final = " behind the balancer"
 
 T = TypeVar("T")
 
@@ -68,13 +66,12 @@ async def follow(
     stage: Stage,
     client: AsyncClient,
     reader: Callable[[Stage, AsyncClient, View, float | None], Awaitable[None]],
-    *,
-    is_balanced: bool,
+    route: str,
 ) -> None:
     """Run `watch`, `observe` or `mapping`, and start it again after each error."""
     wait_seconds = stage.random.choice(WAITS)
     name = reader.__name__ + ("" if reader is mapping else f"(wait_seconds={wait_seconds})")
-    view = View(name + (BALANCED if is_balanced else ""), time.monotonic())
+    view = View(f"{name} {route}", time.monotonic())
     stage.records.views.append(view)
     while True:
         try:

@@ -9,7 +9,6 @@ from typing import Any
 
 from scripts.soak.coordination import checks
 from scripts.soak.coordination.child import running
-from scripts.soak.coordination.observers import BALANCED
 from scripts.soak.members import Cluster
 from scripts.soak.v3_workloads import SHOWN_PROBLEMS, V3Keys
 from scripts.soak.workloads import Client
@@ -35,9 +34,6 @@ class Coordination:
         """`number` is the number of the round."""
         # Members of earlier releases can delete the key of a call that reuses a lease.
         self.has_old_members = False
-        # See `Fault.stalls_balanced_watches`.
-        self.excuses_balanced = False
-        self.excused: list[str] = []
         self._prefix = f"coordination/{number}/"
         self._command = [sys.executable, "-m", "scripts.soak.coordination.clients"]
         self._command += [endpoint.host for endpoint in cluster.endpoints]
@@ -76,16 +72,11 @@ class Coordination:
         ]
         # The history is only incomplete if `V3Keys` has reported a problem.
         holds = [hold for hold in records.holds if hold.revision in history.contents]
-        views = records.views
-        if self.excuses_balanced:
-            balanced = [view for view in views if view.name.endswith(BALANCED)]
-            views = [view for view in views if not view.name.endswith(BALANCED)]
-            self.excused = checks.freshness(balanced, records.service)
         found = (
             checks.holders(holds, history.contents),
             records.unsettled,
             checks.leases(records.losses, records.service),
-            checks.freshness(views, records.service),
+            checks.freshness(records.views, records.service),
             checks.events(records.streams, changes),
         )
         return [problem for problems in found for problem in problems[:SHOWN_PROBLEMS]]

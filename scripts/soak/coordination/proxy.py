@@ -1,0 +1,34 @@
+"""A proxy that speaks only HTTP/1.1, so that the Python client falls back to the JSON gateway."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, closing, suppress
+from functools import partial
+from typing import Final
+
+from pyetcd.framing.frames import PREFACE
+from scripts.harness.balancer import copy
+from scripts.soak.endpoints import Endpoint
+
+_HOST: Final = "127.0.0.1"
+
+
+@asynccontextmanager
+async def http1_proxy(member: Endpoint) -> AsyncIterator[Endpoint]:
+    """Provide an endpoint without TLS that leads to a member, using the member's credentials."""
+    with closing(await asyncio.start_server(partial(_forward, member), _HOST, 0)) as server:
+        yield Endpoint(_HOST, server.sockets[0].getsockname()[1])
+
+
+async def _forward(
+    member: Endpoint, requests: asyncio.StreamReader, client: asyncio.StreamWriter
+) -> None:
+    # asyncio would log the cancellation of the connections that are still open at the end.
+    with closing(client), suppress(OSError, EOFError, asyncio.CancelledError):
+        line = await requests.readuntil(b"\r\n")
+        if PREFACE.startswith(line):
+            client.write(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n")
+        else:
+            responses, server = await member.connect()
+            server.write(line)
+            await asyncio.gather(copy(requests, server), copy(responses, client))

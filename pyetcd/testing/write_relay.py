@@ -166,7 +166,9 @@ class _Http2:
             # The client never sees this frame, so refund its flow-control credit.
             credit = frames.number(len(frame.content))
             for window in (frames.CONNECTION, frame.stream):
-                await write(self._link.server, frames.frame(frames.WINDOW_UPDATE, 0, window, credit))
+                await write(
+                    self._link.server, frames.frame(frames.WINDOW_UPDATE, 0, window, credit)
+                )
         if frame.flags & frames.END_STREAM:
             del self._plans[frame.stream]
             await self._fail(frame.stream, *TIMED_OUT)

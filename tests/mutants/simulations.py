@@ -9,7 +9,13 @@ from typing import Final
 
 from pyetcd.sim import bootstrap, draw_world, links, simulate_world
 from pyetcd.sim.coordination import simulate_scenario
-from pyetcd.sim.coordination.scenario import draw_leases, draw_locks, draw_services, draw_watches
+from pyetcd.sim.coordination.scenario import (
+    draw_leases,
+    draw_locks,
+    draw_routes,
+    draw_services,
+    draw_watches,
+)
 from pyetcd.sim.options import draw_bad_clients, draw_idle_watches, draw_permissions
 from raft.lab.mutants import mutant
 from raft.sim import Options, Outcome, Say, Verdict
@@ -22,6 +28,7 @@ LOCKS: Final = "pyetcd.sim.coordination --locks"
 SERVICES: Final = "pyetcd.sim.coordination --services"
 LEASES: Final = "pyetcd.sim.coordination --leases"
 WATCHES: Final = "pyetcd.sim.coordination --watches"
+ROUTES: Final = "pyetcd.sim.coordination --routes"
 LINKS: Final = "pyetcd.sim.links"
 BOOTSTRAP: Final = "pyetcd.sim.bootstrap"
 
@@ -61,6 +68,7 @@ SIMULATIONS: Final[dict[str, mutant.Simulate]] = {
     SERVICES: lambda seed, say=None: simulate_scenario(draw_services(seed), say),
     LEASES: lambda seed, say=None: simulate_scenario(draw_leases(seed), say),
     WATCHES: lambda seed, say=None: simulate_scenario(draw_watches(seed), say),
+    ROUTES: lambda seed, say=None: simulate_scenario(draw_routes(seed), say),
     LINKS: _with_outcome(_check_links),
     BOOTSTRAP: _with_outcome(_check_bootstrap),
 }

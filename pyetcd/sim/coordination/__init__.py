@@ -9,11 +9,14 @@ and callers of the gRPC Lock and Election services. The checks take the users' p
    `service_caller.py` for the services).
 3. A client keeps its lease if it can reach a working member for a second (`leases.py`).
 4. A watch, `observe` or `mapping` keeps up or raises an error (`views.py`).
+5. A write is executed at most once, and avoids a member that has been hung for a while
+   (`writer.py`).
 
     application.py, scenario.py       connect everything, and choose a run's parameters
     loop.py, machine.py, sockets.py   a client's event loop, network and connections
+    balancer.py                       one address in front of all members
     faults.py                         hangs members, and cuts off and pauses clients
-    program.py, lock_user.py,
+    program.py, lock_user.py, writer.py,
     followers.py, cancellation.py     use `AsyncClient`
     service_caller.py, admin.py,
     calls.py                          use gRPC

@@ -7,6 +7,7 @@ from typing import Final
 from pyetcd.sim.application import Etcd
 from pyetcd.sim.coordination.admin import Admin
 from pyetcd.sim.coordination.availability import WorkingMembers
+from pyetcd.sim.coordination.balancer import Balancer
 from pyetcd.sim.coordination.checks import Checks
 from pyetcd.sim.coordination.faults import Faults
 from pyetcd.sim.coordination.machine import ClientMachine
@@ -44,10 +45,14 @@ class Coordination(Etcd):
     def start(self, cluster: SimulatedCluster) -> None:
         super().start(cluster)
         workload, checks = self._workload, self._checks
+        self._balancer = Balancer(self.world, sorted(self.members))
         for number in range(workload.callers):
             ServiceCaller(self._add_machine(f"caller {number}"), checks)
         for number in range(workload.programs):
-            Program(self._add_machine(f"program {number}"), workload, checks)
+            machine = self._add_machine(f"program {number}")
+            machine.is_proxied = bool(workload.proxied >> number & 1)
+            machine.balancer = self._balancer if workload.balanced >> number & 1 else None
+            Program(machine, workload, checks)
         # The administrator is added afterwards, so that it is spared the clients' faults.
         self._faults = Faults(self.world, workload, cluster, self._client_machines.copy())
         Admin(self._add_machine(ADMIN), workload, checks.record)
@@ -79,9 +84,10 @@ class Coordination(Etcd):
         return machine
 
     def _sample(self, members: WorkingMembers) -> None:
-        working = members.sample()
+        working, hung = members.sample(), members.hung()
+        self._balancer.sample(working)
         for machine in self._client_machines:
-            machine.sample(working)
+            machine.sample(working, hung)
         self._checks.check_deadlines()
         self.world.clock.after(_SAMPLE_US, partial(self._sample, members))
 

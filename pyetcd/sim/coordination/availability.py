@@ -39,6 +39,11 @@ class WorkingMembers:
         has_quorum = 2 * len(working) > len(self._cluster.servers)
         return working if has_quorum and leader_id in working else []
 
+    def hung(self) -> list[int]:
+        time = self._world.clock.now
+        running = self._cluster.running()
+        return [process.server_id for process in running if process.paused_until > time]
+
 
 @dataclass(slots=True)
 class Period:

@@ -1,7 +1,8 @@
-"""The faults that `raft.sim` does not inject: long hangs, and those of the clients."""
+"""The faults that `raft.sim` lacks: long hangs and partitions, and those of the clients."""
 
 from collections.abc import Callable, Iterator
 from functools import partial
+from itertools import permutations
 from typing import Final, TypeAlias
 
 from pyetcd.sim.coordination.machine import ClientMachine, Route
@@ -34,6 +35,7 @@ class Faults:
         self._random = world.stream("coordination faults")
         self._repeat(workload.short_hang_seconds, partial(self._hang, 0.3, 4.0))
         self._repeat(workload.long_hang_seconds, partial(self._hang, 8.0, 80.0))
+        self._repeat(workload.isolation_seconds, self._isolate)
         self._repeat(workload.crash_seconds, self._crash)
         for machine in machines:
             self._repeat(workload.outage_seconds, partial(self._cut_off, machine))
@@ -83,6 +85,17 @@ class Faults:
             world.count("members hung")
             process.pause(round(seconds * SECOND))
 
+    def _isolate(self) -> Fault:
+        """Cut a member off from the others for long. It still responds to its clients."""
+        servers, blocked = sorted(self._cluster.servers), self._cluster.network.blocked
+        isolated, seconds = self._random.choice(servers), self._random.uniform(8.0, 60.0)
+        links = {link for link in permutations(servers, 2) if isolated in link}
+        self._world.trace(f"{isolated:x} is isolated for {seconds:.3f} s")
+        self._world.count("members isolated")
+        blocked |= links
+        yield seconds
+        blocked -= links
+
     def _crash(self) -> Fault:
         """Kill a member before it reads what a client is sending, and restart it at once."""
 
@@ -121,9 +134,13 @@ class Faults:
         yield from self._strike(machine, black_hole)
 
     def _reset(self, machine: ClientMachine) -> Fault:
-        self._world.count("clients reset")
-        machine.reset_connections()
-        yield 0
+        """Reset a client's connections, preferably between a request and its response."""
+
+        def reset(_: int) -> None:
+            self._world.count("clients reset")
+            self._world.clock.after(self._random.randrange(SECOND // 50), machine.reset_connections)
+
+        yield from self._strike(machine, reset)
 
     def _pause(self, machine: ClientMachine) -> Fault:
         seconds = self._random.uniform(0.2, self._random.choice((2, 12)))

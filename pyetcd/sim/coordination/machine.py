@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any, Final
 
 from pyetcd.sim.coordination.availability import Availability
+from pyetcd.sim.coordination.balancer import Balancer
 from pyetcd.sim.coordination.loop import ClientLoop
 from pyetcd.sim.member import SimulatedMember
 from pyetcd.sim.network.link import Link
@@ -38,6 +39,14 @@ class ClientMachine(ClientLoop):
         # The TTL of this client's leases, to which the length of its outages is matched
         self.ttl_seconds = self.random.choice((3, 5, 5, 10, 10, 20))
         self.availability = Availability(world)
+        # The periods in which each member hung
+        self.hangs = Availability(world)
+        # The balancer that this client uses instead of the members' own addresses
+        self.balancer: Balancer | None = None
+        # Whether its connections pass a proxy that speaks only HTTP/1.1
+        self.is_proxied = False
+        # When it last had a connection to a hung member that it cannot notice
+        self.blinded_at = 0.0
         # Whether the run is ending, so that tasks should start nothing new
         self.is_stopping = False
         # The tasks that must finish before the run can end, by what they do
@@ -46,6 +55,15 @@ class ClientMachine(ClientLoop):
         self.triggers: list[Callable[[int], None]] = []
         self._routes = dict.fromkeys(members, Route.OPEN)
         self._links: dict[int, list[Link]] = {member_id: [] for member_id in members}
+
+    @property
+    def is_blind_to_hangs(self) -> bool:
+        """Whether this client cannot tell that the member behind one of its connections hangs.
+
+        HTTP/1.1 allows no check on a connection that is in use, and a check on another connection
+        can reach another member behind the balancer.
+        """
+        return self.is_proxied and self.balancer is not None
 
     def start(self, duty: str, coroutine: Coroutine[Any, Any, None]) -> None:
         """Run a task whose failure aborts the run."""
@@ -59,8 +77,15 @@ class ClientMachine(ClientLoop):
         """Sleep for a random time, whose mean is one of `mean_seconds`."""
         await asyncio.sleep(self.random.uniform(0, 2 * self.random.choice(mean_seconds)))
 
-    def sample(self, working: list[int]) -> None:
+    def sample(self, working: list[int], hung: list[int]) -> None:
         """Record which of the `working` members this client can use."""
+        self.hangs.note(hung)
+        links = (link for member_id in hung for link in self._links[member_id])
+        if self.is_blind_to_hangs and not all(link.is_over for link in links):
+            self.blinded_at = self.time()
+        # A client cannot choose its member behind a balancer, so every choice must be a good one.
+        if self.balancer is not None and not set(self.balancer.targets) <= set(working):
+            working = []
         reachable = [member_id for member_id in working if self._routes[member_id] is Route.OPEN]
         self.availability.note([] if self.is_paused else reachable)
 
@@ -83,7 +108,11 @@ class ClientMachine(ClientLoop):
         return member
 
     def route(self, member_id: int, route: Route) -> None:
-        """Change the route to a member, which also affects the open connections."""
+        """Change the route to a member, or to the balancer. This also affects open connections."""
+        for affected in self.members if self.balancer else [member_id]:
+            self._change_route(affected, route)
+
+    def _change_route(self, member_id: int, route: Route) -> None:
         if route is not self._routes[member_id]:
             self.trace(f"finds its route to {member_id:x} {route.value}")
             self._routes[member_id] = route

@@ -13,6 +13,7 @@ from pyetcd.sim.coordination.machine import ClientMachine
 from pyetcd.sim.coordination.scenario import Workload
 from pyetcd.sim.coordination.sockets import create_client
 from pyetcd.sim.coordination.views import View
+from pyetcd.sim.coordination.writer import Writer
 
 # The TTL of a shared lease that survives every fault, so that only a cleanup can delete its keys
 _LONG_TTL: Final = 1000
@@ -37,6 +38,8 @@ class Program:
             if workload.keeps_leases:
                 machine.start("keeping a lease", self._keep_leases())
                 machine.start("registering", self._keep_registering())
+            if workload.writes:
+                machine.start("writing", Writer(machine, client, self._checks.record).run())
             if workload.watches:
                 Followers(machine, client, self._checks).start()
             await asyncio.wait(set(machine.duties.values()) - {asyncio.current_task()})

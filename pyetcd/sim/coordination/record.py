@@ -19,6 +19,8 @@ from pyetcd.v3.messages.rpc import TxnRequest
 from raft.sim import World
 
 ADMIN: Final = "admin"
+# The prefix of the keys that never get the same value twice
+UNIQUE: Final = "unique/"
 # The author of the revisions that no client made
 EXPIRY: Final = "the expiry of its lease"
 _REVOCATION: Final = "the revocation of its lease"
@@ -139,4 +141,6 @@ class Record(V3History):
         super()._append(revision, changes)
 
     def _check_value(self, kv: KeyValue) -> None:
-        """Accept any value, because candidates and registrations repeat their puts."""
+        """Check only unique values, because candidates and registrations repeat their puts."""
+        if kv.key.startswith(UNIQUE.encode()):
+            super()._check_value(kv)

@@ -22,12 +22,19 @@ class Workload:
     takes_locks: bool = False
     keeps_leases: bool = False
     watches: bool = False
+    writes: bool = False
+    # The programs that only get HTTP/1.1 through, and those that know only a balancer. Each is a
+    # bit mask, in which program 0 has the lowest bit.
+    proxied: int = 0
+    balanced: int = 0
     # An administrator compacts the history, and deletes a holder's key or revokes its lease.
     compaction_seconds: float = 0.0
     eviction_seconds: float = 0.0
     # A member hangs. If the hang is long, it outlasts every deadline of the checks.
     short_hang_seconds: float = 0.0
     long_hang_seconds: float = 0.0
+    # A member is cut off from the others for about as long.
+    isolation_seconds: float = 0.0
     # A member crashes in the middle of a request, and restarts at once.
     crash_seconds: float = 0.0
     # A client's connections are refused or black-holed: once, or repeatedly with short breaks.
@@ -63,7 +70,7 @@ def parse(text: str) -> Scenario:
 
 def draw_scenario(seed: int) -> Scenario:
     """Return a run of any kind. Any five consecutive seeds include all kinds."""
-    return (draw_locks, draw_services, draw_locks, draw_leases, draw_watches)[seed % 5](seed)
+    return (draw_locks, draw_services, draw_routes, draw_leases, draw_watches)[seed % 5](seed)
 
 
 def draw_locks(seed: int) -> Scenario:
@@ -103,6 +110,10 @@ def draw_locks(seed: int) -> Scenario:
         reset_seconds=choice((0.0, 0.0, 5.0)),
         client_pause_seconds=choice((0.0, 0.0, 15.0)),
         snapshot_count=choice((50, 1000)),
+        isolation_seconds=choice((0.0, 0.0, 0.0, 5.0)),
+        writes=choice((True, False)),
+        proxied=choice(range(8)),
+        balanced=choice(range(8)),
     )
     return Scenario(options, workload)
 
@@ -142,7 +153,23 @@ def draw_watches(seed: int) -> Scenario:
     if seed % 3:
         # Other faults would close the connections to the hung member, and so rescue its watches.
         workload = Workload(programs=3, watches=True, long_hang_seconds=3.0)
+        workload.proxied, workload.balanced = mixed.workload.proxied, mixed.workload.balanced
         options = replace(options, kill_seconds=0.0, slow_seconds=0.0)
+    return Scenario(options, workload)
+
+
+def draw_routes(seed: int) -> Scenario:
+    """Return a run in which programs on all four routes must leave one failed member."""
+    workload = Workload(programs=4, keeps_leases=True, proxied=0b1010, balanced=0b1100)
+    # Never both, because writes would reveal a hung member to the watches.
+    workload.watches, workload.writes = seed % 2 == 1, seed % 2 == 0
+    if seed % 3 == 0:
+        workload.long_hang_seconds = 3.0
+    elif seed % 3 == 1:
+        workload.isolation_seconds = 3.0
+    else:
+        workload.short_hang_seconds = workload.crash_seconds = workload.reset_seconds = 2.0
+    options = Options(seed, fault_seconds=35, heartbeat_ticks=2, snapshot_entries=0, clients=0)
     return Scenario(options, workload)
 
 
@@ -152,4 +179,5 @@ KINDS: Final[dict[str, Callable[[int], Scenario]]] = {
     "services": draw_services,
     "leases": draw_leases,
     "watches": draw_watches,
+    "routes": draw_routes,
 }

@@ -7,22 +7,29 @@ import socket
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
-from typing import cast
+from typing import Final, cast
 from unittest.mock import patch
 
 from pyetcd.client import AsyncClient, connections
 from pyetcd.client.async_stream import AsyncStream
 from pyetcd.client.endpoints import Ranked
 from pyetcd.client.transport import Address
+from pyetcd.framing.frames import PREFACE
 from pyetcd.sim.coordination.loop import now
 from pyetcd.sim.coordination.machine import ClientMachine
 from pyetcd.sim.network.link import UNLIMITED, Link
 from pyetcd.system import real_time
 from raft.sim import World
 
+_BALANCER: Final = "etcd.test"
+# What a proxy without HTTP/2 makes of the preface
+_BAD_REQUEST: Final = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n"
+
 
 def create_client(machine: ClientMachine) -> AsyncClient:
-    """Return a client that knows all members, in a seeded order."""
+    """Return a client that knows the balancer, or else all members in a seeded order."""
+    if machine.balancer is not None:
+        return AsyncClient(f"http://{_BALANCER}:2379")
     member_ids = machine.random.sample(sorted(machine.members), len(machine.members))
     return AsyncClient(Ranked(f"http://10.0.0.{member_id}:2379" for member_id in member_ids))
 
@@ -41,7 +48,10 @@ def simulated_system(world: World) -> Iterator[None]:
 async def _open_stream(address: Address, *_: object) -> AsyncStream:
     machine = cast(ClientMachine, asyncio.get_running_loop())
     connection = _Connection(machine)
-    await machine.connect(int(address.host.rpartition(".")[2]), connection)
+    balancer = machine.balancer
+    member_id = balancer.choose() if balancer else int(address.host.rpartition(".")[2])
+    machine.trace(f"connects to {member_id:x}")
+    await machine.connect(member_id, connection)
     return connection.stream
 
 
@@ -54,6 +64,14 @@ class _Connection(Link):
         end = _Socket(self, machine)
         self.stream = AsyncStream(cast(socket.socket, end))
         self.stream.connection_made(end)
+
+    def send(self, data: bytes) -> None:
+        if not (self._machine.is_proxied and data.startswith(PREFACE)):
+            super().send(data)
+        else:
+            self.world.count("HTTP/2 connections rejected")
+            self.write(_BAD_REQUEST)
+            self.write_eof()
 
     def on_data(self, data: bytes) -> None:
         self._machine.call_soon(self.stream.data_received, data)

@@ -66,5 +66,5 @@ class Views:
 
     def _is_overdue(self, view: View) -> bool:
         missed_at = self._record.times.get(view.revision + 1, view.machine.time())
-        since = max(missed_at, view.opened_at)
+        since = max(missed_at, view.opened_at, view.machine.blinded_at)
         return view.machine.availability.seconds_of_any(since) > _MOST_SECONDS

@@ -14,7 +14,16 @@ from pyetcd.v3.messages.kv import Event, EventType, KeyValue
 from raft.sim import Options, Outcome, Unsafe, Verdict, World
 
 QUIET = Options(1, fault_seconds=15, snapshot_entries=0, clients=0)
-EVERYONE = Workload(callers=2, programs=2, takes_locks=True, keeps_leases=True, watches=True)
+EVERYONE = Workload(
+    callers=2,
+    programs=2,
+    takes_locks=True,
+    keeps_leases=True,
+    watches=True,
+    writes=True,
+    proxied=1,
+    balanced=2,
+)
 
 
 def passed(scenario: Scenario) -> Outcome:
@@ -29,7 +38,9 @@ def shortened(seed: int) -> Scenario:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [5, 6, 8, 9], ids=["locks", "services", "leases", "watches"])
+@pytest.mark.parametrize(
+    "seed", range(5, 10), ids=["locks", "services", "routes", "leases", "watches"]
+)
 def test_short_run_violates_no_guarantee(seed: int) -> None:
     passed(shortened(seed))
 
@@ -44,6 +55,7 @@ def test_run_without_faults_uses_every_recipe_and_loses_no_lease() -> None:
         *("tasks cancelled once", "tasks cancelled repeatedly", "locks failed with TimeoutError"),
         *("fenced writes accepted", "leases kept", "keys registered"),
         *("events received", "leaders observed", "changes mapped"),
+        *("writes acknowledged", "HTTP/2 connections rejected"),
     ]
     assert [event for event in expected if not counts[event]] == []
     assert counts["leases and locks lost in outages"] == counts["locks failed with LeaseLost"] == 0

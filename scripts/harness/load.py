@@ -8,7 +8,8 @@ import http.client
 import itertools
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from typing import Self
 from urllib.parse import urlencode, urlsplit
 
@@ -19,6 +20,8 @@ from scripts.harness.processes import NO_ANSWER, Member, last_number, wait_for
 ATTEMPT_SECONDS = 0.25
 # After a failed attempt. Otherwise the writers would take CPU time from the members.
 PAUSE_SECONDS = 0.01
+# The pause after each write during `Load.throttled`.
+THROTTLE_SECONDS = 0.05
 HEADERS = {"Content-Type": "application/x-www-form-urlencoded"}
 
 # The flags of members that save a snapshot after 100 entries.
@@ -66,6 +69,7 @@ class Load:
         self._addresses = [urlsplit(member.client_url).netloc for member in members]
         self._prefix = prefix
         self._ack_times: list[float] = []
+        self._is_throttled = False
         self._ended = threading.Event()
         self._threads = [
             threading.Thread(target=self._write, args=(number,)) for number in range(writers)
@@ -85,8 +89,20 @@ class Load:
         for thread in self._threads:
             thread.join()
 
+    @contextmanager
+    def throttled(self) -> Iterator[None]:
+        """Write slowly, for example while a member starts, instead of using all idle CPU time."""
+        self._is_throttled = True
+        yield
+        self._is_throttled = False
+
     def __len__(self) -> int:
         return len(self._ack_times)
+
+    def wait_for_more(self, count: int) -> None:
+        """Wait for `count` more acknowledged writes."""
+        target = len(self) + count
+        wait_for(lambda: len(self) >= target, 30, f"{count} more acknowledged writes")
 
     def longest_gap(self, since: float) -> float:
         """Return the longest time without an acknowledged write since this time.monotonic()."""
@@ -111,6 +127,8 @@ class Load:
                     key = f"{self._prefix}/{number}-{attempt}"
                     if not self._put(connection, key, str(attempt)):
                         break
+                    if self._is_throttled:
+                        self._ended.wait(THROTTLE_SECONDS)
             except NO_ANSWER:
                 pass  # the write may or may not have been applied
             finally:

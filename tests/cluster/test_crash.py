@@ -22,11 +22,13 @@ def test_killed_leaders_lose_no_acknowledged_write(tmp_path: Path):
     with Cluster(tmp_path) as cluster, Load(cluster.members) as load:
         for _ in range(5):
             victim = cluster.leader()
+            load.wait_for_more(20)
             victim.kill()
             cluster.leader()
-            _wait_for_more(load, 50)
-            victim.start()
-            victim.wait_serving()
+            load.wait_for_more(50)
+            with load.throttled():
+                victim.start()
+                victim.wait_serving()
             target = cluster.leader().raft_index()
             wait_for(lambda v=victim, t=target: v.raft_index() >= t, 30, "the member to catch up")
         load.end()
@@ -40,7 +42,7 @@ def test_members_killed_at_once_lose_no_acknowledged_write(tmp_path: Path):
         loads = []
         for turn in range(3):
             with Load(cluster.members, writers=8, prefix=f"load{turn}") as load:
-                _wait_for_more(load, 200)
+                load.wait_for_more(200)
                 for member in cluster.members:
                     member.kill()
             loads.append(load)
@@ -93,10 +95,10 @@ def test_restart_after_snapshots_keeps_everything(tmp_path: Path):
 def test_terminated_leader_transfers_its_leadership(tmp_path: Path):
     with Cluster(tmp_path, flags=LONG_ELECTION) as cluster, Load(cluster.members) as load:
         leader = cluster.leader()
-        _wait_for_more(load, 20)
+        load.wait_for_more(20)
         terminated_at = time.monotonic()
         leader.terminate()
-        _wait_for_more(load, 50)
+        load.wait_for_more(50)
         assert load.longest_gap(terminated_at) < ELECTION_SECONDS
         assert OTHER_SERVER or "transferred the leadership" in leader.log
         load.end()
@@ -136,13 +138,7 @@ def test_killed_single_member_loses_no_acknowledged_write(tmp_path: Path):
     with Cluster(tmp_path, size=1) as cluster:
         (member,) = cluster.members
         with Load(cluster.members, writers=8) as load:
-            _wait_for_more(load, 200)
+            load.wait_for_more(200)
             member.kill()
         cluster.start()
         assert load.lost(member) == []
-
-
-def _wait_for_more(load: Load, count: int) -> None:
-    """Wait for `count` more acknowledged writes."""
-    target = len(load) + count
-    wait_for(lambda: len(load) >= target, 30, f"{count} more acknowledged writes")

@@ -20,8 +20,10 @@ def test_rolling_restart_causes_no_errors(tmp_path: Path) -> None:
         leader = cluster.leader()
         for member in [*cluster.followers(), leader]:
             member.terminate()
-            member.start()
-            member.wait_serving()
+            with load.throttled():
+                member.start()
+                member.wait_serving()
+            load.wait_for_more(40)
         load.end()
         assert len(load) > 100
         assert load.errors == []
@@ -37,8 +39,9 @@ def test_growing_and_shrinking_cluster_loses_no_write(tmp_path: Path) -> None:
             for size in range(2, 6):
                 added = cluster.new_member(f"infra{size - 1}")
                 wait_for(lambda n=added: add(first, n).status == 201, 30, "a member to be added")
-                added.start()
-                added.wait_serving()
+                with load.throttled():
+                    added.start()
+                    added.wait_serving()
                 wait_for(lambda n=size: len(all_names(first, n)) == n, 30, "all names")
             cluster.wait_connected()
             written = len(load)

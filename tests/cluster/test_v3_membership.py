@@ -39,7 +39,7 @@ def test_learner_replaces_the_leader_without_lost_writes(tmp_path: Path) -> None
         old_leader, other = cluster.leader(), cluster.followers()[0]
         cluster.wait_connected()
         ids = {entry["name"]: entry["ID"] for entry in answer(other, "member", "list")["members"]}
-        with Load(cluster.members) as load:
+        with Load(cluster.members) as load, load.throttled():
             joining = cluster.new_member("infra3")
             arguments = "member", "add", "infra3", "--peer-urls", joining.peer_url, "--learner"
             learner_id = f"{answer(other, *arguments)['member']['ID']:x}"
@@ -67,8 +67,7 @@ def test_learner_replaces_the_leader_without_lost_writes(tmp_path: Path) -> None
             assert cluster.leader() is joining
             answer(other, "member", "remove", f"{ids[old_leader.name]:x}")
             assert old_leader.wait_exit() == 0
-            written = len(load)
-            wait_for(lambda: len(load) > written, 30, "writes after the removal")
+            load.wait_for_more(1)
         for member in (joining, *cluster.followers()):
             assert load.lost(member) == []
         members = answer(joining, "member", "list")["members"]

@@ -1,5 +1,6 @@
 """Programs on `raft.Server` run during an upgrade with different releases of `raft`."""
 
+import itertools
 import json
 import os
 import random
@@ -251,12 +252,14 @@ def test_states_are_compared_alongside_an_earlier_release(
     assert "differs from the majority's" in servers[wrong].log
 
 
-def use(servers: list[Server], large: int = 0, byte: int = 0) -> int:
+def use(servers: list[Server], large: int = 0) -> int:
     """Propose at all servers at the same time, and return how many commands were applied."""
-    requests = [*map("propose {}".format, range(20)), *[f"large {LARGE_BYTES} {byte}"] * large]
+    requests = [*map("propose {}".format, range(20)), *[f"large {LARGE_BYTES} {{}}"] * large]
+    # Only the first large command consists of zeros, which every log masks at a high cost.
+    fillers = itertools.count()
     for request in requests:
         for server in servers:
-            server.send(request)
+            server.send(request.format(next(fillers)) if "large" in request else request)
         for server in servers:
             answer = server.receive()
             assert isinstance(answer, int), answer
@@ -265,8 +268,7 @@ def use(servers: list[Server], large: int = 0, byte: int = 0) -> int:
 
 def compact_logs(servers: list[Server]) -> int:
     """Write until the logs of these servers lack the present entries; return the number."""
-    # Not zeros, which the log masks at a high cost.
-    count = use(servers, large=4 * CATCH_UP_BYTES // LARGE_BYTES // len(servers), byte=1)
+    count = use(servers, large=CATCH_UP_BYTES // LARGE_BYTES // len(servers) + 1)
     # The second one has begun after these commands.
     enough = [server.log.count(SAVED) + 2 for server in servers]
     while any(server.log.count(SAVED) < at for server, at in zip(servers, enough, strict=True)):

@@ -25,14 +25,16 @@ def browser() -> "Iterator[Browser]":
     browser that lasts for the whole session.
     """
     playwright = pytest.importorskip("playwright.sync_api")
-    path = shutil.which("chromium")
+    # The headless shell needs a fraction of the CPU time of the whole browser.
+    path = shutil.which("chromium-headless-shell") or shutil.which("chromium")
     if path is None:
-        pytest.skip("needs Chromium: apt-get install chromium")
+        pytest.skip("needs Chromium: apt-get install chromium-headless-shell")
     with playwright.sync_playwright() as running:
         browser = running.chromium.launch(
             executable_path=path,
             args=[
                 "--no-sandbox",  # which root, as in containers, cannot have
+                "--disable-gpu",  # Emulating one is slower than drawing without it.
                 "--host-resolver-rules=MAP *.example 127.0.0.1",
             ],
         )

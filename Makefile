@@ -17,6 +17,8 @@ SITE := .venv/site.stamp
 COMPILED_RUNTIME := build/wheel/runtime.stamp
 WHEEL := build/wheel/installed.stamp
 CONDA := build/conda/installed.stamp
+CONDA_RUNTIME := build/conda-wheel/runtime.stamp
+CONDA_WHEEL := build/conda-wheel/installed.stamp
 SEAWEEDFS := build/seaweedfs/installed.stamp
 HELM := build/helm/installed.stamp
 KUBERNETES := build/kubernetes/installed.stamp
@@ -44,10 +46,11 @@ The cluster of `make run`
 More tests (CONTRIBUTING.md)
   ci                 everything that CI runs
   lint               check formatting, types, imports and links
-  test-slow          the slow tests; test-slow-cluster, -docs, -pyetcd, -sim, -scripts and -others run a part
+  test-slow          the slow tests; test-slow-cluster, -faults, -docs, -pyetcd, -clients, -sim, -scripts and -others run a part
   test-wheel         the tests on the compiled modules
   test-pure          the tests without the C extensions of the dependencies
-  test-conda         the tests on the newest Python
+  test-conda         the tests on the compiled modules, with the newest Python
+  test-extended      what CI leaves out; run it before a release
 
 Simulations and faults (tests/faults.md)
   sim                run all simulators for five minutes; SEED=8812 replays one run of raft
@@ -84,7 +87,8 @@ endef
 
 .PHONY: help setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
-.PHONY: test-slow-sim test-slow-scripts sim-coordination sim-links long-run test-kubernetes helm
+.PHONY: test-slow-faults test-slow-clients test-slow-sim test-slow-scripts test-extended
+.PHONY: sim-coordination sim-links long-run test-kubernetes helm
 .PHONY: mutants mutation-test bench scoreboard run start kill docs site site-serve messages ci clean venv
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
@@ -112,19 +116,26 @@ QUICK := -m "not slow" --numprocesses=$(WORKERS) --maxprocesses=8 --dist=workste
 test: $(TOOLS)
 	$(PYTEST) $(QUICK) --durations=10 $(if $(SHUFFLE),-p random_order --random-order-seed=$(SHUFFLE))
 
-SLOW := $(PYTEST) -m "slow and not mutation" --durations=10
+SLOW := $(PYTEST) -m "slow and not extended" --durations=10
 # `make -j3 test-slow` runs the parts at the same time. They wait more than they compute.
-test-slow: test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-sim test-slow-scripts test-slow-others
+test-slow: $(addprefix test-slow-,cluster faults docs pyetcd clients sim scripts others)
 
+FAULTS := cluster/test_soak.py cluster/test_go_client.py
 test-slow-cluster: $(TOOLS)
-	$(SLOW) tests/cluster
+	$(SLOW) tests/cluster $(addprefix --ignore tests/,$(FAULTS))
 
-test-slow-docs: $(TOOLS) $(SITE)
-	$(MKDOCS) build --config-file scripts/site/mkdocs.yml
+test-slow-faults: $(TOOLS)
+	$(SLOW) $(addprefix tests/,$(FAULTS))
+
+test-slow-docs: $(TOOLS)
 	$(SLOW) tests/docs
 
+CLIENTS := clients pyetcd/client pyetcd/ctl
 test-slow-pyetcd: $(TOOLS)
-	$(SLOW) tests/pyetcd tests/clients --ignore tests/pyetcd/sim
+	$(SLOW) tests/pyetcd $(addprefix --ignore tests/,pyetcd/sim $(CLIENTS))
+
+test-slow-clients: $(TOOLS)
+	$(SLOW) $(addprefix tests/,$(CLIENTS))
 
 # These run in virtual time. CI gives them a low priority, hence the long timeout.
 SIMULATIONS := simulations pyetcd/sim raft/sim mutants
@@ -137,17 +148,33 @@ test-slow-scripts: $(TOOLS)
 test-slow-others: $(TOOLS)
 	$(SLOW) $(addprefix --ignore tests/,cluster docs pyetcd clients scripts $(SIMULATIONS))
 
-# The tests that also run on the compiled wheel and on the newest Python
-EVERY_BUILD := not slow or every_build
+# What CI leaves out to stay within half an hour. CONTRIBUTING.md says which tests belong here.
+test-extended: $(TOOLS) site test-wheel
+	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
+	$(PYTEST) -m extended --durations=10 --timeout=900
 
-# Tests the compiled modules, also in real members. Tests that replace parts of the sources are left out,
-# as are those of packages that have no compiled modules and hardly use any.
-UNCOMPILED := raft/sim raft/lab $(addprefix pyetcd/,sim bbolt config parsers)
+# Tests the compiled modules, also in real members, in the environment of the target's first prerequisite.
+# Tests that replace parts of the sources are left out, as are the simulators and the reader of etcd's files.
+UNCOMPILED := raft/sim raft/lab pyetcd/sim pyetcd/bbolt
+PYTEST_COMPILED = PYTHONSAFEPATH=1 $(<D)/bin/python -m pytest -q -o pythonpath=
+define TEST_COMPILED
+PYTHONSAFEPATH=1 $(<D)/bin/python -c 'from raft.consensus import core; assert core.__file__.endswith(".so"), f"not compiled: {core}"'
+$(PYTEST_COMPILED) -m "(not slow or every_build) and not sources_only" \
+	tests/raft tests/pyetcd $(addprefix --ignore tests/,$(UNCOMPILED))
+$(PYTEST_COMPILED) $(CRASHES) tests/cluster/test_user_story.py
+endef
+
 test-wheel: $(WHEEL)
-	$(INSTALLED) -c 'from raft.consensus import core; assert core.__file__.endswith(".so"), f"not compiled: {core}"'
-	$(INSTALLED) -m pytest -q -o pythonpath= -m "($(EVERY_BUILD)) and not sources_only" \
-		tests/raft tests/pyetcd $(addprefix --ignore tests/,$(UNCOMPILED))
-	$(INSTALLED) -m pytest -q -o pythonpath= $(CRASHES) tests/cluster/test_user_story.py
+	$(TEST_COMPILED)
+
+# The same on Python 3.14 of conda-forge. It is built for an old C library, so some names of `os` and
+# `socket` are missing. The Pythons that uv downloads lack the same names. The simulations run the
+# sources, and find what a new Python has removed or deprecated.
+test-conda: $(CONDA_WHEEL)
+	$(TEST_COMPILED)
+	$(PYTEST_COMPILED) $(addprefix tests/pyetcd/v3/services/,test_coroutines.py test_tokens.py)
+	$(<D)/bin/python -W error -m pyetcd.sim --seeds 1
+	$(<D)/bin/python -W error -m pyetcd.sim.coordination --seeds 1
 
 wheel: $(WHEEL)
 
@@ -176,24 +203,11 @@ PURE := PYTHONPATH=$(CURDIR)/tests/without_extensions
 test-pure: $(TOOLS)
 	$(PURE) $(BIN)/python -c 'import aiohttp, msgpack, sitecustomize; print("without", *sitecustomize.hidden); \
 		assert msgpack.Packer.__module__ == "msgpack.fallback"'
-	$(PURE) $(PYTEST) -q -k "not uvloop" tests/raft/test_codec.py tests/raft/storage/test_wal.py \
+	$(PURE) $(PYTEST) -q -k "not uvloop and not relay" tests/raft/test_codec.py tests/raft/storage/test_wal.py \
 		tests/raft/storage/test_snapshots.py tests/raft/transport tests/pyetcd/server/test_commands.py \
 		tests/pyetcd/test_member.py tests/pyetcd/client/v2/test_real_members.py \
 		$(CRASHES)::test_restart_after_snapshots_keeps_everything \
 		$(CRASHES)::test_killed_single_member_loses_no_acknowledged_write
-
-# The quick tests and a restart on Python 3.14 of conda-forge. It is built for an old C library, so some
-# names of `os` and `socket` are missing. The Pythons that uv downloads lack the same names.
-# The exhaustive tests of code that uses neither the system nor asyncio are left out. Other tests and the
-# simulations still run that code, and so find what a new Python has removed or deprecated.
-PORTABLE := docs mutants releases soak raft/consensus raft/sim $(addprefix pyetcd/,sim bbolt v2/store \
-	framing http/test_http2.py v3/machine v3/messages v3/services v3/store v3/test_small_steps.py)
-test-conda: $(CONDA)
-	build/conda/bin/python -m pytest -q -m "$(EVERY_BUILD)" $(addprefix --ignore tests/,$(PORTABLE))
-	build/conda/bin/python -W error -m pyetcd.sim --seeds 1
-	build/conda/bin/python -W error -m pyetcd.sim.coordination --seeds 1
-	build/conda/bin/python -m pytest -q $(CRASHES)::test_restart_after_snapshots_keeps_everything \
-		$(addprefix tests/pyetcd/v3/services/,test_coroutines.py test_tokens.py)
 
 # What a commit must pass. Changes no files, and generates the same examples each time.
 check: lint
@@ -206,7 +220,6 @@ lint: $(TOOLS)
 	$(BIN)/ruff format --check --quiet $(SOURCES)
 	$(BIN)/ruff check --quiet $(SOURCES)
 	$(BIN)/mypy
-	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
 	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 $(ON_WINDOWS)
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/python scripts/tidy.py
@@ -267,7 +280,7 @@ test-kubernetes: $(TOOLS) $(KUBERNETES) $(HELM) $(SEAWEEDFS)
 mutants: $(TOOLS)
 	$(BIN)/python -m tests.mutants
 	$(BIN)/python -m tests.raft.lab.mutation
-	$(PYTEST) -q -m mutation tests/mutants tests/raft/lab
+	$(PYTEST) -q -m extended tests/mutants tests/raft/lab
 
 # Changes the sources in small ways, and prints the changes that the tests miss. See tests/faults.md.
 mutation-test: $(TOOLS)
@@ -340,11 +353,10 @@ $(SITE): $(RUNTIME)
 	@$(BIN)/python $(PIP_TOOLS) --editable '.[site]'
 	@touch $@
 
-$(CONDA): pyproject.toml
+$(CONDA):
 	@command -v micromamba >/dev/null || { \
 		echo "the tests on a Python of conda-forge need micromamba"; exit 1; }
-	micromamba create --quiet --yes --prefix $(CURDIR)/build/conda --channel conda-forge python=3.14 pip
-	build/conda/bin/python $(PIP_TOOLS) --root-user-action ignore --editable '.[dev]'
+	micromamba create --quiet --yes --prefix $(CURDIR)/build/conda --channel conda-forge python=3.14
 	touch $@
 
 # The S3 server that the tests of backups start
@@ -357,13 +369,16 @@ $(SEAWEEDFS):
 	touch $@
 
 # pip shows the progress of a build only among all its other output.
-$(COMPILED_RUNTIME): pyproject.toml setup.py $(shell find raft pyetcd -name '*.py')
-	@echo "compiling pyetcd into build/wheel: a minute or two on two cores"
-	@$(PYTHON) -m venv --clear build/wheel
-	@PYETCD_COMPILE=1 build/wheel/bin/python -m pip install --verbose . 2>&1 \
-		| tee build/wheel/pip.log | grep --line-buffered -o 'compiling pyetcd: .*' || true
-	@test -x build/wheel/bin/pyetcd || { tail -n 40 build/wheel/pip.log; exit 1; }
+$(COMPILED_RUNTIME) $(CONDA_RUNTIME): pyproject.toml setup.py $(shell find raft pyetcd -name '*.py')
+	@echo "compiling pyetcd into $(@D): a minute or two on two cores"
+	@$(PYTHON) -m venv --clear $(@D)
+	@PYETCD_COMPILE=1 $(@D)/bin/python -m pip install --verbose . 2>&1 \
+		| tee $(@D)/pip.log | grep --line-buffered -o 'compiling pyetcd: .*' || true
+	@test -x $(@D)/bin/pyetcd || { tail -n 40 $(@D)/pip.log; exit 1; }
 	@touch $@
+
+$(CONDA_RUNTIME): override PYTHON := build/conda/bin/python
+$(CONDA_RUNTIME): $(CONDA)
 
 helm: $(HELM)
 
@@ -379,7 +394,7 @@ $(KUBERNETES):
 	touch $@
 
 # The checkout comes last on the path: `tests` and `scripts` are found there, raft and pyetcd are not.
-$(WHEEL): $(COMPILED_RUNTIME)
-	build/wheel/bin/python $(PIP_TOOLS) 'pyetcd-server[dev]'
-	$(INSTALLED) -c 'import site; open(site.getsitepackages()[0] + "/checkout.pth", "w").write("$(CURDIR)")'
+$(WHEEL) $(CONDA_WHEEL): %/installed.stamp: %/runtime.stamp
+	$(@D)/bin/python $(PIP_TOOLS) 'pyetcd-server[dev]'
+	$(@D)/bin/python -c 'import site; open(site.getsitepackages()[0] + "/checkout.pth", "w").write("$(CURDIR)")'
 	touch $@

@@ -59,6 +59,7 @@ def test_short_soak_loses_nothing() -> None:
     assert figure(ended.stdout, "polled events checked") > 1_000
 
 
+@pytest.mark.extended
 def test_soak_detects_stale_reads_lost_writes_and_false_lock_holders() -> None:
     flags = ("--seed", "1", "--fault", "isolate one", "--plain")
     ended = soak(*flags, module="tests.cluster.broken_soak")

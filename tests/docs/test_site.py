@@ -45,7 +45,7 @@ BEST = {
 # The pages that a query about using pyetcd must list last
 OFF_TOPIC = re.compile(r"raft|decisions|repository/(?!index|SECURITY)")
 
-pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
+pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(240)]
 
 
 @pytest.fixture(scope="module")

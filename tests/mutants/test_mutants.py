@@ -12,7 +12,7 @@ def test_mutant_applies_to_the_current_code(name: str, monkeypatch: pytest.Monke
 
 
 @pytest.mark.slow
-@pytest.mark.mutation
+@pytest.mark.extended
 @pytest.mark.parametrize("name", [name for name in MUTANTS if MUTANTS[name].simulation == PYETCD])
 def test_member_mutant_raises_no_unrelated_errors(
     name: str, monkeypatch: pytest.MonkeyPatch
@@ -29,6 +29,7 @@ def test_simulation_detects_bug_within_a_second(name: str) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_simulation_notices_a_watch_that_outlives_its_permission() -> None:
     _, problem, _ = notice("continue_v3_watches_after_a_revocation")
     assert "a read was permitted" in problem

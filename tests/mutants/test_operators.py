@@ -78,6 +78,7 @@ def mutate(tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_command_prints_the_mutants_that_the_tests_miss(mutate):
     output = mutate(SOURCE, TESTS)
     assert "survived: example.py:2: size <= limit  ->  size < limit\n" in output
@@ -86,11 +87,13 @@ def test_command_prints_the_mutants_that_the_tests_miss(mutate):
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_mutants_of_a_module_that_no_test_executes_are_not_run(mutate):
     assert mutate(SOURCE, "def test_nothing(): pass").endswith("6 not run\n")
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_mutant_cannot_leave_files_in_the_project(mutate, tmp_path):
     source = "def save(size):\n    if size > 0:\n        return open('stray', 'w').close()"
     tests = (

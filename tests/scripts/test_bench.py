@@ -20,6 +20,7 @@ from scripts.bench.workloads import check, percentiles, some_keys, write_once
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("workloads", "name"),
     [
@@ -44,6 +45,7 @@ def test_workload_prints_a_figure(workloads, name):
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_every_request_between_distant_members_takes_a_round_trip_or_more():
     figures = list(distance.measure([sys.executable, "-m", "pyetcd"], QUICK))
     assert len(figures) == len(distance.WORKLOAD.names)
@@ -76,6 +78,7 @@ def member():
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_requests_with_deadlines_get_responses(member):
     """More than one cycle of headers, because the next one begins with an empty table."""
     keys, values = some_keys(2 * http2.CYCLE), {}

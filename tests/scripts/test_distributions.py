@@ -102,6 +102,7 @@ def test_raft_works_alone(tmp_path: Path, raft_wheel: Path) -> None:
     assert environment.run("python", "-c", RAFT_PROGRAM) == "5\n"
 
 
+@pytest.mark.extended
 def test_raft_keeps_working_if_one_of_its_two_distributions_is_uninstalled(
     tmp_path: Path, raft_wheel: Path, server_wheel: Path
 ) -> None:

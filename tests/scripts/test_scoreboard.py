@@ -53,6 +53,7 @@ def test_member_of_a_broken_checkout_counts_as_an_error(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("row", ["simulation, default budget", "order of watch responses"])
 def test_row_measures_memory_and_delays(row):
     score = run(scoreboard.ROWS[row], ROOT)

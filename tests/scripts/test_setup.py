@@ -47,6 +47,7 @@ def test_wheel_contains_the_sources_and_the_pyetcd_commands(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_etcd_command_aliases_are_installed_on_request(tmp_path):
     programs = build_wheel(tmp_path, PYETCD_AS_ETCD="1")
     assert programs["etcd"] == programs["pyetcd"]
@@ -55,6 +56,7 @@ def test_etcd_command_aliases_are_installed_on_request(tmp_path):
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_development_builds_have_distinct_versions(tmp_path):
     for name in ("setup.py", "pyproject.toml", "README.md", "pyetcd/version.py"):
         (tmp_path / name).parent.mkdir(exist_ok=True)

@@ -22,12 +22,14 @@ def test_request_is_acknowledged_only_after_its_durable_write(tmp_path, monkeypa
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_every_request_reaches_the_file(tmp_path):
     assert measure(tmp_path / "log", 20) > 0
     assert (tmp_path / "log").read_bytes() == REQUEST * 21
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_failed_server_is_an_error(tmp_path):
     with pytest.raises(ConnectionError):
         measure(tmp_path / "missing" / "log", 20)

@@ -15,9 +15,13 @@ pytestmark = pytest.mark.slow
 
 
 def listed_runs() -> list[object]:
-    lines = (Path(__file__).parents[2] / SEEDS_FILE).read_text().splitlines()
-    runs = [line.partition("#")[0].split(maxsplit=1) for line in lines]
-    return [pytest.param(*run, id=f"{run[0]} {run[1].split()[0]}") for run in runs if run]
+    runs = []
+    for line in (Path(__file__).parents[2] / SEEDS_FILE).read_text().splitlines():
+        text, _, comment = line.partition("#")
+        if run := text.split(maxsplit=1):
+            marks = [pytest.mark.extended] if comment.startswith(" extended:") else []
+            runs.append(pytest.param(*run, id=f"{run[0]} {run[1].split()[0]}", marks=marks))
+    return runs
 
 
 @pytest.mark.parametrize(("name", "run"), listed_runs())

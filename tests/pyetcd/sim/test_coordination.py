@@ -62,6 +62,7 @@ def test_run_without_faults_uses_every_recipe_and_loses_no_lease() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_trace_is_the_same_in_another_process_that_prints_it() -> None:
     scenario = shortened(5)
     program = (

@@ -60,6 +60,7 @@ def test_world_with_all_kinds_of_failures_passes() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_quiet_world_serves_v3_clients() -> None:
     load = Load(snapshot_count=20, watchers=0, v3_clients=4, auth_seconds=0.5)
     counts = passed(World(replace(QUIET, clients=0, fault_seconds=20), load)).counts
@@ -74,6 +75,7 @@ def test_quiet_world_serves_v3_clients() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("faults", "events"),
     [
@@ -112,6 +114,7 @@ def test_bystanders_make_progress_despite_a_greedy_client(seed: int) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_trace_is_identical_in_another_process() -> None:
     shown = set()
     for hash_seed in ("1", "2"):
@@ -124,6 +127,7 @@ def test_trace_is_identical_in_another_process() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_printing_does_not_change_the_trace() -> None:
     world = World(replace(QUIET, kill_seconds=1.0), BUSY)
     lines: list[str] = []

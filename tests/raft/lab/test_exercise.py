@@ -35,6 +35,7 @@ def judge(path: Path, code: str) -> str:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.timeout(300)  # it runs all scripts, because none finds a mistake
 def test_solution_passes_every_step(tmp_path: Path) -> None:
     report = judge(tmp_path / "mine.py", SOLUTION).split("\n")
@@ -45,6 +46,7 @@ def test_solution_passes_every_step(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 def test_solution_in_another_style_passes(tmp_path: Path) -> None:
     """Its leader expects that messages arrive, and answers a rejection with the next heartbeat.
@@ -70,6 +72,7 @@ def test_solution_in_another_style_passes(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("step", STEPS, ids=lambda step: step.name)
 def test_real_core_violates_no_rule(step: Step) -> None:
@@ -328,7 +331,7 @@ FIRST_STEP = {
 }
 # The others need more than a quarter of a second.
 QUICK = ("votes twice", "counts half of the votes", "never tries earlier entries")
-SLOW = (pytest.mark.slow, pytest.mark.mutation)
+SLOW = (pytest.mark.slow, pytest.mark.extended)
 
 
 @pytest.mark.timeout(300)

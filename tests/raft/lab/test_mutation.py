@@ -5,7 +5,7 @@ import pytest
 from raft.lab.exercise.steps import STEPS
 from tests.raft.lab.mutation import HARMLESS, check, mutants
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.extended]
 
 
 @pytest.fixture(scope="module")

@@ -7,8 +7,9 @@ from tests.pyetcd.maintenance.archive.life import Life, live
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
 
-def test_backups_survive_every_lifecycle_event_twice() -> None:
-    assert live(Life("years", seed=1, rounds=2)) == []
+@pytest.mark.parametrize("rounds", [1, pytest.param(2, marks=pytest.mark.extended)])
+def test_backups_survive_every_lifecycle_event(rounds: int) -> None:
+    assert live(Life("years", seed=1, rounds=rounds)) == []
 
 
 def test_recoveries_with_clocks_that_are_ahead_never_reuse_a_revision() -> None:

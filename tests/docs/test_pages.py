@@ -81,6 +81,7 @@ def test_each_code_block_prints_the_documented_output(reader: Reader, page: str)
     reader.read((ROOT / "docs" / page).read_text(), alone=True)
 
 
+@pytest.mark.slow
 def test_commands_of_every_page_are_covered_by_a_test() -> None:
     tests = "\n".join(path.read_text() for path in (ROOT / "tests").rglob("*.py"))
     for path in (ROOT / "docs").glob("*.md"):
@@ -155,6 +156,7 @@ def test_raft_library_examples_print_the_documented_output(reader: Reader, tmp_p
     reader.read(page.replace("\npytest ", f"\n{alone}"))
 
 
+@pytest.mark.slow
 @raft.testing.virtual_time
 async def test_each_row_of_the_pysyncobj_migration_table_runs() -> None:
     page = (ROOT / "docs" / "raft-library.md").read_text()
@@ -174,6 +176,7 @@ async def test_each_row_of_the_pysyncobj_migration_table_runs() -> None:
         assert cluster.applications[5].state["counter"] == {"total": 5}
 
 
+@pytest.mark.slow
 def test_each_call_in_the_client_migration_tables_runs(
     etcd: Server, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -483,6 +486,7 @@ def test_index_links_to_every_page() -> None:
     assert {page for page in pages if f"({page})" not in index} == {"index.md"}
 
 
+@pytest.mark.slow
 def test_api_page_lists_all_errors_that_the_server_raises() -> None:
     rows = re.findall(r"^\| (\d+) \| (\d+) \| `(\w+)` \| ([^|]+) \|", API, re.MULTILINE)
     listed = {int(code): (int(status), name, message) for code, status, name, message in rows}
@@ -494,6 +498,7 @@ def test_api_page_lists_all_errors_that_the_server_raises() -> None:
     }
 
 
+@pytest.mark.slow
 def test_messages_quoted_in_tables_exist() -> None:
     files = [*(ROOT / "pyetcd").rglob("*.py"), *(ROOT / "raft").rglob("*.py")]
     source = "\n".join(path.read_text() for path in files)

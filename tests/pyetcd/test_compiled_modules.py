@@ -5,6 +5,8 @@ import inspect
 from importlib import import_module
 from pathlib import Path
 
+import pytest
+
 
 def compiled_paths() -> list[str]:
     setup = ast.parse(Path("setup.py").read_text())
@@ -27,6 +29,7 @@ def cleans_up(path: str) -> bool:
     )
 
 
+@pytest.mark.slow
 def test_compiled_generators_need_not_be_closed() -> None:
     """If they are dropped, they run no `finally`, and leave no `with`."""
     assert cleans_up("pyetcd/v2/store/listing.py")

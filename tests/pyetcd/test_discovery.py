@@ -276,6 +276,7 @@ def test_rate_limit_recovers_with_time_and_drops_old_clients() -> None:
     rate.take("a")
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_number_of_concurrent_watches_is_limited() -> None:
     store = FakeStore()

@@ -90,6 +90,8 @@ async def test_program_waits_for_a_quorum(tmp_path: Path) -> None:
             await client.set("/k", "v")
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 async def test_program_learns_that_its_member_was_removed(tmp_path: Path) -> None:
     ports = {"a": free_port(), "b": free_port()}
     url, first = flags(tmp_path, ports, "a")
@@ -175,6 +177,7 @@ async def test_cancelled_start_closes_all_ports(tmp_path: Path) -> None:
     assert turns > 5
 
 
+@pytest.mark.slow
 @pytest.mark.sources_only("compiled classes have no weak references")
 async def test_stopped_member_is_freed(tmp_path: Path) -> None:
     _, own = flags(tmp_path, {"a": free_port()}, "a")

@@ -60,6 +60,7 @@ def test_member_imports_no_modules_of_other_commands(tmp_path: Path) -> None:
     assert loaded & OTHERS == set()
 
 
+@pytest.mark.slow
 def test_product_uses_no_standard_library_http_client() -> None:
     """It has `pyetcd.client.http`. import-linter rejects the clients of other libraries."""
     imports = re.compile(

@@ -289,6 +289,8 @@ async def test_restarted_member_restores_its_newest_snapshot(
     await member.stop()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @in_loop
 async def test_restarted_member_logs_how_much_it_has_to_apply(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
@@ -430,6 +432,8 @@ async def test_stopping_leader_transfers_the_leadership(tmp_path: Path):
     assert world.errors == []
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @in_loop
 async def test_metrics_port_serves_only_metrics_and_health(tmp_path: Path):
     world = World(tmp_path)

@@ -163,6 +163,8 @@ def test_sleeping_with_a_real_server_is_announced_immediately(pytester: pytest.P
         )
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_failed_test_shows_the_log_of_its_server(pytester: pytest.Pytester) -> None:
     result = run(
         pytester,
@@ -177,6 +179,8 @@ def test_server(etcd):
     result.stdout.fnmatch_lines("INFO * published {Name:default ClientURLs:*")
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_leaks_of_a_test_are_reported_by_name(pytester: pytest.Pytester) -> None:
     result = run(
         pytester,
@@ -283,6 +287,8 @@ def test_innocent(etcd):
     result.stdout.fnmatch_lines("*::test_leaks did not end a watch of 'k';*")
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_watch_that_was_closed_behind_a_cut_link_is_not_a_leak(pytester: pytest.Pytester) -> None:
     tests = """
 def test_cut(etcd):
@@ -295,6 +301,8 @@ def test_cut(etcd):
     run(pytester, tests).assert_outcomes(passed=1, warnings=0)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_links_are_closed_or_healed_after_their_test(pytester: pytest.Pytester) -> None:
     tests = """
 @pytest.fixture(scope="session")
@@ -418,6 +426,8 @@ def test_server_is_empty_for_the_next_test(etcd):
         result.stdout.fnmatch_lines("*The last test that used the server is *.py::test_users.")
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_server_with_keys_is_refused(pytester: pytest.Pytester) -> None:
     """The tests would delete the keys."""
     with Server() as etcd:
@@ -436,6 +446,8 @@ def test_plugin_imports_nothing_before_it_is_used() -> None:
     assert modules == ["pyetcd", "pyetcd.pytest_plugin"]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_assertions_of_pyetcd_are_not_rewritten(pytester: pytest.Pytester) -> None:
     """pytest would spend seconds on it."""
     result = run(
@@ -469,6 +481,8 @@ def test_plugin_loads_in_pytest_6(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "etcd" in runpy.run_path(pyetcd.pytest_plugin.__file__)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_fault_that_never_fired_is_reported_for_its_test(pytester: pytest.Pytester) -> None:
     tests = """
 def test_typo(etcd):

@@ -74,10 +74,12 @@ async def use(application: type[Names], other: type[Names]) -> None:
             await cluster.servers[server_id].propose(b"take")
 
 
+@pytest.mark.slow
 def test_correct_application_passes() -> None:
     use(Names, Names)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mistake", [OrderOfSet, Clock, Chance, LiveChunks])
 def test_buggy_application_fails_the_test(mistake: type[Names]) -> None:
     with pytest.raises(
@@ -86,6 +88,7 @@ def test_buggy_application_fails_the_test(mistake: type[Names]) -> None:
         use(mistake, mistake)
 
 
+@pytest.mark.slow
 def test_different_programs_fail_the_test() -> None:
     class Last(Names):
         def choose(self) -> str:

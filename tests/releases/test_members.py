@@ -35,6 +35,7 @@ def shown(data: Any) -> Any:
     return [shown(item) for item in data] if isinstance(data, list) else data
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MEMBERS)
 def test_keys_of_a_killed_member_are_read(name: str, tmp_path: Path) -> None:
     expected = unpack(name, tmp_path)

@@ -81,6 +81,7 @@ def test_nothing_that_a_release_offered_is_missing(release: Path, offered: set[s
     assert not missing, 'keep these facts, or follow "Compatibility" in CONTRIBUTING.md'
 
 
+@pytest.mark.slow
 def test_upgrade_page_names_each_change(offered: set[str]) -> None:
     recorded = {line for release in RELEASES for line in release.read_text().splitlines()}
     for pattern in (*DOCUMENTED, *CORRECTED):
@@ -149,6 +150,7 @@ def refusal(module: str, name: str) -> str:
     return ""
 
 
+@pytest.mark.slow
 def test_names_from_the_first_release_exist_or_point_to_their_replacements(
     offered: set[str],
 ) -> None:

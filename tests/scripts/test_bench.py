@@ -116,12 +116,14 @@ def test_kubernetes_load_detects_a_missing_or_outdated_key(listed):
         kubernetes.check(pods, listed)
 
 
+@pytest.mark.slow
 def test_kubernetes_load_aborts_if_a_comparison_fails(member):
     pods = {b"a": KeyValue(mod_revision=7)}
     with pytest.raises(Refused, match="the comparison has failed"):
         run([kubernetes.Writer(address(member), [b"a"], pods, 1, None)])
 
 
+@pytest.mark.slow
 def test_each_write_has_a_distinct_value(member):
     """Otherwise, a member could have the value of an earlier write, and nobody would notice."""
     keys, values, earlier = some_keys(10), {}, {}

@@ -69,6 +69,7 @@ def test_invalid_identity_is_refused(data: bytes, problem: str) -> None:
         Identity.decode(data)
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.binary(max_size=64))
 def test_random_bytes_are_not_an_identity(data: bytes) -> None:

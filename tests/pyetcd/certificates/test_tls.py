@@ -137,6 +137,8 @@ def test_refused_client_learns_the_reason(ca: Authority) -> None:
     asyncio.run(main())
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_client_without_certificate_is_accepted_by_default(ca: Authority) -> None:
     server = server_of(Certificates(TlsFiles(*ca.issue("member"))))
     assert handshake(server, Certificates(TlsFiles(trusted_ca_file=ca.path)).client())
@@ -207,6 +209,8 @@ def revocations(*serial_numbers: int) -> x509.CertificateRevocationList:
     return builder.sign(ec.generate_private_key(ec.SECP256R1()), hashes.SHA256())
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_server_certificate_needs_an_alternative_name(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -266,6 +270,8 @@ def test_client_with_certificate_from_another_ca_is_rejected(ca: Authority, tmp_
         handshake(server_of(Certificates(files)), client)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_protocols_before_tls_1_2_are_refused(ca: Authority) -> None:
     certificates = Certificates(TlsFiles(*ca.issue("member")))
     assert certificates.server is not None
@@ -293,6 +299,8 @@ def test_connections_use_only_the_allowed_ciphers_and_versions(ca: Authority) ->
         handshake(server, client)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_replaced_certificate_is_used_for_the_next_connection(ca: Authority) -> None:
     cert, key = ca.issue("member")
     certificates = Certificates(TlsFiles(cert, key, trusted_ca_file=ca.path))
@@ -366,6 +374,8 @@ def test_session_from_a_rotated_ca_cannot_be_resumed(
     asyncio.run(scenario())
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_certificate_without_its_new_key_is_not_used(
     ca: Authority, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -419,6 +429,8 @@ def test_weak_certificate_is_accepted_with_a_warning(
     ]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_weak_certificate_from_a_public_ca_is_rejected() -> None:
     strict = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).security_level
     assert Certificates(TlsFiles()).client().security_level == strict > 0
@@ -564,6 +576,8 @@ def test_ca_that_expires_first_is_reported(
     assert "certificate 2 of 2 has expired" in caplog.text
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_expired_certificate_bundled_with_its_key_is_reported_once(
     expiring, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -573,6 +587,8 @@ def test_expired_certificate_bundled_with_its_key_is_reported_once(
     assert caplog.text.count("has expired") == 1
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual
 async def test_warning_of_an_expired_certificate_is_repeated_daily(
     expiring, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
@@ -585,6 +601,8 @@ async def test_warning_of_an_expired_certificate_is_repeated_daily(
     assert caplog.text.count("has expired") == 3
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_each_file_has_one_expiry_metric_even_if_ports_share_it(expiring, ca: Authority) -> None:
     cert, key = expiring(datetime.timedelta(days=50))
     clients = Certificates(TlsFiles(cert, key, trusted_ca_file=ca.path))

@@ -1,5 +1,7 @@
 """Tests of the table of flags."""
 
+import pytest
+
 from pyetcd.config.command_line import help_text, read
 from pyetcd.config.flags import FLAGS, SECTIONS
 from tests.pyetcd.config.own_flags import OWN_FLAGS
@@ -59,6 +61,7 @@ def test_table_has_every_etcd_flag() -> None:
     assert sorted(FLAGS) == sorted((ETCD_FLAGS + LATER_FLAGS + OWN_FLAGS).split())
 
 
+@pytest.mark.slow
 def test_default_of_each_flag_can_be_given_without_a_change() -> None:
     """Scripts write defaults explicitly."""
     defaults = read([], {}).values

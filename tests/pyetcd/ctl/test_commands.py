@@ -256,6 +256,7 @@ async def test_cluster_health_works_without_the_v2_api(server: FakeMember, ctl: 
     assert outcome.out.startswith("member ab is healthy: got healthy result from")
 
 
+@pytest.mark.slow
 async def test_cluster_health_waits_until_all_members_are_healthy(
     server: FakeMember, ctl: Ctl
 ) -> None:

@@ -51,6 +51,7 @@ def test_v2_keys_are_completed(etcd: Server) -> None:
     assert proposed(*endpoints, "ls", "/\udcff/") == []
 
 
+@pytest.mark.slow
 def test_names_and_words_are_completed(etcd: Server) -> None:
     def found(*typed: str) -> list[str]:
         return proposed("--endpoints", etcd.url, *typed)

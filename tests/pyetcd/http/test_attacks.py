@@ -191,6 +191,8 @@ def test_rapid_resets_start_a_limited_number_of_requests(
         client.receive_until(f.HEADERS, 2001)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("data", [PING, EMPTY_SETTINGS], ids=["PING", "SETTINGS"])
 def test_client_that_reads_no_responses_is_disconnected(data: bytes) -> None:
     with Server() as server, RawClient(server.port) as client:
@@ -202,6 +204,8 @@ def test_client_that_reads_no_responses_is_disconnected(data: bytes) -> None:
         server.wait_until(lambda: server.listener.connections == 0)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_settings_changes_are_applied_to_many_streams_once_per_read(server: Server) -> None:
     with RawClient(server.port) as client:
         client.send(b"".join(head(id, end=False) for id in range(1, 20_001, 2)))

@@ -89,6 +89,8 @@ class Client:
         return stream
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(max_examples=30, deadline=None)
 @given(st.randoms(use_true_random=False))
 def test_responses_do_not_depend_on_fragmentation_or_window_sizes(rng: random.Random) -> None:
@@ -474,6 +476,8 @@ def test_windows_are_enlarged_only_after_much_data() -> None:
     assert server.frames() == [Frame(f.WINDOW_UPDATE, 0, 1, f.number(5 * 16_000))]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_output_per_iteration_is_limited_regardless_of_window_sizes() -> None:
     """A client can have thousands of watches for one large event."""
     server = connected()
@@ -495,6 +499,8 @@ def test_output_per_iteration_is_limited_regardless_of_window_sizes() -> None:
     assert sum(len(frame.payload) for frame in data) == 2500 * 16_000
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_reading_continues_behind_a_full_socket_until_the_client_floods_it() -> None:
     server = connected()
     window = f.number(1 << 30)

@@ -135,6 +135,8 @@ class Server:
         return refusals["connection_quota"], refusals["connection_closed"]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("kind", ["length", "chunked", "grpc", "http2"])
 def test_each_burst_larger_than_the_budget_is_served_completely(kind: str) -> None:
     server = Server()
@@ -196,6 +198,8 @@ def test_request_that_announces_more_than_the_budget_causes_no_refusals() -> Non
     assert (server.answer_all(), server.refusals) == (10, (0, 0))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_requests_are_rejected_when_even_their_first_bytes_fill_the_budget() -> None:
     server = Server()
     for _ in range(160):

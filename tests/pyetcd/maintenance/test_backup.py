@@ -234,6 +234,7 @@ def test_incomplete_directory_left_by_a_crash_is_replaced(file: Path, tmp_path: 
     assert not left.exists()
 
 
+@pytest.mark.slow
 def test_backup_of_an_unusable_data_dir_is_refused(data_dir: Path, tmp_path: Path) -> None:
     with pytest.raises(BackupError, match="is not a data directory"):
         backup(tmp_path / "none", tmp_path / "copy")

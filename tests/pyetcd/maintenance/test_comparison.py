@@ -206,6 +206,7 @@ def test_members_with_and_without_history_are_different_clusters(tmp_path: Path)
     assert len(first_lines) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("save", sources.SOURCES, ids=lambda save: save.__name__)
 def test_restore_records_the_cluster_that_its_source_came_from(save, tmp_path: Path) -> None:
     """A copy that never ran passes on the ID of its own source."""

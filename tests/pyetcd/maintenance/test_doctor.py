@@ -145,6 +145,7 @@ def test_broken_snapshot_is_reported_as_a_note(data_dir: Path) -> None:
     assert path.exists()
 
 
+@pytest.mark.slow
 def test_incomplete_last_record_is_reported_as_a_note(data_dir: Path) -> None:
     (path,) = (data_dir / "member" / "wal").glob("*.wal")
     data = path.read_bytes()

@@ -26,6 +26,7 @@ def old(tmp_path: Path) -> StorageConfig:
     return storage
 
 
+@pytest.mark.slow
 def test_conversion_continues_after_a_crash_at_each_step(
     old: StorageConfig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

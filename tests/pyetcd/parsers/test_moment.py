@@ -97,6 +97,7 @@ def test_duration_has_fractions_and_several_units(text: str, seconds: float) -> 
     assert seconds_ago(text) == pytest.approx(seconds)
 
 
+@pytest.mark.slow
 @given(st.text("0123456789.,:-+@T dhmswago", max_size=24))
 def test_any_input_parses_to_a_past_time_or_is_rejected(text: str) -> None:
     try:

@@ -61,6 +61,7 @@ def test_invalid_duration_shows_examples(text: str) -> None:
         parse_time(text, SECOND)
 
 
+@pytest.mark.slow
 @seeded
 @given(st.integers(0, 10**15))
 def test_fractions_are_exact(number: int) -> None:

@@ -161,6 +161,7 @@ def test_status_shows_nothing_to_defragment():
     assert 10_000 < status.dbSize == status.dbSizeInUse < 20_000
 
 
+@pytest.mark.slow
 def test_large_v2_events_are_dropped_early(monkeypatch):
     monkeypatch.setattr(budget, "MIN_HISTORY_BYTES", 100_000)
     cluster = SimulatedCluster(1)
@@ -173,6 +174,7 @@ def test_large_v2_events_are_dropped_early(monkeypatch):
     assert store.get("/a", 0).node.value == LONG
 
 
+@pytest.mark.slow
 def test_v2_events_are_still_dropped_after_a_failed_attempt(monkeypatch):
     monkeypatch.setattr(budget, "MIN_HISTORY_BYTES", 100_000)
     cluster = SimulatedCluster(1)
@@ -215,6 +217,7 @@ def test_member_restarts_from_a_snapshot_with_split_chunks(monkeypatch):
     assert len(cluster.leader.v3_state.store.leases) == 29
 
 
+@pytest.mark.slow
 def test_many_leases_are_encoded_in_steps():
     state, copy = V3State(), V3State()
     for lease in range(1, 6001):
@@ -388,6 +391,7 @@ def test_write_that_fills_the_quota_exactly_is_accepted():
     assert [limits.refusal(size, call) for size in (600, 601)] == ["", budget.NO_SPACE]
 
 
+@pytest.mark.slow
 def test_failed_writes_release_their_reserved_space():
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.followers[0], quota_bytes=40_000)

@@ -142,11 +142,15 @@ def test_ttl_overflows_as_in_go(ttl_seconds: int, expiration: int) -> None:
     assert ttl_expiration(ttl_seconds, NOW) == expiration
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(st.integers(0, 2**64 - 1), st.integers(1, 2**63 - 1))
 def test_expiration_of_any_ttl_fits_in_64_bits(ttl_seconds: int, now: int) -> None:
     assert -(2**63) <= ttl_expiration(ttl_seconds, now) < 2**63
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(st.integers(1 << 32, (1 << 64) - 1), st.binary())
 def test_peeked_request_id_equals_the_decoded_one(request_id: int, other: bytes):
     """For other bytes the result is arbitrary, but there is no exception."""

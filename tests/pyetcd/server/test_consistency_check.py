@@ -44,6 +44,7 @@ class Digests:
 # ---------------------------------------------------------------------------------------- digests
 
 
+@pytest.mark.slow
 def test_digest_does_not_depend_on_batches():
     one, other = Digests(), Digests()
     entries = [Entry(1, 1, NOOP, b"")] + [

@@ -76,6 +76,7 @@ def test_every_command_has_an_example() -> None:
     assert not missing, "add an example to tests/releases/record.py"
 
 
+@pytest.mark.slow
 def test_snapshots_and_restarts_lead_to_the_same_state() -> None:
     running, restored = new_replica(), new_replica()
     for command in EXAMPLES:

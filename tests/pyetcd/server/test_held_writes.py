@@ -3,6 +3,8 @@
 import re
 from types import SimpleNamespace
 
+import pytest
+
 from pyetcd.errors import EtcdError
 from pyetcd.server.memory import budget
 from pyetcd.server.requests.held_writes import HeldWrites
@@ -38,6 +40,7 @@ def test_concurrent_overwrites_wait_for_each_other_in_order():
         assert (limits.in_flight, len(limits.waiting), calls[-1].held_bytes) == (0, 0, 0)
 
 
+@pytest.mark.slow
 def test_write_above_its_members_share_does_not_wait_for_an_idle_moment():
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.leader, quota_bytes=90_000)

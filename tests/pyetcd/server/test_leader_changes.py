@@ -1,3 +1,5 @@
+import pytest
+
 from pyetcd.server.leadership.leader_changes import FIRST, REPLACED, UNREACHABLE, LeaderChanges
 from tests.pyetcd.server.cluster import SimulatedCluster
 
@@ -28,6 +30,7 @@ def test_each_leader_change_records_its_reason_and_leaderless_time():
     ]
 
 
+@pytest.mark.slow
 def test_members_remember_the_leader_that_replaced_a_killed_one():
     cluster = SimulatedCluster(3)
     first = cluster.leader

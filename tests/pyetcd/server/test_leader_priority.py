@@ -129,6 +129,7 @@ async def test_member_that_handed_over_because_of_its_disk_leads_again_once_it_r
     assert await world.seconds_until_move() == 5
 
 
+@pytest.mark.slow
 @virtual_time
 async def test_wait_doubles_with_each_crash_until_the_member_has_led_for_long() -> None:
     world, waits = World(0, 1), []

@@ -29,6 +29,7 @@ def log_bytes(member: SimulatedMember) -> int:
     return member.server.node.core.log.size_since(0)
 
 
+@pytest.mark.slow
 def test_follower_that_needs_evicted_entries_gets_a_new_snapshot():
     cluster = SimulatedCluster(3)
     absent = cluster.followers[0].server.member_id
@@ -60,6 +61,7 @@ def test_one_timer_polls_for_followers_only_while_entries_are_evicted(monkeypatc
         assert timers.count(snapshots.POLL_SECONDS) == polls
 
 
+@pytest.mark.slow
 def test_log_is_evicted_in_batches():
     cluster, bases = SimulatedCluster(1), set()
     for _ in range(200):

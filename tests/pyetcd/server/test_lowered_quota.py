@@ -1,5 +1,7 @@
 """A member that lowers its quota to fit its memory can still overwrite the keys that it has."""
 
+import pytest
+
 from pyetcd.config import parse
 from pyetcd.http.budget import ConnectionBudget
 from pyetcd.server import memory_guard
@@ -14,6 +16,7 @@ LIMIT = 200_000
 VALUE = bytes(1000)
 
 
+@pytest.mark.slow
 def test_keys_can_be_overwritten_if_the_ceiling_is_reached_without_history(monkeypatch):
     monkeypatch.setattr(memory_guard, "MEASURED_BYTES", 1000)
     monkeypatch.setattr(memory_plan, "MIN_HEADROOM_BYTES", 0)

@@ -118,6 +118,7 @@ def test_full_machine_refuses_writes_until_keys_are_deleted(run_on, caplog):
     assert 140_000 < fill(client) <= 150_000
 
 
+@pytest.mark.slow
 def test_explicit_quota_wins_but_the_history_still_gives_way(run_on):
     client = client_with(0)
     guarded = run_on(client.member, "--quota-backend-bytes=250000", factor=1.5)
@@ -162,6 +163,7 @@ def test_member_that_catches_up_accepts_the_data_if_its_machine_holds_it(
     assert caplog.text.count("because this member already had") == 1
 
 
+@pytest.mark.slow
 def test_existing_data_stays_writable_if_the_quota_overcounts_its_v2_strings(run_on):
     client = client_with(160_000)
     propose(client.member, put("/a", "é" + "x" * 10_000))

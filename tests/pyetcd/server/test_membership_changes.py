@@ -24,6 +24,7 @@ def remove(
     return results
 
 
+@pytest.mark.slow
 def test_added_member_joins():
     cluster = SimulatedCluster()
     server, results = cluster.leader.server, []
@@ -37,6 +38,7 @@ def test_added_member_joins():
     assert new.state.store.index == cluster.leader.state.store.index
 
 
+@pytest.mark.slow
 def test_member_is_reached_at_its_new_url():
     cluster = SimulatedCluster()
     results: list[object] = []
@@ -98,6 +100,7 @@ def test_removed_leader_shuts_down_after_another_is_elected():
     assert cluster.leader is not leader
 
 
+@pytest.mark.slow
 def test_removed_member_keeps_running_if_only_it_knows_of_the_removal():
     """The other member of two cannot be elected before it learns that the removal is committed."""
     cluster = SimulatedCluster(2)
@@ -144,6 +147,7 @@ def test_removed_member_responds_to_its_pending_requests_promptly():
         assert error.cause.endswith("permanently removed from the cluster")
 
 
+@pytest.mark.slow
 def test_member_removed_while_offline_shuts_down(caplog: pytest.LogCaptureFixture):
     """Its peers reject it, each with the same reason."""
     cluster = SimulatedCluster()
@@ -158,6 +162,7 @@ def test_member_removed_while_offline_shuts_down(caplog: pytest.LogCaptureFixtur
     assert "with an empty --data-dir and --initial-cluster-state existing" in caplog.text
 
 
+@pytest.mark.slow
 def test_other_peer_rejections_do_not_stop_a_member():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
@@ -166,6 +171,7 @@ def test_other_peer_rejections_do_not_stop_a_member():
     assert not member.process.ended
 
 
+@pytest.mark.slow
 def test_restored_member_connects_to_members_it_did_not_know():
     cluster = SimulatedCluster(load=Load(snapshot_count=5), catch_up_entries=0)
     member, other = cluster.followers

@@ -192,6 +192,7 @@ def fill(client: Client, prefix: bytes = b"") -> int:
     raise AssertionError("all keys were accepted")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("factor", [1, 1.5, 2])
 def test_data_may_grow_until_the_process_reaches_the_ceiling(tiny, factor):
     cluster = SimulatedCluster(1)
@@ -210,6 +211,7 @@ def test_memory_is_reserved_for_the_snapshot_copy_of_users_and_roles(tiny, api):
     assert container.measure() + 40_000 == pytest.approx(150_000, abs=6500)
 
 
+@pytest.mark.slow
 def test_connection_memory_does_not_lower_the_quota(tiny):
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, tiny)
@@ -239,6 +241,7 @@ def test_keys_can_still_be_overwritten_when_new_data_has_reached_the_ceiling(tin
     assert client.ask("KV.Put", PutRequest(b"a", bytes(1000))).header
 
 
+@pytest.mark.slow
 def test_history_stops_shrinking_once_the_process_has_stopped_growing(tiny):
     """The process reuses what a compaction frees, so it stays at its peak size."""
     cluster = SimulatedCluster(1)
@@ -252,6 +255,7 @@ def test_history_stops_shrinking_once_the_process_has_stopped_growing(tiny):
     assert client.store.history_size > 50_000
 
 
+@pytest.mark.slow
 def test_history_shrinks_to_make_space_for_data(tiny):
     cluster = SimulatedCluster(1)
     container = Container(cluster.leader, tiny, factor=2)
@@ -262,6 +266,7 @@ def test_history_shrinks_to_make_space_for_data(tiny):
     assert fill(client) > 60_000
 
 
+@pytest.mark.slow
 def test_memory_that_a_compaction_does_not_return_is_not_allocated_twice(tiny):
     """Large values cannot reuse the gaps that deleted small keys leave in the heap."""
     cluster = SimulatedCluster(1)

@@ -31,6 +31,7 @@ def test_proposal_through_any_member_returns_its_result():
         assert member.server.pending.count == 0
 
 
+@pytest.mark.slow
 def test_unreachable_follower_delays_no_writes():
     cluster = SimulatedCluster()
     silent, other = cluster.followers
@@ -41,6 +42,7 @@ def test_unreachable_follower_delays_no_writes():
         assert isinstance(results[0], Event)
 
 
+@pytest.mark.slow
 def test_in_flight_proposals_are_applied_exactly_once_across_a_leader_change():
     """Some had reached the other member's log, and some were lost with the leader."""
     cluster = SimulatedCluster()
@@ -64,6 +66,7 @@ def test_in_flight_membership_change_survives_a_leader_change():
     assert results == [None]
 
 
+@pytest.mark.slow
 def test_proposal_without_a_leader_waits_for_the_next_one(monkeypatch: pytest.MonkeyPatch):
     """It does not need the timer of the retries for that."""
     monkeypatch.setattr(proposals, "RETRY_SECONDS", 60)
@@ -81,6 +84,7 @@ def test_proposal_without_a_leader_waits_for_the_next_one(monkeypatch: pytest.Mo
     assert first.etcd_index < second.etcd_index
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("was_proposed", [False, True])
 def test_write_is_not_retried_after_its_client_has_disconnected(was_proposed: bool):
     """Neither if it has found no leader, nor if it was lost with one."""
@@ -171,6 +175,7 @@ def test_confirmed_read_does_not_time_out(monkeypatch: pytest.MonkeyPatch, is_st
     assert [type(result) for result in results] == [RaftInternal if is_stopped else type(None)]
 
 
+@pytest.mark.slow
 def test_membership_change_during_another_one_is_retried():
     """Raft refuses a change while another one is not applied."""
     cluster = SimulatedCluster()
@@ -195,6 +200,7 @@ def test_promotion_of_a_learner_without_data_is_refused_at_once():
     assert [type(result) for result in results] == [type(None), LearnerNotReady]
 
 
+@pytest.mark.slow
 def test_late_rejection_does_not_repeat_a_proposal():
     """The proposal was made again in a later term before its first rejection arrived."""
     # Slow enough that a wrong retry would precede the result.
@@ -256,6 +262,7 @@ def test_latency_of_one_proposal_per_sweep_is_measured():
 # ------------------------------------------------------------------------------------- timeouts
 
 
+@pytest.mark.slow
 def test_possibly_forwarded_request_in_a_minority_times_out_at_its_deadline():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
@@ -270,6 +277,7 @@ def test_possibly_forwarded_request_in_a_minority_times_out_at_its_deadline():
     assert not isinstance(error, NotSent), "clients would retry, and write twice"
 
 
+@pytest.mark.slow
 def test_requests_that_never_found_a_leader_time_out_and_are_counted(
     monkeypatch: pytest.MonkeyPatch,
 ):
@@ -285,6 +293,7 @@ def test_requests_that_never_found_a_leader_time_out_and_are_counted(
     assert (pending.failed, pending.failed_reads) == (1, 1)
 
 
+@pytest.mark.slow
 def test_member_without_quorum_rejects_requests_that_had_no_effect():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
@@ -308,6 +317,7 @@ def test_member_without_quorum_rejects_requests_that_had_no_effect():
     assert (pending.count, pending.failed, pending.failed_reads) == (0, 1, 1)
 
 
+@pytest.mark.slow
 def test_requests_wait_for_quorum_again_after_a_long_outage():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
@@ -352,6 +362,7 @@ def test_half_of_the_voters_is_not_a_quorum():
     assert results[0].cause.endswith("has no connection to a majority")
 
 
+@pytest.mark.slow
 def test_timeout_error_mentions_the_loss_of_the_leader():
     cluster = SimulatedCluster()
     member = cluster.followers[0]
@@ -367,6 +378,7 @@ def test_timeout_error_mentions_the_loss_of_the_leader():
 # ------------------------------------------------------------------------------------- failures
 
 
+@pytest.mark.slow
 def test_proposals_are_refused_at_once_while_all_disks_are_full():
     cluster = SimulatedCluster(segment_bytes=4096)
     for server in cluster.servers.values():

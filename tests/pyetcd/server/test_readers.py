@@ -68,6 +68,7 @@ def nodes_below(prefix: str) -> int:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("read", READS)
 def test_oldest_clients_are_cut_off_when_their_old_nodes_exceed_the_budget(cluster, read):
     wires = []
@@ -79,6 +80,7 @@ def test_oldest_clients_are_cut_off_when_their_old_nodes_exceed_the_budget(clust
     assert [has_failed(cluster, wire) for wire in wires] == [True, True, False]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("query", ["", "?wait=true&waitIndex={index}"])
 def test_oldest_clients_of_large_values_are_cut_off(cluster, query):
     wires = []
@@ -90,6 +92,7 @@ def test_oldest_clients_of_large_values_are_cut_off(cluster, query):
     assert [wire.transport.aborted for wire in wires] == [True, True, False, False]
 
 
+@pytest.mark.slow
 def test_failed_comparisons_with_a_large_value_count_towards_the_connection_budget(cluster):
     set_quota(cluster.leader, -1)
     propose(cluster.leader, put("/large", "x" * 5_000_000))
@@ -100,6 +103,7 @@ def test_failed_comparisons_with_a_large_value_count_towards_the_connection_budg
     stall(cluster, compare, status=429)
 
 
+@pytest.mark.slow
 def test_single_client_is_not_cut_off_for_holding_at_most_one_copy_of_the_store(cluster):
     wire = stall(cluster, LISTING)
     for _ in range(3):

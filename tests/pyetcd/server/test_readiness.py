@@ -77,6 +77,7 @@ def test_restarted_member_loads_the_users_before_it_serves():
     assert read.ended == USER_NAME_EMPTY
 
 
+@pytest.mark.slow
 def test_member_without_quorum_lists_its_unreachable_peers(caplog: pytest.LogCaptureFixture):
     cluster = SimulatedCluster()
     alone, *others = cluster.running()
@@ -161,6 +162,7 @@ def test_member_without_quorum_does_not_blame_a_reachable_peer():
     assert named == [False, True, True]
 
 
+@pytest.mark.slow
 def test_each_loss_of_the_quorum_is_logged_soon(caplog: pytest.LogCaptureFixture):
     cluster = SimulatedCluster(2)
     other = cluster.running()[1].process.server_id

@@ -40,6 +40,7 @@ def auto_cluster(servers: int = 3) -> SimulatedCluster:
     return SimulatedCluster(servers, load=Load(snapshot_count=1_000, disk_loss_seconds=1e9))
 
 
+@pytest.mark.slow
 def test_lost_member_is_replaced_by_voter_with_its_name_and_urls():
     cluster = auto_cluster()
     leader, lost = cluster.leader, cluster.followers[0]
@@ -125,6 +126,7 @@ def test_no_member_is_replaced_while_another_would_not_understand_it():
     assert leader.server.pending.count == 0
 
 
+@pytest.mark.slow
 def test_only_the_leader_replaces_members():
     cluster = auto_cluster()
     leader, (lost, follower) = cluster.leader, cluster.followers
@@ -142,6 +144,7 @@ def test_member_is_not_replaced_without_quorum():
         assert ask(rest, member).startswith("later: there is no leader: it is waiting for a quorum")
 
 
+@pytest.mark.slow
 def test_two_of_five_lost_members_are_replaced_at_the_same_time():
     cluster = auto_cluster(5)
     leader, lost = cluster.leader, cluster.followers[:2]
@@ -156,6 +159,7 @@ def test_two_of_five_lost_members_are_replaced_at_the_same_time():
     assert {NEW_ID, NEW_ID + 1} <= {*voters}
 
 
+@pytest.mark.slow
 def test_lost_leader_is_replaced_by_the_next_one():
     cluster = auto_cluster()
     lost = cluster.leader
@@ -168,6 +172,7 @@ def test_lost_leader_is_replaced_by_the_next_one():
     assert cluster.member(NEW_ID).state.store.index == cluster.leader.state.store.index
 
 
+@pytest.mark.slow
 def test_member_whose_old_disk_returns_shuts_down():
     """Its ID was removed, so it has no vote."""
     cluster = auto_cluster()

@@ -112,6 +112,7 @@ def test_snapshots_are_snapshot_count_entries_apart():
     assert snapshot_index(cluster) == 40
 
 
+@pytest.mark.slow
 def test_snapshot_waits_until_the_log_is_half_the_snapshot_size():
     """So the bytes written for snapshots stay proportional to those that clients write."""
     cluster = SimulatedCluster(load=Load(snapshot_count=5))

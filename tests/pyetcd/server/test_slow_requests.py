@@ -19,6 +19,7 @@ def latest(member: SimulatedMember) -> list[SlowRequest]:
     return list(member.server.pending.slow.latest)
 
 
+@pytest.mark.slow
 def test_fast_requests_are_not_recorded():
     cluster = SimulatedCluster()
     client = Client(cluster, cluster.leader)
@@ -65,6 +66,7 @@ def test_only_requests_above_the_threshold_are_recorded(limit: float, count: int
     assert len(latest(client.member)) == count
 
 
+@pytest.mark.slow
 def test_requests_to_an_isolated_leader_wait_for_quorum():
     cluster = SimulatedCluster()
     client = Client(cluster, cluster.leader)
@@ -82,6 +84,7 @@ def test_requests_to_an_isolated_leader_wait_for_quorum():
     assert found == {"Put": (b"k", b"", Cause.MAJORITY), "Range": (b"a", b"b", Cause.MAJORITY)}
 
 
+@pytest.mark.slow
 def test_write_during_an_election_waits_for_the_leader():
     cluster = SimulatedCluster()
     client = Client(cluster, cluster.followers[0])
@@ -112,6 +115,7 @@ def test_change_that_is_slow_to_apply_is_reported_on_all_members(monkeypatch: py
         assert bool(slow.client) == (member is client.member)
 
 
+@pytest.mark.slow
 def test_one_burst_does_not_evict_all_earlier_requests():
     cluster = SimulatedCluster()
     client = Client(cluster, cluster.leader)

@@ -32,6 +32,7 @@ def test_rate_forgets_messages_beyond_its_window():
     assert rate.per_second(1000 + RATE_MESSAGES / 64) == (64, 512)
 
 
+@pytest.mark.slow
 @given(st.lists(st.floats(0, 1e6), min_size=1, max_size=50))
 @settings(deadline=None, max_examples=50)
 def test_latency_equals_the_statistics_of_all_measurements(milliseconds):

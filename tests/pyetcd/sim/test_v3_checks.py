@@ -109,6 +109,7 @@ def run_clients(channel: FakeChannel) -> None:
     channel.world.clock.run_until(10 * SECOND)
 
 
+@pytest.mark.slow
 def test_correct_responses_are_accepted(world: World) -> None:
     run_clients(FakeChannel(world))
     assert world.counts["v3 requests answered"] > 1000

@@ -83,6 +83,8 @@ def test_file_with_a_numeric_name_is_not_mistaken_for_a_descriptor(tmp_path: Pat
     assert descriptor_of(tmp_path / "1") is None
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_only_the_modules_that_handle_macos_call_fsync() -> None:
     callers = {
         path.relative_to(ROOT).as_posix()

@@ -45,6 +45,8 @@ print(before - memory.anonymous_memory())
 """
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
 @pytest.mark.parametrize(
     ("limit", "size", "is_returned"),

@@ -16,6 +16,8 @@ def renewals(etcd: Server) -> float:
     return float(re.findall(r"(?m)^etcd_debugging_lease_renewed_total (\S+)", page)[0])
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_long_lease_is_not_renewed_every_second(etcd: Server) -> None:
     with Client(etcd.link().url) as client:
         lease = client.lease_grant(100)

@@ -95,6 +95,8 @@ def test_restarted_server_has_its_keys_and_port(end: Callable[[Server], None]) -
         assert etcd.client.get("k").value == b"v"
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_paused_server_responds_after_it_resumes() -> None:
     with Server() as etcd:
         etcd.pause()
@@ -140,6 +142,8 @@ def test_snapshot_of_test_server_is_readable(etcd: Server, tmp_path: Path) -> No
     assert v3.store.revision == 2
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_reset_server_equals_a_new_one(etcd: Server) -> None:
     def observe() -> list[Any]:
         """Return what a client sees of the first writes."""
@@ -212,6 +216,8 @@ def test_only_the_first_reset_after_a_crash_restarts_the_server() -> None:
         server.close()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_advancing_time_expires_leases_and_ttls(
     etcd: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -292,6 +298,8 @@ def test_missing_tls_package_is_reported(tmp_path: Path, monkeypatch: pytest.Mon
         Authority(tmp_path)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_server_works_without_ipv4(monkeypatch: pytest.MonkeyPatch) -> None:
     class OnlyIPv6(socket.socket):
         def bind(self, address: Any) -> None:

@@ -56,6 +56,8 @@ def put(cluster: SimulatedCluster, client: Client, count: int) -> None:
     cluster.run(1)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_history_follows_a_small_quota():
     cluster = SimulatedCluster(3)
     client = start(cluster, QUOTA, history_bytes=512 << 20)
@@ -120,6 +122,8 @@ def test_key_history_shrinks_to_make_space_for_v2_events():
     assert client.store.compact_revision > 0
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_idle_member_frees_compacted_versions():
     cluster = SimulatedCluster(1)
     client = start(cluster)
@@ -129,6 +133,8 @@ def test_idle_member_frees_compacted_versions():
     assert client.store.history_size < 2000
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_other_work_runs_between_the_steps_that_free_versions():
     cluster = SimulatedCluster(1)
     client = start(cluster)
@@ -159,6 +165,8 @@ def test_member_with_less_memory_than_the_leader_compacts():
     assert follower.v3_state.store.history_size < QUOTA * 3 // 2
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_failed_compaction_is_retried():
     cluster = SimulatedCluster(3)
     client = start(cluster)
@@ -232,6 +240,8 @@ def fill_listing(client: Client, size: int = 0, first: int = 0) -> None:
         client.store.put(PutRequest(b"f/%03d" % number, bytes(size)))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize(("name", "request_"), PINNING)
 def test_writes_to_other_keys_or_one_hot_key_do_not_cut_off_a_response(name, request_):
     cluster = SimulatedCluster(1)

@@ -65,6 +65,8 @@ def sizes_in(messages) -> list[int]:
     return [len(kv.value) for kv in sorted(kvs, key=lambda kv: kv.key)]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("dialect", Dialect)
 @pytest.mark.parametrize("kind", REQUESTS)
 def test_response_larger_than_the_budget_is_delivered_from_a_fixed_revision(kind, dialect):
@@ -107,6 +109,8 @@ def test_stalled_readers_take_about_as_much_memory_as_they_are_charged(kind, dia
     assert allocated < 1.3 * budget.used
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("dialect", [Dialect.GRPC, Dialect.JSON_HTTP2])
 def test_medium_responses_are_paced_while_the_budget_is_congested(dialect):
     cluster, messages = start(4 << 20), []

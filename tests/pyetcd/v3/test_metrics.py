@@ -2,6 +2,7 @@
 
 from functools import partial
 
+import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 import pyetcd.monitoring.exposition  # noqa: F401 (otherwise the first page comes later)
@@ -20,6 +21,8 @@ from tests.pyetcd.v3.fake_services import Timers
 from tests.pyetcd.v3.services.clients import Client
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_metric_names_match_etcd_3():
     cluster = SimulatedCluster(1)
     client = Client(cluster, cluster.leader)

@@ -32,6 +32,8 @@ def is_quorum(configuration: Configuration, servers: set[int]) -> bool:
     return bool(sides) and all(len(side & servers) > len(side - servers) for side in sides)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @SETTINGS
 @given(CONFIGURATIONS, st.fixed_dictionaries({i: st.integers(0, 6) for i in range(1, 10)}))
 def test_committed_index_is_the_highest_that_a_quorum_has(
@@ -67,6 +69,8 @@ def test_vote_is_decided_when_the_missing_votes_cannot_change_it(
     assert vote_result(configuration, votes) is search_result(configuration, votes)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @SETTINGS
 @given(CONFIGURATIONS, st.lists(st.integers(1, 9)))
 def test_quorum_needs_a_majority_of_each_set_of_voters(

@@ -100,6 +100,8 @@ async def test_tie_alongside_release_1_1_stops_no_server_and_is_checked_again(
             await cluster.stop(server_id)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_leader_compares_the_states_after_many_commands(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
@@ -135,6 +137,8 @@ async def test_leader_compares_states_ten_seconds_after_a_command() -> None:
         await cluster.stop(1)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_results_may_differ_while_the_states_are_equal(
     caplog: pytest.LogCaptureFixture,

@@ -48,6 +48,8 @@ class BadDivider(Divider):
         return super().apply(command)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_failing_command_raises_only_for_its_caller() -> None:
     async with Cluster(Counter, snapshot_entries=5) as cluster:

@@ -117,6 +117,8 @@ async def test_server_that_bootstrapped_its_own_cluster_cannot_be_added() -> Non
         assert await cluster.servers[1].propose(b"1") == 2
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_call_on_a_server_outside_the_cluster_says_that_it_must_be_added() -> None:
     async with Cluster(Counter) as cluster:
@@ -261,6 +263,8 @@ async def test_second_bootstrapped_cluster_is_not_mixed_with_the_first() -> None
             await cluster.servers[3].read_barrier()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_snapshots_to_a_server_with_a_full_disk_back_off(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
@@ -284,6 +288,8 @@ async def test_snapshots_to_a_server_with_a_full_disk_back_off(
         adding.cancel()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_servers_that_have_moved_are_found_again() -> None:
     async with Cluster(Counter) as cluster:

@@ -145,6 +145,8 @@ def fail() -> Iterator[bytes]:
     raise NotImplementedError
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("capture", [iter, fail, lambda: Frozen(fail())])
 def test_server_keeps_running_if_capture_fails(
     capture: Callable[[], Any], caplog: pytest.LogCaptureFixture

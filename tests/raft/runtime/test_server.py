@@ -54,6 +54,8 @@ async def test_change_of_working_directory_loses_no_commands(
     assert Cluster(tmp_path / "data").snapshots(1)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.asyncio
 async def test_proposals_during_loss_of_leader_are_applied_once(tmp_path: Path) -> None:
     async with running(tmp_path, 1, 2, 3) as cluster:
@@ -69,6 +71,8 @@ async def test_proposals_during_loss_of_leader_are_applied_once(tmp_path: Path) 
         assert sorted(await asyncio.gather(*proposals)) == list(range(1, 101))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.asyncio
 async def test_proposal_without_quorum_fails(tmp_path: Path) -> None:
     async with running(tmp_path, 1, 2, 3) as cluster:
@@ -134,6 +138,8 @@ async def test_server_joins_with_snapshot_and_is_removed(tmp_path: Path) -> None
         assert set(cluster.servers[1].urls) == {1, 2}
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.asyncio
 async def test_application_exception_fails_only_its_command(tmp_path: Path) -> None:
     async with running(tmp_path, 1, 2, 3) as cluster:

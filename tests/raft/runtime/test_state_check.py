@@ -88,6 +88,8 @@ async def test_divergence_is_detected_without_command_results(
         assert not cluster.servers[1].status().states_differ
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_non_voter_stops_if_its_results_also_differ() -> None:
     class Doubled(Counter):
@@ -102,6 +104,8 @@ async def test_non_voter_stops_if_its_results_also_differ() -> None:
         await cluster.stop(4)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_non_voters_cannot_outvote_a_voter() -> None:
     async with Cluster(Store, 1, stop_on_divergence=True, **CALM) as cluster:
@@ -286,6 +290,8 @@ async def test_digest_function_overrides_differences_in_capture(
         await stop_all(cluster)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize(
     ("programs", "stop_on_divergence", "blamed"),
     [([STATE, STATE, SWAPPED], False, ["3"]), ([STATE, SWAPPED, holding(b"[]")], True, [])],
@@ -348,6 +354,8 @@ def test_digest_must_be_an_ordinary_function(digest: Any) -> None:
         Server(1, Store(), "unused", "http://127.0.0.1:7001", digest=digest)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_ambiguous_order_on_all_servers_does_not_hide_a_wrong_value() -> None:
     programs = iter([holding(b"abc"), holding(b"cab"), holding(b"abd")])

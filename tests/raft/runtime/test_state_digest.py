@@ -118,6 +118,8 @@ def test_hostile_chunks_run_no_code_and_are_digested_quickly(
     assert capsys.readouterr().out == ""
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_damaged_chunks_have_deterministic_digests() -> None:
     rng = random.Random(1)
     for encode in ENCODINGS:

@@ -185,6 +185,8 @@ async def test_failed_command_does_not_lock_out_release_1_0(is_down: bool) -> No
         assert versions_of(cluster) == {1}
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_failure_is_not_reported_to_a_release_that_would_apply_the_report() -> None:
     async with Cluster(Counter, 0) as cluster:
@@ -199,6 +201,8 @@ async def test_failure_is_not_reported_to_a_release_that_would_apply_the_report(
         assert await cluster.servers[1].propose(b"1") == 2
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_new_server_never_receives_commands_of_a_removed_version() -> None:
     class Cleaned(Factor):

@@ -67,6 +67,7 @@ def test_servers_survive_full_disks() -> None:
     assert counts["servers that had room again"] > 5
 
 
+@pytest.mark.slow
 def test_same_seed_gives_same_trace() -> None:
     options = Options(7, loss=0.1, power_seconds=1.0, partition_seconds=2.0, **SHORT)
     assert simulate(options).trace_hash == simulate(options).trace_hash

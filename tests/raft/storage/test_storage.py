@@ -526,6 +526,8 @@ def check_every_crash(tmp_path: Path, seeds: range) -> None:
             shutil.rmtree(after)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_crash_after_any_operation_loses_no_confirmed_write(tmp_path: Path) -> None:
     check_every_crash(tmp_path, range(1))
 

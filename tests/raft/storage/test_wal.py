@@ -97,6 +97,8 @@ BATCHES = st.lists(
 )
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(
     deadline=None, max_examples=25, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )

@@ -162,6 +162,8 @@ async def test_slow_restarted_or_isolated_members_are_not_relayed() -> None:
         assert (seen, a.transport.is_connected(3)) == ({}, True)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_another_relay_takes_over_when_one_fails() -> None:
     network, everyone = members(4)
@@ -286,6 +288,8 @@ async def test_link_that_drops_large_packets_is_relayed_in_a_quiet_cluster(narro
         assert relays(everyone) == {}
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_link_that_drops_large_packets_stays_down_without_a_relay(narrow, caplog) -> None:
     _, (a, b) = members(2)
@@ -351,6 +355,8 @@ async def test_relay_opens_no_tunnel_to_a_url_that_an_unknown_server_advertised(
             await ask_for_tunnel(network, b, 1, 3)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("informed", [2, 3], ids=["relay", "recipient"])
 @virtual_time
 async def test_removed_member_is_rejected_even_if_only_one_side_knows(informed: int) -> None:

@@ -71,6 +71,8 @@ def test_closed_streams_are_freed_without_the_garbage_collector(run: Run, pem: P
     run(scenario())
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_tls_peer_with_an_untrusted_certificate_is_not_connected(run: Run, pem: Path) -> None:
     async def scenario() -> None:
         server, distrustful = contexts(pem, trust=False)

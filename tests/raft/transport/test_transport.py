@@ -401,6 +401,8 @@ def test_removed_peer_gets_only_earlier_messages(run: Run) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_stop_closes_all_sockets_and_reports_nothing(run: Run) -> None:
     async def scenario() -> None:
         a, b = Member(1), Member(2)

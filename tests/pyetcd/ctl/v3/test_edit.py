@@ -134,6 +134,7 @@ def test_edit_shows_both_versions_of_a_conflicting_line(etcd: Server, edit: Edit
     assert value(etcd) == b"port=4"
 
 
+@pytest.mark.slow
 def test_edit_keeps_the_draft_file_after_an_error(etcd: Server, edit: Edit, tmp_path: Path) -> None:
     etcd.client.put("k", "v")
     # No answer to the question: the input has ended.
@@ -142,6 +143,7 @@ def test_edit_keeps_the_draft_file_after_an_error(etcd: Server, edit: Edit, tmp_
     assert (code, f"your text is in {file}\n" in out, file.read_text()) == (130, True, "mine")
 
 
+@pytest.mark.slow
 def test_editor_that_fails_leaves_no_file(etcd: Server, edit: Edit, tmp_path: Path) -> None:
     code, out = edit("sys.exit(1)")
     assert (code, "Editing failed\nset the EDITOR environment variable\n" in out) == (1, True)

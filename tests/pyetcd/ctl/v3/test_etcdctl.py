@@ -54,6 +54,7 @@ def test_endpoints_may_end_with_a_comma_and_be_repeated(etcd: Server, flags: str
     assert run([*flags.format(etcd.url).split(), "get", "key"]) == 0
 
 
+@pytest.mark.slow
 def test_password_for_a_passwordless_user_fails_authentication(
     etcd: Server, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -24,6 +24,7 @@ def status(capsys):
     return ask
 
 
+@pytest.mark.slow
 def test_status_needs_no_login(status):
     with Server() as server:
         server.enable_auth("secret")

@@ -258,6 +258,7 @@ def test_several_commands_read_their_passwords_from_successive_input_lines(etcd:
     assert script(etcd, text, "one\ntwo\nrest\n") == "User a created\nUser b created\nrest\n"
 
 
+@pytest.mark.slow
 def test_empty_line_is_an_empty_password(
     etcd: Server,
     tmp_path: Path,

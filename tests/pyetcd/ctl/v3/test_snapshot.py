@@ -268,6 +268,7 @@ def test_compressed_backup_is_restored_by_following_the_error_messages(
     assert restore(tmp_path / "kept.snapshot", "--data-dir", tmp_path / "new") == 0
 
 
+@pytest.mark.slow
 def test_exit_codes_match_etcdctl(
     saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -298,6 +299,7 @@ def test_empty_source_is_reported(tmp_path: Path, capsys: pytest.CaptureFixture[
     assert f"there are no keys in {file}: restored 0 keys" in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_backup_of_a_damaged_directory_keeps_everything_before_the_damage(
     saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -51,6 +51,7 @@ def test_python_client_watches_through_a_socket(server: Server) -> None:
         assert next(watch).kv.value == b"1"
 
 
+@pytest.mark.slow
 def test_tls_and_user_flags_are_accepted_on_a_socket() -> None:
     settings = Settings(insecure_transport=False)
     assert settings.find_tls(["unix:etcd.sock"], "root") is None

@@ -138,6 +138,7 @@ def test_invalid_names_are_explained(
     assert reason in output
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["app.json", "app.yaml"])
 def test_exported_folder_can_be_imported(etcd: Server, ctl: Ctl, tmp_path: Path, name: str) -> None:
     file = str(tmp_path / name)

@@ -74,6 +74,7 @@ def test_every_second_is_restored_exactly(seed: int) -> None:
         assert restored.data[2].alarms == set()
 
 
+@pytest.mark.slow
 def test_writes_right_after_an_outage_are_not_timestamped_within_it() -> None:
     with BackedUpCluster(1) as cluster:
         cluster.write(2)
@@ -100,6 +101,7 @@ def test_write_right_after_a_clock_step_is_not_timestamped_before_it() -> None:
         assert (restored_content(restored), restored.problems) == (before, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [0.4, 6], ids=["shipped later", "shipped by the wrong clock"])
 def test_restore_says_when_a_wrong_clock_may_have_cut_it_short(seconds: float) -> None:
     with BackedUpCluster(1, interval=10**9, changes=5) as cluster:
@@ -110,6 +112,7 @@ def test_restore_says_when_a_wrong_clock_may_have_cut_it_short(seconds: float) -
         assert "earlier changes may be missing" in cluster.storage.restore(cluster.now).problems[0]
 
 
+@pytest.mark.slow
 def test_backup_that_a_follower_timestamped_too_early_is_skipped() -> None:
     with BackedUpCluster(2, interval=10) as cluster:
         cluster.write(1)
@@ -135,6 +138,7 @@ def test_changes_of_a_later_cluster_without_its_full_backup_are_reported() -> No
         assert storage.restore(cluster.now).problems == []
 
 
+@pytest.mark.slow
 def test_full_backup_without_changes_does_not_hide_later_changes(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -171,6 +175,7 @@ def truncate(storage: Storage, name: str) -> None:
     storage.content[name] = storage.content[name][:20]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("spoil", [flip, truncate, Storage.delete])
 def test_restore_stops_before_a_gap_and_says_so(cluster: BackedUpCluster, spoil) -> None:
     storage = cluster.storage
@@ -187,6 +192,7 @@ def test_restore_stops_before_a_gap_and_says_so(cluster: BackedUpCluster, spoil)
     assert storage.restore(restored.time - 1).problems == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("spoil", [flip, truncate, Storage.delete])
 def test_changes_bridge_a_damaged_full_backup(
     cluster: BackedUpCluster, caplog: pytest.LogCaptureFixture, spoil
@@ -201,6 +207,7 @@ def test_changes_bridge_a_damaged_full_backup(
         assert f"using the backup before it, memory/{first.name.file}" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("spoil", [flip, truncate])
 def test_damaged_full_backup_without_changes_counts_as_data_loss(
     cluster: BackedUpCluster, spoil
@@ -216,6 +223,7 @@ def test_damaged_full_backup_without_changes_counts_as_data_loss(
         storage.restore()
 
 
+@pytest.mark.slow
 def test_failing_storage_is_not_mistaken_for_a_gap(cluster: BackedUpCluster) -> None:
     read = cluster.storage.read
 
@@ -228,6 +236,7 @@ def test_failing_storage_is_not_mistaken_for_a_gap(cluster: BackedUpCluster) -> 
         cluster.storage.restore()
 
 
+@pytest.mark.slow
 def test_change_file_that_cannot_be_accessed_fails_the_verification(
     cluster: BackedUpCluster,
 ) -> None:

@@ -103,6 +103,7 @@ def test_each_mass_deletion_protects_the_backup_before_it(
     assert [counts[(moment - MONDAY) // HOUR] for moment in left[:-2]] == protected
 
 
+@pytest.mark.slow
 def test_clock_that_jumps_ahead_expires_at_most_one_backup_of_each_kind() -> None:
     before = set(survivors(hourly(38)))
     after = set(survivors([*hourly(38), backup(MONDAY + 999 * DAY)]))

@@ -100,6 +100,7 @@ def test_partitioned_member_never_reports_a_stale_backup() -> None:
         assert cluster.metric(cut_off, "failures_total") > 0
 
 
+@pytest.mark.slow
 def test_short_storage_outage_loses_nothing(caplog: pytest.LogCaptureFixture) -> None:
     with BackedUpCluster(1) as cluster:
         cluster.write(2)
@@ -170,6 +171,7 @@ def test_changes_during_a_slow_full_backup_survive_a_buffer_overflow(
         assert f"/{newest.summary.position.index + 1:016d}-" in first
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("storage_seconds", "is_abandoned"), [(0.3, False), (20, True)])
 def test_backup_is_abandoned_if_it_blocks_writes_for_too_long(
     storage_seconds: float,
@@ -259,6 +261,7 @@ def test_cluster_whose_disks_return_continues_its_own_backups() -> None:
         assert_all_restorable(old)
 
 
+@pytest.mark.slow
 def test_old_backups_are_deleted_with_their_changes() -> None:
     with BackedUpCluster(1, interval=2, max_files=2) as cluster:
         cluster.write(9)
@@ -268,6 +271,7 @@ def test_old_backups_are_deleted_with_their_changes() -> None:
         assert set(cluster.storage.folders("changes")) <= set(stems)
 
 
+@pytest.mark.slow
 def test_lowering_the_retention_limit_frees_space_on_a_full_disk() -> None:
     with BackedUpCluster(1, interval=2) as cluster:
         cluster.write(5)

@@ -83,6 +83,8 @@ BODIES = words(r"""
 """)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_random_requests_on_users_never_crash():
     rng, world = random.Random(5), AuthWorld().enabled()
     for _ in range(1000):

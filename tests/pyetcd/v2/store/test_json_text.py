@@ -44,6 +44,8 @@ def test_invalid_bytes_become_replacement_characters():
     assert quote(raw(b"<\xff>")) == r'"\u003c\ufffd\u003e"'
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(deadline=None, max_examples=200)
 @given(st.binary(max_size=40))
 def test_any_bytes_become_valid_json(data):

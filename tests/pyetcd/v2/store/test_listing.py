@@ -75,6 +75,8 @@ def test_listings_stay_consistent_while_the_store_changes(seed, monkeypatch):
     store.check()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_sorting_a_large_directory_yields_periodically():
     store = Store()
     names = [f"/d/{number * 7919 % 8999:04d}" for number in range(8999)]

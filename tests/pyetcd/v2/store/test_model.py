@@ -6,6 +6,7 @@ operations often affect each other.
 
 import json
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -314,6 +315,8 @@ def applied(store, command, now):
     return json.loads(event.body())
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(deadline=None, max_examples=40)
 @given(st.lists(commands, max_size=40))
 def test_store_agrees_with_the_model(script):
@@ -342,6 +345,8 @@ def test_store_agrees_with_the_model(script):
         assert documents == model.told(path, recursive=recursive)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @settings(deadline=None, max_examples=30)
 @given(st.lists(commands, max_size=40), st.integers(0, 40))
 def test_restored_member_equals_the_others(script, cut):

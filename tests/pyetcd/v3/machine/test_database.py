@@ -76,6 +76,8 @@ def revision(main: int, change: int = 0) -> bytes:
     return main.to_bytes(8, "big") + b"_" + change.to_bytes(8, "big")
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_store_survives_a_round_trip() -> None:
     store = store_with_history()
     restored = read_store(saved(store), NOW)
@@ -139,6 +141,8 @@ def test_users_survive_a_round_trip() -> None:
     )
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_saved_state_does_not_change_with_the_store() -> None:
     store = store_with_history()
     file = DatabaseFile(store.freeze(), V3Auth(), CLUSTER, 1, 1)

@@ -124,6 +124,8 @@ def test_nested_transactions_can_write_as_much_as_one_level_allows(size: int) ->
     check_fields(TxnRequest, request.encode(), max_fields(size))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_nested_transactions_share_one_limit() -> None:
     """Two megabytes of short keys delay all members by seconds."""
     keys = map(b"%d".__mod__, count())

@@ -318,6 +318,8 @@ def test_leader_with_a_slow_disk_sets_its_clock_once():
     assert cluster.leader.v3_state.revision_times.offset is not None
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_restart_with_a_slow_disk_keeps_the_earlier_timestamps():
     cluster = SimulatedCluster(1, write_us=3_000_000, election_ticks=100, start_seconds=60)
     cluster.leader.server.propose(PutRequest(b"a"), lambda _: None)

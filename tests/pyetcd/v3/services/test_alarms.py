@@ -77,6 +77,8 @@ def test_alarm_stays_until_space_has_been_available_for_a_whole_period():
         assert alarms(client) == []
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("is_memory_limit", [True, False])
 def test_only_a_member_above_its_memory_limit_keeps_the_alarm_active(is_memory_limit, caplog):
     """The leader has enough space, so it would clear an alarm that nobody renews."""

@@ -157,6 +157,8 @@ def test_check_is_cancelled_when_client_disconnects():
 # -------------------------------------------------------------------------------------- tokens
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_new_token_is_valid_on_a_lagging_member():
     world = secured(3)
     follower = Client(world.cluster, world.cluster.followers[0])
@@ -332,6 +334,8 @@ def test_alarm_does_not_bypass_permission_checks():
     assert world.client.ask("KV.DeleteRange", deletion, token=world.alice) == PERMISSION_REFUSED
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_permission_is_checked_again_when_a_transaction_has_been_measured():
     world = secured()
     world.client.store.put(PutRequest(b"z", bytes(40_000_000)))
@@ -360,6 +364,8 @@ def test_read_on_lagging_member_respects_earlier_revocation():
     assert call.ended == PERMISSION_REFUSED
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_snapshot_of_lagging_member_respects_earlier_revocation():
     world = secured(3)
     grant = AuthUserGrantRoleRequest("alice", "root")
@@ -482,6 +488,8 @@ def test_watch_of_unknown_user_is_cancelled_when_auth_is_enabled():
     assert "user name is empty" in message.cancel_reason
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_watch_continues_on_a_member_that_learns_late_that_auth_is_enabled():
     world = secured(3)
     assert world.client.ask("Auth.AuthDisable", AuthDisableRequest(), token=world.root).header

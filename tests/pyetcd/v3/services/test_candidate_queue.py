@@ -1,5 +1,7 @@
 from random import Random
 
+import pytest
+
 from pyetcd.scheduler import finish
 from pyetcd.v3.messages.rpc import (
     DeleteRangeRequest,
@@ -13,6 +15,8 @@ from pyetcd.v3.services.candidate_queue import CandidateQueues
 from pyetcd.v3.store import Store
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_queue_equals_a_sorted_range():
     """Also after compactions, snapshots and many other changes."""
     rng = Random(4)

@@ -48,6 +48,8 @@ URL = "http://new:1"
 STRICT = Load(snapshot_count=1000, strict_reconfig_check=True)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_learner_is_promoted_through_a_follower_once_it_has_caught_up():
     cluster = SimulatedCluster(3)
     leader, follower = Client(cluster, cluster.leader), Client(cluster, cluster.followers[0])

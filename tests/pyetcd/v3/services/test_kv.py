@@ -404,6 +404,8 @@ def test_transaction_response_with_many_nested_results_is_sent_in_chunks():
     assert b"".join(json_pieces(large)).decode() == text
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_proposed_write_times_out_with_an_error_that_no_client_retries():
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.leader)

@@ -1,5 +1,7 @@
 """A request whose client has given up changes nothing later."""
 
+import pytest
+
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.auth_service import AuthRoleAddRequest, AuthUserAddRequest
 from pyetcd.v3.messages.cluster import (
@@ -40,6 +42,8 @@ WRITES: dict[str, Message] = {
 }
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_requests_of_disconnected_clients_have_no_delayed_effect():
     cluster = SimulatedCluster()
     client = Client(cluster, cluster.followers[0])

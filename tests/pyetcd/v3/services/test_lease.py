@@ -1,3 +1,5 @@
+import pytest
+
 from pyetcd.v3.errors import LEASE_EXISTS, LEASE_TTL_TOO_LARGE, NO_LEADER, NOT_SENT
 from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseTimeToLiveRequest
 from pyetcd.v3.messages.rpc import LeaseKeepAliveRequest
@@ -26,6 +28,8 @@ def test_renewals_in_one_iteration_share_a_log_entry():
     assert second.ended is None
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_renewal_streams_fail_without_quorum():
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.followers[0])
@@ -43,6 +47,8 @@ def test_renewal_streams_fail_without_quorum():
     assert canceled.ended is None
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_renewals_that_require_a_leader_fail_without_one():
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.followers[0])

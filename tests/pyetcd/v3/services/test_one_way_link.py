@@ -1,11 +1,15 @@
 """A follower that hears the leader, but cannot send to it."""
 
+import pytest
+
 from pyetcd.v3.errors import NO_LEADER, NOT_SENT
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
 from tests.pyetcd.server.cluster import SimulatedCluster
 from tests.pyetcd.v3.services.clients import Client
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_member_reports_no_leader_until_it_can_send_again():
     cluster = SimulatedCluster()
     leader, (member, other) = cluster.leader, cluster.followers
@@ -30,6 +34,8 @@ def test_member_reports_no_leader_until_it_can_send_again():
     assert client.ask("KV.Put", PutRequest(b"k"), hasleader="true").header
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_brief_interruption_goes_unnoticed():
     cluster = SimulatedCluster()
     member = cluster.followers[0]

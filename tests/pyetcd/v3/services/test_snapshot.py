@@ -49,6 +49,8 @@ def test_snapshot_includes_all_previously_acknowledged_writes() -> None:
     assert store.range(RangeRequest(b"49")).count == 1
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_snapshot_without_quorum_has_the_members_local_state() -> None:
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.leader)

@@ -481,6 +481,8 @@ def open_stream(
     return connection
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_transactions_with_thousands_of_operations_start_over_several_iterations() -> None:
     begun: list[Message] = []
     methods: Methods = {"KV.Txn": lambda request, call: begun.append(request)}
@@ -702,6 +704,8 @@ def open_windows(connection: OneConnection, timers: Timers) -> None:
         connection.turn()
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("is_paced", [False, True])
 def test_small_message_can_follow_a_very_large_one(is_paced: bool) -> None:
     timers = Timers()

@@ -3,7 +3,6 @@
 import logging
 import os
 import ssl
-import threading
 from collections.abc import Callable
 from functools import cache
 from typing import Any, Final
@@ -80,10 +79,10 @@ class RenewingContext(ssl.SSLContext):
         return context
 
     def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
-        return ssl.SSLContext.wrap_bio(self._newest(), *args, **options)
+        return ssl.SSLContext.wrap_bio(self.newest(), *args, **options)
 
     def wrap_socket(self, *args: Any, **options: Any) -> ssl.SSLSocket:
-        return ssl.SSLContext.wrap_socket(self._newest(), *args, **options)
+        return ssl.SSLContext.wrap_socket(self.newest(), *args, **options)
 
     def read_state(self) -> "list[FileState]":
         defaults = ssl.get_default_verify_paths()
@@ -93,7 +92,7 @@ class RenewingContext(ssl.SSLContext):
                 paths += [*args, *options.values()]
         return [file_state(path) for path in paths if isinstance(path, str | os.PathLike)]
 
-    def _newest(self) -> ssl.SSLContext:
+    def newest(self) -> ssl.SSLContext:
         """Return a context for the current files, or for the last ones that were usable."""
         state = self.read_state()
         if state != self.state:
@@ -115,49 +114,6 @@ class RenewingContext(ssl.SSLContext):
         for name in _SETTINGS:
             setattr(self.renewed, name, getattr(self, name))
         return self.renewed
-
-
-class Offering(ssl.SSLContext):
-    """Connects with another context, and offers HTTP/2 in the handshake if `is_http2` is true.
-
-    The protocols are a setting of the context, which its owner may also use for HTTP/1.1. They are
-    therefore set only for the moment in which a connection copies them.
-    """
-
-    _lock = threading.Lock()
-    _context: ssl.SSLContext
-    _is_http2: bool
-
-    def __new__(cls, context: ssl.SSLContext, is_http2: bool) -> "Offering":
-        offering = super().__new__(cls, ssl.PROTOCOL_TLS_CLIENT)
-        offering._context, offering._is_http2 = context, is_http2
-        return offering
-
-    def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
-        wrapped: ssl.SSLObject = self._wrap("wrap_bio", *args, **options)
-        return wrapped
-
-    def wrap_socket(self, *args: Any, **options: Any) -> ssl.SSLSocket:
-        """Wrap a socket. The caller must start the handshake."""
-        wrapped: ssl.SSLSocket = self._wrap(
-            "wrap_socket", *args, **options, do_handshake_on_connect=False
-        )
-        return wrapped
-
-    def _wrap(self, method: str, *args: Any, **options: Any) -> Any:
-        context, kind = self._context, type(self._context)
-        if isinstance(context, RenewingContext):
-            context, kind = context._newest(), ssl.SSLContext
-        with Offering._lock:
-            try:
-                kind.set_alpn_protocols(context, ["h2"] if self._is_http2 else [])
-                return getattr(kind, method)(context, *args, **options)
-            finally:
-                kind.set_alpn_protocols(context, [])
-
-
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=lambda: setattr(Offering, "_lock", threading.Lock()))
 
 
 def verify_as_go_does(context: ssl.SSLContext) -> None:

@@ -4,10 +4,10 @@ import asyncio
 import ssl
 from collections import defaultdict
 from collections.abc import Mapping
-from functools import cached_property
 from typing import TYPE_CHECKING, Final
 
-from pyetcd.certificates.clients import Offering, system_context
+from pyetcd.certificates.clients import system_context
+from pyetcd.client.alpn import Offering
 from pyetcd.client.async_stream import AsyncStream, Resolver, open_stream
 from pyetcd.client.forks import Origin
 from pyetcd.client.pool import Pool
@@ -41,6 +41,7 @@ class _LoopPool(Pool[AsyncStream]):
         self.loop = asyncio.get_running_loop()
         self._tls = tls
         self._resolver = Resolver()
+        self._grpc: Links | None = None
         self._turns: defaultdict[str, asyncio.Semaphore] = defaultdict(
             lambda: asyncio.Semaphore(MAX_REQUESTS)
         )
@@ -49,12 +50,14 @@ class _LoopPool(Pool[AsyncStream]):
         # When each of the urgent requests in progress was sent
         self._urgent: list[float] = []
 
-    @cached_property
+    @property
     def grpc(self) -> "Links":
-        # Imported late, because the v2 client does not need it.
-        from pyetcd.client.grpc.links import Links
+        if self._grpc is None:
+            # Imported late, because the v2 client does not need it.
+            from pyetcd.client.grpc.links import Links
 
-        return Links(self)
+            self._grpc = Links(self)
+        return self._grpc
 
     async def close(self) -> None:
         await asyncio.gather(*self._abort(), return_exceptions=True)
@@ -64,10 +67,10 @@ class _LoopPool(Pool[AsyncStream]):
 
     def _abort(self) -> list[asyncio.Task[None]]:
         super().abort()
-        return self.grpc.close() if "grpc" in vars(self) else []
+        return [] if self._grpc is None else self._grpc.close()
 
     async def open(self, address: Address, seconds: float | None) -> AsyncStream:
-        tls = Offering(self._tls or system_context(), address.is_http2) if address.is_tls else None
+        tls = Offering(self._tls or system_context(), address) if address.is_tls else None
         async with asyncio.timeout(seconds):
             return await open_stream(address, tls, self._resolver)
 

@@ -127,21 +127,11 @@ class BlockingTransport(Pool[_SocketStream]):
             opened = connect_tcp(address.ascii_host, address.port, seconds)
             try_options(opened, {"TCP_NODELAY": 1})
         if address.is_tls:
-            opened = self._start_tls(opened, address)
+            # Imported late, because pyetcdctl starts faster without `ssl`.
+            from pyetcd.client.alpn import start_tls
+
+            opened = start_tls(self._create_tls(), opened, address)
         return _SocketStream(opened)
-
-    def _start_tls(self, plain: socket.socket, address: Address) -> socket.socket:
-        from pyetcd.certificates.clients import Offering
-
-        with plain:  # This closes nothing once TLS has taken over the socket.
-            tls = Offering(self._create_tls(), address.is_http2)
-            secure = tls.wrap_socket(plain, server_hostname=address.tls_name)
-        try:
-            secure.do_handshake()
-        except BaseException:
-            secure.close()
-            raise
-        return secure
 
 
 def _connect_to_file(path: str, seconds: float | None) -> socket.socket:

@@ -8,6 +8,14 @@ settings.py   the values of the global flags
 grammar.py    Go-style flag parsing
 """
 
-from pyetcd.ctl.main import main
+import gc
+
+# Importing creates no garbage, so collections would only delay the start.
+_thresholds = gc.get_threshold()
+gc.set_threshold(0)
+try:
+    from pyetcd.ctl.main import main
+finally:
+    gc.set_threshold(*_thresholds)
 
 __all__ = ["main"]

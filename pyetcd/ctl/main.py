@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 # The status that shells report for a program killed by SIGINT
 INTERRUPTED: Final = 130
+_OBJECTS_PER_COLLECTION: Final = 100_000
 # The commands of release 1.3 that leave a shared abbreviation to those of etcdctl 3. Later commands
 # need no entry; see `abbreviations.py`.
 _OWN: Final = frozenset(
@@ -206,6 +207,8 @@ pyetcdctl_v2: Final = GoGroup(
 
 
 def main() -> None:
+    # A short command creates too little garbage for a collection to be worth its time.
+    gc.set_threshold(_OBJECTS_PER_COLLECTION)
     prepare_streams()
     # The program may also be installed under the name etcdctl.
     name = "etcdctl" if os.path.basename(sys.argv[0]) == "etcdctl" else "pyetcdctl"

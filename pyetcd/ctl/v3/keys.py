@@ -36,12 +36,6 @@ from pyetcd.ctl.v3.output import (
 from pyetcd.parsers.go_duration import parse_duration
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.kv import KeyValue
-from pyetcd.v3.messages.lease import (
-    LeaseGrantRequest,
-    LeaseGrantResponse,
-    LeaseTimeToLiveRequest,
-    LeaseTimeToLiveResponse,
-)
 
 PREFIX: Final = switch("--prefix", text="select all keys with this prefix")
 FROM_KEY: Final = switch("--from-key", text="select all keys greater than or equal to this one")
@@ -147,6 +141,9 @@ async def read_ttls(cluster: ClusterClient, kvs: Iterable[KeyValue]) -> dict[int
     """Return the remaining TTL of each lease on these keys. Lease 0 (no lease) maps to -1."""
     ttls = {0: -1}
     for lease in {kv.lease for kv in kvs} - {0}:
+        # Imported late, because most commands start faster without it.
+        from pyetcd.v3.messages.lease import LeaseTimeToLiveRequest, LeaseTimeToLiveResponse
+
         answer = await cluster.call(LeaseTimeToLiveRequest(lease), LeaseTimeToLiveResponse)
         # A lease that has expired since the keys were read has a negative TTL. Report it as 0.
         ttls[lease] = max(answer.TTL, 0)
@@ -232,6 +229,9 @@ def put(settings: Settings, /, args: tuple[str, ...], ttl: str | None, **flags: 
 
     async def action(cluster: ClusterClient) -> None:
         if seconds:
+            # Imported late, because most commands start faster without it.
+            from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseGrantResponse
+
             # If the put fails, the unused lease simply expires.
             request.lease = (await cluster.call(LeaseGrantRequest(seconds), LeaseGrantResponse)).ID
         show_keys(settings, await cluster.call(request, rpc.PutResponse))

@@ -9,6 +9,18 @@ from typing import Final
 
 from mypy_extensions import i64
 
+
+def _pairs(second_bytes: range) -> list[bytes]:
+    """Return all pairs of a byte above 127 and a second byte, in ascending order of the second.
+
+    Splitting one long string is much faster than a loop, which would delay the start of pyetcdctl.
+    """
+    text = bytearray(3 * 128 * len(second_bytes))
+    text[::3] = bytes(range(128, 256)) * len(second_bytes)
+    text[1::3] = b"".join([bytes([second]) * 128 for second in second_bytes])
+    return bytes(text[:-1]).split(b"\0")
+
+
 # The maximum nesting depth of messages, which matches that of Google's decoders
 MAX_DEPTH: Final = 100
 UINT64_MASK: Final = 2**64 - 1
@@ -25,8 +37,8 @@ _ONE_BYTE: Final = [bytes([number]) for number in range(256)]
 # Lookup tables for the varints below `SHORT_LIMIT`, and for the first two bytes of larger ones. The
 # tables take 2 MB, and halve the time needed to encode a list of keys in an uncompiled build.
 SHORT_LIMIT: Final = 1 << 14
-SHORT: Final = _ONE_BYTE[:128] + [a + b for b in _ONE_BYTE[1:128] for a in _ONE_BYTE[128:]]
-_LOW_BITS: Final = [a + b for b in _ONE_BYTE[128:] for a in _ONE_BYTE[128:]]
+SHORT: Final = _ONE_BYTE[:128] + _pairs(range(1, 128))
+_LOW_BITS: Final = _pairs(range(128, 256))
 # For each byte value, whether it is a complete tag of a varint or length-delimited field
 _IS_USUAL: Final = [7 < tag < 128 and tag & 7 in (_VARINT, _BYTES) for tag in range(256)]
 # A cache of large or negative varints. Most are IDs, which repeat in every response.

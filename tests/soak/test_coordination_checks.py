@@ -114,3 +114,10 @@ def test_watch_may_start_late_and_stop_early() -> None:
 @pytest.mark.parametrize("order", [(1, 2), (0, 1, 3), (0, 0, 1), (0, 2, 1), (0, 1, 2, 3, 3)])
 def test_missing_repeated_and_reordered_events_are_reported(order) -> None:
     assert len(checks.events([Stream(1, [CHANGES[index] for index in order])], CHANGES)) == 1
+
+
+def test_view_that_only_fails_has_shown_nothing() -> None:
+    view = View("watch", newest=0)
+    view.show(1, now=2)
+    view.fail(now=3)
+    assert (view.newest, view.shown) == (3, 1)

@@ -59,13 +59,23 @@ class View:
     """How up to date a watch, an observer or a mapping was."""
 
     name: str
-    # When the newest write that it has shown was sent
+    # When the newest write that it has shown was sent, or when it last raised an error
     newest: float
     # The periods in which it showed nothing newer than their start
     delays: list[Span] = field(default_factory=list)
+    # Like `newest`, but without the errors, so that a view that only fails never catches up
+    shown: float = 0.0
 
     def show(self, written: float, now: float) -> None:
         """Record that the view shows a write that was sent at `written`."""
+        self.shown = max(self.shown, written)
+        self._advance(written, now)
+
+    def fail(self, now: float) -> None:
+        """Record an error. A view that raises one is allowed to be behind."""
+        self._advance(now, now)
+
+    def _advance(self, written: float, now: float) -> None:
         if written > self.newest:
             self.delays.append(Span(self.newest, now))
             self.newest = written

@@ -25,7 +25,7 @@ from scripts.soak.coordination import checks, go_contender, observers
 from scripts.soak.coordination.grpc_contender import GrpcContender
 from scripts.soak.coordination.proxy import http1_proxy
 from scripts.soak.coordination.python_contender import PythonContender
-from scripts.soak.coordination.stage import Stage, connect
+from scripts.soak.coordination.stage import Stage
 from scripts.soak.endpoints import Endpoint
 from scripts.soak.grpc_channel import Channels
 from scripts.soak.members import RECOVERY_SECONDS
@@ -70,7 +70,7 @@ async def run(stage: Stage, arguments: argparse.Namespace) -> None:
     async with AsyncExitStack() as stack, asyncio.TaskGroup() as group:
         proxies = [await stack.enter_async_context(http1_proxy(member)) for member in stage.members]
         clients = [
-            await stack.enter_async_context(connect(endpoints))
+            await stack.enter_async_context(stage.connect(endpoints))
             for endpoints in (*stage.routes(len(KEPT_TTLS)), proxies)
         ]
         background = list(map(group.create_task, _observers(stage, clients)))
@@ -122,7 +122,7 @@ async def _settle(stage: Stage) -> list[str]:
         listing = await stage.channels.retry("KV.Range", RangeRequest(*_below(stage.queues)))
         created = {kv.key: kv.create_revision for kv in listing.kvs}
         problems = checks.leftovers(created, stage.records.unlocked)
-        behind = [view.name for view in stage.records.views if view.newest < began]
+        behind = [view.name for view in stage.records.views if view.shown < began]
         problems += [f"{name} does not catch up" for name in behind]
         if not problems or time.monotonic() > began + RECOVERY_SECONDS:
             return problems

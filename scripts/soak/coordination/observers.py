@@ -77,8 +77,7 @@ async def follow(
         try:
             await reader(stage, client, view, wait_seconds)
         except ClientError:
-            # A view that raises an error is allowed to be behind.
-            view.show(time.monotonic(), time.monotonic())
+            view.fail(time.monotonic())
             await asyncio.sleep(BEACON_SECONDS)
 
 

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing, suppress
-from functools import partial
 from typing import Final
 
 from pyetcd.framing.frames import PREFACE
@@ -16,15 +15,25 @@ _HOST: Final = "127.0.0.1"
 @asynccontextmanager
 async def http1_proxy(member: Endpoint) -> AsyncIterator[Endpoint]:
     """Provide an endpoint without TLS that leads to a member, using the member's credentials."""
-    with closing(await asyncio.start_server(partial(_forward, member), _HOST, 0)) as server:
-        yield Endpoint(_HOST, server.sockets[0].getsockname()[1])
+    connections: set[asyncio.Task[None]] = set()
+
+    def accept(requests: asyncio.StreamReader, client: asyncio.StreamWriter) -> None:
+        task = asyncio.create_task(_forward(member, requests, client))
+        connections.add(task)
+        task.add_done_callback(connections.discard)
+
+    try:
+        with closing(await asyncio.start_server(accept, _HOST, 0)) as server:
+            yield Endpoint(_HOST, server.sockets[0].getsockname()[1])
+    finally:
+        for task in connections:
+            task.cancel()
 
 
 async def _forward(
     member: Endpoint, requests: asyncio.StreamReader, client: asyncio.StreamWriter
 ) -> None:
-    # asyncio would log the cancellation of the connections that are still open at the end.
-    with closing(client), suppress(OSError, EOFError, asyncio.CancelledError):
+    with closing(client), suppress(OSError, EOFError):
         line = await requests.readuntil(b"\r\n")
         if PREFACE.startswith(line):
             client.write(b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\n\r\n")

@@ -27,14 +27,6 @@ def patience(rng: random.Random) -> float:
     return math.exp(rng.uniform(math.log(0.001), math.log(2.0)))
 
 
-def connect(endpoints: list[Endpoint]) -> AsyncClient:
-    """Return a client that logs in with its certificate, or else with a password."""
-    urls = [endpoint.url for endpoint in endpoints]
-    if tls := endpoints[0].tls:
-        return AsyncClient(urls, tls=tls)
-    return AsyncClient(urls, username=USER, password=PASSWORD)
-
-
 @dataclass(slots=True)
 class Stage:
     """The members, key names and records of a round."""
@@ -71,6 +63,13 @@ class Stage:
         starts = [(first + number) % len(self.members) for number in range(count)]
         routes = [self.members[start:] + self.members[:start] for start in starts]
         return [*routes[:-1], [self.balancer]] if self.balancer else routes
+
+    def connect(self, endpoints: list[Endpoint]) -> AsyncClient:
+        """Return a client that logs in with its own or its proxy's certificate, or a password."""
+        urls = [endpoint.url for endpoint in endpoints]
+        if self.members[0].credentials:
+            return AsyncClient(urls, tls=endpoints[0].tls)
+        return AsyncClient(urls, username=USER, password=PASSWORD)
 
     async def pause(self, seconds: float) -> None:
         """Wait for a random time with this mean."""

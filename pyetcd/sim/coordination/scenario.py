@@ -164,7 +164,8 @@ def draw_routes(seed: int) -> Scenario:
     # Never both, because writes would reveal a hung member to the watches.
     workload.watches, workload.writes = seed % 2 == 1, seed % 2 == 0
     if seed % 3 == 0:
-        workload.long_hang_seconds = 3.0
+        # Renewals would usually discover the hang before a write does.
+        workload.long_hang_seconds, workload.keeps_leases = 3.0, not workload.writes
     elif seed % 3 == 1:
         workload.isolation_seconds = 3.0
     else:

@@ -179,6 +179,7 @@ def test_frame_over_the_size_limit_is_rejected() -> None:
         decode_envelopes(bytes(size))
 
 
+@pytest.mark.slow
 @SETTINGS
 @given(st.integers(0, len(MESSAGES) - 1), st.data())
 def test_corrupt_frame_raises_only_decode_errors(which: int, data: st.DataObject) -> None:

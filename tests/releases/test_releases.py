@@ -44,6 +44,7 @@ def start(directory: Path) -> Replica:
     return replica
 
 
+@pytest.mark.slow
 def test_log_and_snapshot_of_a_release_produce_the_same_state(release: Path) -> None:
     """Otherwise this version applies commands differently, or loses a part of the snapshot.
 
@@ -55,6 +56,7 @@ def test_log_and_snapshot_of_a_release_produce_the_same_state(release: Path) -> 
     assert list(from_log.applier.capture()) == list(from_snapshot.applier.capture())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("part", ["log", "snapshot"])
 def test_keys_and_leases_from_an_earlier_release_expire(release: Path, part: str) -> None:
     replica = start(release / part)

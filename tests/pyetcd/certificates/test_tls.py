@@ -486,6 +486,8 @@ def locked_key(ca: Authority, tmp_path: Path) -> TlsFiles:
     return TlsFiles(cert, str(tmp_path / "locked.pem"))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize(
     ("make", "line"),
     [

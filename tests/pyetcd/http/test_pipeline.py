@@ -13,6 +13,8 @@ from tests.http import Wire, answer_with, request
 from tests.pyetcd.http.handlers import Later, Streaming, bodies
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @given(st.permutations(range(6)))
 @settings(max_examples=60, deadline=None)
 def test_responses_are_sent_in_request_order(order: list[int]) -> None:

@@ -143,6 +143,8 @@ def answers(parts: list[bytes]) -> tuple[bytes, bool]:
     return wire.sent.replace(CONTINUE, b""), wire.lost or wire.transport.eof_sent
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("data", REQUESTS + MALFORMED)
 def test_responses_are_the_same_wherever_the_input_is_split(data: bytes) -> None:
     data = request("PUT", "/first", b"body") + data + request("GET", "/last")
@@ -501,6 +503,8 @@ def test_date_is_updated_every_second() -> None:
     assert dates == ["Thu, 01 Jan 1970 00:00:00 GMT", "Thu, 01 Jan 1970 00:00:02 GMT"]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_many_connection_headers_cost_no_more_than_a_long_one():
     words = [b"%x" % number for number in range(18_000)]
     many = [b",".join(words[at : at + 18]) for at in range(0, len(words), 18)]

@@ -139,6 +139,7 @@ def _change_old_value(v2: V2State, v3: V3State) -> None:
     v3.store.keys.get(b"a").previous.value = b"other"
 
 
+@pytest.mark.slow
 @pytest.mark.sources_only("replaces a method")
 @pytest.mark.parametrize(
     ("damage", "difference"),

@@ -86,6 +86,7 @@ def test_digest_covers_refusals():
     assert len(set(digests)) == 3
 
 
+@pytest.mark.slow
 def test_digest_covers_every_kind_of_entry():
     digests = set()
     change = config_change(0, RemoveMember(A))

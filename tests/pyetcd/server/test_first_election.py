@@ -44,6 +44,7 @@ async def test_member_without_a_quorum_does_not_campaign() -> None:
     assert campaigns(1, 2, checks=10 * CHECKS_APART, voters=4) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("later", range(-12 * CHECKS_APART, 12 * CHECKS_APART, CHECKS_APART // 2))
 async def test_two_members_do_not_split_the_vote_repeatedly(later: int) -> None:
     first = campaigns(3, 4, 5, checks=50 * CHECKS_APART)

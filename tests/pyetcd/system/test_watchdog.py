@@ -82,6 +82,8 @@ def test_hung_member_dumps_its_threads_when_it_is_killed(tmp_path: Path, manager
     assert "disk_threads.py" in log
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.skipif(
     shutil.which("systemd-analyze") is None, reason="systemd-analyze is missing: install systemd"
 )

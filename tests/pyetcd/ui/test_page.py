@@ -97,6 +97,7 @@ def test_log_shows_the_web_ui_address(etcd_factory, caplog, mode, statuses):
     assert [get(url)[0] for url in urls] == statuses
 
 
+@pytest.mark.slow
 def test_web_ui_explains_errors_that_the_server_sends():
     texts = re.findall(r'"((?:etcdserver|auth): .+?)"', (STATIC / "errors.js").read_text())
     sources = "".join(path.read_text() for path in STATIC.parents[1].rglob("*.py"))

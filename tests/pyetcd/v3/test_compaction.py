@@ -428,6 +428,8 @@ def test_reader_of_a_full_store_affects_no_other_client_while_all_keys_are_rewri
         assert limits.history_allowance == limits.history_limit + limits.room
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_stalled_reader_within_the_pin_budget_survives_a_full_history():
     client = start(SimulatedCluster(1), QUOTA)
     store = client.store
@@ -460,6 +462,8 @@ def test_stalled_downloads_are_cut_off_before_writes_fail():
         assert CUT_OFF in [call.ended for call in calls]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize(
     ("name", "request_"),
     [

@@ -75,6 +75,8 @@ def begin_stalled(cluster: SimulatedCluster, name: str, request: Message, messag
     return link
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("count", [3, 300])
 @pytest.mark.parametrize("kind", REQUESTS)
 def test_other_history_is_freed_during_a_response(kind, count):

@@ -158,6 +158,8 @@ def test_write_and_its_event_overtake_a_list_on_the_same_slow_connection(dialect
     assert endings == ["put", "list"]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("dialect", [Dialect.GRPC, Dialect.JSON_HTTP2])
 @pytest.mark.parametrize("kind", ["sorted", "watch"])
 @pytest.mark.parametrize("ending", ["cancel", "disconnect", "eviction"])

@@ -9,6 +9,8 @@ from tests.raft.consensus.server import make_server
 from tests.raft.consensus.timed_cluster import ELECTION_TICKS, HUNG, TimedCluster
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("seed", [1, 2, 3])
 @pytest.mark.parametrize(
     ("size", "write_ticks"),

@@ -201,6 +201,8 @@ AMBIGUOUS_SETS: list[Callable[[list[str], int], list[bytes]]] = [
 ]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("capture", RECOGNIZED_SETS + AMBIGUOUS_SETS)
 def test_order_of_a_set_stops_no_server(capture: Callable[[list[str], int], list[bytes]]) -> None:
     rng = random.Random(1)

@@ -72,6 +72,7 @@ def test_search_beyond_budget_is_undecided() -> None:
         is_linearizable(history, budget=100)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(200))
 def test_search_agrees_with_brute_force(seed: int) -> None:
     rng = random.Random(seed)

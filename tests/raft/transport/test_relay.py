@@ -191,6 +191,8 @@ async def test_relay_that_fails_to_connect_does_not_block_the_others() -> None:
         assert a.transport.relay_to(3) == 4
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @virtual_time
 async def test_messages_pass_through_at_most_one_relay() -> None:
     network, everyone = members(4)

@@ -61,6 +61,8 @@ def test_empty_snapshot_is_delivered(run: Run) -> None:
     run(scenario())
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize(
     ("attribute", "error"),
     [

@@ -35,6 +35,8 @@ def pem(tmp_path: Path) -> Path:
     return path
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_tls_members_exchange_messages_and_snapshots(run: Run, pem: Path) -> None:
     async def scenario() -> None:
         server, client = contexts(pem, trust=True)
@@ -109,6 +111,8 @@ def test_tls_alert_gets_the_hint_at_once(run: Run) -> None:
         run(greet(connection, "https://peer:1", Mock(sender=1), suspect_certificate=False))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize(
     ("attempts", "hints"),
     [

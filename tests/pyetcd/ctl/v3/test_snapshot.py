@@ -105,6 +105,7 @@ def restore(*args: object) -> int:
     return run(["snapshot", "restore", *map(str, args)])
 
 
+@pytest.mark.slow
 def test_restored_member_is_in_the_data_dir(
     saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -281,6 +281,7 @@ def test_new_export_is_private_and_has_the_requested_format(etcd, ctl, tmp_path:
     assert ctl("export", "a", "-w", "yaml") == (0, '"a": "1"\n')
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("keys", "line", "expected"),
     [

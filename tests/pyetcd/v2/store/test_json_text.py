@@ -75,6 +75,8 @@ def test_ttl_is_rounded_up():
     assert ttl_seconds(0, 2 * SECOND - 1) == -1
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("sign", ["<", '"', "\n", "é", "\udcff", "v"])
 def test_long_responses_render_the_same_text_in_chunks(sign):
     store = Store()

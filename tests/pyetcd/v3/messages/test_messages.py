@@ -86,6 +86,8 @@ def random_messages(descriptor: Descriptor, depth: int = 0) -> st.SearchStrategy
 
 
 # Google's own decoder causes this warning in Python 3.15.
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.filterwarnings("ignore:.*in URL-safe Base64 data:FutureWarning")
 @pytest.mark.parametrize(
     "google_class", GOOGLE_CLASSES, ids=lambda message_class: message_class.DESCRIPTOR.name

@@ -535,6 +535,8 @@ def test_watch_with_certificate_continues_when_auth_is_enabled():
     assert [len(response.events) for response in call.take()] == [0, 1]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_watch_is_not_created_if_its_client_disconnects_during_the_check():
     world = secured(3)
     follower = Client(world.cluster, world.cluster.followers[0])

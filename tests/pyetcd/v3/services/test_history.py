@@ -390,6 +390,8 @@ def test_revert_of_too_many_keys_reports_the_count(monkeypatch: pytest.MonkeyPat
     assert ask(client, RevertRequest(*FOLDER, revision=2)).deleted == 2
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_all_members_revert_in_the_same_way():
     cluster = SimulatedCluster(3)
     client = Client(cluster, cluster.followers[0])
@@ -491,6 +493,8 @@ def test_new_name_is_deleted_only_after_its_old_name_is_restored():
     assert contents(client) == {"a": "1"}
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 @pytest.mark.parametrize("seed", range(30))
 def test_undo_of_several_renames_loses_no_value(seed: int):
     rng = random.Random(seed)

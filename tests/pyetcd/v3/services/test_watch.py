@@ -35,6 +35,8 @@ from tests.pyetcd.v3.services.watches import create, put, revisions
 WATCHES_AT_ONCE = -(-AT_ONCE_BYTES // (WATCHER_BYTES + CHANGE_BYTES + 1))
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_watch_on_follower_receives_each_change_once():
     cluster = SimulatedCluster(3)
     call, requests = Client(cluster, cluster.followers[0]).open("Watch.Watch")
@@ -107,6 +109,8 @@ def test_header_of_a_resumed_watch_is_never_ahead_of_its_events(size, fragment):
     assert headers == [response.events[-1].kv.mod_revision for response in responses]
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_thousands_of_watches_resume_on_one_stream():
     cluster = SimulatedCluster(1)
     put(cluster, 3)
@@ -217,6 +221,8 @@ def test_compaction_waits_for_watches_that_the_member_notifies_late():
     assert not client.store.is_discarding
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_watches_that_catch_up_release_the_history_when_memory_is_short():
     """Otherwise, the history of a member that is always late would fill its memory."""
     cluster = SimulatedCluster(1)

@@ -81,6 +81,7 @@ def read_twice(steps, expected):
     steps.pin.release()
 
 
+@pytest.mark.slow
 @pytest.mark.sources_only("shrinks constants, which compiled modules have inlined")
 @pytest.mark.parametrize("seed", range(8))
 def test_ranges_are_correct_during_writes_and_compactions(seed, monkeypatch):

@@ -231,6 +231,8 @@ def test_thousands_of_changes_reach_thousands_of_watchers_in_few_steps() -> None
     assert store.watcher_count == len(ends) - len(late)
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_watchers_of_a_very_large_revision_catch_up() -> None:
     """Others need not wait until each watcher has its list of changes."""
     store = Store()

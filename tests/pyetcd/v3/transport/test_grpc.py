@@ -141,6 +141,8 @@ def test_log_names_the_client_size_and_flag_of_an_oversized_message(
     assert "from 127.0.0.1:" in line
 
 
+@pytest.mark.slow
+@pytest.mark.every_build
 def test_watch_sends_events_until_the_client_cancels(server: Server, channel: grpc.Channel) -> None:
     requests: queue.Queue[WatchRequest] = queue.Queue()
     responses = callable_of(channel, "Watch.Watch")(iter(requests.get, None), timeout=20)

@@ -167,9 +167,10 @@ class Link:
             greeted, failure = None, error
         is_newest = task is next(reversed(self._dials), None)
         self._dials.pop(task, None)
-        if greeted is not None:
+        if greeted is not None or isinstance(failure, OnlyGateway):
             for other in [*self._dials]:
                 self._cancel_dial(other)
+        if greeted is not None:
             probe = headers_of(PROBE, self.headers, {})
             channel = Channel(self._endpoint, *greeted, probe, self._advance)
             self._channels.insert(0, channel)

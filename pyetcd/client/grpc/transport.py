@@ -58,15 +58,16 @@ class GrpcTransport(ABC, Generic[S]):
             answer = await self._call(endpoint, address, method, request, headers)
             if answer is not None:
                 return answer, ""
-        is_etcd = False
         try:
             answer, location = await self.pool.exchange(
                 endpoint, url, request.as_json(), headers, None
             )
-            is_etcd = answer.status < 400 or answer.body.startswith(b"{")
-        finally:
-            if not is_etcd:  # The gateway does not work either, so both get another chance.
-                self._gateway_until.pop(endpoint, None)
+        except NoAnswer:
+            # The gateway does not work either, so both get another chance.
+            self._gateway_until.pop(endpoint, None)
+            raise
+        if answer.status >= 400 and not answer.body.startswith(b"{"):
+            self._gateway_until.pop(endpoint, None)
         return answer, location
 
     @abstractmethod

@@ -266,6 +266,15 @@ async def test_gateway_is_used_with_few_connections_until_grpc_works_again(
         assert client._gateway.is_multiplexed
 
 
+async def test_cancelled_request_does_not_end_the_fallback(etcd: Server) -> None:
+    async with Balancer(etcd.url, is_http1=True) as proxy, AsyncClient(proxy.url) as client:
+        await client.get("k")
+        proxy.hang()
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(client.get("k"), 0.01)
+        assert not client._gateway.is_multiplexed
+
+
 async def test_v2_client_opens_few_connections(balancer: Balancer, monkeypatch) -> None:
     monkeypatch.setattr(connections, "MAX_REQUESTS", 4)
     async with v2.Client(balancer.url) as client:

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from pyetcd.bbolt import CorruptDatabase, Database, DatabaseWriter
-from pyetcd.client.grpc.connection import Call, Connection
+from pyetcd.client.grpc.protocol import Call, GrpcConnection
 from pyetcd.framing import frames
 from pyetcd.http import FormError, Request, read_form
 from pyetcd.http.json_body import BadBody, read_value
@@ -70,7 +70,7 @@ def http1(data: bytes) -> None:
 
 def grpc_client(data: bytes) -> None:
     """Respond to a call, a stream and an upload that waits for credit."""
-    connection = Connection()
+    connection = GrpcConnection()
     calls = [Call((), b""), Call((), b"", is_open=True), Call((), bytes(70_000))]
     for call in calls:
         connection.start(call)

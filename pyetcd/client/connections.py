@@ -12,15 +12,13 @@ from pyetcd.client.async_stream import AsyncStream, Resolver, open_stream
 from pyetcd.client.forks import Origin
 from pyetcd.client.pool import Pool
 from pyetcd.client.request import Answer, EndpointRequest
-from pyetcd.client.transport import Address, OnHeader
+from pyetcd.client.transport import STALL_SECONDS, Address, OnHeader
 
 if TYPE_CHECKING:
-    from pyetcd.client.grpc.links import Links
+    from pyetcd.client.grpc.in_loop import LoopGrpc
 
 # How many HTTP/1.1 requests to one endpoint may wait for a response. Each takes a connection.
 MAX_REQUESTS: Final = 32
-# If an urgent request has waited this long, the next one takes a new connection.
-STALL_SECONDS: Final = 0.5
 
 _UNCLOSED: Final = (
     "a client of etcd was not closed: open it with `async with`, or call `await client.close()`"
@@ -41,22 +39,22 @@ class _LoopPool(Pool[AsyncStream]):
         self.loop = asyncio.get_running_loop()
         self._tls = tls
         self._resolver = Resolver()
-        self._grpc: Links | None = None
-        self._turns: defaultdict[str, asyncio.Semaphore] = defaultdict(
+        self._grpc: LoopGrpc | None = None
+        self._slots: defaultdict[str, asyncio.Semaphore] = defaultdict(
             lambda: asyncio.Semaphore(MAX_REQUESTS)
         )
-        # When each endpoint last responded to a request that had waited for its turn
-        self._answered_at: dict[str, float] = {}
+        # When each endpoint last responded to a request that had needed a slot
+        self._responded_at: dict[str, float] = {}
         # When each of the urgent requests in progress was sent
         self._urgent: list[float] = []
 
     @property
-    def grpc(self) -> "Links":
+    def grpc(self) -> "LoopGrpc":
         if self._grpc is None:
             # Imported late, because the v2 client does not need it.
-            from pyetcd.client.grpc.links import Links
+            from pyetcd.client.grpc.in_loop import LoopGrpc
 
-            self._grpc = Links(self)
+            self._grpc = LoopGrpc(self)
         return self._grpc
 
     async def close(self) -> None:
@@ -82,7 +80,7 @@ class _LoopPool(Pool[AsyncStream]):
         headers: Mapping[str, str],
         on_header: OnHeader | None,
     ) -> tuple[Answer, str]:
-        """Send a request over HTTP/1.1. Unless it is urgent or a long poll, it waits its turn."""
+        """Send a request over HTTP/1.1. Unless it is urgent or a long poll, it needs a slot."""
         if request.waits:
             return await super().exchange(endpoint, url, request, headers, on_header)
         if request.is_urgent:
@@ -94,28 +92,28 @@ class _LoopPool(Pool[AsyncStream]):
                 return await super().exchange(endpoint, url, request, headers, on_header)
             finally:
                 self._urgent.remove(now)
-        await self._wait_turn(endpoint, self.limits(request, headers)[0])
+        await self._take_slot(endpoint, self.limits(request, headers)[0])
         try:
             answer = await super().exchange(endpoint, url, request, headers, on_header)
         finally:
-            self._turns[endpoint].release()
-        self._answered_at[endpoint] = self.loop.time()
+            self._slots[endpoint].release()
+        self._responded_at[endpoint] = self.loop.time()
         return answer
 
-    async def _wait_turn(self, endpoint: str, seconds: float) -> None:
-        """Wait for as long as the endpoint answers some request every `seconds`."""
-        turns = self._turns[endpoint]
-        if not turns.locked():
-            await turns.acquire()
+    async def _take_slot(self, endpoint: str, seconds: float) -> None:
+        """Wait for a slot, for as long as the endpoint sends some response every `seconds`."""
+        slots = self._slots[endpoint]
+        if not slots.locked():
+            await slots.acquire()
             return
         while True:
             began_at = self.loop.time()
             try:
                 async with asyncio.timeout(seconds or None):
-                    await turns.acquire()
+                    await slots.acquire()
                     return
             except TimeoutError as error:
-                if self._answered_at.get(endpoint, 0) < began_at:
+                if self._responded_at.get(endpoint, 0) < began_at:
                     raise self.failure(endpoint, error, True, False) from None
 
 

@@ -1,4 +1,4 @@
-"""Creates event loops for background threads."""
+"""Event loops for background threads, which tolerate gevent and pause during a fork."""
 
 import asyncio
 import os
@@ -56,7 +56,7 @@ class _BackgroundLoop(asyncio.SelectorEventLoop):
         whenever one of them blocks. asyncio tracks only one running loop per OS thread, so this
         loop unregisters itself while it is blocked.
         """
-        # A call takes several iterations. Looking for events in each would slow it down by a third.
+        # A call takes several iterations. Looking for events in each would only slow it down.
         if timeout == 0 and real_time.monotonic() - self._looked_at < _RECENT_SECONDS:
             return []
         hooks = sys.get_asyncgen_hooks()

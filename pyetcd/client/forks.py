@@ -6,6 +6,8 @@ to the parent. Three tools separate them:
 - `PerProcess` holds what a client must build again in the child, such as its transport.
 - `Origin` marks what the child must not use, such as a lease.
 - `close_in_children` keeps a connection from staying open in the child.
+
+`event_loop.py` also pauses the background threads during the fork.
 """
 
 import os

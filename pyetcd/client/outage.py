@@ -48,19 +48,26 @@ class Outage:
                     if has_failed:
                         self._release(len(self._waiting))
                     return result
-                await self._wait_turn()
+                await self._wait_for_round()
         finally:
             self._failing -= has_failed
+
+    def close(self) -> None:
+        """Let all tasks retry, and keep nothing that belongs to this event loop."""
+        self._release(len(self._waiting))
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
 
     async def pause(self) -> None:
         """Wait briefly before a first retry, so that a member's clients do not all come at once."""
         await asyncio.sleep(_jittered(_FIRST_SECONDS))
 
-    async def _wait_turn(self) -> None:
-        turn = asyncio.get_running_loop().create_future()
-        self._waiting.append(turn)
+    async def _wait_for_round(self) -> None:
+        waiter = asyncio.get_running_loop().create_future()
+        self._waiting.append(waiter)
         self._plan_round()
-        await turn
+        await waiter
 
     def _plan_round(self) -> None:
         if self._timer is None and self._waiting:
@@ -75,9 +82,9 @@ class Outage:
 
     def _release(self, count: int) -> None:
         while count and self._waiting:
-            turn = self._waiting.popleft()
-            if not turn.done():
-                turn.set_result(None)
+            waiter = self._waiting.popleft()
+            if not waiter.done():
+                waiter.set_result(None)
                 count -= 1
 
 

@@ -22,7 +22,7 @@ from pyetcd.client.transport import (
 from pyetcd.system import real_time as time
 
 
-class Deadline:
+class ProgressLimit:
     """The time by which the server must next make progress with one request."""
 
     def __init__(self, latest: float) -> None:
@@ -76,8 +76,8 @@ class Pool(ABC, Generic[S]):
             return limit, min(limit or CONTINUE_SECONDS, CONTINUE_SECONDS)
         return limit, limit
 
-    def deadline(self) -> Deadline:
-        return Deadline(self._ends_at)
+    def deadline(self) -> ProgressLimit:
+        return ProgressLimit(self._ends_at)
 
     async def close(self) -> None:
         """Close all connections. Requests that are waiting for a response raise Closed."""

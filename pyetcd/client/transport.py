@@ -33,6 +33,9 @@ VERSION_REQUEST: Final = EndpointRequest(
 # How long a watch may be silent before its member is probed, and the timeout of the probe
 CHECK_SECONDS: Final = 5.0
 HUNG: Final = "%s stopped responding, so its watches reconnect: %s"
+# A connection gets no new calls once its member has owed a response for this long. It is short, so
+# that a lease's renewal can reach another member behind the same address within a second.
+STALL_SECONDS: Final = 0.5
 # HTTP requires a host name, even over a unix socket.
 _URL_OF_SOCKETS: Final = "http://localhost"
 _PORTS: Final = {"http": 80, "https": 443}

@@ -4,12 +4,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Generic
 
-from pyetcd.client.grpc.connection import Call, Connection
 from pyetcd.client.grpc.methods import Rpc, answer_of, common_headers, headers_of
+from pyetcd.client.grpc.protocol import Call, GrpcConnection
 from pyetcd.client.grpc.transport import GrpcTransport, pump, send_probe
 from pyetcd.client.http import S
 from pyetcd.client.messages import Messages, Received, end_of
-from pyetcd.client.pool import Deadline, Pool
+from pyetcd.client.pool import Pool, ProgressLimit
 from pyetcd.client.request import Answer, EndpointRequest
 from pyetcd.client.transport import FRESH_SECONDS, Address
 from pyetcd.framing.frames import Http2Error
@@ -22,7 +22,7 @@ class BlockingGrpc(GrpcTransport[S]):
     def __init__(self, pool: Pool[S]) -> None:
         super().__init__(pool)
         # The unused connection to each address, and when its last call ended
-        self._idle: dict[Address, tuple[S, Connection, float]] = {}
+        self._idle: dict[Address, tuple[S, GrpcConnection, float]] = {}
 
     def close(self) -> None:
         while self._idle:
@@ -80,7 +80,9 @@ class BlockingGrpc(GrpcTransport[S]):
             stream.close()
         return answer_of(call, method, endpoint)
 
-    async def _take_idle(self, address: Address, deadline: Deadline) -> tuple[S, Connection] | None:
+    async def _take_idle(
+        self, address: Address, deadline: ProgressLimit
+    ) -> tuple[S, GrpcConnection] | None:
         """Return the unused connection to an address, if its member still responds."""
         if (idle := self._idle.pop(address, None)) is None:
             return None
@@ -97,7 +99,7 @@ class BlockingGrpc(GrpcTransport[S]):
 
 class _Messages(Messages, Generic[S]):
     def __init__(
-        self, endpoint: str, method: Rpc, stream: S, connection: Connection, call: Call
+        self, endpoint: str, method: Rpc, stream: S, connection: GrpcConnection, call: Call
     ) -> None:
         self.endpoint = endpoint
         self._method = method

@@ -4,21 +4,17 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable
-from typing import Final, cast
+from typing import cast
 
 from pyetcd.client.async_stream import AsyncStream
-from pyetcd.client.grpc.connection import Call, Connection
+from pyetcd.client.grpc.protocol import Call, GrpcConnection
 from pyetcd.client.reasons import reason_of
-from pyetcd.client.transport import CHECK_SECONDS, HUNG
+from pyetcd.client.transport import CHECK_SECONDS, HUNG, STALL_SECONDS
 from pyetcd.framing.frames import Http2Error
 from pyetcd.framing.hpack import Field
 
 # Programs know this warning by the name of the module that checks the gateway's streams.
 log = logging.getLogger("pyetcd.client.liveness")
-
-# A connection gets no new calls once its member has owed a response for this long. It is short, so
-# that a lease's renewal can reach another member behind the same address within a second.
-STALL_SECONDS: Final = 0.5
 
 
 class TimedCall(Call):
@@ -31,7 +27,7 @@ class TimedCall(Call):
         "heard_since",
         "is_urgent",
         "limit",
-        "patience",
+        "max_wait",
         "streams",
         "waiter",
     )
@@ -44,11 +40,11 @@ class TimedCall(Call):
         self.limit = limit or math.inf
         self.due = math.inf
         # How long the call may wait for a connection
-        self.patience = math.inf
+        self.max_wait = math.inf
         # The call is only sent to a member that has responded at or after this time.
         self.heard_since = 0.0
         self.is_urgent = False
-        # Whether the response is a stream, which is ended if its member hangs
+        # Whether the response is a stream, which fails if its member hangs
         self.streams = False
         # The channel that carries the call, once it has left the queue
         self.channel: Channel | None = None
@@ -63,17 +59,20 @@ class TimedCall(Call):
 
 
 class Channel:
-    """Moves bytes between a stream and a `Connection`, and wakes the calls that have a result."""
+    """Moves bytes between a stream and the protocol, and wakes the calls that have a result."""
 
     def __init__(
         self,
         endpoint: str,
         stream: AsyncStream,
-        connection: Connection,
+        connection: GrpcConnection,
         probe_headers: tuple[Field, ...],
         on_change: Callable[[], None],
+        round_trip: float,
     ) -> None:
-        """Take over a connection. `on_change` is called whenever calls may have ended."""
+        """Take over a connection. `on_change` is called whenever calls may have finished."""
+        # How long the member may take to respond before another connection is tried
+        self.stall_seconds = STALL_SECONDS + round_trip
         self.connection = connection
         self._endpoint = endpoint
         self._stream = stream
@@ -104,7 +103,7 @@ class Channel:
         return cast("list[TimedCall]", [*self.connection.calls.values()])
 
     @property
-    def has_room(self) -> bool:
+    def has_free_stream(self) -> bool:
         """Whether the server allows another call. One stream is reserved for a probe."""
         calls = self.connection.calls
         return self.connection.is_accepting and (
@@ -115,12 +114,12 @@ class Channel:
         """Return whether the member has responded recently enough to be sent this call."""
         return (
             self.heard_at >= call.heard_since
-            and now - self._asked_at < STALL_SECONDS
+            and now - self._asked_at < self.stall_seconds
             and not self._is_behind
         )
 
     def is_unresponsive(self, now: float) -> bool:
-        return now - self._checked_at >= STALL_SECONDS
+        return now - self._checked_at >= self.stall_seconds
 
     def look_for_input(self) -> None:
         """Hold back new calls if the connection may have been closed while the loop was busy."""
@@ -167,13 +166,13 @@ class Channel:
         self._ask(now)
 
     def expire(self, now: float) -> float:
-        """End the calls that are overdue, and check an idle member. Return when to do so again."""
+        """Fail overdue calls, and check an idle member. Return when to do so again."""
         if any(call.streams for call in self.calls):
             if now - self._checked_at >= CHECK_SECONDS:
                 self._give_up_streams()
             elif now - self.heard_at >= CHECK_SECONDS and self._checked_at == math.inf:
                 # PINGs alternate with probes, because etcd closes a connection after repeated PINGs
-                # without a response in between, and because a proxy answers a PING itself.
+                # without a response in between, and because a proxy responds to a PING.
                 (self._ping if self._may_ping else self.probe)(now)
         due = math.inf
         for call in self.calls:
@@ -188,7 +187,7 @@ class Channel:
         return due
 
     def _give_up_streams(self) -> None:
-        """End the streams of a hung member. Other calls have timeouts of their own."""
+        """Fail the streams of a hung member. Other calls have timeouts of their own."""
         log.warning(HUNG, self._endpoint, f"no response to a check within {CHECK_SECONDS:g} s")
         self.connection.is_accepting = False
         for call in self.calls:

@@ -13,14 +13,15 @@ from typing import Final
 
 from pyetcd.client.async_stream import AsyncStream
 from pyetcd.client.errors import Closed
-from pyetcd.client.grpc.channel import STALL_SECONDS, Channel, TimedCall
+from pyetcd.client.grpc.channel import Channel, TimedCall
 from pyetcd.client.grpc.methods import PROBE, common_headers, headers_of
 from pyetcd.client.grpc.transport import GrpcTransport
-from pyetcd.client.transport import Address
+from pyetcd.client.transport import STALL_SECONDS, Address
 
 # How long an attempt to connect continues, even if no call waits for it any more
 _DIAL_SECONDS: Final = 30.0
 _MAX_DIALS: Final = 3
+_MAX_ROUND_TRIP_SECONDS: Final = 1.0
 # Timeouts that are this close together are handled at once.
 _TICK_SECONDS: Final = 0.01
 
@@ -48,6 +49,8 @@ class Link:
         # The attempts to connect, oldest first, and whether the server has accepted each of them
         self._dials: dict[asyncio.Task[None], bool] = {}
         self._dialed_at = -math.inf
+        # The shortest time in which a new connection has passed its probe
+        self._round_trip = _MAX_ROUND_TRIP_SECONDS
         self._timer: asyncio.TimerHandle | None = None
         self._timer_at = math.inf
 
@@ -56,6 +59,11 @@ class Link:
         """Whether the server has accepted a connection, as even a hung one does."""
         return bool(self._channels) or any(self._dials.values())
 
+    @property
+    def stall_seconds(self) -> float:
+        """How long a response may take before another connection is tried."""
+        return self._channels[0].stall_seconds if self._channels else STALL_SECONDS
+
     def submit(self, call: TimedCall, max_silence: float, *, is_write: bool) -> None:
         """Send a call to a member that has responded within `max_silence` seconds, or queue it."""
         now = self.loop.time()
@@ -63,10 +71,10 @@ class Link:
         channel = self._channels[0] if self._channels else None
         if channel is not None and (is_write or now - channel.heard_at > _TICK_SECONDS):
             channel.look_for_input()
-        if channel and not self._queue and channel.has_room and channel.is_fresh(call, now):
+        if channel and not self._queue and channel.has_free_stream and channel.is_fresh(call, now):
             channel.start(call, now)
         else:
-            call.due = now + call.patience
+            call.due = now + call.max_wait
             (self._queue.appendleft if call.is_urgent else self._queue.append)(call)
             self._advance()
         if call.due < self._timer_at or call.streams:
@@ -109,7 +117,11 @@ class Link:
         if self._queue:
             now = self.loop.time()
             for channel in self._channels:
-                while self._queue and channel.has_room and channel.is_fresh(self._queue[0], now):
+                while (
+                    self._queue
+                    and channel.has_free_stream
+                    and channel.is_fresh(self._queue[0], now)
+                ):
                     call, self._moved_at = self._queue.popleft(), now
                     channel.start(call, now)
                     self._plan(call.due)
@@ -124,18 +136,21 @@ class Link:
 
     def _find_channel(self, now: float) -> None:
         """Probe the connections that could carry the queued calls, or open another."""
-        is_promising = False
+        is_worth_waiting = False
+        # An urgent call does not wait for slow calls to release their streams.
+        can_wait = not self._queue[0].is_urgent or now - self._moved_at < STALL_SECONDS
         for channel in self._channels:
             if channel.connection.is_accepting:
                 calls = channel.calls
+                watches = sum(call.streams for call in calls)
                 # Waiting for a free stream is pointless if watches hold most of them.
-                if channel.has_room or 2 * sum(call.streams for call in calls) < len(calls):
+                if channel.has_free_stream or (can_wait and 2 * watches < len(calls)):
                     if not channel.is_fresh(self._queue[0], now):
                         channel.probe(now)
-                    is_promising |= not channel.is_unresponsive(now)
+                    is_worth_waiting |= not channel.is_unresponsive(now)
         # A further attempt helps if packets were lost, or if a balancer has chosen a hung member.
         pause = STALL_SECONDS * (1 if self._queue[0].is_urgent else 2 ** len(self._dials))
-        if not is_promising and (not self._dials or now - self._dialed_at >= pause):
+        if not is_worth_waiting and (not self._dials or now - self._dialed_at >= pause):
             self._start_dial(now)
 
     def _start_dial(self, now: float) -> None:
@@ -153,10 +168,13 @@ class Link:
         task, transport = asyncio.current_task(), self._transport
         assert task is not None, "not in a task"
 
+        opened_at = 0.0
+
         async def open_stream() -> AsyncStream:
+            nonlocal opened_at
             seconds = transport.pool.connect_seconds or None
             stream = await transport.pool.open(self._address, seconds)
-            self._dials[task] = True
+            self._dials[task], opened_at = True, self.loop.time()
             return stream
 
         failure: Exception = OnlyGateway()
@@ -172,7 +190,8 @@ class Link:
                 self._cancel_dial(other)
         if greeted is not None:
             probe = headers_of(PROBE, self.headers, {})
-            channel = Channel(self._endpoint, *greeted, probe, self._advance)
+            self._round_trip = min(self._round_trip, self.loop.time() - opened_at)
+            channel = Channel(self._endpoint, *greeted, probe, self._advance, self._round_trip)
             self._channels.insert(0, channel)
             channel.open()
             self._advance()
@@ -198,7 +217,7 @@ class Link:
         due = min((channel.expire(now) for channel in self._channels), default=math.inf)
         waiting, self._queue = self._queue, deque()
         for call in waiting:
-            call.due = max(call.due, self._moved_at + call.patience)
+            call.due = max(call.due, self._moved_at + call.max_wait)
             if now < call.due:
                 self._queue.append(call)
                 due = min(due, call.due)

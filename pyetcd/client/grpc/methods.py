@@ -6,7 +6,7 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from pyetcd.client.errors import Attempt, Refused
-from pyetcd.client.grpc.connection import CONTENT_TYPE, NO_STATUS, Call
+from pyetcd.client.grpc.protocol import CONTENT_TYPE, NO_STATUS, Call
 from pyetcd.client.request import Answer
 from pyetcd.client.transport import NEEDS_LEADER, Address, NoAnswer
 from pyetcd.framing.hpack import Field
@@ -29,7 +29,7 @@ class Rpc(NamedTuple):
     is_open: bool = False
 
     @property
-    def answers_at_once(self) -> bool:
+    def responds_at_once(self) -> bool:
         """Whether a stream's first message is due at once. An observer waits for a leader."""
         return not self.path.endswith(b"/Observe")
 
@@ -109,4 +109,5 @@ def _error(call: Call) -> Answer:
     if text.startswith(_TOO_LARGE):
         # Programs look for the words with which the gateway rejects a large or a huge request.
         text = f"etcdserver: request is too large (Request Entity Too Large): {text}"
+        text += ": divide it, or raise --max-request-bytes"
     return Answer(status, json.dumps({"code": call.code, "message": text}).encode())

@@ -5,8 +5,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import replace
 from typing import Final, Generic
 
-from pyetcd.client.grpc.connection import NO_STATUS, Call, Connection, NotHttp2
 from pyetcd.client.grpc.methods import PROBE, Rpc, common_headers, headers_of, rpc_of
+from pyetcd.client.grpc.protocol import NO_STATUS, Call, GrpcConnection, NotHttp2
 from pyetcd.client.http import S
 from pyetcd.client.pool import Pool
 from pyetcd.client.reasons import is_tls_error, untrusted
@@ -58,12 +58,12 @@ class GrpcTransport(ABC, Generic[S]):
             answer = await self._call(endpoint, address, method, request, headers)
             if answer is not None:
                 return answer, ""
+        # If the gateway does not work either, the next request tries gRPC again.
         try:
             answer, location = await self.pool.exchange(
                 endpoint, url, request.as_json(), headers, None
             )
         except NoAnswer:
-            # The gateway does not work either, so both get another chance.
             self._gateway_until.pop(endpoint, None)
             raise
         if answer.status >= 400 and not answer.body.startswith(b"{"):
@@ -83,8 +83,8 @@ class GrpcTransport(ABC, Generic[S]):
 
     async def dial(
         self, endpoint: str, address: Address, open_stream: Callable[[], Awaitable[S]]
-    ) -> tuple[S, Connection] | None:
-        """Return a connection that has answered a probe, or None if only HTTP/1.1 gets through.
+    ) -> tuple[S, GrpcConnection] | None:
+        """Return a connection that has passed a probe, or None if only HTTP/1.1 gets through.
 
         Raises TimeoutError if the stream does, and NoAnswer if the endpoint is down.
         """
@@ -105,7 +105,7 @@ class GrpcTransport(ABC, Generic[S]):
 
     async def _greet(
         self, endpoint: str, address: Address, open_stream: Callable[[], Awaitable[S]]
-    ) -> tuple[S, Connection] | None:
+    ) -> tuple[S, GrpcConnection] | None:
         try:
             stream = await open_stream()
         except TimeoutError:
@@ -114,7 +114,7 @@ class GrpcTransport(ABC, Generic[S]):
             if is_tls_error(error) and not untrusted(error):
                 raise _Unclear from error  # The server may have refused to negotiate HTTP/2.
             raise address.failure(endpoint, error) from error
-        connection, is_grpc = Connection(), False
+        connection, is_grpc = GrpcConnection(), False
         try:
             probe = await send_probe(stream, connection, address)
             is_grpc = probe.code != NO_STATUS and connection.is_accepting
@@ -145,7 +145,7 @@ class GrpcTransport(ABC, Generic[S]):
             raise NoAnswer(server_error(endpoint, answer, unsent=True))
 
 
-async def send_probe(stream: S, connection: Connection, address: Address) -> Call:
+async def send_probe(stream: S, connection: GrpcConnection, address: Address) -> Call:
     """Send a probe on a connection that nobody else reads, and return it once it is over."""
     probe = Call(headers_of(PROBE, common_headers(address), {}), b"")
     connection.start(probe)
@@ -154,7 +154,7 @@ async def send_probe(stream: S, connection: Connection, address: Address) -> Cal
     return probe
 
 
-async def pump(stream: S, connection: Connection) -> None:
+async def pump(stream: S, connection: GrpcConnection) -> None:
     """Send a connection's output, and handle the next input. Raises OSError or Http2Error."""
     connection.changed.clear()
     if connection.output:

@@ -27,4 +27,5 @@ class Background:
         """Stop the watches, let the cleanups finish if possible, and close the connections."""
         for feed in self.feeds:
             feed.close(Closed())
+        self.outage.close()
         await self.cleanups.close(self._endpoints.close)

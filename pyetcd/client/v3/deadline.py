@@ -9,7 +9,7 @@ from typing import Final
 _RESPONSE_SECONDS: Final = 1.0
 
 
-class Unanswered(TimeoutError):
+class NoResponse(TimeoutError):
     """The time for acquiring a lock ran out before the cluster told whether it is free."""
 
 
@@ -25,9 +25,9 @@ class Deadline:
         self._name = name
 
     def responding(self) -> AbstractAsyncContextManager[None]:
-        """Limit the requests that find out whether the lock is free. Raises Unanswered."""
+        """Limit the requests that find out whether the lock is free. Raises NoResponse."""
         seconds = max(self._wait_seconds, _RESPONSE_SECONDS) if self._wait_seconds else None
-        return self._limit(seconds, Unanswered(f"{self._failure}; no member responded in time"))
+        return self._limit(seconds, NoResponse(f"{self._failure}; no member responded in time"))
 
     def waiting(self) -> AbstractAsyncContextManager[None]:
         """Limit the wait for a lock that is taken. Raises TimeoutError."""

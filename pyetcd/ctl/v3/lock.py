@@ -13,7 +13,7 @@ import click
 
 from pyetcd.client.errors import NO_QUORUM
 from pyetcd.client.v3.admission import EXCLUSIVE
-from pyetcd.client.v3.deadline import Unanswered
+from pyetcd.client.v3.deadline import NoResponse
 from pyetcd.client.v3.lease import LeaseLost
 from pyetcd.client.v3.lock import Lock, acquire
 from pyetcd.ctl.grammar import GoCommand, arguments, duration, raw_arguments, switch, whole_seconds
@@ -167,7 +167,7 @@ async def _own(
             raise failure(f"{name} was not released; it expires within {ttl} s")
     except asyncio.CancelledError:
         raise failure("context canceled") from None
-    except Unanswered as error:
+    except NoResponse as error:
         raise failure(str(error), hint=NO_QUORUM) from error
     except TimeoutError as error:
         raise failure(str(error), _TAKEN) from error

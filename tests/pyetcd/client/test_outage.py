@@ -49,3 +49,21 @@ def test_few_tasks_retry_until_one_succeeds_and_then_all(caplog) -> None:
 def test_tasks_that_keep_failing_do_not_starve_another() -> None:
     _, successes = retry(100, lambda number, now: number < 99 or now < 20)
     assert successes[0] < 31
+
+
+def test_closing_leaves_nothing_in_the_old_event_loop() -> None:
+    outage, failures = Outage(), [Unavailable(())] * 2
+
+    async def attempt() -> None:
+        if failures:
+            raise failures.pop()
+
+    async def abandon() -> None:
+        waiting = asyncio.create_task(outage.until_answered(attempt))
+        await asyncio.sleep(0)
+        waiting.cancel()
+        outage.close()
+
+    asyncio.run(abandon())
+    asyncio.run(asyncio.wait_for(outage.until_answered(attempt), 5))
+    assert not failures

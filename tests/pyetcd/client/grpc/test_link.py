@@ -9,11 +9,13 @@ import pytest
 import pytest_asyncio
 
 from pyetcd.client import AsyncClient, Unavailable, connections, outage, pool, v2
-from pyetcd.client.endpoints import Ranked
-from pyetcd.client.grpc import channel, link, links, transport
-from pyetcd.client.grpc.connection import STREAM_WINDOW
+from pyetcd.client.endpoints import Endpoints, Ranked
+from pyetcd.client.exchange import BlockingTransport, complete
+from pyetcd.client.grpc import blocking, channel, in_loop, link, transport
 from pyetcd.client.grpc.methods import PROBE
+from pyetcd.client.grpc.protocol import STREAM_WINDOW
 from pyetcd.client.messages import fields_of
+from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.framing import frames
 from pyetcd.testing import Server
 from pyetcd.v3.messages.kv import KeyValue
@@ -36,7 +38,7 @@ async def balancer(etcd: Server) -> AsyncIterator[Balancer]:
 @pytest.fixture
 def hurried(monkeypatch: pytest.MonkeyPatch) -> None:
     """Notice hung connections at once. A healthy one may then be replaced too."""
-    for module in (channel, link, links, connections):
+    for module in (channel, link, connections):
         monkeypatch.setattr(module, "STALL_SECONDS", 0.02)
 
 
@@ -91,7 +93,7 @@ async def test_other_tasks_run_while_a_large_list_is_decoded() -> None:
 async def test_write_fails_over_from_a_member_that_hung_after_its_last_response(
     etcd: Server, balancer: Balancer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(links, "FRESH_SECONDS", 0)
+    monkeypatch.setattr(in_loop, "FRESH_SECONDS", 0)
     async with AsyncClient(Ranked([balancer.url, etcd.url])) as client:
         await client.put("k", "1")
         monkeypatch.setattr(pool, "CONTINUE_SECONDS", 0.05)
@@ -103,7 +105,7 @@ async def test_write_fails_over_from_a_member_that_hung_after_its_last_response(
 
 
 async def test_busy_writer_sends_no_probes(etcd: Server, balancer: Balancer, monkeypatch) -> None:
-    monkeypatch.setattr(links, "FRESH_SECONDS", 60)
+    monkeypatch.setattr(in_loop, "FRESH_SECONDS", 60)
     probes = []
     monkeypatch.setattr(channel.Channel, "probe", lambda *arguments: probes.append(arguments))
     async with AsyncClient(Ranked([balancer.url, etcd.url])) as client:
@@ -115,7 +117,7 @@ async def test_busy_writer_sends_no_probes(etcd: Server, balancer: Balancer, mon
 async def test_write_is_not_sent_again_when_its_connection_breaks(
     balancer: Balancer, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(links, "_LAST_FRESH_SECONDS", 60)
+    monkeypatch.setattr(in_loop, "_LAST_FRESH_SECONDS", 60)
     async with AsyncClient(balancer.url) as client:
         await client.get("k")
         balancer.hang()
@@ -131,7 +133,7 @@ async def test_write_is_not_sent_again_when_its_connection_breaks(
 async def test_write_is_not_sent_on_a_connection_that_closed_while_the_loop_was_blocked(
     etcd: Server, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(links, "_LAST_FRESH_SECONDS", 60)
+    monkeypatch.setattr(in_loop, "_LAST_FRESH_SECONDS", 60)
     async with AsyncClient(etcd.url) as client:
         await client.put("k", "1")
         etcd.kill()
@@ -263,16 +265,48 @@ async def test_gateway_is_used_with_few_connections_until_grpc_works_again(
         proxy.is_http1 = False
         now = transport.time.monotonic
         monkeypatch.setattr(transport.time, "monotonic", lambda: now() + transport.GATEWAY_SECONDS)
+        await client.get("k")
+        assert proxy.sent[-1].startswith(frames.PREFACE)
         assert client._gateway.is_multiplexed
 
 
-async def test_cancelled_request_does_not_end_the_fallback(etcd: Server) -> None:
+async def test_cancelled_call_does_not_undo_the_fallback(etcd: Server) -> None:
     async with Balancer(etcd.url, is_http1=True) as proxy, AsyncClient(proxy.url) as client:
         await client.get("k")
         proxy.hang()
         with pytest.raises(TimeoutError):
             await asyncio.wait_for(client.get("k"), 0.01)
         assert not client._gateway.is_multiplexed
+
+
+@pytest.mark.parametrize("fault", ["restart", "hang"])
+async def test_pyetcdctl_checks_an_idle_connection_before_a_write(
+    etcd: Server, balancer: Balancer, monkeypatch: pytest.MonkeyPatch, fault: str
+) -> None:
+    monkeypatch.setattr(blocking, "FRESH_SECONDS", 0 if fault == "hang" else 60)
+    sockets = BlockingTransport(None, connect_seconds=5, total_seconds=0, answer_seconds=5)
+    endpoints = Endpoints(balancer.url, transport=sockets)
+
+    def put(timeout_seconds: float) -> None:
+        request = {"key": "aw=="}
+        complete(GatewayClient(endpoints).call("kv/put", request, timeout_seconds=timeout_seconds))
+
+    await asyncio.to_thread(put, 5)
+    if fault == "hang":
+        balancer.hang()
+        # Only the probe of the hung connection is short of time.
+        take_idle = blocking.BlockingGrpc._take_idle
+        monkeypatch.setattr(
+            blocking.BlockingGrpc,
+            "_take_idle",
+            lambda grpc, address, limit: limit.restart(0.02) or take_idle(grpc, address, limit),
+        )
+    else:
+        await balancer.reset()
+        await asyncio.sleep(0.01)
+    await asyncio.to_thread(put, 5)
+    sockets.abort()
+    assert (etcd.client.get("k").version, len(balancer.sent)) == (2, 2)
 
 
 async def test_v2_client_opens_few_connections(balancer: Balancer, monkeypatch) -> None:

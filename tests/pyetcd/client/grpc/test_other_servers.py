@@ -18,6 +18,7 @@ from pyetcd.testing.certificates import Authority
 from scripts.harness.processes import free_port, wait_for
 from scripts.harness.real_etcd import ETCD, needs_etcd
 from tests.pyetcd.client.grpc.channels import channels_of
+from tests.raft.transport.members import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio, needs_etcd]
 
@@ -152,8 +153,9 @@ async def test_checks_stay_within_the_limit_on_pings(without_gateway: str) -> No
     async with AsyncClient(without_gateway) as client, client.watch("idle"):
         (idle,) = channels_of(client)
         for _ in range(12):
-            idle.expire(idle.heard_at + channel.CHECK_SECONDS)
-            await asyncio.sleep(0.03)
+            heard_at = idle.heard_at
+            idle.expire(heard_at + channel.CHECK_SECONDS)
+            await until(lambda: idle.heard_at != heard_at)  # noqa: B023
         await client.get("idle")
         assert channels_of(client) == [idle]
         assert idle.connection.is_accepting

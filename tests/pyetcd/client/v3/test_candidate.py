@@ -9,7 +9,7 @@ import pytest
 
 from pyetcd.client import LeaseLost, Refused, Unavailable
 from pyetcd.client.v3 import background
-from pyetcd.client.v3.deadline import Unanswered
+from pyetcd.client.v3.deadline import NoResponse
 from pyetcd.client.v3.watch_connection import WatchConnection
 from pyetcd.sim.coordination.machine import Route
 from tests.locks.sites import (
@@ -210,7 +210,7 @@ def test_attempts_with_a_short_deadline_leave_a_hung_member():
                 break
             errors.append(type(attempt.error))
         assert attempt.holds
-        assert {*errors} == {Unanswered}
+        assert {*errors} == {NoResponse}
 
 
 @pytest.mark.parametrize("slow_path", ["lease/grant", "lease/keepalive"])

@@ -126,6 +126,13 @@ def test_proof_that_pauses_after_many_versions_continues_with_the_next_key(monke
         store.watch(watcher, 100)
 
 
+def test_merged_span_has_the_revision_of_its_newest_deletion() -> None:
+    summary = deletions.Deletions.decode(1, [(b"a", b"a", 2), (b"b", b"b", 9), (b"c", b"c", 3)])
+    summary._join(0, 3)
+    assert summary.may_include(b"b", b"c", 9)
+    assert not summary.may_include(b"b", b"c", 10)
+
+
 def test_summary_stays_small_and_spares_other_folders(state: V3State) -> None:
     store, random = state.store, Random(1)
     for key in (b"services/api/1", b"services/web/1"):

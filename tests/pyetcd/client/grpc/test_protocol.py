@@ -8,8 +8,8 @@ from h2.settings import SettingCodes
 from hypothesis import given
 from hypothesis import strategies as st
 
-from pyetcd.client.grpc.connection import NO_STATUS, STREAM_WINDOW, Call, Connection, NotHttp2
 from pyetcd.client.grpc.methods import COMMON, all_methods, common_headers, headers_of
+from pyetcd.client.grpc.protocol import NO_STATUS, STREAM_WINDOW, Call, GrpcConnection, NotHttp2
 from pyetcd.client.transport import Address
 from pyetcd.framing import frames
 from pyetcd.framing.frames import Http2Error, frame, number
@@ -24,7 +24,7 @@ class Pair:
     """A client and a server, which exchange bytes when the test calls `talk`."""
 
     def __init__(self, **settings: int) -> None:
-        self.client = Connection()
+        self.client = GrpcConnection()
         self.server = H2Connection(H2Configuration(client_side=False))
         self.server.initiate_connection()
         self.server.update_settings({SettingCodes[name]: settings[name] for name in settings})
@@ -155,7 +155,7 @@ def test_connection_gets_credit_for_cancelled_calls_too() -> None:
     assert client.output == [frame(frames.WINDOW_UPDATE, 0, frames.CONNECTION, credit)]
 
 
-def test_only_calls_that_the_server_disowns_count_as_unsent() -> None:
+def test_only_calls_that_the_server_declines_count_as_unsent() -> None:
     pair = Pair()
     calls = [pair.start(b"write")[0] for _ in range(4)]
     pair.server.reset_stream(1, frames.REFUSED_STREAM)
@@ -222,7 +222,7 @@ def test_stream_ids_are_not_reused() -> None:
 @pytest.mark.parametrize("answer", [b"HTTP/1.1 400 Bad Request\r\n", b"<!DOCTYPE", b"\x15\3\1\0\2"])
 def test_other_protocols_are_recognized(answer: bytes) -> None:
     with pytest.raises(NotHttp2):
-        Connection().receive(answer)
+        GrpcConnection().receive(answer)
 
 
 @pytest.mark.parametrize(

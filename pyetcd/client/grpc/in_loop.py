@@ -7,7 +7,7 @@ from typing import Final
 
 from pyetcd.client.async_stream import AsyncStream
 from pyetcd.client.errors import Closed
-from pyetcd.client.grpc.channel import STALL_SECONDS, TimedCall
+from pyetcd.client.grpc.channel import TimedCall
 from pyetcd.client.grpc.link import Link, OnlyGateway
 from pyetcd.client.grpc.methods import Rpc, answer_of, headers_of
 from pyetcd.client.grpc.transport import GrpcTransport
@@ -25,7 +25,7 @@ _MAX_SENDS: Final = 5
 _UNAVAILABLE: Final = 14
 
 
-class Links(GrpcTransport[AsyncStream]):
+class LoopGrpc(GrpcTransport[AsyncStream]):
     """The transport of the Python clients."""
 
     def __init__(self, pool: Pool[AsyncStream]) -> None:
@@ -49,7 +49,7 @@ class Links(GrpcTransport[AsyncStream]):
             link = self._links[endpoint] = Link(self, endpoint, address)
         fields = headers_of(method.path, link.headers, headers)
         data = method.encode(request.fields or {})
-        limit, patience = self.pool.limits(request, headers)
+        limit, max_wait = self.pool.limits(request, headers)
         is_careful, is_write = "Expect" in headers, not request.idempotent
         max_silence = _LAST_FRESH_SECONDS if is_write else MAX_IDLE_SECONDS
         max_silence = FRESH_SECONDS if is_careful else max_silence
@@ -57,8 +57,8 @@ class Links(GrpcTransport[AsyncStream]):
         while True:
             if self.pool.is_closed:
                 raise Closed
-            call = TimedCall(fields, data, method.is_open, limit if method.answers_at_once else 0)
-            call.patience = patience or math.inf
+            call = TimedCall(fields, data, method.is_open, limit if method.responds_at_once else 0)
+            call.max_wait = max_wait or math.inf
             call.is_urgent = request.is_urgent or sends > 0
             call.streams = request.streams
             call.waiter = waiter = link.loop.create_future()
@@ -66,7 +66,7 @@ class Links(GrpcTransport[AsyncStream]):
             # A renewal cannot wait until a member without a quorum reports a timeout.
             stall = None
             if request.is_urgent:
-                stall = link.loop.call_later(STALL_SECONDS, link.replace, call)
+                stall = link.loop.call_later(link.stall_seconds, link.replace, call)
             try:
                 await waiter
             except BaseException:

@@ -102,7 +102,7 @@ class Call:
         self._owed_bytes = 0
 
 
-class Connection:
+class GrpcConnection:
     """Turns calls into bytes in `output`, and the server's bytes into changes to the calls."""
 
     def __init__(self) -> None:
@@ -160,7 +160,7 @@ class Connection:
             self.output.append(frame(DATA, END_STREAM, call.id, b""))
 
     def cancel(self, call: Call) -> None:
-        """End a call, unless it is over."""
+        """Cancel a call, unless it is over."""
         if not call.is_over:
             self.output.append(frame(frames.RST_STREAM, 0, call.id, number(frames.CANCEL)))
             self._remove(call)
@@ -193,15 +193,15 @@ class Connection:
 
     def _send_blocked(self) -> None:
         """Share new credit among the waiting requests, a frame at a time."""
-        turns = deque(self._blocked)
-        while turns and self._window > 0:
-            call = turns.popleft()
+        queue = deque(self._blocked)
+        while queue and self._window > 0:
+            call = queue.popleft()
             if self._send_frame(call):
                 self.changed[call] = None
                 del self._blocked[call]
                 if not call.has_sent:
                     self._blocked[call] = None
-                    turns.append(call)
+                    queue.append(call)
 
     def _give_credit(self, call: Call) -> None:
         if call._owed_bytes >= STREAM_WINDOW // 4 and not call.messages and not call.is_over:
@@ -244,13 +244,13 @@ class Connection:
         self._received = data[start:]
 
     def lose(self, reason: str) -> None:
-        """End all calls, because the connection is closed."""
+        """Fail all calls, because the connection is closed."""
         self.is_accepting = False
         for call in [*self.calls.values()]:
             self._fail(call, reason)
 
     def _fail(self, call: Call, reason: str, *, is_refused: bool = False) -> None:
-        """End a call without a status. If `is_refused`, the server has promised to ignore it."""
+        """Fail a call without a status. If `is_refused`, the server has promised to ignore it."""
         call.reason = reason
         if is_refused and not call.http_status:
             call.has_sent = False

@@ -12,8 +12,10 @@ import pyetcd.system.installation  # noqa: F401 (checks it)
 from pyetcd.client import v3
 
 # The redundant `as` tells type checkers that these names are re-exported.
+from pyetcd.client.errors import BadSetting as BadSetting
 from pyetcd.client.errors import ClientError as ClientError
 from pyetcd.client.errors import Closed as Closed
+from pyetcd.client.errors import NoEndpoints as NoEndpoints
 from pyetcd.client.errors import Refused as Refused
 from pyetcd.client.errors import Unavailable as Unavailable
 
@@ -21,11 +23,19 @@ if TYPE_CHECKING:
     from pyetcd.client.tls import tls_context as tls_context
     from pyetcd.client.v3 import *  # noqa: F403
 
-__all__ = v3.__all__ + ["ClientError", "Unavailable", "Refused", "Closed", "tls_context"]  # noqa: RUF005
+__all__ = v3.__all__ + [  # noqa: RUF005
+    "ClientError",
+    "Unavailable",
+    "Refused",
+    "Closed",
+    "BadSetting",
+    "NoEndpoints",
+    "tls_context",
+]
 
 # Names that release 0.1 exported from here and that now live in `pyetcd.client.v2`
 _MOVED = (
-    *("Attempt", "BadSetting", "DEFAULT_ENDPOINTS", "Election", "LockLost", "NoEndpoints"),
+    *("Attempt", "DEFAULT_ENDPOINTS", "Election", "LockLost"),
     *("Node", "NotEtcd", "Role", "User", "Watcher", "discover"),
 )
 

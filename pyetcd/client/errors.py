@@ -107,15 +107,23 @@ class Unavailable(ClientError):
         attempts: Why each endpoint failed.
         maybe_done: Whether the request was a write that may have been applied. The client never
             retries such a write.
+        hint: Advice about the client's settings, or "".
     """
 
-    def __init__(self, attempts: tuple[Attempt, ...], *, maybe_done: bool = False) -> None:
+    def __init__(
+        self, attempts: tuple[Attempt, ...], *, maybe_done: bool = False, hint: str = ""
+    ) -> None:
         super().__init__(attempts, maybe_done)
         self.attempts = attempts
         self.maybe_done = maybe_done
+        self.hint = hint
+
+    def __reduce__(self) -> tuple[object, ...]:
+        # By default, `pickle` and `copy` would pass `maybe_done` by position.
+        return type(self), (self.attempts,), {**vars(self), "args": self.args}
 
     def __str__(self) -> str:
-        return "; ".join(self.lines)
+        return with_hint("; ".join(self.lines), self.hint)
 
     @property
     def lines(self) -> list[str]:

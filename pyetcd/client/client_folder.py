@@ -48,6 +48,18 @@ def find(endpoints: str, warn: Callable[[str], object]) -> ClientFolder | None:
     return folder if known.issuperset(map(_address, _split(endpoints))) else None
 
 
+def explain_skipping() -> str:
+    """Return advice for endpoints that made `find` skip the folder, or "" if there is none."""
+    folder = find("", warn=lambda _: None)
+    if folder is None:
+        return ""
+    return (
+        f"the client folder {folder.path} was skipped, because it is only for"
+        f" {','.join(folder.endpoints)}; use those endpoints, or set ETCDCTL_CACERT, ETCDCTL_CERT"
+        f" and ETCDCTL_KEY to its {CA}, {CERTIFICATE} and {KEY}"
+    )
+
+
 def trust(path: str) -> None:
     """Let pyetcdctl use a folder, as it is now, as the current directory. Raises OSError."""
     record = _record(path)
@@ -101,7 +113,8 @@ def _split(endpoints: str) -> list[str]:
 
 
 def _address(url: str) -> str:
-    address = url.lower().removeprefix("https://").rstrip("/")
+    """Return an https endpoint's host and port. A path does not change who gets the certificate."""
+    address = url.lower().removeprefix("https://").partition("/")[0]
     # Only an endpoint without a scheme defaults to the client port.
     has_port = address.rpartition(":")[2].isdecimal() and ":" in address
     return address if has_port or "://" in url else f"{address}:2379"

@@ -19,6 +19,7 @@ from urllib.parse import unquote, urljoin, urlsplit
 
 from pyetcd.client.errors import Attempt, BadSetting, NoEndpoints, Unavailable
 from pyetcd.client.forks import PerProcess
+from pyetcd.client.reasons import suggests_tls
 from pyetcd.client.request import Answer, EndpointRequest, path_hint
 from pyetcd.client.transport import (
     EXPECT,
@@ -118,6 +119,8 @@ class Endpoints:
         self.credentials = Credentials(username, password) if username else None
         # The Authorization header sent with every request to the endpoints
         self.authorization = ""
+        # Advice to add to the errors that TLS settings might have prevented
+        self.tls_hint = ""
         self._tls = tls or None  # Callers may pass False, as in `uses_tls and tls_context()`.
         self._default_scheme = default_scheme or ("http" if self._tls is None else "https")
         self.timeout_seconds = timeout_seconds
@@ -244,8 +247,8 @@ class Endpoints:
                 # This endpoint may be failing, so start the next request at another one.
                 if urls is self._urls:
                     self._pinned = (urls.index(url) + 1) % len(urls)
-                raise Unavailable(tuple(attempts.values()), maybe_done=True)
-        raise Unavailable(tuple(attempts.values()))
+                raise self._unavailable(*attempts.values(), maybe_done=True)
+        raise self._unavailable(*attempts.values())
 
     async def ask(self, url: str, request: EndpointRequest) -> Answer:
         """Send a request to `url` only, and return the response even if its status is 5xx.
@@ -256,7 +259,11 @@ class Endpoints:
             endpoint = url if url in self._urls else self._parse(url)
             return await self._send_to(endpoint, request._replace(is_urgent=True))
         except NoAnswer as none:
-            raise Unavailable((none.attempt,)) from none
+            raise self._unavailable(none.attempt) from none
+
+    def _unavailable(self, *attempts: Attempt, maybe_done: bool = False) -> Unavailable:
+        needs_tls = any(suggests_tls(attempt.reason) for attempt in attempts)
+        return Unavailable(attempts, maybe_done=maybe_done, hint=self.tls_hint if needs_tls else "")
 
     @property
     def preferred(self) -> str:
@@ -309,7 +316,8 @@ class Endpoints:
             answer, location = await self.transports.get().exchange(
                 endpoint, url, request, headers, on_header
             )
-            if answer.status in (404, 405):
+            # A path under /v2/keys turns a v3 request into the creation of a key, with status 201.
+            if answer.status in (201, 404, 405):
                 return answer._replace(hint=path_hint(endpoint))
             if answer.status // 100 != 3:
                 return answer

@@ -2,11 +2,11 @@
 
 import asyncio
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, Final
 
-from pyetcd.client.endpoints import warn
+from pyetcd.client.endpoints import Endpoints, warn
 from pyetcd.client.errors import BadSetting
 from pyetcd.client.exchange import complete
 from pyetcd.client.settings import ConnectionSettings
@@ -30,6 +30,8 @@ def read_settings(defaults: ConnectionSettings) -> ConnectionSettings:
     """Return `defaults`, overridden by the variables. Raises BadSetting if a value is invalid."""
     values: dict[str, Any] = {}
     for name, default in vars(defaults).items():
+        if name == "tls_hint":
+            continue
         spellings = (_PREFIX + spelling for spelling in (name.upper(), *_ALIASES.get(name, ())))
         variable = next(filter(os.environ.get, spellings), None)
         values[name] = default if variable is None else _parse(variable, default)
@@ -37,8 +39,13 @@ def read_settings(defaults: ConnectionSettings) -> ConnectionSettings:
     return ConnectionSettings(**values)
 
 
-def read_arguments(default_endpoint: str, timeout_seconds: float) -> tuple[dict[str, Any], str]:
-    """Return the arguments for a client's constructor, and a token or "". Raises BadSetting."""
+def read_arguments(
+    default_endpoint: str, timeout_seconds: float
+) -> tuple[dict[str, Any], Callable[[Endpoints], None]]:
+    """Return a constructor's arguments, and a function that applies the remaining settings.
+
+    Raises BadSetting.
+    """
     defaults = ConnectionSettings(command_timeout=timeout_seconds)
     settings = read_settings(defaults).with_client_folder(warn)
     if not settings.has_password:
@@ -55,7 +62,7 @@ def read_arguments(default_endpoint: str, timeout_seconds: float) -> tuple[dict[
         "tls": settings.find_tls(endpoints, username),
         "timeout_seconds": settings.command_timeout,
     }
-    return arguments, settings.auth_jwt_token
+    return arguments, settings.apply_to
 
 
 def _find_endpoints(settings: ConnectionSettings, default: str) -> Sequence[str]:

@@ -5,6 +5,13 @@ from typing import Final
 
 # OpenSSL's verification codes for a self-signed certificate or an unknown issuer.
 _UNKNOWN_AUTHORITY: Final = (18, 19, 20, 21)
+# Parts of the explanations below that suggest that the client lacks TLS settings
+_TLS_SYMPTOMS: Final = ("unknown authority", "speaks TLS", "requires a client certificate")
+
+
+def suggests_tls(reason: str) -> bool:
+    """Return whether a CA and a client certificate might have prevented a failure."""
+    return any(text in reason for text in _TLS_SYMPTOMS)
 
 
 def is_tls_error(error: OSError) -> bool:

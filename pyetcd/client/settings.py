@@ -12,6 +12,8 @@ from pyetcd.client.errors import BadSetting
 if TYPE_CHECKING:
     import ssl
 
+    from pyetcd.client.endpoints import Endpoints
+
 Warn: TypeAlias = Callable[[str], object]
 
 
@@ -38,6 +40,8 @@ class ConnectionSettings:
     auth_jwt_token: str = ""
     # In seconds; 0 means no limit.
     command_timeout: float = 0
+    # Not a flag: why a client folder was skipped, for errors that its certificates might prevent
+    tls_hint: str = ""
 
     def with_client_folder(self, warn: Warn) -> Self:
         """Add the endpoints and certificates of a client folder, unless these lead elsewhere.
@@ -46,9 +50,12 @@ class ConnectionSettings:
         """
         if self.cacert or self.cert or self.key or self.insecure_skip_tls_verify:
             return self
-        folder = None if self.discovery_srv else client_folder.find(self.endpoints, warn)
-        if folder is None:
+        if self.discovery_srv:
             return self
+        folder = client_folder.find(self.endpoints, warn)
+        if folder is None:
+            hint = self.endpoints and client_folder.explain_skipping()
+            return replace(self, tls_hint=hint) if hint else self
         return replace(
             self,
             endpoints=self.endpoints or ",".join(folder.endpoints),
@@ -56,6 +63,11 @@ class ConnectionSettings:
             cert=os.path.join(folder.path, client_folder.CERTIFICATE),
             key=os.path.join(folder.path, client_folder.KEY),
         )
+
+    def apply_to(self, endpoints: "Endpoints") -> None:
+        """Apply the settings for which the v3 clients' constructors have no argument."""
+        endpoints.authorization = self.auth_jwt_token
+        endpoints.tls_hint = self.tls_hint
 
     async def find_endpoints(
         self, default: Sequence[str], warn: Warn = _print_warning

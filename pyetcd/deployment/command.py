@@ -176,6 +176,8 @@ def _after_client(cluster: ClusterFolder, folder: Path) -> Iterator[str]:
     yield "etcdctl:   --cacert=ca.pem --cert=client.pem --key=client-key.pem"
     yield 'Python:    tls_context(ca_file="ca.pem", cert_file="client.pem",'
     yield '                       key_file="client-key.pem")'
+    yield f"\nOr copy the whole folder, and set {client_folder.VARIABLE} to its path. Then"
+    yield "pyetcdctl and Client.from_environment() need no other settings."
     if user == "root":
         yield "\nThis certificate has full access to the cluster."
         return

@@ -112,9 +112,9 @@ class AsyncClient(LeaseCalls, Past, Admin):
 
         Raises BadSetting if a variable or file is invalid, or if a user has no password.
         """
-        arguments, token = read_arguments(DEFAULT_ENDPOINT, timeout_seconds)
+        arguments, apply_to = read_arguments(DEFAULT_ENDPOINT, timeout_seconds)
         client = cls(**arguments)
-        client._endpoints.authorization = token
+        apply_to(client._endpoints)
         return client
 
     def __repr__(self) -> str:

@@ -17,7 +17,8 @@ class Deadline:
     """The time limit of one acquisition, which starts now."""
 
     def __init__(self, wait_seconds: float | None, noun: str, name: str) -> None:
-        # A try-lock has no time limit of its own. It is bounded by the timeouts of its requests.
+        # A try-lock is bounded only by the timeouts of its requests. With a limit of its own, it
+        # would miss a free lock on a slow network, or whenever it has to leave a hung member.
         self.is_single_try = wait_seconds == 0
         self._wait_seconds = wait_seconds
         self._began_at = asyncio.get_running_loop().time()

@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from pyetcd.client.endpoints import Endpoints
-from pyetcd.client.errors import Refused
+from pyetcd.client.errors import Refused, with_hint
 from pyetcd.client.forks import PerProcess
 from pyetcd.client.messages import Messages, fields_of
 from pyetcd.client.request import JSON, Answer, EndpointRequest, json_object, reason_in, text_of
@@ -227,5 +227,6 @@ async def _content(answer: Answer) -> "Json":
 
 def _accepted(answer: Answer) -> Answer:
     if answer.status != 200:
-        raise Refused(answer.status, reason_in(answer))
+        unexpected = with_hint(Refused(answer.status).message, answer.hint)
+        raise Refused(answer.status, reason_in(answer) or unexpected)
     return answer

@@ -95,6 +95,7 @@ async def acquire(
 async def _lease_for(gateway: GatewayClient, lease: Lease | int | None, ttl_seconds: int) -> Lease:
     """Return the lease for a lock. Unless that is `lease` itself, the lock must keep it alive."""
     if isinstance(lease, Lease) and lease._gateway.background is gateway.background:
+        lease._renewal.origin.check()
         if not lease.is_held:
             raise LeaseLost(lease.id)
         return lease

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any, Final, TypeAlias
 
 from pyetcd.client.endpoints import Ranked
-from pyetcd.client.errors import NO_QUORUM
+from pyetcd.client.errors import NO_QUORUM, with_hint
 from pyetcd.client.exchange import BlockingTransport, complete
 from pyetcd.client.transport import Transport
 from pyetcd.client.v2 import (
@@ -117,7 +117,7 @@ def _connect(
     transport: Transport | None = None,
 ) -> Client:
     try:
-        return Client(
+        client = Client(
             endpoints,
             username=user[0],
             password=user[1],
@@ -128,6 +128,8 @@ def _connect(
         )
     except (BadSetting, NoEndpoints) as error:
         raise refuse(str(error)) from error
+    client._endpoints.tls_hint = settings.tls_hint
+    return client
 
 
 async def _sync(settings: Settings, client: Client) -> None:
@@ -196,7 +198,7 @@ def describe(error: Exception) -> str:
 def error_text(error: Exception) -> str:
     """Format an error as etcdctl prints it. An Unavailable error gets one line per endpoint."""
     if isinstance(error, Unavailable):
-        return "Error:  " + "\n".join(error.lines) + "\n\n"
+        return "Error:  " + with_hint("\n".join(error.lines), error.hint) + "\n\n"
     return f"Error:  {describe(error)}\n{_hint(error)}"
 
 

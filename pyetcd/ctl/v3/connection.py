@@ -84,7 +84,7 @@ class ClusterClient:
             )
         except (BadSetting, NoEndpoints) as error:
             raise bad_arguments(str(error)) from error
-        self.endpoints.authorization = settings.auth_jwt_token
+        settings.apply_to(self.endpoints)
         self.gateway = GatewayClient(self.endpoints)
         self.has_loop = transport is None
         self._connects_until = time.monotonic() + settings.dial_timeout

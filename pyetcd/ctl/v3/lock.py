@@ -64,7 +64,10 @@ def lock(
     The program's environment contains ETCD_LOCK_KEY and ETCD_LOCK_REV. Even after a signal, the
     lock is held until the program exits. This command returns the program's exit code, or 1 if the
     program succeeded but the lock was lost or could not be released. If the lock is lost, the
-    program keeps running unless you pass --kill-on-loss. If --wait runs out, the exit code is 75.
+    program keeps running unless you pass --kill-on-loss.
+
+    The command waits for the lock indefinitely, because --timeout only limits connecting. To give
+    up after some time, with exit code 75, pass --wait.
     """
     if not args:
         raise bad_arguments("lock takes a lock name argument and an optional command to execute")
@@ -80,6 +83,9 @@ def lock(
         raise bad_arguments("--once-for is empty", 'name the period, as in --once-for="$(date -I)"')
     if kill_on_loss and sys.platform == "win32":
         raise bad_arguments("--kill-on-loss is not supported on Windows")
+
+    if wait is not None and wait == int(wait):
+        wait = int(wait)  # The error then says "3 s" rather than "3.0 s".
 
     async def run(lock: Lock) -> int:
         variables = {"ETCD_LOCK_KEY": lock.key, "ETCD_LOCK_REV": str(lock.token)}

@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 
-from pyetcd.client import AsyncClient, Client, Closed, LeaseLost, tls_context, v2
+from pyetcd.client import AsyncClient, Client, Closed, tls_context, v2
 from pyetcd.client.event_loop import new_event_loop
 
 
@@ -103,7 +103,7 @@ def busy_client(url: str, **options: object) -> None:
             for use in (events.__next__, mapping.keys, stack.close):
                 with forked():
                     use()
-            with raises(LeaseLost), client.lock("other", lease=lease):
+            with forked(), client.lock("other", lease=lease):
                 pass
             with raises(TimeoutError), client.lock("held", wait_seconds=0):
                 pass

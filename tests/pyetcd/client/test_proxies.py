@@ -72,6 +72,15 @@ async def test_error_names_a_path_that_does_not_lead_to_etcd(etcd: Server, path:
 
 
 @pytest.mark.asyncio
+async def test_error_names_the_path_of_the_v2_keys(etcd: Server) -> None:
+    text = "^unexpected status code 201\nthe endpoint has the path /v2/keys, "
+    async with AsyncClient(f"{etcd.url}/v2/keys") as client:
+        for call in (lambda: client.get("k"), lambda: client.watch("k").__aenter__()):
+            with pytest.raises(Refused, match=text):
+                await call()
+
+
+@pytest.mark.asyncio
 async def test_errors_of_etcd_behind_a_path_are_unchanged() -> None:
     async with FakeMember() as proxy, AsyncClient(f"{proxy.url}/etcd") as client:
         proxy.tell({"code": 5, "message": "etcdserver: requested lease not found"}, status=404)

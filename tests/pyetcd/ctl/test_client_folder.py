@@ -2,14 +2,17 @@
 
 import os
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from pyetcd.client import client_folder
+from pyetcd.client import Client, Unavailable, client_folder
 from pyetcd.client.client_folder import CA, ENDPOINTS, KEY, VARIABLE
 from pyetcd.client.errors import BadSetting
+from pyetcd.ctl.main import run
 from pyetcd.ctl.settings import Failed, Settings, with_client_folder
+from pyetcd.testing import Server
 
 URLS = "https://10.0.0.1:2379,https://10.0.0.2:2379"
 NO_FLAGS = Settings()
@@ -34,7 +37,13 @@ def complete(settings: Settings) -> Settings:
     return with_client_folder(settings, warn=pytest.fail)
 
 
-@pytest.mark.parametrize("endpoints", ["", "10.0.0.2", "10.0.0.2:2379", "https://10.0.0.2:2379/"])
+@pytest.mark.parametrize(
+    "endpoints",
+    [
+        *("", "10.0.0.2", "10.0.0.2:2379", "https://10.0.0.2:2379/"),
+        *("https://10.0.0.2:2379/ui/#/keys", "10.0.0.2/ui"),
+    ],
+)
 def test_folder_supplies_what_the_flags_omit(folder: Path, endpoints: str) -> None:
     found = complete(Settings(endpoints=endpoints))
     assert (found.endpoints, found.key) == (endpoints or URLS, str(folder / KEY))
@@ -48,6 +57,8 @@ def test_folder_supplies_what_the_flags_omit(folder: Path, endpoints: str) -> No
         Settings(endpoints="http://10.0.0.1:2379"),
         Settings(endpoints="https://10.0.0.1"),
         Settings(endpoints="10.0.0.1:2380"),
+        Settings(endpoints="https://10.0.0.9:2379/10.0.0.1:2379"),
+        Settings(endpoints="https://10.0.0.1:2379@10.0.0.9:2379/ui"),
         Settings(discovery_srv="example.com"),
         Settings(cacert="other.pem"),
         Settings(cert="other.pem", key="other-key.pem"),
@@ -57,7 +68,33 @@ def test_folder_supplies_what_the_flags_omit(folder: Path, endpoints: str) -> No
     ],
 )
 def test_flags_for_another_cluster_are_left_alone(given: Settings) -> None:
-    assert complete(given) is given
+    found = complete(given)
+    assert vars(found) == {**vars(given), "tls_hint": found.tls_hint}
+    assert bool(found.tls_hint) == bool(given.endpoints)
+
+
+@pytest.mark.slow
+def test_only_tls_errors_name_a_folder_that_was_skipped(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def errors_for(url: str) -> Iterator[str]:
+        monkeypatch.setenv("ETCDCTL_ENDPOINTS", url)
+        with Client.from_environment() as client, pytest.raises(Unavailable) as raised:
+            client.get("k")
+        yield str(raised.value)
+        for command in ("get k", "lock l", "health", "endpoint status", "ls"):
+            assert run(command.split())
+            yield capsys.readouterr().err
+
+    monkeypatch.delenv("ETCDCTL_API", raising=False)
+    hint = f"\nthe client folder {folder} was skipped, because it is only for {URLS}; use those"
+    with Server(tls=True) as server:
+        for url in (server.url, server.url.removeprefix("https://")):
+            for text in errors_for(url):
+                assert hint in text
+    monkeypatch.setenv("ETCDCTL_ENDPOINTS", server.url)
+    with Client.from_environment() as client, pytest.raises(Unavailable, match=r"refused$"):
+        client.get("k")
 
 
 @pytest.mark.parametrize("planted", [ENDPOINTS, CA, KEY, "link"])

@@ -13,9 +13,6 @@ from pyetcd.ctl.v3.transactions import MAX_OPERATIONS
 
 # A transaction needs one operation for a change and one for the progress.
 _MIN_TXN_OPS: Final = 2
-_DESTINATION_HINT: Final = (
-    "this error comes from the destination; check --dest-user or --dest-auth-jwt-token"
-)
 
 
 @click.command("mirror", cls=GoCommand)
@@ -81,7 +78,7 @@ def mirror(
                 destination.endpoints.authorization = settings.auth_jwt_token
             await Mirror(
                 Keys(source, encoded(prefix)),
-                Keys(destination, encoded(target), _DESTINATION_HINT),
+                Keys(destination, encoded(target), is_destination=True),
                 max_operations=max_txn_ops,
                 overwrite=overwrite,
                 once=once,

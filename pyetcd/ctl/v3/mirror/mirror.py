@@ -8,7 +8,7 @@ from typing import Final
 
 import click
 
-from pyetcd.client.errors import Refused, Unavailable
+from pyetcd.client.errors import Refused, Unavailable, has_hint
 from pyetcd.client.v3.watch import Batch, EventStream
 from pyetcd.client.v3.watch_connection import Compacted, Disconnected
 from pyetcd.client.v3.wire import prefix_end
@@ -68,8 +68,7 @@ class Keys:
 
     cluster: ClusterClient
     prefix: bytes
-    # The hint to print if the cluster rejects a read
-    hint: str = ""
+    is_destination: bool = False
 
     def range_from(self, name: bytes) -> tuple[bytes, bytes]:
         """Return the key range from `name` to the end of the prefix."""
@@ -98,15 +97,18 @@ class Keys:
     async def ask(self, request: rpc.RangeRequest) -> rpc.RangeResponse:
         """Send a range request. Raises _Compacted if its revision has been compacted.
 
-        If `hint` is set, a permanent refusal is raised as Failed with that hint.
+        A permanent refusal by the destination is raised as Failed, with a hint that says so.
         """
         try:
             return await self.cluster.call(request, rpc.RangeResponse)
         except Refused as error:
             if error.message == _COMPACTED:
                 raise _Compacted from error
-            if self.hint and not _is_temporary(error):
-                raise failure(error, hint=self.hint) from error
+            if self.is_destination and not _is_temporary(error):
+                hint = "this error comes from the destination"
+                if not has_hint(error):
+                    hint += "; check --dest-user or --dest-auth-jwt-token"
+                raise failure(error, hint=hint) from error
             raise
 
 

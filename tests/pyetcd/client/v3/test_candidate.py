@@ -194,14 +194,26 @@ def test_try_lock_does_not_wait_for_an_outage_to_end(monkeypatch: pytest.MonkeyP
         assert isinstance(attempt.error, Unavailable)
 
 
+def program_with_a_hung_member(site: Any) -> V3Program:
+    program, attempt = site.holder()
+    attempt.release()
+    site.run(0.1)
+    preferred = program.client._endpoints.preferred.split(":")[1]
+    program.machine.route(int(preferred.rpartition(".")[2]), Route.BLACK_HOLED)
+    return program
+
+
+@pytest.mark.slow
+def test_try_lock_acquires_a_free_lock_although_its_member_hangs():
+    with etcd_site(V3Program, 3) as site:
+        attempt = program_with_a_hung_member(site).attempt(0)
+        assert site.within(8, lambda: attempt.holds)
+
+
 @pytest.mark.slow
 def test_attempts_with_a_short_deadline_leave_a_hung_member():
     with etcd_site(V3Program, 3) as site:
-        program, attempt = site.holder()
-        attempt.release()
-        site.run(0.1)
-        preferred = program.client._endpoints.preferred.split(":")[1]
-        program.machine.route(int(preferred.rpartition(".")[2]), Route.BLACK_HOLED)
+        program = program_with_a_hung_member(site)
         errors = []
         while len(errors) < 12:
             attempt = program.attempt(1)

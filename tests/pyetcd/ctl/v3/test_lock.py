@@ -168,10 +168,10 @@ def test_wait_gives_up_on_a_taken_lock_and_tells_that_from_an_outage(etcd: Serve
         ), *capfd.readouterr()
 
     with etcd.client.lock("job"):
-        for wait in ("--wait=0", "--wait=50ms"):
+        for wait, seconds in (("--wait=0s", "0"), ("--wait=50ms", "0.05")):
             code, stdout, stderr = lock(wait)
             assert (code, stdout) == (75, "")
-            assert "names the owner" in stderr
+            assert f"within {seconds} s; the value of the oldest key below job/" in stderr
     assert lock("--wait=0s") == (0, "ran\n", "")
     link.cut()
     code, stdout, stderr = lock("--wait=1s")

@@ -310,6 +310,12 @@ def test_refused_login_names_the_destination(destination, mirror) -> None:
     assert (code, out.endswith(hint)) == (2, True)
 
 
+def test_destination_with_a_path_gets_no_advice_about_logins(etcd: Server, capsys) -> None:
+    assert run(["--endpoints", etcd.url, "mirror", "--once", f"{etcd.url}/ui/"]) == 1
+    ending = f"try {etcd.url}\nthis error comes from the destination\n"
+    assert capsys.readouterr().err.endswith(ending)
+
+
 def compact(server: Server) -> None:
     assert run(["--endpoints", server.url, "compaction", str(revision_of(server))]) == 0
 

@@ -1,6 +1,7 @@
 """The client and pyetcdctl with etcd, its gRPC proxy and nginx, in setups that people use."""
 
 import asyncio
+import re
 import shutil
 import socket
 import subprocess
@@ -28,15 +29,14 @@ ETCD_3_4 = shutil.which("etcd") or ""
 NGINX_CONFIG = """
 daemon off; master_process off; pid nginx.pid; events {{}}
 http {{
-    access_log off; client_max_body_size 3m;
+    access_log off;
     client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .;
     uwsgi_temp_path .; scgi_temp_path .;
-    proxy_http_version 1.1; proxy_buffering off;
-    ssl_certificate {cert}; ssl_certificate_key {key};
     http2_max_concurrent_streams 16; keepalive_requests 50;
-    server {{ listen 127.0.0.1:{port} ssl {protocol}; location / {{ {forward}; }} }}
+    {server}
 }}
 """
+MANUAL = Path(__file__).parents[4] / "docs" / "python-client.md"
 
 
 @pytest.fixture(scope="module")
@@ -111,10 +111,18 @@ async def test_grpc_proxy(without_gateway: str, tmp_path: Path, capsys) -> None:
 async def test_nginx(etcd: Server, tmp_path: Path, capsys, protocol: str, forward: str) -> None:
     port, authority = free_port(), Authority(tmp_path)
     cert, key = authority.issue("nginx")
-    target = f"grpc_pass {etcd.host}:{etcd.port}" if forward == "grpc" else f"proxy_pass {etcd.url}"
-    (tmp_path / "nginx.conf").write_text(
-        NGINX_CONFIG.format(port=port, cert=cert, key=key, protocol=protocol, forward=target)
-    )
+    server = MANUAL.read_text().partition("```nginx")[2].partition("```")[0]
+    for printed, actual in {
+        "127.0.0.1:2379": f"{etcd.host}:{etcd.port}",
+        "443 ssl http2": f"127.0.0.1:{port} ssl {protocol}",
+        "/etc/nginx/etcd.pem": cert,
+        "/etc/nginx/etcd-key.pem": key,
+    }.items():
+        assert printed in server
+        server = server.replace(printed, str(actual))
+    if forward == "proxy":
+        server = re.sub(r"location ~[^}]*}", "", server)
+    (tmp_path / "nginx.conf").write_text(NGINX_CONFIG.format(server=server))
     with listening(port, NGINX, "-p", tmp_path, "-c", "nginx.conf", directory=tmp_path):
         url = f"https://127.0.0.1:{port}"
         async with AsyncClient(url, tls=tls_context(ca_file=authority.path)) as client:

@@ -16,6 +16,8 @@ CONTENTS = {
     "certificate_expiry": "read_expiry",
     "discovery_service": "DiscoveryService Options Registry read_options",
     "go_duration": "to_seconds",
+    "http.frames": "frame",
+    "http.hpack": "Decoder",
     "installation": "_check",
     "log_outputs": "open_outputs",
     "logs": "setup",

@@ -8,6 +8,7 @@ from typing import Any
 
 from pyetcd.client.errors import Refused
 from pyetcd.client.messages import Messages
+from pyetcd.client.v3.background import Background
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.streams import Relayed
 from pyetcd.client.v3.wire import Json, bytes_of, encoded, messages_of, prefix_end, texts_of
@@ -22,8 +23,11 @@ class Namespace(GatewayClient):
     def __init__(self, outer: GatewayClient, prefix: str) -> None:
         super().__init__(outer._endpoints)
         self._outer = outer
-        self._backgrounds = outer._backgrounds
         self._prefix = a2b_base64(encoded(prefix))
+
+    @property
+    def background(self) -> Background:
+        return self._outer.background
 
     async def call(self, path: str, fields: Json, **options: Any) -> Json:
         answer = await self._outer.call(path, self._add_prefix(fields), **options)

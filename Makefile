@@ -377,6 +377,8 @@ $(COMPILED_RUNTIME) $(CONDA_RUNTIME): pyproject.toml setup.py $(shell find raft 
 	@test -x $(@D)/bin/pyetcd || { tail -n 40 $(@D)/pip.log; exit 1; }
 	@touch $@
 
+# Without optimization, which saves CI a minute. `make test-wheel` tests what users get.
+$(CONDA_RUNTIME): export MYPYC_OPT_LEVEL := 0
 $(CONDA_RUNTIME): override PYTHON := build/conda/bin/python
 $(CONDA_RUNTIME): $(CONDA)
 

@@ -202,8 +202,8 @@ def extensions(directory):
     options = ["--config-file=", f"--cache-dir={directory}/mypy", "--ignore-missing-imports"]
     found = mypycify(
         [*options, *COMPILED["raft"], *COMPILED["pyetcd"]],
-        # -O2 takes much longer to build for a negligible gain in speed.
-        opt_level="1",
+        # -O2 takes much longer to build for a negligible gain in speed. CI sets level 0.
+        opt_level=os.environ.get("MYPYC_OPT_LEVEL", "1"),
         debug_level="0",
         # One C file per module, so that they can be compiled in parallel.
         multi_file=True,

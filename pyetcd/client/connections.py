@@ -3,12 +3,14 @@
 import asyncio
 import ssl
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from typing import TYPE_CHECKING, Final
 
 from pyetcd.certificates.clients import system_context
 from pyetcd.client.alpn import Offering
 from pyetcd.client.async_stream import AsyncStream, Resolver, open_stream
+from pyetcd.client.exchange import BlockingTransport
 from pyetcd.client.forks import Origin
 from pyetcd.client.pool import Pool
 from pyetcd.client.request import Answer, EndpointRequest
@@ -127,6 +129,7 @@ class Connections:
         self._timeout_seconds = timeout_seconds
         self._connect_seconds = connect_seconds
         self._pool: _LoopPool | None = None
+        self._blocking: BlockingTransport | None = None
         self._origin = Origin()
 
     def __del__(self) -> None:
@@ -151,6 +154,8 @@ class Connections:
         headers: Mapping[str, str],
         on_header: OnHeader | None,
     ) -> tuple[Answer, str]:
+        if self._blocking is not None:
+            return await self._blocking.exchange(endpoint, url, request, headers, on_header)
         # The pool is created on first use, because it needs a running loop.
         if self._pool is None:
             self._pool = _LoopPool(self._tls, self._connect_seconds, self._timeout_seconds)
@@ -159,6 +164,22 @@ class Connections:
         if request.fields is None:
             return await self._pool.exchange(endpoint, url, request, headers, on_header)
         return await self._pool.grpc.exchange(endpoint, url, request, headers)
+
+    @contextmanager
+    def blocking(self) -> Iterator[None]:
+        """Within the block, send requests on blocking sockets, because the loop cannot run."""
+        previous = self._blocking
+        self._blocking = sockets = BlockingTransport(
+            lambda: self._tls or system_context(),
+            connect_seconds=self._connect_seconds,
+            total_seconds=0,
+            answer_seconds=self._timeout_seconds,
+        )
+        try:
+            yield
+        finally:
+            self._blocking = previous
+            sockets.abort()
 
     def speaks_grpc(self, endpoint: str) -> bool:
         return self._pool is None or self._pool.grpc.address_of(endpoint) is not None

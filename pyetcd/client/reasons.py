@@ -34,6 +34,8 @@ def not_connected(error: Exception, address: tuple[str, int] | str, endpoint: st
         return f"dial {place}: connect: connection refused"
     if getattr(error, "reason", "") == "WRONG_VERSION_NUMBER":
         return f"{endpoint} does not speak TLS; use http://"
+    if isinstance(error, ConnectionResetError) and not str(error):
+        return f"dial {place}: the server closed the connection; if it has no TLS, use http://"
     return f"dial {place}: {untrusted(error) or getattr(error, 'strerror', '') or error}"
 
 

@@ -103,11 +103,15 @@ def answer_of(call: Call, method: Rpc, endpoint: str) -> Answer:
 
 
 def _error(call: Call) -> Answer:
-    from pyetcd.v3.errors import http_status
+    from pyetcd.v3 import errors
 
-    status, text = http_status(call.code), call.reason
+    code, text = call.code, call.reason
+    if code == errors.UNKNOWN:
+        # etcd's gRPC proxy forwards the messages of errors without their codes.
+        known = (error for error in vars(errors).values() if isinstance(error, tuple))
+        code = next((error[0] for error in known if error[1] == text), code)
     if text.startswith(_TOO_LARGE):
         # Programs look for the words with which the gateway rejects a large or a huge request.
         text = f"etcdserver: request is too large (Request Entity Too Large): {text}"
         text += ": divide it, or raise --max-request-bytes"
-    return Answer(status, json.dumps({"code": call.code, "message": text}).encode())
+    return Answer(errors.http_status(code), json.dumps({"code": code, "message": text}).encode())

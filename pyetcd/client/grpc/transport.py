@@ -24,6 +24,7 @@ from pyetcd.system import real_time as time
 
 # How long an endpoint is reached through its gateway before gRPC is tried again
 GATEWAY_SECONDS: Final = 300.0
+_NOT_IMPLEMENTED: Final = 501
 
 
 class _Unclear(Exception):
@@ -56,7 +57,8 @@ class GrpcTransport(ABC, Generic[S]):
         method, address = rpc_of(request.target), self.address_of(endpoint)
         if method is not None and address is not None:
             answer = await self._call(endpoint, address, method, request, headers)
-            if answer is not None:
+            # The gateway knows best how to report a method that this server or proxy lacks.
+            if answer is not None and answer.status != _NOT_IMPLEMENTED:
                 return answer, ""
         # If the gateway does not work either, the next request tries gRPC again.
         try:

@@ -14,10 +14,12 @@ from contextlib import (
     suppress,
 )
 from functools import partial
-from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Final, ParamSpec, Self, TypeVar, cast
 
+from pyetcd.client.connections import Connections
 from pyetcd.client.errors import Closed
 from pyetcd.client.event_loop import new_event_loop
+from pyetcd.client.exchange import complete
 from pyetcd.client.forks import Origin, PerProcess
 from pyetcd.client.v3.block import AsyncBlock, Block
 from pyetcd.client.v3.client import AsyncClient
@@ -113,7 +115,12 @@ class LoopThread:
         **options: P.kwargs,
     ) -> T:
         """Call a method of the `AsyncClient`, and return its result."""
-        return self._run(method(self._client, *args, **options))
+        if threading.current_thread() is not self._workers.get().thread:
+            return self._run(method(self._client, *args, **options))
+        # Garbage collection can run a `__del__` in the loop's thread, which cannot wait for itself.
+        self._check_open()
+        with cast(Connections, self._client._endpoints.transports.get()).blocking():
+            return complete(method(self._client, *args, **options))
 
     def _scan(
         self,

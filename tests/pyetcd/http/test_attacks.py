@@ -91,7 +91,7 @@ def settings(name: int, value: int) -> bytes:
         (settings(f.ENABLE_PUSH, 2), f.PROTOCOL_ERROR, "invalid SETTINGS frame"),
         (settings(f.MAX_FRAME_SIZE, 1), f.PROTOCOL_ERROR, "invalid SETTINGS frame"),
         (head(3) + head(1), f.PROTOCOL_ERROR, "stream ID is reused or out of order"),
-        (f.frame(f.PUSH_PROMISE, 0, ONE, b""), f.PROTOCOL_ERROR, "PUSH_PROMISE from a client"),
+        (f.frame(f.PUSH_PROMISE, 0, ONE, b""), f.PROTOCOL_ERROR, "unexpected PUSH_PROMISE"),
         (
             f.frame(f.SETTINGS, 0, f.CONNECTION, b"\0\x09\0\0\0\0" * 33),
             f.ENHANCE_YOUR_CALM,

@@ -12,7 +12,7 @@ from pyetcd.client import AsyncClient, Unavailable, connections, outage, pool, v
 from pyetcd.client.endpoints import Endpoints, Ranked
 from pyetcd.client.exchange import BlockingTransport, complete
 from pyetcd.client.grpc import blocking, channel, in_loop, link, transport
-from pyetcd.client.grpc.methods import PROBE
+from pyetcd.client.grpc.methods import COMMON, PROBE
 from pyetcd.client.grpc.protocol import STREAM_WINDOW
 from pyetcd.client.messages import fields_of
 from pyetcd.client.v3.gateway import GatewayClient
@@ -307,6 +307,13 @@ async def test_pyetcdctl_checks_an_idle_connection_before_a_write(
     await asyncio.to_thread(put, 5)
     sockets.abort()
     assert (etcd.client.get("k").version, len(balancer.sent)) == (2, 2)
+
+
+async def test_method_that_grpc_lacks_goes_to_the_gateway(etcd: Server, monkeypatch) -> None:
+    monkeypatch.setitem(COMMON, "/v3/kv/put", COMMON["/v3/kv/put"]._replace(path=b"/a/b"))
+    async with AsyncClient(etcd.url) as client:
+        assert await client.put("k", "v") == (await client.get("k")).mod_revision
+        assert client._gateway.is_multiplexed
 
 
 async def test_v2_client_opens_few_connections(balancer: Balancer, monkeypatch) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.client import AsyncClient, Client, tls_context
+from pyetcd.client import AsyncClient, Client, Refused, tls_context
 from pyetcd.client.grpc import channel
 from pyetcd.ctl.main import run
 from pyetcd.testing import Server
@@ -86,6 +86,9 @@ async def use(client: AsyncClient) -> None:
         await asyncio.gather(*(client.put("k", "v") for _ in range(150)))
         assert (await client.get("k")).version == 150
         assert await client.lease_renew(lock.lease) == 10
+        assert not await client.lease_revoke(123)
+        with pytest.raises(Refused, match="future revision"):
+            await client.get("k", revision=10**9)
         await client.put("n", "1")
         assert [(await anext(watch)).kv.value for watch in watches] == [b"1"] * 20
 

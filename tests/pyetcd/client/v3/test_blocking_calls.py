@@ -86,3 +86,12 @@ def test_slow_lookup_of_a_member_does_not_extend_the_timeout(
         with pytest.raises(Unavailable, match="exceeded header timeout"):
             client.status("http://member.test:2379")
         has_ended.set()
+
+
+@pytest.mark.timeout(20)
+def test_finalizer_can_call_the_client_from_its_own_thread(etcd: Server) -> None:
+    """Garbage collection runs `__del__` in whichever thread happens to trigger it."""
+    with Client(etcd.url) as client:
+        view = client.namespace("app/")
+        client._workers.get().loop.call_soon_threadsafe(view.put, "k", "v")
+        assert client.get_value("app/k") == b"v"

@@ -4,7 +4,7 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable
-from typing import cast
+from typing import Final, cast
 
 from pyetcd.client.async_stream import AsyncStream
 from pyetcd.client.grpc.protocol import Call, GrpcConnection
@@ -15,6 +15,9 @@ from pyetcd.framing.hpack import Field
 
 # Programs know this warning by the name of the module that checks the gateway's streams.
 log = logging.getLogger("pyetcd.client.liveness")
+
+# A burst of calls is sent in parts, so that the server can start while the rest is prepared.
+_FRAMES_PER_WRITE: Final = 24
 
 
 class TimedCall(Call):
@@ -201,6 +204,8 @@ class Channel:
         if self._asked_at == math.inf:
             # A lone request leaves at once. Those that follow it closely share one system call.
             self._asked_at = now
+            self._flush()
+        elif len(self.connection.output) >= _FRAMES_PER_WRITE:
             self._flush()
         else:
             self._flush_soon()

@@ -33,15 +33,19 @@ from pyetcd.client.v3.watch import AsyncWatch, EventStream
 from pyetcd.client.v3.wire import (
     Compare,
     Get,
+    Json,
     KeyValue,
     Listing,
     Operation,
     RangeOptions,
     Txn,
     TxnResult,
+    counted,
     encoded,
     end_of,
     integer_of,
+    kv_from,
+    messages_of,
     put_request,
     range_request,
     revision_of,
@@ -160,8 +164,16 @@ class AsyncClient(LeaseCalls, Past, Admin):
         `revision` reads a past state instead of the current one. `serializable` reads one member's
         local state, which works without a quorum but may be stale.
         """
-        get = Get(key, revision=revision, serializable=serializable)
-        return next(iter((await read(self._gateway, get)).kvs), None)
+        # This is the most frequent call, so it builds neither a `Get` nor a `Listing`.
+        request: Json = {"key": encoded(key)}
+        if revision != 0:
+            request["revision"] = counted("revision", revision)
+        if serializable:
+            request["serializable"] = True
+        answer = await self._gateway.call("kv/range", request, idempotent=True)
+        revision_of(answer)  # This raises NotEtcd for another server's response.
+        kvs = messages_of(answer, "kvs")
+        return kv_from(kvs[0]) if kvs else None
 
     async def get_value(self, key: str, *, revision: int = 0, serializable: bool = False) -> bytes:
         """Return the value of a key. Raises KeyError if the key does not exist.

@@ -482,8 +482,11 @@ def kv_from(fields: object) -> KeyValue:
 def messages_of(fields: Json, name: str) -> list[Json]:
     """Return a repeated message field, or an empty list if it is missing."""
     value = fields.get(name, [])
-    if not isinstance(value, list) or not all(isinstance(item, dict) for item in value):
+    if not isinstance(value, list):
         raise NotEtcd
+    for item in value:
+        if not isinstance(item, dict):
+            raise NotEtcd
     return value
 
 

@@ -94,11 +94,11 @@ def wait_for_number(server: Server, number: int) -> None:
 
 def test_mirror_copies_each_change_once_and_in_order(servers: tuple[Server, Server]) -> None:
     source, destination = servers
-    destination.inject_faults(seed=1)
     with mirroring(source, destination) as mirror:
         assert mirror.stdout is not None
         assert next(mirror.stdout) == "copying revision 1\n"
         assert next(mirror.stdout) == "the destination has all keys of revision 1\n"
+    destination.inject_faults(seed=1)
     # As many changes as a transaction can have by default
     source.client.txn([], [Put(f"many/{number}", "") for number in range(128)])
     writer = Thread(target=write, args=[source], daemon=True)

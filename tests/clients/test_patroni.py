@@ -1,7 +1,7 @@
 """Patroni's drivers for the v2 and v3 APIs work with pyetcd."""
 
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
@@ -27,7 +27,7 @@ def server(etcd_factory: Callable[[], Server]) -> Server:
 
 
 @pytest.fixture(params=["etcd", "etcd3"])
-def nodes(server: Server, request: pytest.FixtureRequest) -> tuple[Any, Any]:
+def nodes(server: Server, request: pytest.FixtureRequest) -> Iterator[tuple[Any, Any]]:
     """Return the drivers of two database servers."""
     a, b = (
         dcs.get_dcs(
@@ -43,7 +43,11 @@ def nodes(server: Server, request: pytest.FixtureRequest) -> tuple[Any, Any]:
         )
         for name in "ab"
     )
-    return a, b
+    yield a, b
+    # The v3 driver's thread cannot be stopped. Park it, or it would log errors during other tests.
+    for node in (a, b):
+        if cache := getattr(node._client, "_kv_cache", None):
+            cache._build_cache = threading.Event().wait
 
 
 def wait_shown(node: Any, is_shown: Callable[[Any], Any]) -> None:

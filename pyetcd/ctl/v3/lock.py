@@ -1,11 +1,10 @@
 """The `lock` and `elect` commands."""
 
 import asyncio
-import logging
 import signal
 import sys
-from collections.abc import Awaitable, Callable, Coroutine, Iterator
-from contextlib import closing, contextmanager, suppress
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import closing, suppress
 from functools import partial
 from typing import Final
 
@@ -23,6 +22,7 @@ from pyetcd.ctl.v3.connection import ClusterClient, bad_arguments, failure, rece
 from pyetcd.ctl.v3.once import run_once
 from pyetcd.ctl.v3.output import show_keys
 from pyetcd.ctl.v3.program import describe_end, run_program
+from pyetcd.ctl.v3.quiet import without_warnings
 from pyetcd.ctl.v3.supervision import run_supervised
 from pyetcd.v3.messages.election import LeaderRequest, LeaderResponse
 from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse
@@ -162,7 +162,8 @@ async def _own(
             wait_seconds=wait_seconds,
         ) as lock:
             loss = f"{name} was lost, so another program may have owned it meanwhile"
-            with _without_warnings():
+            # Outages that the lock survives stay off stderr, which cron would send by mail.
+            with without_warnings("pyetcd.client"):
                 if run is None:
                     answer = await cluster.call(RangeRequest(encoded(lock.key)), RangeResponse)
                     show_keys(cluster.settings, answer)
@@ -183,18 +184,6 @@ async def _own(
         click.echo(f"Warning: {loss}", err=True)
     if code:
         raise failure(describe_end(code), code if code > 0 else _SIGNALED)
-
-
-@contextmanager
-def _without_warnings() -> Iterator[None]:
-    """Keep outages that the lock survives off stderr, which cron would send by mail."""
-    logger = logging.getLogger("pyetcd.client")
-    level = logger.level
-    logger.setLevel(logging.ERROR)
-    try:
-        yield
-    finally:
-        logger.setLevel(level)
 
 
 async def _wait_for_signal(lock: Lock) -> None:

@@ -1,7 +1,6 @@
 """The `watch` command."""
 
 import asyncio
-import logging
 import os
 import sys
 import threading
@@ -33,6 +32,7 @@ from pyetcd.ctl.v3.output import (
     show_json,
 )
 from pyetcd.ctl.v3.program import describe_end, run_program
+from pyetcd.ctl.v3.quiet import without_warnings
 from pyetcd.ctl.v3.words import split_words
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.kv import Event, EventType, KeyValue
@@ -82,17 +82,17 @@ def watch(
     ETCD_WATCH_KEY and ETCD_WATCH_VALUE.
     """
     # Like etcdctl, reconnect silently.
-    logging.getLogger("pyetcd.client.v3").setLevel(logging.ERROR)
-    if interactive:
-        with_cluster(settings, _interactive, limited=False, needs_loop=True)
-        return
-    request = watch_request(_watched(args), **flags)
-    with_cluster(
-        settings,
-        lambda cluster: _Watch(cluster, request, program).follow(),
-        limited=False,
-        needs_loop=True,
-    )
+    with without_warnings("pyetcd.client.v3"):
+        if interactive:
+            with_cluster(settings, _interactive, limited=False, needs_loop=True)
+            return
+        request = watch_request(_watched(args), **flags)
+        with_cluster(
+            settings,
+            lambda cluster: _Watch(cluster, request, program).follow(),
+            limited=False,
+            needs_loop=True,
+        )
 
 
 COMMANDS: Final = (watch,)

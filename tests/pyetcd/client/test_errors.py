@@ -49,7 +49,8 @@ def test_every_exception_survives_pickling_and_copying(duplicate: Callable) -> N
         error.add_note("a note")
         other = duplicate(error)
         assert (type(other), other.args, str(other)) == (kind, error.args, str(error))
-        assert vars(other) == vars(error)
+        # A compiled class has no `__dict__`.
+        assert getattr(other, "__dict__", None) == getattr(error, "__dict__", None)
 
 
 def test_errors_of_the_constructors_are_exported() -> None:

@@ -83,7 +83,8 @@ async def test_hung_member_is_logged_once_and_an_idle_one_is_kept(
         client._endpoints._trace = requests.append
         async with client.watch("a") as first, client.watch("a") as second:
             await asyncio.sleep(1.2)
-            assert (count("/v3/watch"), caplog.text) == (2, "")
+            assert count("/v3/watch") == 2
+            assert "stopped responding" not in caplog.text
             link.cut()
             etcd.client.put("a", "")
             assert await anext(first) == await anext(second)

@@ -14,8 +14,6 @@ from pyetcd.system import real_time
 # The longest time for which a fork delays the loops, and the loops delay a fork
 _PAUSE_SECONDS: Final = 1.0
 _POLL_SECONDS: Final = 0.0005
-# How long a loop that has callbacks to run may go without looking for events
-_RECENT_SECONDS: Final = 0.001
 
 # The loops that are running callbacks, as opposed to waiting for events
 _busy: Final[set["_BackgroundLoop"]] = set()
@@ -34,7 +32,6 @@ class _BackgroundLoop(asyncio.SelectorEventLoop):
         self._select = selector.select
         selector.select = self._wait  # type: ignore[method-assign]
         self._generation = forks.generation()
-        self._looked_at = 0.0
         super().__init__(selector)
         self.time = real_time.monotonic  # type: ignore[method-assign]
 
@@ -56,9 +53,6 @@ class _BackgroundLoop(asyncio.SelectorEventLoop):
         whenever one of them blocks. asyncio tracks only one running loop per OS thread, so this
         loop unregisters itself while it is blocked.
         """
-        # A call takes several iterations. Looking for events in each would only slow it down.
-        if timeout == 0 and real_time.monotonic() - self._looked_at < _RECENT_SECONDS:
-            return []
         hooks = sys.get_asyncgen_hooks()
         asyncio._set_running_loop(None)
         _busy.discard(self)
@@ -66,7 +60,6 @@ class _BackgroundLoop(asyncio.SelectorEventLoop):
             return self._select(timeout)
         finally:
             self._resume()
-            self._looked_at = real_time.monotonic()
             asyncio._set_running_loop(self)
             sys.set_asyncgen_hooks(*hooks)
 

@@ -278,6 +278,9 @@ def test_v2_keys_and_users_migrate_from_etcd_to_pyetcd(
         assert member.put("dir/4", "swapped", prevIndex=index).status == 200
         expected = v2_keys(member.get("/", recursive="true").json()["node"])
         last = int(member.get("/").headers["X-Etcd-Index"])
+        # Before 3.5.5, a sole etcd responds to a write while it is still saving it. It handles the
+        # next request of its log only afterwards.
+        assert member.get("dir/4", quorum="true").status == 200
         member.kill()
     (tmp_path / "new").mkdir()
     new = Cluster(tmp_path / "new")

@@ -7,7 +7,7 @@ block the loop forever. This class therefore shares only plain locks with the lo
 
 import asyncio
 import threading
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
@@ -19,8 +19,8 @@ T = TypeVar("T")
 class Latch:
     """A one-time signal from the loop's thread to a single waiting thread."""
 
-    def __init__(self) -> None:
-        self._closed = threading.Lock()
+    def __init__(self, lock: "threading.Lock") -> None:
+        self._closed = lock
         self._closed.acquire()
         self._is_open = False
 
@@ -42,6 +42,7 @@ class LoopCall(Generic[T]):
         loop: asyncio.AbstractEventLoop,
         coroutine: Coroutine[Any, Any, T],
         running: set["asyncio.Task[Any]"],
+        create_lock: Callable[[], "threading.Lock"],
     ) -> None:
         """Prepare a call, whose task is in the set `running` until it is done."""
         self._loop = loop
@@ -49,8 +50,8 @@ class LoopCall(Generic[T]):
         self._running = running
         self._task: asyncio.Task[T] | None = None
         # Opens when the call is done. The coroutine may open it earlier, to report progress.
-        self.progress = Latch()
-        self._done = Latch()
+        self.progress = Latch(create_lock())
+        self._done = Latch(create_lock())
 
     def start(self) -> None:
         """Start the call. Raises RuntimeError if the loop is closed."""

@@ -47,6 +47,8 @@ class _Worker:
         self.loop = new_event_loop()
         # The tasks of the calls and `with` blocks that are in progress
         self.calls: set[asyncio.Task[Any]] = set()
+        # If gevent patches `threading` later, its locks cannot be released from this real thread.
+        self.create_lock = threading.Lock
         self.origin = Origin()
         self.is_stopping = False
         self.thread = threading.Thread(target=_run_loop, args=[self.loop], name="etcd", daemon=True)
@@ -141,7 +143,7 @@ class LoopThread:
     def _run(self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run a call on the event loop and wait for it. Interrupting the wait cancels the call."""
         worker = self._workers.get()
-        call = LoopCall(worker.loop, coroutine, worker.calls)
+        call = LoopCall(worker.loop, coroutine, worker.calls, worker.create_lock)
         try:
             self._start(call)
             return call.result()
@@ -166,7 +168,7 @@ class LoopThread:
                 await left.wait()
 
         worker = self._workers.get()
-        call = LoopCall(worker.loop, hold(), worker.calls)
+        call = LoopCall(worker.loop, hold(), worker.calls, worker.create_lock)
         # Wherever an interrupt arrives, `hold` is cancelled. That is safe at any point, because the
         # client finishes a release that has begun.
         try:

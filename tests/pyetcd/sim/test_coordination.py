@@ -13,7 +13,7 @@ from pyetcd.sim.coordination.record import Record
 from pyetcd.v3.messages.kv import Event, EventType, KeyValue
 from raft.sim import Options, Outcome, Unsafe, Verdict, World
 
-QUIET = Options(1, fault_seconds=15, snapshot_entries=0, clients=0)
+QUIET = Options(2, fault_seconds=15, snapshot_entries=0, clients=0)
 EVERYONE = Workload(
     callers=2,
     programs=2,

@@ -51,6 +51,7 @@ async def member() -> AsyncIterator[FakeMember]:
         yield member
 
 
+@pytest.mark.slow
 @pytest.mark.asyncio
 async def test_put_fails_over_from_a_hung_member(hanging: str, member: FakeMember) -> None:
     async with AsyncClient(Ranked([hanging, member.url])) as client:

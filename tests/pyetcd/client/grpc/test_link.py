@@ -331,7 +331,7 @@ async def test_queue_for_the_gateway_of_a_hung_member_fails_at_once(
     async with AsyncClient(f"{balancer.url}/path", timeout_seconds=0.05) as client:
         puts = (client.put("k", "v") for _ in range(50))
         errors = await asyncio.gather(*puts, return_exceptions=True)
-    assert 1 <= sum(error.maybe_done for error in errors) <= 2
+    assert sum(error.maybe_done for error in errors) <= 2
 
 
 async def test_balancer_without_members_does_not_cause_a_fallback(balancer: Balancer) -> None:

@@ -257,8 +257,11 @@ def test_single_keys_of_a_transaction_are_not_read_to_measure_them():
     for request in requests:
         store.put(PutRequest(request.key, bytes(100)))
 
-    checked = least_seconds(lambda: [*store.check_ranges(requests, at_once=True)])
-    assert checked < least_seconds(lambda: [*map(store.range, requests)])
+    def ratio() -> float:
+        checked = least_seconds(lambda: [*store.check_ranges(requests, at_once=True)])
+        return checked / least_seconds(lambda: [*map(store.range, requests)])
+
+    assert_below(1, ratio)
 
 
 @pytest.mark.parametrize("keys_only", [False, True])

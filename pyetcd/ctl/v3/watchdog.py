@@ -48,6 +48,8 @@ class Job:
         self.kill()
 
     def kill(self) -> None:
+        if sys.platform == "win32":
+            raise AssertionError("--kill-on-loss is not available on Windows")
         for _ in range(_KILL_ROUNDS):
             if not self._signal(signal.SIGKILL):
                 return

@@ -36,6 +36,7 @@ def sample_of(kind: type[BaseException]) -> BaseException:
     return kind(**{name: SAMPLES[parameter.annotation] for name, parameter in parameters.items()})
 
 
+@pytest.mark.sources_only("reads the signatures of constructors")
 @pytest.mark.parametrize(
     "duplicate",
     [copy.copy, copy.deepcopy, lambda error: pickle.loads(pickle.dumps(error))],
@@ -46,12 +47,10 @@ def test_every_exception_survives_pickling_and_copying(duplicate: Callable) -> N
     assert {client.Unavailable, client.v2.LockLost, errors.KeyNotFound} <= {*kinds}
     for kind in kinds:
         error = sample_of(kind)
-        if not issubclass(kind, errors.EtcdError):  # When compiled, these do not copy their notes.
-            error.add_note("a note")
+        error.add_note("a note")
         other = duplicate(error)
         assert (type(other), other.args, str(other)) == (kind, error.args, str(error))
-        # A compiled class has no `__dict__`.
-        assert getattr(other, "__dict__", None) == getattr(error, "__dict__", None)
+        assert vars(other) == vars(error)
 
 
 def test_errors_of_the_constructors_are_exported() -> None:

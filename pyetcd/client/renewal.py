@@ -35,7 +35,7 @@ _ROUND_SECONDS: Final = 0.6
 # The timeout of an attempt. By default, members give up on a request after this time too.
 _ATTEMPT_SECONDS: Final = 7.0
 _MIN_INTERVAL_SECONDS: Final = 0.2
-# Each attempt takes a connection, so further renewals wait until one of this many has finished.
+# Over HTTP/1.1, each attempt takes a connection, so only this many renewals are sent at once.
 _MAX_MAIN_ATTEMPTS: Final = 100
 
 

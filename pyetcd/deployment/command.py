@@ -4,17 +4,26 @@ import argparse
 import os
 import shlex
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, NoReturn
 
 from pyetcd.client import client_folder
 from pyetcd.deployment import InitError
 from pyetcd.deployment.authority import LIFETIME
-from pyetcd.deployment.folders import CLIENT_LIST, ROOT_PASSWORD, SHARED_SETTINGS, ClusterFolder
+from pyetcd.deployment.draft import locked
+from pyetcd.deployment.folders import (
+    CLIENT_LIST,
+    DEFAULT_DIR,
+    ENCLOSING,
+    ROOT_PASSWORD,
+    SHARED_SETTINGS,
+    ClusterFolder,
+    find_cluster,
+    is_cluster,
+)
 from pyetcd.deployment.machines import ADMIN, CLIENT_PORT, PEER_PORT, Machine, parse_machines
 
-DEFAULT_DIR: Final = "cluster"
 DEFAULT_BACKUP_DIR: Final = "/var/backups/pyetcd"
 USAGE: Final = f"""\
 usage: pyetcd init NAME=HOST... [--backup-dir LOCATION]
@@ -23,13 +32,22 @@ usage: pyetcd init NAME=HOST... [--backup-dir LOCATION]
        pyetcd init add NAME=HOST
        prepare another member
 
+       pyetcd init move NAME=HOST
+       give a member another address or machine
+
+       pyetcd init remove NAME
+       take a member off the list
+
        pyetcd init client USER
        issue a certificate that logs in as USER
 
        pyetcd init renew
        replace the certificates of all members and clients
 
-Each command writes files and prints the next steps, but contacts nothing. HOST
+       pyetcd init rotate
+       begin to replace both certificate authorities (CAs)
+
+Each command only writes files; `pyetcd apply` then changes the machines. HOST
 is a DNS name, or an IPv4 or IPv6 address of one of the machine's interfaces.
 
   --dir DIRECTORY        holds a folder for each member and client, and one for
@@ -40,22 +58,51 @@ is a DNS name, or an IPv4 or IPv6 address of one of the machine's interfaces.
 Example: pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3"""
 
 _SOURCE: Final = "pyetcd.tar.gz"
-# Where the cluster is if the user has entered its directory, or a folder in it
-_ENCLOSING: Final = (Path(), Path(os.pardir))
+# The commands that change an existing cluster, and their arguments
+_TAKES: Final = {
+    "add": "one NAME=HOST",
+    "move": "one NAME=HOST",
+    "remove": "one member name",
+    "client": "one user name",
+    "renew": "no arguments",
+    "rotate": "no arguments",
+}
 
 
-class _Parser(argparse.ArgumentParser):
+class Parser(argparse.ArgumentParser):
+    """Reports a mistake as an InitError."""
+
+    def __init__(self, command: str) -> None:
+        super().__init__(f"pyetcd {command}", add_help=False, allow_abbrev=False)
+        self.add_path("--dir", "-dir")
+
     def error(self, message: str) -> NoReturn:
-        raise InitError(f"{message}; see pyetcd init --help")
+        raise InitError(f"{message}; see {self.prog} --help")
+
+    def add_path(self, *names: str) -> None:
+        def parse(text: str) -> Path:
+            if not text:
+                self.error(f"{names[0]} is empty")
+            return Path(os.path.expanduser(text))
+
+        self.add_argument(*names, type=parse)
 
 
 def main(arguments: Sequence[str]) -> int:
     """Run `pyetcd init`, and return the exit status."""
-    if not arguments or not {"-h", "-help", "--help"}.isdisjoint(arguments):
-        print(USAGE, file=sys.stdout if arguments else sys.stderr)
-        return 0 if arguments else 2
+    if not arguments:
+        print(USAGE, file=sys.stderr)
+        return 2
+    return run_command(_run, arguments, USAGE)
+
+
+def run_command(run: Callable[[Sequence[str]], None], arguments: Sequence[str], usage: str) -> int:
+    """Run a command or show its help, report any error, and return the exit status."""
     try:
-        print("\n".join(_run(arguments)))
+        if {"-h", "-help", "--help"}.isdisjoint(arguments):
+            run(arguments)
+        else:
+            print(usage)
     except InitError as error:
         print(f"pyetcd: {error}", file=sys.stderr)
         return 1
@@ -65,74 +112,55 @@ def main(arguments: Sequence[str]) -> int:
     return 0
 
 
-def _run(arguments: Sequence[str]) -> list[str]:
-    """Carry out a command, and return the lines to print."""
-    parser = _Parser(add_help=False, allow_abbrev=False)
+def _run(arguments: Sequence[str]) -> None:
+    parser = Parser("init")
     parser.add_argument("words", nargs="*")
-    parser.add_argument("--dir", "-dir")
     parser.add_argument("--backup-dir", "-backup-dir")
     flags = parser.parse_intermixed_args(arguments)
-    if flags.dir == "":
-        parser.error("--dir is empty")
-    given = None if flags.dir is None else Path(os.path.expanduser(flags.dir))
     match flags.words:
-        case ["add" | "client" | "renew" as command, *_] if flags.backup_dir is not None:
+        case [command, *_] if command in _TAKES and flags.backup_dir is not None:
             parser.error(f"--backup-dir applies only to a new cluster, not to {command}")
-        case ["add", *words] if len(added := parse_machines(words)) == 1:
-            cluster = _open(given)
-            cluster.add_member(added[0])
-            steps = _after_add(cluster, added[0])
-        case ["client", user]:
-            cluster = _open(given)
-            steps = _after_client(cluster, cluster.add_client(user))
-        case ["renew"]:
-            cluster = _open(given)
-            cluster.renew()
-            steps = _after_renew(cluster)
-        case ["add" | "client" | "renew" as command, *_]:
-            takes = {"add": "one NAME=HOST", "client": "one user name", "renew": "no arguments"}
-            parser.error(f"{command} takes {takes[command]}")
+        case [command, *words] if command in _TAKES:
+            change = _parse_change(command, words) or parser.error(
+                f"{command} takes {_TAKES[command]}"
+            )
+            path = find_cluster(flags.dir)
+            with locked(path):
+                cluster = ClusterFolder(path)
+                steps = change(cluster)
+                cluster.save()
         case [word, *_] if word.isalpha():
-            parser.error(f"expected add, client, renew or NAME=HOST, not {word!r}")
-        case _ if given is None and any(map(_is_cluster, _ENCLOSING)):
+            parser.error(f"expected {', '.join(_TAKES)} or NAME=HOST, not {word!r}")
+        case _ if flags.dir is None and any(map(is_cluster, ENCLOSING)):
             raise InitError(
                 "this directory belongs to a cluster; to add a member, run pyetcd init add"
                 " NAME=HOST, or set --dir to prepare another cluster"
             )
         case words:
             backups = DEFAULT_BACKUP_DIR if flags.backup_dir is None else flags.backup_dir
-            machines = parse_machines(words)
-            cluster = ClusterFolder.create(given or Path(DEFAULT_DIR), machines, backups)
-            steps = _after_create(cluster, backups)
-    return [*steps, *_trust(cluster)]
+            path = flags.dir or Path(DEFAULT_DIR)
+            cluster = ClusterFolder.create(path, parse_machines(words), backups)
+            cluster.save()
+            steps = [*_after_create(cluster, backups)]
+    print("\n".join([*steps, *(f"\n{note}" for note in cluster.notes)]))
 
 
-def _open(given: Path | None) -> ClusterFolder:
-    """Find the cluster from its directory, the one above it, or the administrator's folder."""
-    candidates = [given, given / os.pardir] if given else [*_ENCLOSING, Path(DEFAULT_DIR)]
-    for path in candidates:
-        if _is_cluster(path):
-            return ClusterFolder(path)
-    place = given or f"this directory or ./{DEFAULT_DIR}"
-    raise InitError(
-        f"there is no cluster in {place}; set --dir to the directory that pyetcd init wrote, which"
-        f" contains {ADMIN}/{SHARED_SETTINGS}"
-    )
-
-
-def _is_cluster(path: Path) -> bool:
-    return os.path.exists(path / ADMIN / SHARED_SETTINGS)
-
-
-def _trust(cluster: ClusterFolder) -> Iterator[str]:
-    """Let pyetcdctl use the client folders, and yield advice if that fails."""
-    try:
-        for folder in cluster.folders():
-            if (folder / client_folder.KEY).exists():
-                client_folder.trust(str(folder))
-    except OSError as error:
-        yield f"\nCannot record that pyetcdctl may use these folders ({error}). Instead, run:\n"
-        yield f"  export {client_folder.VARIABLE}={_quote(cluster.admin.resolve())}"
+def _parse_change(command: str, words: list[str]) -> Callable[[ClusterFolder], list[str]] | None:
+    """Return a function that makes a change and returns the next steps, or None for bad words."""
+    match command, words:
+        case "add" | "move", _ if len(machines := parse_machines(words)) == 1:
+            change = _add if command == "add" else _move
+            return lambda cluster: [*change(cluster, machines[0])]
+        case "remove", [name]:
+            return lambda cluster: [*_remove(cluster, name)]
+        case "client", [user]:
+            return lambda cluster: [*_add_client(cluster, user)]
+        case "renew", []:
+            return lambda cluster: [*_renew(cluster)]
+        case "rotate", []:
+            return lambda cluster: [*_rotate(cluster)]
+        case _:
+            return None
 
 
 def _after_create(cluster: ClusterFolder, backups: str) -> Iterator[str]:
@@ -142,11 +170,13 @@ def _after_create(cluster: ClusterFolder, backups: str) -> Iterator[str]:
     if count < 3 or count % 2 == 0:
         yield f"Failures tolerated: {(count - 1) // 2}. Three members tolerate one, and five two."
     if backups.lower().startswith("s3:"):
-        yield "Unless the machines have IAM roles, add the AWS_ variables for the bucket to each"
-        yield f"pyetcd.env, and to {ADMIN}/{SHARED_SETTINGS} for future members."
+        yield "Unless the machines have IAM roles, add the AWS_ variables for the bucket to"
+        yield f"{ADMIN}/{SHARED_SETTINGS}. To install by hand, also add them to each pyetcd.env."
     else:
         yield f"Members save backups to {backups}, which should be on a separate disk."
-    yield "\nIn a clone of pyetcd's repository, pack the source for the machines:\n"
+    yield f"\nTo install the members over SSH, run `{_apply(cluster)} --source CLONE`, where CLONE"
+    yield "is a clone of pyetcd's repository."
+    yield "\nTo install them by hand instead, first pack the source in such a clone:\n"
     yield f"  git archive -o {_quote(cluster.path.resolve() / _SOURCE)} HEAD"
     yield "\nInstall the members. The cluster starts once all of them are running:\n"
     yield from _install(cluster, cluster.machines, with_source=True)
@@ -155,11 +185,13 @@ def _after_create(cluster: ClusterFolder, backups: str) -> Iterator[str]:
     yield "  pyetcdctl health"
 
 
-def _after_add(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:
+def _add(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:
+    cluster.add_member(machine)
     url = shlex.quote(machine.url(PEER_PORT))
     yield f"Wrote {cluster.path / machine.name}, and added it to the other folders' member lists."
-    yield "\nRegister and install the member. It starts voting once it has caught up. Ignore the"
-    yield "settings that `member add` prints, since the folder has its own:\n"
+    yield f"\nTo add it to the cluster, run `{_apply(cluster)}`."
+    yield "\nTo do that by hand instead, register and install the member. It starts voting once it"
+    yield "has caught up. Ignore the settings that `member add` prints:\n"
     yield f"  {_ctl(cluster)} member add {machine.name} --learner --peer-urls={url}"
     yield from _install(cluster, [machine], with_source=True)
     yield "\nThen give the other machines the new list:\n"
@@ -168,8 +200,30 @@ def _after_add(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:
     yield "wait for `pyetcdctl health` after each. Until then, they warn about the old list."
 
 
-def _after_client(cluster: ClusterFolder, folder: Path) -> Iterator[str]:
-    user, ctl = folder.name, _ctl(cluster)
+def _move(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:
+    cluster.move_member(machine)
+    yield f"Changed the address of {machine.name} to {machine.host} in all folders."
+    yield f"\nTo move the member, run `{_apply(cluster)}`. Then give the clients the new endpoints."
+
+
+def _remove(cluster: ClusterFolder, name: str) -> Iterator[str]:
+    cluster.remove_member(name)
+    yield f"Took {name} off the member lists in all folders."
+    yield f"\nTo remove it from the cluster, run `{_apply(cluster)}`."
+    yield "A copy of its keys would still work. To rule that out, run `pyetcd init rotate` next."
+
+
+def _rotate(cluster: ClusterFolder) -> Iterator[str]:
+    cluster.begin_rotation()
+    yield "Added the new CAs to all folders, and issued new certificates for the clients."
+    yield f"\n1. Run `{_apply(cluster)}`, so that the members trust the new CAs."
+    yield "2. Give all clients their new folders, and restart those that read them only once."
+    yield from (f"     {_quote(folder)}" for folder in cluster.clients())
+    yield f"3. Run `{_apply(cluster)} --finish-rotation`, which drops the old CAs."
+
+
+def _add_client(cluster: ClusterFolder, user: str) -> Iterator[str]:
+    folder, ctl = cluster.add_client(user), _ctl(cluster)
     yield f"Wrote {folder}. Give the client its ca.pem, client.pem and client-key.pem."
     urls = ",".join(machine.url(CLIENT_PORT) for machine in cluster.machines)
     yield f"\nEndpoints: {urls}"
@@ -188,11 +242,13 @@ def _after_client(cluster: ClusterFolder, folder: Path) -> Iterator[str]:
     yield f"  {ctl} user grant-role {user} {user}"
 
 
-def _after_renew(cluster: ClusterFolder) -> Iterator[str]:
+def _renew(cluster: ClusterFolder) -> Iterator[str]:
+    cluster.renew()
     yield f"Issued new certificates and keys, which expire in {LIFETIME.days} days."
     yield "This revokes nothing: the old ones, including a removed member's, work until they"
-    yield "expire. To lock someone out, see docs/deploy.md."
-    yield "\nInstall them. Members load them without a restart:\n"
+    yield "expire. To lock someone out, use `pyetcd init rotate`."
+    yield f"\nTo install them, run `{_apply(cluster)}`. Members load them without a restart."
+    yield "\nTo install them by hand instead:\n"
     yield from _install(cluster, cluster.machines, with_source=False)
     if clients := cluster.clients():
         yield f"\nThen give the clients in {cluster.admin / CLIENT_LIST} their new files:\n"
@@ -209,6 +265,12 @@ def _install(
         yield f"  scp -r {copied} {shlex.quote(f'{machine.url_host}:')}"
         yield " ".join((f"  ssh -t {machine.host} sudo sh {machine.name}/install.sh", *sources))
     yield "\nAfterwards, delete each copied folder, because it holds root's key and password."
+
+
+def _apply(cluster: ClusterFolder) -> str:
+    """Return the command that applies this cluster from the current directory."""
+    is_default = cluster.path in (*ENCLOSING, Path(DEFAULT_DIR))
+    return "pyetcd apply" if is_default else f"pyetcd apply --dir {_quote(cluster.path)}"
 
 
 def _ctl(cluster: ClusterFolder) -> str:

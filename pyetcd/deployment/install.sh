@@ -1,120 +1,360 @@
 #!/bin/sh
 # Installs the member in this folder as a systemd service:
 #
-#     sudo sh install.sh [SOURCE]
+#     sudo sh install.sh [--prepare | --no-start] [SOURCE]
+#     sudo sh install.sh --uninstall
 #
-# If /opt/pyetcd has no pyetcd yet, it is installed from SOURCE: a source archive, clone or wheel.
-# Run the script again to install new certificates or a new member list. It keeps all other
-# settings, overwrites no file that it did not install, and never restarts a running member.
+# SOURCE is pyetcd's source archive, a clone, a wheel or a directory of wheels. Each one is built in
+# an environment of its own, to which /opt/pyetcd then links. Without it, the program stays as it is.
+#
+# Run the script again to install another release, or new certificates or settings. It overwrites
+# no file that was edited on this machine, and never restarts a running member.
+#
+#     --prepare     only check this machine and build the program
+#     --no-start    install everything, but do not enable or start the service
+#     --uninstall   remove the service, the program and the keys, but not the data or the backups
 set -eu
 umask 022
 folder=$(dirname "$0")
+program=/opt/pyetcd
+releases=/opt/pyetcd-releases
 settings=/etc/pyetcd.env
 unit=/etc/systemd/system/pyetcd.service
 # The checksums of the files that this script has installed
 record=/etc/pyetcd/installed.sha256
+# The settings as they were generated, which shows whether they have been edited
+generated=/etc/pyetcd/generated.env
 member_files="ca.pem peer-ca.pem server.pem server-key.pem peer.pem peer-key.pem root-password"
 client_files="pyetcdctl.endpoints ca.pem client.pem"
 changed=
+needs_restart=
 
 fail() { echo "install.sh: $*" >&2; exit 1; }
 
 # setting NAME FILE: prints the value of ETCD_NAME in an environment file.
 setting() { sed -n "s/^ETCD_$1=//p" "$2" | tail -n 1 | tr -d "\"'\r"; }
 
+# is_own FILE TARGET: whether replacing the target would destroy nobody else's file or edit.
+is_own() {
+    [ ! -e "$2" ] || cmp -s "$folder/$1" "$2" || grep -qsxF "$(sha256sum < "$2") $2" $record
+}
+
+has_own_settings() {
+    [ ! -e $settings ] || cmp -s $settings $generated || cmp -s $settings "$folder/pyetcd.env"
+}
+
+# ---------------------------------------------------------------------------------------- checks
+
+# Refuses a folder that is meant for another machine or cluster.
+check_member() {
+    for path in $settings $unit /etc/pyetcd/member; do
+        [ ! -e $path ] || cmp -s "$folder/member" /etc/pyetcd/member ||
+            fail "$path belongs to a different member or cluster; to replace that member, stop it," \
+                "and move $settings, /etc/pyetcd, $unit, its data directory and its backups away"
+    done
+}
+
+require_own() {
+    is_own "$1" "$2" ||
+        fail "$2 was not installed by this script, or has been edited; make any change that" \
+            "you need in the folder of pyetcd init, and move this file away"
+}
+
+check_files() {
+    for file in $member_files; do require_own $file /etc/pyetcd/$file; done
+    for file in $client_files client-key.pem; do require_own $file /etc/pyetcd/client/$file; done
+    [ ! -e $unit.d/backups.conf ] || grep -q '^# Written by install.sh' $unit.d/backups.conf ||
+        fail "$unit.d/backups.conf was not written by this script; rename it"
+}
+
+check_address() {
+    url=$(setting INITIAL_ADVERTISE_PEER_URLS "$folder/pyetcd.env")
+    [ "$(setting INITIAL_ADVERTISE_PEER_URLS "$effective")" = "$url" ] ||
+        fail "$name has moved to $url, but $settings may have been edited, so this script keeps" \
+            "it; change the addresses in it, or use pyetcd apply"
+    address=$(setting LISTEN_PEER_URLS "$effective" | sed 's,^https://,,; s,:[0-9]*$,,' | tr -d '[]')
+    case $address in 0.0.0.0 | :: | localhost | *,*) ;; *)
+        ! command -v ip >/dev/null || ip route get "$address" 2>/dev/null | grep -q ^local ||
+            fail "$name needs the address $address, which this machine does not have; if it is" \
+                "behind NAT, give the member a DNS name instead: pyetcd init move $name=HOST"
+    esac
+}
+
+# --------------------------------------------------------------------------------------- program
+
+works() { "$1/bin/pyetcd" --version >/dev/null 2>&1; }
+
+# Fails if this machine has neither apt nor dnf, or if they lack a package.
+install_packages() {
+    echo "installing $*"
+    if command -v apt-get >/dev/null; then
+        apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq -y "$@" >/dev/null
+    else
+        command -v dnf >/dev/null && dnf install -q -y "$@"
+    fi
+}
+
+# find_python NAME...: sets `python` to the first one that is new enough, and that the member can run.
+find_python() {
+    for candidate; do
+        python=$(command -v "$candidate") &&
+            runuser -u pyetcd -- "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null &&
+            return
+    done
+    return 1
+}
+
+choose_python() {
+    # A compiled wheel works with only one version.
+    names=$(ls "$source" | sed -n 's/.*pyetcd_server-.*-cp3\([0-9]*\)-cp3.*\.whl$/python3.\1/p')
+    names=${names:-python3 python3.14 python3.13 python3.12 python3.11}
+    find_python $names && return
+    for package in $names; do
+        install_packages $package 2>/dev/null && find_python $names && return
+    done
+    fail "found none of $names in version 3.11 or newer; install one that all users can run"
+}
+
+# Installs what is missing to create an environment, and to compile pyetcd unless it comes as a wheel.
+install_tools() {
+    version=$("$python" -c 'import sys; print("python%d.%d" % sys.version_info[:2])')
+    if command -v apt-get >/dev/null; then
+        with_pip=$version-venv compiler="gcc libc6-dev $version-dev"
+    else
+        with_pip=$version-pip compiler="gcc $version-devel"
+    fi
+    missing=
+    [ "$pip_wheel" ] || "$python" -c 'import ensurepip' 2>/dev/null || missing=$with_pip
+    if [ $kind = sources ]; then
+        headers=$("$python" -c 'import sysconfig; print(sysconfig.get_path("include"))')
+        echo '#include <Python.h>' | gcc -E -I "$headers" - >/dev/null 2>&1 || missing="$missing $compiler"
+    fi
+    [ -z "$missing" ] || install_packages $missing ||
+        fail "cannot install $missing; install the equivalent, or pass a directory of wheels"
+}
+
+pip_install() {
+    PYTHONPATH=$pip_wheel PYETCD_COMPILE=1 nice "$release/bin/python" -P -m pip install \
+        --quiet --no-cache-dir --disable-pip-version-check "$@"
+}
+
+# Creates the environment `release`. Only a complete one has the file `release`.
+build() {
+    kind=sources pip_wheel=
+    case $source in *.whl) kind=wheel ;; esac
+    if ls "$source"/*.whl >/dev/null 2>&1; then
+        kind=wheels
+        # With pip's own wheel, the machine needs no package besides Python.
+        pip_wheel=$(find "$source" -maxdepth 1 -name 'pip-*.whl' | head -n 1)
+    fi
+    choose_python
+    install_tools
+    [ $kind != sources ] || echo "compiling pyetcd with $version, which takes a few minutes"
+    # If memory runs out, the kernel should kill the build instead of a running member.
+    echo 1000 2>/dev/null > /proc/self/oom_score_adj || true
+    release=$(mktemp -d "$releases/$id.XXXX")
+    trap '[ -e "$release/release" ] || rm -rf "$release"' EXIT
+    chmod 755 "$release"
+    "$python" -m venv ${pip_wheel:+--without-pip} "$release"
+    if [ $kind = wheels ]; then
+        pip_install --no-index --find-links "$source" "pyetcd-server$extras"
+    else
+        # Each release brings the versions of the dependencies that it was tested with.
+        pip_install --no-deps "$source"
+        set -- "$release"/lib/python*/site-packages/pyetcd/deployment/constraints.txt
+        if [ -e "$1" ]; then set -- --constraint "$1"; else set --; fi
+        pip_install "$@" "pyetcd-server$extras"
+    fi
+    "$release/bin/pyetcd" --version >/dev/null || fail "the new program does not start"
+    sync -f "$release"
+    echo "$id" > "$release/release"
+}
+
+# Prints what identifies `source`. In a clone, that excludes what a build leaves behind.
+source_bytes() {
+    [ -d "$source" ] || { cat "$source"; return; }
+    find "$source" -mindepth 1 \( -name '.*' -o -name build -o -name '*.egg-info' -o -name __pycache__ \) \
+        -prune -o -type f -print0 | LC_ALL=C sort -z | xargs -0r cat
+}
+
+# Sets `release` to a working environment for `source`, which is built unless it exists.
+provide_program() {
+    release=$source
+    [ ! -x "$source/bin/pyetcd" ] || return 0
+    case $backups in s3://*) extras='[s3]' ;; *) extras= ;; esac
+    id=$(source_bytes | sha256sum | cut -c -12)${extras:+-s3}
+    for release in "$releases/$id".*; do
+        [ ! -e "$release/release" ] || ! works "$release" || return 0
+    done
+    build
+}
+
+switch_program() {
+    [ "$(realpath "$release")" != "$(realpath $program)" ] || return 0
+    require_restart
+    # Release 1.4 installed into the directory itself. That works through the link as well.
+    if [ -d $program ] && [ ! -L $program ]; then
+        rm -rf $releases/original
+        mv $program $releases/original
+    fi
+    ln -sfn "$(realpath "$release")" $program.new
+    mv -T $program.new $program
+    echo "installed $($program/bin/pyetcd --version | sed -n 's/^pyetcd Version:/pyetcd/p')"
+    changed=yes
+}
+
+# ----------------------------------------------------------------------------------------- files
+
+# Records that the running member, if any, is about to become outdated. `pyetcd apply` reads this.
+require_restart() {
+    systemctl show --property=InvocationID --value pyetcd > /etc/pyetcd/outdated-process
+    [ "$(systemctl show --property=MainPID --value pyetcd)" = 0 ] || needs_restart=yes
+}
+
 # replace FILE TARGET OWNER MODE: replaces the target atomically, since the member may be reading it.
 replace() {
     cmp -s "$folder/$1" "$2" && return
     install -o "$3" -m "$4" "$folder/$1" "$2.new"
     (umask 077; echo "$(sha256sum < "$2.new") $2" >> $record)
+    sync "$2.new" $record
     mv "$2.new" "$2"
     echo "installed $2"
     changed=yes
 }
 
-# require_own FILE TARGET: fails if replacing the target would destroy someone else's file.
-require_own() {
-    [ ! -e "$2" ] || cmp -s "$folder/$1" "$2" || grep -qsxF "$(sha256sum < "$2") $2" $record ||
-        fail "$2 was not installed by this script, or has been edited; to replace it, move it away"
+without_list() { grep -v '^ETCD_INITIAL_CLUSTER=' "$1" | sort; }
+
+install_settings() {
+    if has_own_settings; then
+        [ ! -e $settings ] || [ "$(without_list $settings)" = "$(without_list "$folder/pyetcd.env")" ] ||
+            require_restart
+        replace pyetcd.env $settings root 600
+        [ ! -e "$folder/generated.env" ] || replace generated.env $generated root 600 >/dev/null
+        return
+    fi
+    # A member that has lost its data looks for its cluster in this list, so it must be current.
+    members=$(setting INITIAL_CLUSTER "$folder/pyetcd.env")
+    if [ "$(setting INITIAL_CLUSTER $settings)" != "$members" ]; then
+        sed -i "s|^ETCD_INITIAL_CLUSTER=.*|ETCD_INITIAL_CLUSTER=$members|" $settings
+        echo "updated the member list in $settings"
+        changed=yes
+    fi
+    cmp -s "$folder/pyetcd.env" $settings ||
+        echo "kept $settings, which differs from $folder/pyetcd.env; pyetcd apply can merge them"
 }
 
-# keep FILE TARGET MODE: installs a file only once, since it may have been edited on this machine.
-keep() {
-    [ -e "$2" ] || replace "$1" "$2" root "$3"
-    cmp -s "$folder/$1" "$2" || echo "kept $2, which differs from $folder/$1"
+install_unit() {
+    if is_own pyetcd.service $unit; then
+        cmp -s "$folder/pyetcd.service" $unit || require_restart
+        replace pyetcd.service $unit root 644
+    else
+        echo "kept $unit, which differs from $folder/pyetcd.service"
+    fi
+    case $backups in /*)
+        mkdir -p $unit.d
+        printf '# Written by install.sh\n[Service]\nReadWritePaths=-%s\n' "$backups" > $unit.d/backups.conf
+    esac
+    systemctl daemon-reload
 }
 
+install_credentials() {
+    mkdir -p /etc/pyetcd/client
+    replace member /etc/pyetcd/member root 644
+    for file in $member_files; do
+        replace $file /etc/pyetcd/$file pyetcd 400
+    done
+    # pyetcdctl uses these files by default. The key logs in as root.
+    for file in $client_files; do
+        replace $file /etc/pyetcd/client/$file root 644
+    done
+    replace client-key.pem /etc/pyetcd/client/client-key.pem root 600
+}
+
+link_pyetcdctl() {
+    # On some distributions, sudo does not search /usr/local/bin.
+    bin=/usr/local/bin
+    ! grep -s '^Defaults.*secure_path' /etc/sudoers | grep -qv /usr/local/bin || bin=/usr/bin
+    [ -e $bin/pyetcdctl ] || ln -sf $program/bin/pyetcdctl $bin/
+}
+
+uninstall() {
+    [ ! -e $unit ] || systemctl disable --now pyetcd
+    for link in /usr/local/bin/pyetcdctl /usr/bin/pyetcdctl; do
+        [ "$(readlink $link)" != $program/bin/pyetcdctl ] || rm $link
+    done
+    rm -rf $program $releases
+    rm -f $unit $unit.d/backups.conf $settings $generated $record
+    rmdir $unit.d 2>/dev/null || true
+    systemctl daemon-reload
+    # Files that others have put there stay. `member` goes last, so that a second attempt works.
+    for file in $member_files previous.tar previous-program outdated-process last-run; do
+        rm -f /etc/pyetcd/$file /etc/pyetcd/$file.new
+    done
+    for file in $client_files client-key.pem; do
+        rm -f /etc/pyetcd/client/$file /etc/pyetcd/client/$file.new
+    done
+    rm -f /etc/pyetcd/member
+    rmdir /etc/pyetcd/client /etc/pyetcd 2>/dev/null || true
+    echo "uninstalled pyetcd, but kept its data, its backups and the user who owns them"
+}
+
+# ------------------------------------------------------------------------------------------ main
+
+mode=
+case ${1:-} in
+--prepare | --no-start | --uninstall) mode=$1; shift ;;
+-h | --help) sed -n '2,/^set /s/^# \{0,1\}//p' "$0"; exit ;;
+-*) fail "unknown option $1; see sh $0 --help" ;;
+esac
 [ "$(id -u)" = 0 ] || fail "run this script as root, for example with sudo"
 command -v systemctl >/dev/null || fail "this machine has no systemd"
-
-# Refuse a folder that is meant for another machine or cluster.
-name=$(setting NAME "$folder/pyetcd.env")
-for path in $settings $unit /etc/pyetcd/member; do
-    [ ! -e $path ] || cmp -s "$folder/member" /etc/pyetcd/member ||
-        fail "$path belongs to a different member or cluster; to replace that member, stop it," \
-            "and move $settings, /etc/pyetcd, $unit, its data directory and its backups away"
-done
-for file in $member_files; do require_own $file /etc/pyetcd/$file; done
-for file in $client_files client-key.pem; do require_own $file /etc/pyetcd/client/$file; done
-[ ! -e $unit.d/backups.conf ] || grep -q '^# Written by install.sh' $unit.d/backups.conf ||
-    fail "$unit.d/backups.conf was not written by this script; rename it"
-address=$(setting LISTEN_PEER_URLS "$folder/pyetcd.env" | sed 's,^https://,,; s,:[0-9]*$,,' | tr -d '[]')
-case $address in 0.0.0.0 | localhost) ;; *)
-    ! command -v ip >/dev/null || ip route get "$address" 2>/dev/null | grep -q ^local ||
-        fail "$name needs the address $address, which this machine does not have"
-esac
-
-backups=$(setting BACKUP_DIR "$([ -e $settings ] && echo $settings || echo "$folder/pyetcd.env")")
-if [ -x /opt/pyetcd/bin/pyetcd ]; then
-    [ $# = 0 ] || echo "kept the pyetcd in /opt/pyetcd; upgrade it with /opt/pyetcd/bin/pip"
-else
-    [ $# != 0 ] || fail "pyetcd is not in /opt/pyetcd yet; pass the path of its source archive"
-    [ -e "$1" ] || fail "$1: no such file or directory"
-    if command -v apt-get >/dev/null; then
-        apt-get update -qq
-        DEBIAN_FRONTEND=noninteractive apt-get install -qq -y gcc libc6-dev python3-dev python3-venv
-    fi
-    echo "compiling pyetcd, which takes a few minutes"
-    python3 -m venv /opt/pyetcd
-    case $backups in s3://*) extras='[s3]' ;; *) extras= ;; esac
-    PYETCD_COMPILE=1 /opt/pyetcd/bin/pip install --quiet --no-cache-dir "$(realpath "$1")$extras"
+check_member
+if [ "$mode" = --uninstall ]; then
+    uninstall
+    exit
 fi
-[ -e /usr/local/bin/pyetcdctl ] || ln -sf /opt/pyetcd/bin/pyetcdctl /usr/local/bin/
+
+name=$(setting NAME "$folder/pyetcd.env")
+effective=$(has_own_settings && echo "$folder/pyetcd.env" || echo $settings)
+backups=$(setting BACKUP_DIR "$effective")
+check_files
+check_address
+if [ $# != 0 ]; then
+    [ -e "$1" ] || fail "$1: no such file or directory"
+    source=$(realpath "$1")
+elif [ -x $program/bin/pyetcd ]; then
+    works $program ||
+        fail "the pyetcd in $program no longer starts, as happens after a distribution upgrade; to" \
+            "rebuild it, pass the path of its source archive"
+    source=$program
+else
+    fail "pyetcd is not in $program yet; pass the path of its source archive"
+fi
 
 id pyetcd >/dev/null 2>&1 ||
     useradd --system --user-group --home-dir /var/lib/pyetcd --shell /usr/sbin/nologin pyetcd
-
 case $backups in /*)
     [ -e "$backups" ] || install -d -o pyetcd -g pyetcd -m 700 "$backups"
     runuser -u pyetcd -- test -w "$backups" ||
         fail "the user pyetcd cannot write backups to $backups; change the directory's owner"
-    mkdir -p $unit.d
-    printf '# Written by install.sh\n[Service]\nReadWritePaths=-%s\n' "$backups" > $unit.d/backups.conf
 esac
-
-mkdir -p /etc/pyetcd/client
-replace member /etc/pyetcd/member root 644
-for file in $member_files; do
-    replace $file /etc/pyetcd/$file pyetcd 400
-done
-# pyetcdctl uses these files by default. The key logs in as root.
-for file in $client_files; do
-    replace $file /etc/pyetcd/client/$file root 644
-done
-replace client-key.pem /etc/pyetcd/client/client-key.pem root 600
-
-# A member that has lost its data looks for its cluster in this list, so it must be current.
-members=$(setting INITIAL_CLUSTER "$folder/pyetcd.env")
-if [ -e $settings ] && [ "$(setting INITIAL_CLUSTER $settings)" != "$members" ]; then
-    sed -i "s|^ETCD_INITIAL_CLUSTER=.*|ETCD_INITIAL_CLUSTER=$members|" $settings
-    echo "updated the member list in $settings"
-    changed=yes
+mkdir -p $releases
+provide_program
+if [ "$mode" = --prepare ]; then
+    ln -sfn "$(realpath "$release")" $releases/prepared
+    exit
 fi
-keep pyetcd.env $settings 600
-keep pyetcd.service $unit 644
+
+install_credentials
+install_settings
+switch_program
+link_pyetcdctl
+install_unit
+[ "$mode" != --no-start ] || exit 0
 [ "$changed" ] || echo "nothing changed; if you expected new files, copy the folder here again"
 
-systemctl daemon-reload
 echo "starting $name unless it is running; if this takes long, see journalctl -u pyetcd"
 systemctl enable --now pyetcd
+[ -z "$needs_restart" ] ||
+    echo "to use the changes, check pyetcdctl health, and then run: systemctl restart pyetcd"
 echo "$name is running; now delete the copied folder $folder, which holds root's key and password"

@@ -30,6 +30,9 @@ class Machine(NamedTuple):
     name: str
     host: IPv4Address | IPv6Address | str
 
+    def __str__(self) -> str:
+        return f"{self.name}={self.host}"
+
     @property
     def url_host(self) -> str:
         return f"[{self.host}]" if isinstance(self.host, IPv6Address) else str(self.host)

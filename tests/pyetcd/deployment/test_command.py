@@ -190,7 +190,8 @@ def test_hosts_are_normalized(typed: str, advertised: str, listening: str) -> No
         ("add a=db b=db2", "add takes one NAME=HOST"),
         ("renew --backup-dir=/mnt", "only to a new cluster"),
         ("renew", "there is no cluster in this directory or ./cluster"),
-        ("remove node3", "expected add, client, renew or NAME=HOST, not 'remove'"),
+        ("remove", "remove takes one member name"),
+        ("delete node3", "renew, rotate or NAME=HOST, not 'delete'"),
     ],
 )
 def test_invalid_input_writes_nothing(refusal: Refusal, typed: str, error: str) -> None:
@@ -262,7 +263,8 @@ def test_renewal_replaces_exactly_the_issued_certificates_and_keys() -> None:
     before = contents()
     init("renew")
     changed = {path for path, content in contents().items() if before[path] != content}
-    assert changed == {path for path in before if path.suffix == ".pem" and "ca" not in path.name}
+    issued = {path for path in before if path.suffix == ".pem" and "ca" not in path.name}
+    assert changed == {*issued, ADMIN / "state.json"}
 
 
 def test_renewal_needs_only_the_administrators_folder_and_follows_its_list() -> None:

@@ -1,0 +1,157 @@
+"""Reads and writes the members' environment files, and finds the edits that people make in them."""
+
+import re
+from pathlib import Path
+from typing import Final, TypeAlias
+
+from pyetcd.config.command_line import unquoted
+from pyetcd.deployment import InitError
+from pyetcd.deployment.machines import (
+    CLIENT_PORT,
+    PEER_PORT,
+    Machine,
+    check_cluster,
+    parse_machines,
+)
+from pyetcd.parsers.backup_location import S3Url, parse_backup_location
+
+# The values are as written, including any quotes, because systemd interprets them.
+Variables: TypeAlias = dict[str, str]
+
+MEMBER_LIST: Final = "ETCD_INITIAL_CLUSTER"
+TOKEN: Final = "ETCD_INITIAL_CLUSTER_TOKEN"
+BACKUP_DIR: Final = "ETCD_BACKUP_DIR"
+
+_ASSIGNMENT: Final = re.compile(r"(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*=\s*(.*)")
+_MEMBER_LINE: Final = re.compile(rf"^[^\S\n]*(export\s+)?{MEMBER_LIST}\s*=.*$", re.MULTILINE)
+_PEER_URL: Final = re.compile(rf"(?<==)https://([^,]*):{PEER_PORT}\b")
+# What systemd and the shell both read literally, without quotes
+_PLAIN: Final = re.compile(r"[\w./:@+=-]+", re.ASCII)
+
+
+def own_variables(machine: Machine) -> Variables:
+    """Return the settings that follow from a member's name and address."""
+    return {
+        "ETCD_NAME": machine.name,
+        "ETCD_DATA_DIR": f"/var/lib/pyetcd/{machine.name}.etcd",
+        "ETCD_LISTEN_PEER_URLS": machine.listen_url(PEER_PORT),
+        "ETCD_INITIAL_ADVERTISE_PEER_URLS": machine.url(PEER_PORT),
+        "ETCD_LISTEN_CLIENT_URLS": machine.listen_url(CLIENT_PORT),
+        "ETCD_ADVERTISE_CLIENT_URLS": machine.url(CLIENT_PORT),
+    }
+
+
+def shared_variables(machines: list[Machine], token: str, backup_dir: str) -> Variables:
+    """Return the settings that all members of a new cluster have in common."""
+    return {
+        MEMBER_LIST: member_list(machines),
+        TOKEN: token,
+        "ETCD_INITIAL_CLUSTER_STATE": "auto",
+        "ETCD_PEER_CERT_FILE": "/etc/pyetcd/peer.pem",
+        "ETCD_PEER_KEY_FILE": "/etc/pyetcd/peer-key.pem",
+        "ETCD_PEER_TRUSTED_CA_FILE": "/etc/pyetcd/peer-ca.pem",
+        "ETCD_PEER_CLIENT_CERT_AUTH": "true",
+        "ETCD_CERT_FILE": "/etc/pyetcd/server.pem",
+        "ETCD_KEY_FILE": "/etc/pyetcd/server-key.pem",
+        "ETCD_TRUSTED_CA_FILE": "/etc/pyetcd/ca.pem",
+        "ETCD_CLIENT_CERT_AUTH": "true",
+        "ETCD_INITIAL_ROOT_PASSWORD_FILE": "/etc/pyetcd/root-password",
+        "ETCD_ENABLE_V2": "false",
+        BACKUP_DIR: backup_dir,
+        "ETCD_IF_BACKUPS_EXIST": "wait",
+    }
+
+
+def decode(content: bytes, source: str | Path) -> str:
+    """Return a file's text with Unix line endings. `source` names the file in an InitError."""
+    try:
+        text = content.decode("utf-8-sig")
+    except UnicodeError:
+        raise InitError(f"{source} is not valid UTF-8; save it in that encoding") from None
+    return re.sub(r"\r\n?", "\n", text).removesuffix("\n") + "\n"
+
+
+def parse(content: bytes, source: str | Path) -> Variables:
+    """Parse an environment file. Raises InitError for a line that systemd would silently skip."""
+    variables = {}
+    for number, line in enumerate(map(str.strip, decode(content, source).split("\n")), 1):
+        if not line or line.startswith(("#", ";")):
+            continue
+        match = _ASSIGNMENT.fullmatch(line)
+        if match is None or _is_continued(match[2]):
+            # The line is not quoted, because it may hold a secret.
+            raise InitError(f"{source}, line {number}: expected NAME=VALUE on one line")
+        variables[match[1]] = match[2]
+    return variables
+
+
+def render(variables: Variables) -> bytes:
+    return "".join(f"{name}={text}\n" for name, text in variables.items()).encode()
+
+
+def value(variables: Variables, name: str) -> str:
+    """Return a variable without its quotes, or "" if it is not set."""
+    return unquoted(variables.get(name, ""))
+
+
+def differences(old: Variables, new: Variables) -> list[str]:
+    """Return the names of the variables that were added, removed or changed."""
+    return [name for name in old | new if old.get(name, "") != new.get(name, "")]
+
+
+def edits(found: Variables, generated: Variables | None, wanted: Variables) -> Variables:
+    """Return what someone has changed in a file, and `wanted` lacks. A deletion has the value "".
+
+    `generated` is the file before the edits, or None if release 1.4 wrote it, which kept no copy.
+    """
+    if generated is None:
+        generated = {name: wanted.get(name, "") for name in shared_variables([], "", "")}
+        for machine in parse_member_list(found, "the settings of a member"):
+            if machine.name == value(wanted, "ETCD_NAME"):
+                generated |= own_variables(machine)
+    missing = differences(wanted, found)
+    return {
+        name: found.get(name, "")
+        for name in differences(generated, found)
+        if name in missing and name != MEMBER_LIST
+    }
+
+
+def member_list(machines: list[Machine]) -> str:
+    return ",".join(f"{machine.name}={machine.url(PEER_PORT)}" for machine in machines)
+
+
+def parse_member_list(variables: Variables, source: str | Path) -> list[Machine]:
+    """Return the machines that an environment file lists. Raises InitError."""
+    if MEMBER_LIST not in variables:
+        raise InitError(f"{source} has no line that starts with {MEMBER_LIST}=; restore it")
+    try:
+        machines = parse_machines([_PEER_URL.sub(r"\1", value(variables, MEMBER_LIST))])
+        check_cluster(machines)
+    except InitError as error:
+        raise InitError(f"{source}: {error}") from None
+    return machines
+
+
+def with_member_list(text: str, machines: list[Machine]) -> bytes:
+    """Replace the member list in an environment file, and keep everything else as it is."""
+    return _MEMBER_LINE.sub(f"{MEMBER_LIST}={member_list(machines)}", text).encode()
+
+
+def check_backups(text: str) -> str:
+    """Return the argument of --backup-dir in its standard form. Raises InitError."""
+    try:
+        location = parse_backup_location(text)
+    except ValueError as error:
+        raise InitError(f"--backup-dir: {error}") from None
+    if not (isinstance(location, S3Url) or text.startswith("/")) or not _PLAIN.fullmatch(text):
+        raise InitError(
+            f"invalid --backup-dir {text!r}: expected s3://bucket/prefix or an absolute path on"
+            " the members' machines, without spaces or special characters"
+        )
+    return str(location) if isinstance(location, S3Url) else location.as_posix()
+
+
+def _is_continued(text: str) -> bool:
+    """Return whether systemd would read the following line as part of this value."""
+    return text.endswith("\\") or (text.startswith(('"', "'")) and text[0] not in text[1:])

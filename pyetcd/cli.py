@@ -1,8 +1,8 @@
 """The `pyetcd` command: runs a member, a proxy or a discovery service until a signal stops it.
 
 `pyetcd run` runs another command against a test server; see `pyetcd/testing/command.py`. `pyetcd
-gateway` and `pyetcd grpc-proxy` are in `pyetcd/proxy/commands.py`, and `pyetcd init` is in
-`pyetcd/deployment`.
+gateway` and `pyetcd grpc-proxy` are in `pyetcd/proxy/commands.py`, and `pyetcd init` and `pyetcd
+apply` are in `pyetcd/deployment`.
 
 On SIGTERM or SIGINT, a member transfers its leadership, completes the requests in flight and closes
 its files. A second signal makes it exit immediately, without losing any acknowledged write.
@@ -98,6 +98,11 @@ def main() -> None:
         from pyetcd.deployment.command import main as init
 
         sys.exit(init(sys.argv[2:]))
+    if sys.argv[1:2] == ["apply"]:
+        from pyetcd.deployment.apply.command import main as apply
+
+        gc.enable()
+        sys.exit(apply(sys.argv[2:]))
     config = _read_flags(lambda: parse(sys.argv[1:], os.environ))
     try:
         outputs = open_outputs(

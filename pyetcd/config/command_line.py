@@ -69,6 +69,9 @@ usage: pyetcd [flags]
        pyetcd init --help
        prepare certificates, settings and install scripts for a new cluster
 
+       pyetcd apply --help
+       install, change, upgrade or restore that cluster over SSH
+
        pyetcd gateway --help
        forward client connections to the members
 

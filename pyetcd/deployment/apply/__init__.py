@@ -1,0 +1,16 @@
+"""`pyetcd apply`: makes the machines match the administrator's folder, over SSH.
+
+A run surveys the machines and the cluster, plans from what it finds, and carries out the plan. It
+remembers no progress, so after an interruption the next run simply plans what is still missing.
+
+command.py          the command line
+run.py              one run: locks the machines, surveys them, asks, and acts
+desired.py          what the folder wants on each machine, including the program
+remote.py           runs the steps on a machine, and parses its status
+steps.sh            those steps
+check_settings.py   validates settings, here and with the new program on each machine
+cluster.py          asks the members about the cluster, and changes its membership
+plan.py             decides what to do and in which order, without any I/O
+rollout.py          carries out a plan, and undoes a step that fails
+restore.py          replaces the cluster's data with a backup
+"""

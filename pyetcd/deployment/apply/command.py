@@ -1,0 +1,136 @@
+"""The command line of `pyetcd apply`."""
+
+import argparse
+import os
+import sys
+import time
+from collections.abc import Sequence
+from functools import partial
+from typing import Final
+
+from pyetcd.deployment import InitError
+from pyetcd.deployment.apply.desired import choose_program
+from pyetcd.deployment.apply.restore import Backup
+from pyetcd.deployment.apply.rollout import Options
+from pyetcd.deployment.apply.run import Run
+from pyetcd.deployment.command import Parser, run_command
+from pyetcd.deployment.draft import locked
+from pyetcd.deployment.folders import DEFAULT_DIR, ClusterFolder, find_cluster
+from pyetcd.parsers.moment import parse_moment
+from pyetcd.parsers.units import SECOND, parse_time
+
+USAGE: Final = f"""\
+usage: pyetcd apply [--source PATH]
+       make the machines match the folder that pyetcd init wrote
+
+       pyetcd apply --finish-rotation
+       drop the old CAs, once all clients have their folders from pyetcd init rotate
+
+       pyetcd apply --restore [LOCATION...] [--at TIME] [--from FILE]
+       replace the cluster's data with the members' backups, or those in LOCATION
+
+       pyetcd apply --uninstall
+       remove the service, the program and the keys, but not the data or backups
+
+Each command shows its plan, and asks before it changes anything. It logs in to
+the machines with your own ssh, as root or as a user who needs no password for
+sudo. You can interrupt it at any time, and run it again.
+
+  --source PATH     the program to install from now on: a clone of pyetcd, its
+                    source archive, its wheel or a directory of wheels
+  --dir DIRECTORY   the directory that pyetcd init wrote (default: {DEFAULT_DIR})
+  --dry-run         only show the plan
+  --yes             do not ask
+  --timeout TIME    how long a member may take to come back (default: 5m)
+  --allow-downtime  also restart a member that the quorum needs
+  --take-over       use this folder although another copy of it is newer
+  --at TIME         restore the state at this time, such as 14:30 or "10m ago"
+  --from FILE       the full backup to start from, if the restore asks for one
+
+Example: pyetcd apply --source ."""
+
+
+def main(arguments: Sequence[str]) -> int:
+    """Run `pyetcd apply`, and return the exit status."""
+    return run_command(_run, arguments, USAGE)
+
+
+def _run(arguments: Sequence[str]) -> None:
+    flags = _parse(arguments)
+    backup = None if flags.restore is None else _backup(flags)
+    options = Options(flags.timeout, flags.allow_downtime)
+    path = find_cluster(flags.dir)
+    with locked(path):
+        folder = ClusterFolder(path)
+        if flags.source is not None:
+            choose_program(folder, flags.source)
+        say, confirm = partial(print, flush=True), partial(_confirm, flags)
+        with Run(folder, options, say, confirm, takes_over=flags.take_over) as run:
+            if backup is not None:
+                run.restore(backup)
+            elif flags.uninstall:
+                run.uninstall()
+            elif flags.finish_rotation:
+                run.finish_rotation()
+            else:
+                run.apply()
+
+
+def _parse(arguments: Sequence[str]) -> argparse.Namespace:
+    parser = Parser("apply")
+    parser.add_path("--source")
+    parser.add_argument("--timeout", type=_seconds, default=Options().timeout_seconds)
+    parser.add_argument("--yes", "-y", action="store_true")
+    for switch in ("--dry-run", "--allow-downtime", "--take-over"):
+        parser.add_argument(switch, action="store_true")
+    modes = parser.add_mutually_exclusive_group()
+    modes.add_argument("--finish-rotation", action="store_true")
+    modes.add_argument("--uninstall", action="store_true")
+    modes.add_argument("--restore", nargs="*")
+    parser.add_argument("--at")
+    parser.add_argument("--from", dest="start")
+    flags = parser.parse_args(arguments)
+    if flags.restore is None and (flags.at, flags.start) != (None, None):
+        parser.error("--at and --from require --restore")
+    return flags
+
+
+def _seconds(text: str) -> int:
+    try:
+        if (seconds := parse_time(text, SECOND)) <= 0:
+            raise ValueError("expected a duration such as 10m")
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(f"invalid time {text!r}: {error}") from None
+    return seconds
+
+
+def _backup(flags: argparse.Namespace) -> Backup:
+    locations = [os.path.expanduser(location) for location in flags.restore]
+    for location in locations:
+        if not location.startswith("s3://") and not os.path.exists(location):
+            raise InitError(f"cannot restore {location!r}: no such file or directory")
+    passed = [f"--from={flags.start}"] if flags.start else []
+    description = ", ".join(locations) or "their backups"
+    if flags.at is not None:
+        try:
+            moment = parse_moment(flags.at)
+        except ValueError as error:
+            raise InitError(f"--at: {error}") from None
+        # The machines may be in another time zone, and restore some minutes from now.
+        passed.append(f"--at=@{moment}")
+        description += f" as of {time.strftime('%Y-%m-%d %H:%M:%S %Z', time.localtime(moment))}"
+    return Backup(locations, passed, description)
+
+
+def _confirm(flags: argparse.Namespace, is_question: bool) -> bool:
+    """Return whether to go on. Without a question, only the folder may change."""
+    if flags.dry_run:
+        return False
+    if flags.yes or not is_question:
+        return True
+    if not sys.stdin.isatty():
+        raise InitError("there is no terminal on which to ask; pass --yes to apply this plan")
+    print("Apply this plan? [y/N] ", end="", flush=True)
+    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+        raise InitError("cancelled")
+    return True

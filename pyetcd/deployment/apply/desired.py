@@ -1,0 +1,160 @@
+"""What the administrator's folder wants on each machine: files, settings and the program."""
+
+import subprocess
+import tarfile
+import zipfile
+from importlib.resources import files
+from io import BytesIO
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from pyetcd.deployment import InitError, settings
+from pyetcd.deployment.apply.check_settings import find_problem
+from pyetcd.deployment.draft import digest
+from pyetcd.deployment.folders import (
+    GENERATED_SETTINGS,
+    IDENTITY,
+    OVERRIDES,
+    SCRIPT,
+    SETTINGS,
+    SHARED_SETTINGS,
+    UNIT,
+    ClusterFolder,
+)
+from pyetcd.deployment.machines import Machine
+from pyetcd.deployment.settings import Variables
+
+# The folder, in the administrator's, that holds a source archive or wheels
+PROGRAM: Final = "program"
+UNIT_PATH: Final = f"/etc/systemd/system/{UNIT}"
+# Where install.sh puts the files that need no restart, by their names in a member's folder
+CREDENTIALS: Final = {
+    "ca.pem": ("/etc/pyetcd/ca.pem", "/etc/pyetcd/client/ca.pem"),
+    **{
+        name: (f"/etc/pyetcd/{name}",)
+        for name in (
+            *("peer-ca.pem", "server.pem", "server-key.pem", "peer.pem", "peer-key.pem"),
+            *("root-password", IDENTITY),
+        )
+    },
+    **{
+        name: (f"/etc/pyetcd/client/{name}",)
+        for name in ("client.pem", "client-key.pem", "pyetcdctl.endpoints")
+    },
+}
+_MEMBER_FILES: Final = (*CREDENTIALS, SETTINGS, GENERATED_SETTINGS, UNIT, SCRIPT)
+_OWN_WHEEL: Final = "pyetcd_server-*.whl"
+_SOURCES: Final = "a clone of pyetcd, its source archive, its wheel or a directory of wheels"
+
+
+class Desired(NamedTuple):
+    machine: Machine
+    # The files of the member's folder, and those of the program, by name
+    files: dict[str, bytes]
+    program: dict[str, bytes]
+    variables: Variables
+    # The name that install.sh gives the program's environment, or "" if the folder has no program
+    release: str
+
+    def value(self, name: str) -> str:
+        return settings.value(self.variables, name)
+
+    @property
+    def client_url(self) -> str:
+        return self.value("ETCD_ADVERTISE_CLIENT_URLS").split(",")[0]
+
+    @property
+    def environment(self) -> dict[str, str]:
+        return {name: self.value(name) for name in self.variables}
+
+
+def read_desired(folder: ClusterFolder) -> list[Desired]:
+    """Bring the members' folders up to date, and return their contents. Raises InitError."""
+    folder.generate(folder.path / machine.name for machine in folder.machines)
+    draft, store = folder.draft, folder.admin / PROGRAM
+    program = {path.name: draft.require(path) for path in draft.files_in(store)}
+    if program:
+        _check_program(program, store)
+    # install.sh derives the same name.
+    release = digest(b"".join(program[name] for name in sorted(program)))[:12] if program else ""
+    result = []
+    for machine in folder.machines:
+        own, variables = folder.path / machine.name, folder.variables(machine)
+        if draft.is_edited(own / SCRIPT):
+            raise InitError(f"{own / SCRIPT} has been edited; delete it, or run it by hand")
+        for path in draft.files_in(own):
+            if path.name not in _MEMBER_FILES:
+                folder.notes[f"{path} is not installed, because pyetcd init did not write it."] = (
+                    None
+                )
+        contents = {name: draft.require(own / name) for name in _MEMBER_FILES}
+        has_s3 = release and settings.value(variables, settings.BACKUP_DIR).startswith("s3://")
+        desired = Desired(machine, contents, program, variables, release + "-s3" * bool(has_s3))
+        if problem := find_problem(desired.environment):
+            raise InitError(
+                f"invalid settings for {machine.name}: {problem}\nThey come from"
+                f" {folder.admin / SHARED_SETTINGS}, {folder.admin / OVERRIDES / machine.name}.env"
+                " and any edits of /etc/pyetcd.env on that machine."
+            )
+        result.append(desired)
+    return result
+
+
+def script_for(folder: ClusterFolder, machine: Machine) -> dict[str, bytes]:
+    """Return the files with which install.sh uninstalls a current or former member."""
+    script = files("pyetcd.deployment").joinpath(SCRIPT).read_bytes()
+    return {SCRIPT: script, IDENTITY: folder.identity(machine)}
+
+
+def choose_program(folder: ClusterFolder, source: Path) -> None:
+    """Make `source` the program in the administrator's folder. Raises InitError or OSError."""
+    if wheels := sorted(source.glob("*.whl")):
+        program = {path.name: path.read_bytes() for path in wheels}
+    elif source.is_dir():
+        program = {"pyetcd.tar.gz": _archive(source, folder)}
+    else:
+        program = {source.name: source.read_bytes()}
+    _check_program(program, source)
+    store = folder.admin / PROGRAM
+    for name, content in program.items():
+        folder.draft.write(store / name, content)
+    for path in folder.draft.files_in(store):
+        if path.name not in program:
+            folder.draft.write(path, None)
+
+
+def _archive(clone: Path, folder: ClusterFolder) -> bytes:
+    def git(*arguments: str) -> bytes:
+        done = subprocess.run(["git", "-C", clone, *arguments], capture_output=True)
+        if done.returncode:
+            reason = done.stderr.decode(errors="replace").strip()
+            raise InitError(f"cannot pack {clone} ({reason}); --source takes {_SOURCES}")
+        return done.stdout
+
+    if git("status", "--porcelain", "--untracked-files=no"):
+        folder.notes[f"The uncommitted changes in {clone} are not installed."] = None
+    return git("archive", "--format=tar.gz", "HEAD")
+
+
+def _check_program(program: dict[str, bytes], source: Path) -> None:
+    own_wheels = [name for name in program if Path(name).match(_OWN_WHEEL)]
+    if len(own_wheels) > 1:
+        raise InitError(f"{source} has several wheels of pyetcd; pass --source with only one")
+    if own_wheels:
+        is_valid = all(zipfile.is_zipfile(BytesIO(content)) for content in program.values())
+    else:
+        is_valid = len(program) == 1 and _is_source_archive(*next(iter(program.items())))
+    if not is_valid:
+        raise InitError(f"{source} does not hold pyetcd; pass --source with {_SOURCES}")
+
+
+def _is_source_archive(name: str, content: bytes) -> bool:
+    try:
+        if name.endswith(".zip"):
+            paths = zipfile.ZipFile(BytesIO(content)).namelist()
+        else:
+            with tarfile.open(fileobj=BytesIO(content)) as archive:
+                paths = archive.getnames()
+    except (tarfile.TarError, zipfile.BadZipFile, EOFError, OSError):
+        return False
+    return any(Path(path).match("pyetcd/version.py") for path in paths)

@@ -1,0 +1,120 @@
+"""Replaces the data of all members with a backup. Their earlier data is set aside, not deleted."""
+
+import tarfile
+from contextlib import suppress
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import IO, NamedTuple
+
+from pyetcd.deployment import InitError, settings
+from pyetcd.deployment.apply.desired import Desired
+from pyetcd.deployment.apply.plan import Step
+from pyetcd.deployment.apply.remote import StepFailed, pack
+from pyetcd.deployment.apply.rollout import Rollout
+from pyetcd.deployment.folders import ClusterFolder
+
+
+class Backup(NamedTuple):
+    """What to restore."""
+
+    # S3 URLs, and files or directories on this machine; by default, the members' own locations
+    locations: list[str]
+    # Flags for `pyetcdctl snapshot restore`
+    flags: list[str]
+    description: str
+
+
+def restore(rollout: Rollout, folder: ClusterFolder, steps: list[Step], backup: Backup) -> None:
+    """Stop all members, restore the backup, and start them. Raises InitError."""
+    survey, say = rollout.survey, rollout.say
+    rollout.prepare(steps)
+    # The members stop first, so that the backups include their last writes.
+    for machine in survey.installed:
+        say(f"Stopping {machine.name}")
+        rollout.remotes[machine].run("stop")
+    with TemporaryFile() as data_directories:
+        try:
+            _create_data_directories(rollout, backup, data_directories)
+        except (StepFailed, OSError) as error:
+            for machine, installed in survey.installed.items():
+                if installed.service.is_enabled and not folder.state.is_restoring:
+                    with suppress(StepFailed):
+                        rollout.remotes[machine].run("start")
+            raise InitError(f"cannot restore: {error}; this run has not changed any data") from None
+        # Members with the old and the new data must never start together.
+        folder.state.is_restoring = True
+        folder.save()
+        for desired in survey.desired:
+            machine = desired.machine
+            say(f"Giving {machine.name} the restored data")
+            rollout.install(machine, "stop")
+            directories = map(desired.value, ("ETCD_DATA_DIR", "ETCD_WAL_DIR"))
+            rollout.remotes[machine].run(
+                "place", machine.name, *directories, upload=data_directories
+            )
+    for machine in survey.former:
+        if machine in survey.installed:
+            rollout.uninstall(machine)
+    folder.state.is_restoring = False
+    folder.save()
+    machines = [desired.machine for desired in survey.desired]
+    for machine in machines:
+        rollout.remotes[machine].run("start")
+    rollout.await_cluster(machines, machines)
+
+
+def _create_data_directories(rollout: Rollout, backup: Backup, output: IO[bytes]) -> None:
+    """Restore on the first machine, which has the members' release and their access to S3."""
+    first = rollout.survey.desired[0]
+    with TemporaryFile() as backups:
+        urls = _gather(rollout, backup, backups)
+        rollout.say(f"Restoring on {first.machine.name}")
+        rollout.remotes[first.machine].run(
+            "restore",
+            *(f"{name}={text}" for name, text in first.environment.items() if _is_for_s3(name)),
+            "--",
+            *_cluster_flags(first),
+            *backup.flags,
+            *urls,
+            upload=backups,
+            download=output,
+        )
+
+
+def _gather(rollout: Rollout, backup: Backup, archive: IO[bytes]) -> list[str]:
+    """Append all directories and files with backups to `archive`, and return the S3 URLs."""
+    pack({}, archive)
+    urls = {location for location in backup.locations if location.startswith("s3://")}
+    for number, location in enumerate(backup.locations, 1):
+        if location not in urls:
+            with tarfile.open(fileobj=archive, mode="w|", dereference=True) as part:
+                part.add(location, f"backups/{number}-{Path(location).resolve().name}")
+    if not backup.locations:
+        own = {
+            each.machine.name: each.value(settings.BACKUP_DIR) for each in rollout.survey.desired
+        }
+        shared = rollout.survey.desired[0].value(settings.BACKUP_DIR)
+        # A former machine may have the only backups, for example before a move to new machines.
+        for machine in rollout.survey.installed:
+            location = own.get(machine.name, shared)
+            if location.startswith("s3://"):
+                urls.add(location)
+            elif location:
+                rollout.say(f"Fetching the backups in {location} from {machine.host}")
+                archive.flush()
+                name = f"{machine.name}-{str(machine.host).replace(':', '.')}"
+                rollout.remotes[machine].run("send_backups", location, name, download=archive)
+    return sorted(urls)
+
+
+def _cluster_flags(desired: Desired) -> list[str]:
+    flags = [f"--initial-cluster={desired.value(settings.MEMBER_LIST)}"]
+    if token := desired.value(settings.TOKEN):
+        flags.append(f"--initial-cluster-token={token}")
+    # For a single member, --data-dir is its own directory instead of the parent.
+    is_alone = "," not in desired.value(settings.MEMBER_LIST)
+    return [*flags, f"--data-dir=restored/{f'{desired.machine.name}.etcd' if is_alone else ''}"]
+
+
+def _is_for_s3(variable: str) -> bool:
+    return variable.startswith("AWS_") or variable.lower().endswith("_proxy")

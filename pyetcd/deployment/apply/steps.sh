@@ -1,0 +1,218 @@
+# The steps that `pyetcd apply` runs on a machine, as root. The arguments are the ID of the run, the
+# name of a function below, and its own arguments. Files arrive as a tar archive on standard input.
+#
+# A step can be interrupted anywhere. From the first change until `confirm`, previous.tar holds what
+# last worked, and its presence tells the next run that a change is unfinished.
+set -eu
+umask 077
+PATH=$PATH:/usr/sbin:/sbin
+cd /
+run=$1 step=$2
+shift 2
+program=/opt/pyetcd
+releases=/opt/pyetcd-releases
+settings=/etc/pyetcd.env
+unit=/etc/systemd/system/pyetcd.service
+previous=/etc/pyetcd/previous.tar
+# Holds the ID of the run that has locked this machine
+lock=/run/pyetcd-apply.lock
+# Where files arrive. It is deleted before and after each step, because they include keys.
+work=/var/lib/pyetcd-apply
+
+fail() { echo "$*" >&2; exit 1; }
+
+# report NAME: prints standard input as a line that no login script's output can be mistaken for.
+report() { echo "pyetcd-report $1 $(base64 | tr -d '\n')"; }
+
+report_file() { [ ! -e "$2" ] || report "$1" < "$2"; }
+
+property() { systemctl show --property="$1" --value pyetcd; }
+
+unpack() {
+    mkdir $work
+    tar -x --ignore-zeros --no-same-owner --touch -C $work
+}
+
+# Locks this machine until the connection closes, or stays silent for two minutes.
+hold() {
+    if [ "$(cat $lock 2>/dev/null)" = "$run" ]; then
+        echo same | report lock
+        exit
+    fi
+    exec 8>>$lock
+    flock -w 3 8 || { echo busy | report lock; exit; }
+    echo "$run" > $lock
+    echo held | report lock
+    while [ "$(timeout 120 head -n 1 8>&-)" ]; do :; done
+    : > $lock
+}
+
+# status DATA_DIR
+status() {
+    for file in member last-run outdated-process generated.env installed.sha256 \
+        ca.pem peer-ca.pem server.pem peer.pem; do
+        report_file $file /etc/pyetcd/$file
+    done
+    report_file pyetcd.env $settings
+    sha256sum $settings $unit /etc/pyetcd/* /etc/pyetcd/client/* 2>/dev/null | report digests
+    report_file release $program/release
+    $program/bin/pyetcd --version 2>/dev/null | report version
+    [ ! -e "$1/member" ] || echo | report data
+    service
+}
+
+service() {
+    systemctl show --property=ActiveState,UnitFileState,InvocationID,MainPID,NRestarts pyetcd |
+        report service
+}
+
+journal() { journalctl --unit=pyetcd --lines=15 --no-pager --quiet --output=cat | report journal; }
+
+# claim DIGEST EDITED: records this run. The folder now has any edits in the settings with this
+# digest, so they may be replaced. Nobody knows whether the member has been restarted since the edits.
+claim() {
+    (umask 022; mkdir -p /etc/pyetcd)
+    echo "$run" > /etc/pyetcd/last-run.new
+    sync /etc/pyetcd/last-run.new
+    mv /etc/pyetcd/last-run.new /etc/pyetcd/last-run
+    [ -e $settings ] || return 0
+    [ "$(sha256sum < $settings)" = "$1  -" ] || fail "$settings has just been edited; try again"
+    [ "$2" = no ] || property InvocationID > /etc/pyetcd/outdated-process
+    cp $settings /etc/pyetcd/generated.env
+}
+
+# prepare [SOURCE]: builds the program, and lets it check the settings. Neither affects the member.
+prepare() {
+    unpack
+    (cd $work; sh member/install.sh --prepare "$@")
+    $releases/prepared/bin/python $work/check_settings.py < $work/settings.json
+}
+
+# activate ACTION: installs the prepared program and the folder. ACTION is restart, stop or none.
+activate() {
+    unpack
+    if [ ! -e $previous ]; then
+        { readlink $program || echo $releases/original; } > /etc/pyetcd/previous-program
+        for path in $settings $unit $unit.d/backups.conf /etc/pyetcd/*; do
+            case $path in */last-run* | */previous*) ;; *) [ ! -e "$path" ] || echo "${path#/}" ;; esac
+        done | tar -c -f $previous.new -C / -T -
+        sync $previous.new /etc/pyetcd/previous-program
+        mv $previous.new $previous
+    fi
+    # A lost connection must not leave the member stopped, so nothing is written to it until the end.
+    trap '' HUP PIPE
+    [ "$1" = none ] || [ ! -e $unit ] || systemctl stop pyetcd
+    sh $work/member/install.sh --no-start $releases/prepared > $work/output 2>&1 ||
+        fail "$(tail -n 5 $work/output)"
+    [ "$1" != restart ] || start
+}
+
+start() {
+    systemctl enable --quiet pyetcd
+    systemctl start --no-block pyetcd
+}
+
+# Stops the member, also beyond a reboot.
+stop() { [ ! -e $unit ] || systemctl disable --quiet --now pyetcd; }
+
+# Accepts the change. Of the programs, only this one and the one before it stay.
+confirm() {
+    [ -e $previous ] || return 0
+    current=$(realpath $program) before=$(cat /etc/pyetcd/previous-program)
+    rm $previous
+    [ -L $program ] && [ "$current" != "$(realpath -m "$before")" ] || return 0
+    for release in $releases/*; do
+        case $(realpath -m "$release") in "$current" | "$(realpath -m "$before")") ;; *) rm -rf "$release" ;; esac
+    done
+}
+
+# revert ACTION: restores the previous program and settings. ACTION is restart or none.
+revert() {
+    [ -e $previous ] || return 0
+    trap '' HUP PIPE
+    if ! tar -t -f $previous | grep -qx "${unit#/}"; then
+        stop # This machine had no member.
+        return
+    fi
+    [ "$1" = none ] || systemctl stop pyetcd
+    tar -x -p -f $previous -C /
+    before=$(cat /etc/pyetcd/previous-program)
+    if [ -d "$before" ] && { [ -L $program ] || [ ! -e $program ]; }; then
+        ln -sfn "$before" $program.new
+        mv -T $program.new $program
+    fi
+    sync -f $settings
+    systemctl daemon-reload
+    [ "$1" = none ] || start
+    rm $previous
+}
+
+uninstall() {
+    unpack
+    sh $work/member/install.sh --uninstall
+}
+
+# ------------------------------------------------------------------------------------- restoring
+
+# send_backups DIRECTORY NAME: prints an archive in which the directory is backups/NAME.
+send_backups() {
+    [ ! -d "$1" ] || tar -c --exclude=./lost+found --transform "s,^\.,backups/$2,S" -C "$1" .
+}
+
+# restore VARIABLE=VALUE... -- ARGUMENT...: prints an archive of new data directories for all members.
+restore() {
+    while [ "$1" != -- ]; do export "$1"; shift; done
+    shift
+    unpack
+    cd $work
+    [ ! -d backups ] || set -- "$@" backups/*
+    HOME=/var/lib/pyetcd $releases/prepared/bin/pyetcdctl snapshot restore "$@" > output ||
+        fail "$(cat output)"
+    sed -n 's/; start the member.*//p' output >&2
+    tar -c -C restored .
+}
+
+# set_aside DATA_DIR WAL_DIR: moves a member's data to a place where it is never used or deleted.
+set_aside() {
+    stop
+    number=$(date +%s)
+    while [ -e "$1/set-aside/$number" ]; do number=$((number + 1)); done
+    for path in "$1/member" ${2:+"$2"/*}; do
+        case $path in */set-aside | */lost+found) continue ;; esac
+        [ -e "$path" ] || continue
+        place=$(dirname "$path")/set-aside
+        install -d -o pyetcd -g pyetcd -m 700 "$place" "$place/$number"
+        mv "$path" "$place/$number"
+    done
+    [ ! -e "$1/set-aside/$number" ] || echo "moved the earlier data to $1/set-aside/$number"
+}
+
+# place NAME DATA_DIR WAL_DIR: gives a member its restored data.
+place() {
+    unpack
+    set_aside "$2" "$3"
+    for path in /var/lib/pyetcd "$2" ${3:+"$3"}; do
+        [ -d "$path" ] || install -d -o pyetcd -g pyetcd -m 700 "$path"
+    done
+    chown -R pyetcd:pyetcd $work/"$1".etcd
+    if [ "$3" ]; then
+        mv $work/"$1".etcd/member/wal/* "$3"
+        rmdir $work/"$1".etcd/member/wal
+    fi
+    mv $work/"$1".etcd/member "$2"
+    sync -f "$2" ${3:+"$3"}
+}
+
+# ------------------------------------------------------------------------------------------ main
+
+if [ "$step" != hold ]; then
+    command -v systemctl >/dev/null || fail "this machine has no systemd"
+    exec 9>>/run/pyetcd-step.lock
+    flock -n 9 || { echo "waiting for a step of an interrupted run to finish" >&2; flock 9; }
+    [ "$(cat $lock 2>/dev/null)" = "$run" ] ||
+        fail "the connection that locked this machine was lost, or the machine has rebooted"
+    rm -rf $work
+    trap 'cd /; rm -rf $work' EXIT
+    trap 'exit 1' HUP INT PIPE TERM
+fi
+$step "$@"

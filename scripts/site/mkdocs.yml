@@ -67,6 +67,7 @@ nav:
   - How-to guides:
       - install.md
       - deploy.md
+      - maintenance.md
       - operations.md
       - containers.md
       - tls.md

@@ -447,6 +447,11 @@ def test_systemd_restarts_the_member_until_its_address_exists() -> None:
     assert settings["StartLimitIntervalSec"] == ["0"]
 
 
+def test_systemd_does_not_restart_a_removed_member() -> None:
+    """It exits with 0 before `READY=1`, which is a failure for `Type=notify`."""
+    assert unit()["RestartPreventExitStatus"] == ["0"]
+
+
 def test_systemd_unit_starts_the_member_without_warnings(tmp_path: Path) -> None:
     script = next(block.text for block in blocks(CLUSTER) if block.language == "sh")
     subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True)

@@ -1,0 +1,58 @@
+"""The systemd unit, as systemd itself reads it."""
+
+import os
+import re
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+UNIT = Path(__file__).parents[2] / "deploy" / "pyetcd.service"
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(
+        shutil.which("systemd-analyze") is None,
+        reason="systemd-analyze is missing: install systemd",
+    ),
+]
+
+
+@pytest.fixture
+def unit(tmp_path: Path) -> Path:
+    """An enabled copy of the unit. It runs another program, because its own is not installed."""
+    path = tmp_path / UNIT.name
+    path.write_text(UNIT.read_text().replace("/opt/pyetcd/bin/pyetcd", shutil.which("true") or ""))
+    (tmp_path / "multi-user.target.wants").mkdir()
+    (tmp_path / "multi-user.target.wants" / UNIT.name).symlink_to(path)
+    return path
+
+
+def analyze(*arguments: str | Path, **variables: str) -> subprocess.CompletedProcess[str]:
+    command = ["systemd-analyze", *arguments]
+    return subprocess.run(command, env=os.environ | variables, capture_output=True, text=True)
+
+
+def test_unit_is_valid_and_sandboxed(unit: Path) -> None:
+    verified = analyze("verify", "--man=no", unit)
+    assert [line for line in verified.stderr.splitlines() if unit.name in line] == []
+    rated = analyze("security", "--offline=true", "--threshold=30", unit)
+    assert rated.returncode == 0, rated.stdout + rated.stderr
+
+
+def test_boot_does_not_wait_for_the_member_but_shutdown_does(unit: Path) -> None:
+    # At this log level, systemd prints the dependencies that it has derived.
+    variables = {"SYSTEMD_UNIT_PATH": f"{unit.parent}:", "SYSTEMD_LOG_LEVEL": "debug"}
+    dump = analyze("verify", "--man=no", "multi-user.target", unit.name, **variables).stdout
+    own = dump.partition(f"-> Unit {unit.name}:")[2]
+    dependencies = set(re.findall(r"^\s+(\w+): (\S+\.target) \(", own, re.MULTILINE))
+    assert dependencies >= {
+        ("WantedBy", "multi-user.target"),
+        ("After", "basic.target"),
+        ("Conflicts", "shutdown.target"),
+        ("Before", "shutdown.target"),
+    }
+    assert ("Before", "multi-user.target") not in dependencies
+    # That would create a cycle with every enabled service that starts after the member.
+    assert ("After", "multi-user.target") not in dependencies

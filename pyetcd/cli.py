@@ -41,6 +41,7 @@ from pyetcd.system.process import (
     open_standard_streams,
     raise_descriptor_limit,
 )
+from pyetcd.system.service_status import report_status
 from pyetcd.system.watchdog import send_signs_of_life
 from pyetcd.version import ETCD_VERSION, IS_COMPILED, VERSION
 from raft import CorruptRecord, RaftError
@@ -237,10 +238,12 @@ async def _start_member(config: Config, on_end: Callable[[], None]) -> Repairing
     )
     member = RepairingMember(config, die=die, on_removed=on_end, environment=environment)
     is_starting = True
+    reporting = asyncio.create_task(report_status(member.explain_wait))
     try:
         await member.start()
     finally:
         is_starting = False
+        reporting.cancel()
         if watched is not None:
             watched.cancel()
     return member
@@ -302,6 +305,7 @@ async def run(start_one: Callable[[Callable[[], None]], Awaitable[Running]]) -> 
     if isinstance(running, RepairingMember):
         duties = [
             _announce(running),
+            report_status(running.explain_wait),
             send_signs_of_life(os.environ, running.wait_for_disk),
             garbage.collect_while_writing(running.applied_index),
         ]

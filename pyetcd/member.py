@@ -26,6 +26,7 @@ from pyetcd.bootstrap import (
     needs_conversion,
 )
 from pyetcd.bootstrap.branch_start import BranchStart
+from pyetcd.bootstrap.without_data import Waiting
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import AUTO, Config
 from pyetcd.http.tls_port import PeerNetwork
@@ -121,6 +122,8 @@ class Environment(NamedTuple):
     machine_memory: Callable[[], int | None] = lambda: None
     # Returns the seconds by which work is divided into time slices.
     work_clock: Callable[[], float] = time.perf_counter
+    # Called at each stage of the start, with a function that says what the member is waiting for.
+    on_stage: Callable[[Callable[[], str]], None] = lambda explain: None
 
 
 PRODUCTION: Final = Environment()
@@ -272,6 +275,9 @@ class RunningMember:
             # Keep no old files, since they would only waste memory.
             storage.max_wals = storage.max_snapshots = 1
         else:
+            environment.on_stage(
+                lambda: f"waiting for another process to release {config.data_dir}"
+            )
             await _wait_for_last_write(storage)
             if needs_conversion(storage):
                 # Import lazily to keep startup fast.
@@ -286,8 +292,10 @@ class RunningMember:
             local = replace(config, listen_peer_urls=()) if environment.peer_network else config
             ports = BoundPorts.bind(local, sockets, opened)
             real_network = bootstrap.real_network(certificates.peers.client)
-            network = (environment.bootstrap_network or real_network)._replace(
-                open_ports=lambda waiting: WaitingPorts(
+
+            def open_ports(waiting: Waiting) -> WaitingPorts:
+                environment.on_stage(waiting.explain)
+                return WaitingPorts(
                     waiting,
                     config,
                     [*ports.clients, *ports.metrics],
@@ -295,6 +303,9 @@ class RunningMember:
                     certificates.peers,
                     environment.peer_network,
                 )
+
+            network = (environment.bootstrap_network or real_network)._replace(
+                open_ports=open_ports
             )
             hooks = bootstrap.Hooks(
                 environment.rng,
@@ -303,6 +314,7 @@ class RunningMember:
                 locking_commands(),
                 environment.wall_clock or time.time_ns,
             )
+            environment.on_stage(lambda: f"{config.name} is looking for its cluster; see its log")
             plan, disk, recovered = await bootstrap.open_log(
                 config, storage, files, network, opened, hooks
             )
@@ -330,6 +342,7 @@ class RunningMember:
                 is_new=plan.start is Start.NEW and recovered.snapshot is None,
             )
             del recovered  # Otherwise its entries would stay in memory throughout the replay.
+            environment.on_stage(member._explain_wait)
             await member._run(ports)
             opened.pop_all()  # From here on, `stop` closes everything.
             return member
@@ -365,11 +378,17 @@ class RunningMember:
         during a cluster's first start, when a supervisor that waited for this member to have a
         quorum would never start the remaining members.
         """
+        is_first_start = self._may_be_founder and not self.server.cluster.client_urls()
+        return is_first_start or not self._explain_wait()
+
+    def _explain_wait(self) -> str:
+        """Return why this member has not finished starting, or "" if it has."""
         server = self.server
-        if self._may_be_founder and not server.cluster.client_urls():
-            return True
-        is_promoted = server.config.initial_cluster_state == AUTO
-        return server.is_ready and not (is_promoted and server.is_learner)
+        if not server.is_ready:
+            return server.start_problem
+        if server.is_learner and server.config.initial_cluster_state == AUTO:
+            return f"member {server.member_id:x} is waiting for the leader to make it a voter"
+        return ""
 
     @property
     def is_superseded(self) -> bool:

@@ -37,7 +37,8 @@ class RepairingMember:
         self._config = config
         self._die = die
         self._on_removed = on_removed
-        self._environment = environment
+        self._environment = environment._replace(on_stage=self._on_stage)
+        self._explain_wait: Callable[[], str] = lambda: ""
         self._repairs = config.initial_cluster_state == AUTO and not config.is_in_memory
         self._is_outdated = asyncio.Event()
         self._supervisor: asyncio.Task[None] | None = None
@@ -51,6 +52,10 @@ class RepairingMember:
     def applied_index(self) -> int:
         """Return the index of the last applied entry, or 0 while the member is starting."""
         return 0 if self.member is None else self.member.server.raft_index
+
+    def explain_wait(self) -> str:
+        """Return what the member is waiting for while it starts, or "" once it has started."""
+        return self._explain_wait()
 
     async def wait_in_service(self) -> None:
         """Wait until the member is in service, as defined by `RunningMember.is_in_service`."""
@@ -123,6 +128,9 @@ class RepairingMember:
                 await self._start()
         except Exception as error:
             self._die(error)
+
+    def _on_stage(self, explain: Callable[[], str]) -> None:
+        self._explain_wait = explain
 
     def _on_failure(self, error: BaseException) -> None:
         """Handle a fatal error from any thread.

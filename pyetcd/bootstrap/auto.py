@@ -114,7 +114,7 @@ class AutoStart:
                 self._waiting.reason = found
                 log_at, level = now + PATIENCE_SECONDS, NOTICE
             elif now >= log_at:
-                log.log(level, "%s has no data and is waiting: %s", self._config.name, found)
+                log.log(level, "%s", self._waiting.explain())
                 log_at, level = now + REMIND_SECONDS, logging.WARNING
             pause = max(PAUSE_SECONDS, (now - self._began) / 20)
             await asyncio.sleep(min(pause, LAST_PAUSE_SECONDS))

@@ -70,7 +70,7 @@ async def _wait_while_backups_exist(
                 return
             if reason != waiting.reason:
                 waiting.reason = reason
-                log.warning("%s has no data and is waiting: %s", config.name, reason)
+                log.warning("%s", waiting.explain())
             await asyncio.sleep(BACKUP_SECONDS)
 
 

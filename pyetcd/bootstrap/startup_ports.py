@@ -142,8 +142,7 @@ class WaitingPorts:
         request.respond(503, self._members_head, self._waiting.page())
 
     def _answer_client(self, request: Request) -> None:
-        reason = self._waiting.reason
-        text = f"{self._waiting.member.name} has no data and is waiting: {reason}"
+        reason, text = self._waiting.reason, self._waiting.explain()
         # The body serves as both a /health response and a v3 API error.
         answer = {"health": "false", "reason": reason, "code": _UNAVAILABLE, "message": text}
         request.respond(503, JSON_HEAD, json.dumps(answer).encode())

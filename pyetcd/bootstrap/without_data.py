@@ -72,6 +72,10 @@ class Waiting:
         self.restores = False
         self.is_creating = False
 
+    def explain(self) -> str:
+        """Return a sentence that says why the member is waiting."""
+        return f"{self.member.name} has no data and is waiting: {self.reason}"
+
     def describe(self) -> WithoutData:
         """Return the description that other members receive from `/members`."""
         return WithoutData(

@@ -82,6 +82,11 @@ class Machine:
         """Whether the member is ready to serve clients and is not a learner."""
         return self.server is not None and self.server.is_ready and not self.server.is_learner
 
+    @property
+    def status(self) -> str:
+        """What the current process would show in `systemctl status`."""
+        return self._process.explain_wait() if self._process is not None else ""
+
     def start(self) -> None:
         """Start the supervisor, unless it is running."""
         if self._supervisor is None:

@@ -481,9 +481,11 @@ async def test_first_start_does_not_block_but_a_restart_waits_for_quorum(
         first.start()
         await asyncio.sleep(10)
         assert not first.has_notified
+        assert "waiting for a quorum and cannot reach" in first.status
         second.start()
         assert await site.wait(lambda: first.has_notified)
         assert first.is_voter
+        assert first.status == ""
 
 
 @virtual_time
@@ -493,7 +495,11 @@ async def test_replacement_is_in_service_only_once_it_is_a_voter(tmp_path: Path)
         lost = roles(site)[1]
         await lost.wipe()
         lost.start()
+        statuses = set()
         while not lost.is_voter:
             assert lost.member is None or not lost.member.is_in_service
+            statuses.add(lost.status)
             await asyncio.sleep(0.0005)
+        assert any("has no data and is waiting: the leader is" in status for status in statuses)
+        assert any(status.endswith("to make it a voter") for status in statuses)
         assert await site.wait(lambda: lost.has_notified, 1)

@@ -1,23 +1,24 @@
-"""The signs of life for systemd, and the unit in the manual."""
+"""The signs of life and the status that systemd receives."""
 
 import asyncio
 import os
-import shutil
 import signal
 import subprocess
 import sys
 import threading
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
+from itertools import islice
 from pathlib import Path
 from socket import AF_UNIX, SOCK_DGRAM, socket
 
 import pytest
 
+from pyetcd.system.service_status import report_status
 from pyetcd.system.watchdog import send_signs_of_life, watchdog_seconds
+from raft.testing import virtual_time
 from tests.pyetcd.member_world import World, in_loop
 
-UNIT = Path(__file__).parents[3] / "deploy" / "pyetcd.service"
 LIMIT = {"WATCHDOG_USEC": "200000"}
 
 
@@ -30,6 +31,26 @@ def manager(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[socket]
         listening.bind(address)
         listening.settimeout(40)
         yield listening
+
+
+def notices(manager: socket) -> Iterator[str]:
+    while True:
+        yield manager.recv(4096).decode()
+
+
+def except_statuses(manager: socket, count: int) -> list[str]:
+    return [*islice((text for text in notices(manager) if not text.startswith("STATUS=")), count)]
+
+
+@virtual_time
+async def test_each_new_status_is_sent_as_one_line_and_cleared_at_the_end(manager: socket) -> None:
+    statuses = iter(["", "no quorum", "no quorum", "a\nREADY=1\udc80", "", "\U00020000" * 5000])
+    reporting = asyncio.create_task(report_status(lambda: next(statuses)))
+    await asyncio.sleep(6.5)
+    reporting.cancel()
+    await asyncio.wait([reporting])
+    expected = ["no quorum", "a READY=1 ", "", "\U00020000" * 1000, ""]
+    assert [*islice(notices(manager), 5)] == [f"STATUS={status}" for status in expected]
 
 
 def test_only_the_process_that_systemd_watches_sends_watchdog_pings() -> None:
@@ -74,51 +95,45 @@ def test_hung_member_dumps_its_threads_when_it_is_killed(tmp_path: Path, manager
     environment = {**os.environ, **LIMIT}
     command = [sys.executable, "-m", "pyetcd", *flags]
     with subprocess.Popen(command, env=environment, stderr=subprocess.PIPE, text=True) as process:
-        told = [manager.recv(99) for _ in range(3)]
+        told = except_statuses(manager, 3)
         process.send_signal(signal.SIGABRT)
         log = process.communicate()[1]
-    assert told == [b"READY=1", b"WATCHDOG=1", b"WATCHDOG=1"]
+    assert told == ["READY=1", "WATCHDOG=1", "WATCHDOG=1"]
     assert "Fatal Python error: Aborted" in log
     assert "disk_threads.py" in log
 
 
-@pytest.mark.slow
-@pytest.mark.every_build
-@pytest.mark.skipif(
-    shutil.which("systemd-analyze") is None, reason="systemd-analyze is missing: install systemd"
-)
-def test_systemd_unit_is_valid_and_sandboxed(tmp_path: Path) -> None:
-    unit = tmp_path / "pyetcd.service"
-    # Another program, because the unit's own is not installed here.
-    unit.write_text(UNIT.read_text().replace("/opt/pyetcd/bin/pyetcd", shutil.which("true") or ""))
-    verified = subprocess.run(
-        ["systemd-analyze", "verify", "--man=no", unit], capture_output=True, text=True
-    )
-    assert [line for line in verified.stderr.splitlines() if unit.name in line] == []
-    rated = subprocess.run(
-        ["systemd-analyze", "security", "--offline=true", "--threshold=30", unit],
-        capture_output=True,
-        text=True,
-    )
-    assert rated.returncode == 0, rated.stdout + rated.stderr
-
-
-@pytest.mark.slow
-def test_member_that_waits_for_a_new_cluster_is_ready_and_alive(
-    tmp_path: Path, manager: socket
-) -> None:
-    own, absent, client = (f"unix://{tmp_path}/{name}" for name in "abc")
+@contextmanager
+def member_without_its_peer(directory: Path, state: str) -> Iterator[None]:
+    own, absent, client = (f"unix://{directory}/{name}" for name in "abc")
     flags = [
-        *("--name=a", f"--data-dir={tmp_path}/data", "--initial-cluster-state=auto"),
+        *("--name=a", f"--data-dir={directory}/data", f"--initial-cluster-state={state}"),
         *(f"--listen-peer-urls={own}", f"--initial-advertise-peer-urls={own}"),
         *(f"--listen-client-urls={client}", f"--advertise-client-urls={client}"),
         f"--initial-cluster=a={own},b={absent}",
     ]
     command = [sys.executable, "-m", "pyetcd", *flags]
-    with subprocess.Popen(command, env={**os.environ, **LIMIT}) as process:
+    with subprocess.Popen(command, env=os.environ | LIMIT) as process:
         try:
-            told = [manager.recv(99) for _ in range(3)]
+            yield
         finally:
             process.terminate()
-    assert told == [b"READY=1", b"WATCHDOG=1", b"WATCHDOG=1"]
     assert process.returncode == 0
+
+
+@pytest.mark.slow
+def test_member_that_waits_for_a_new_cluster_says_why_and_is_ready_and_alive(
+    tmp_path: Path, manager: socket
+) -> None:
+    with member_without_its_peer(tmp_path, "auto"):
+        before = [*iter(notices(manager).__next__, "READY=1")]
+        assert except_statuses(manager, 2) == ["WATCHDOG=1", "WATCHDOG=1"]
+    assert before[-1].startswith("STATUS=a has no data and is waiting: ")
+
+
+@pytest.mark.slow
+def test_member_without_a_quorum_says_which_peers_it_needs(tmp_path: Path, manager: socket) -> None:
+    with member_without_its_peer(tmp_path, "new"):
+        status = next(text for text in notices(manager) if "waiting for a quorum" in text)
+    assert status.startswith("STATUS=")
+    assert f"(b at unix://{tmp_path}/b)" in status

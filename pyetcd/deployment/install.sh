@@ -31,16 +31,29 @@ needs_restart=
 
 fail() { echo "install.sh: $*" >&2; exit 1; }
 
-# setting NAME FILE: prints the value of ETCD_NAME in an environment file.
-setting() { sed -n "s/^ETCD_$1=//p" "$2" | tail -n 1 | tr -d "\"'\r"; }
+# setting NAME FILE: prints the value of ETCD_NAME in an environment file, without any quotes.
+setting() {
+    sed -n "s/^ *ETCD_$1 *= *//p" "$2" | tail -n 1 | sed "s/[[:space:]]*\$//; s/^\([\"']\)\(.*\)\1\$/\2/"
+}
+
+is_recorded() { grep -qsxF "$(sha256sum < "$1") $2" $record; }
 
 # is_own FILE TARGET: whether replacing the target would destroy nobody else's file or edit.
 is_own() {
-    [ ! -e "$2" ] || cmp -s "$folder/$1" "$2" || grep -qsxF "$(sha256sum < "$2") $2" $record
+    [ ! -e "$2" ] || cmp -s "$folder/$1" "$2" || is_recorded "$2" "$2"
 }
 
 has_own_settings() {
-    [ ! -e $settings ] || cmp -s $settings $generated || cmp -s $settings "$folder/pyetcd.env"
+    [ ! -e $settings ] || cmp -s $settings "$folder/pyetcd.env" ||
+        cmp -s $settings $generated || cmp -s $settings $generated.new
+}
+
+# Prints the directories in which the member writes, apart from the one that systemd provides.
+directories() {
+    setting BACKUP_DIR "$effective" | sed -n '\,^/,p'
+    for variable in DATA_DIR WAL_DIR; do
+        setting $variable "$effective" | sed -n '\,^/var/lib/pyetcd/,d; \,^/,p'
+    done
 }
 
 # ---------------------------------------------------------------------------------------- checks
@@ -80,6 +93,16 @@ check_address() {
     esac
 }
 
+provide_user() {
+    id pyetcd >/dev/null 2>&1 ||
+        useradd --system --user-group --home-dir /var/lib/pyetcd --shell /usr/sbin/nologin pyetcd
+    directories | while read -r path; do
+        [ -e "$path" ] || install -d -o pyetcd -g pyetcd -m 700 "$path"
+        runuser -u pyetcd -- test -w "$path" ||
+            fail "the user pyetcd cannot write to $path; change the directory's owner"
+    done
+}
+
 # --------------------------------------------------------------------------------------- program
 
 works() { "$1/bin/pyetcd" --version >/dev/null 2>&1; }
@@ -88,7 +111,9 @@ works() { "$1/bin/pyetcd" --version >/dev/null 2>&1; }
 install_packages() {
     echo "installing $*"
     if command -v apt-get >/dev/null; then
-        apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -qq -y "$@" >/dev/null
+        # Ubuntu would otherwise restart the services that use an updated package, such as the member.
+        apt-get update -qq && DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1 \
+            apt-get install -qq -y -o DPkg::Lock::Timeout=300 "$@" >/dev/null
     else
         command -v dnf >/dev/null && dnf install -q -y "$@"
     fi
@@ -124,9 +149,9 @@ install_tools() {
         with_pip=$version-pip compiler="gcc $version-devel"
     fi
     missing=
-    [ "$pip_wheel" ] || "$python" -c 'import ensurepip' 2>/dev/null || missing=$with_pip
+    [ "$pip_wheel" ] || "$python" -I -c 'import ensurepip' 2>/dev/null || missing=$with_pip
     if [ $kind = sources ]; then
-        headers=$("$python" -c 'import sysconfig; print(sysconfig.get_path("include"))')
+        headers=$("$python" -I -c 'import sysconfig; print(sysconfig.get_path("include"))')
         echo '#include <Python.h>' | gcc -E -I "$headers" - >/dev/null 2>&1 || missing="$missing $compiler"
     fi
     [ -z "$missing" ] || install_packages $missing ||
@@ -138,11 +163,13 @@ pip_install() {
         --quiet --no-cache-dir --disable-pip-version-check "$@"
 }
 
+has_wheels() { ls "$source"/*.whl >/dev/null 2>&1; }
+
 # Creates the environment `release`. Only a complete one has the file `release`.
 build() {
     kind=sources pip_wheel=
     case $source in *.whl) kind=wheel ;; esac
-    if ls "$source"/*.whl >/dev/null 2>&1; then
+    if has_wheels; then
         kind=wheels
         # With pip's own wheel, the machine needs no package besides Python.
         pip_wheel=$(find "$source" -maxdepth 1 -name 'pip-*.whl' | head -n 1)
@@ -153,9 +180,10 @@ build() {
     # If memory runs out, the kernel should kill the build instead of a running member.
     echo 1000 2>/dev/null > /proc/self/oom_score_adj || true
     release=$(mktemp -d "$releases/$id.XXXX")
-    trap '[ -e "$release/release" ] || rm -rf "$release"' EXIT
+    trap '[ -s "$release/release" ] || rm -rf "$release"' EXIT
+    trap 'exit 1' HUP INT PIPE TERM
     chmod 755 "$release"
-    "$python" -m venv ${pip_wheel:+--without-pip} "$release"
+    "$python" -I -m venv ${pip_wheel:+--without-pip} "$release"
     if [ $kind = wheels ]; then
         pip_install --no-index --find-links "$source" "pyetcd-server$extras"
     else
@@ -168,23 +196,29 @@ build() {
     "$release/bin/pyetcd" --version >/dev/null || fail "the new program does not start"
     sync -f "$release"
     echo "$id" > "$release/release"
+    sync "$release/release"
 }
 
-# Prints what identifies `source`. In a clone, that excludes what a build leaves behind.
-source_bytes() {
-    [ -d "$source" ] || { cat "$source"; return; }
-    find "$source" -mindepth 1 \( -name '.*' -o -name build -o -name '*.egg-info' -o -name __pycache__ \) \
-        -prune -o -type f -print0 | LC_ALL=C sort -z | xargs -0r cat
+# Lists the files that identify `source`. In a clone, that excludes what a build leaves behind.
+source_files() {
+    if [ ! -d "$source" ]; then
+        printf '%s\0' "$source"
+    elif has_wheels; then
+        printf '%s\0' "$source"/*.whl
+    else
+        find "$source" -mindepth 1 -type f -print0 -o \
+            \( -name '.*' -o -name build -o -name '*.egg-info' -o -name __pycache__ \) -prune
+    fi
 }
 
 # Sets `release` to a working environment for `source`, which is built unless it exists.
 provide_program() {
     release=$source
     [ ! -x "$source/bin/pyetcd" ] || return 0
-    case $backups in s3://*) extras='[s3]' ;; *) extras= ;; esac
-    id=$(source_bytes | sha256sum | cut -c -12)${extras:+-s3}
+    case $(setting BACKUP_DIR "$effective") in s3://*) extras='[s3]' ;; *) extras= ;; esac
+    id=$(source_files | LC_ALL=C sort -z | xargs -0r cat | sha256sum | cut -c -12)${extras:+-s3}
     for release in "$releases/$id".*; do
-        [ ! -e "$release/release" ] || ! works "$release" || return 0
+        [ ! -s "$release/release" ] || ! works "$release" || return 0
     done
     build
 }
@@ -192,12 +226,12 @@ provide_program() {
 switch_program() {
     [ "$(realpath "$release")" != "$(realpath $program)" ] || return 0
     require_restart
+    ln -sfn "$(realpath "$release")" $program.new
     # Release 1.4 installed into the directory itself. That works through the link as well.
     if [ -d $program ] && [ ! -L $program ]; then
         rm -rf $releases/original
         mv $program $releases/original
     fi
-    ln -sfn "$(realpath "$release")" $program.new
     mv -T $program.new $program
     echo "installed $($program/bin/pyetcd --version | sed -n 's/^pyetcd Version:/pyetcd/p')"
     changed=yes
@@ -213,9 +247,9 @@ require_restart() {
 
 # replace FILE TARGET OWNER MODE: replaces the target atomically, since the member may be reading it.
 replace() {
+    is_recorded "$folder/$1" "$2" || (umask 077; echo "$(sha256sum < "$folder/$1") $2" >> $record)
     cmp -s "$folder/$1" "$2" && return
     install -o "$3" -m "$4" "$folder/$1" "$2.new"
-    (umask 077; echo "$(sha256sum < "$2.new") $2" >> $record)
     sync "$2.new" $record
     mv "$2.new" "$2"
     echo "installed $2"
@@ -228,14 +262,18 @@ install_settings() {
     if has_own_settings; then
         [ ! -e $settings ] || [ "$(without_list $settings)" = "$(without_list "$folder/pyetcd.env")" ] ||
             require_restart
+        # At every moment, one of the two copies shows that the settings have not been edited.
+        ! cmp -s $settings $generated.new || mv $generated.new $generated
+        install -m 600 "$folder/generated.env" $generated.new
+        sync $generated.new
         replace pyetcd.env $settings root 600
-        [ ! -e "$folder/generated.env" ] || replace generated.env $generated root 600 >/dev/null
+        mv $generated.new $generated
         return
     fi
     # A member that has lost its data looks for its cluster in this list, so it must be current.
     members=$(setting INITIAL_CLUSTER "$folder/pyetcd.env")
     if [ "$(setting INITIAL_CLUSTER $settings)" != "$members" ]; then
-        sed -i "s|^ETCD_INITIAL_CLUSTER=.*|ETCD_INITIAL_CLUSTER=$members|" $settings
+        sed -i "s|^ *ETCD_INITIAL_CLUSTER *=.*|ETCD_INITIAL_CLUSTER=$members|" $settings
         echo "updated the member list in $settings"
         changed=yes
     fi
@@ -250,10 +288,13 @@ install_unit() {
     else
         echo "kept $unit, which differs from $folder/pyetcd.service"
     fi
-    case $backups in /*)
-        mkdir -p $unit.d
-        printf '# Written by install.sh\n[Service]\nReadWritePaths=-%s\n' "$backups" > $unit.d/backups.conf
-    esac
+    mkdir -p $unit.d
+    {
+        printf '# Written by install.sh\n[Service]\n'
+        directories | sed 's/["\]/\\&/g; s/%/%%/g; s/.*/ReadWritePaths="-&"/'
+    } > $unit.d/backups.conf.new
+    sync $unit.d/backups.conf.new
+    mv $unit.d/backups.conf.new $unit.d/backups.conf
     systemctl daemon-reload
 }
 
@@ -282,8 +323,8 @@ uninstall() {
     for link in /usr/local/bin/pyetcdctl /usr/bin/pyetcdctl; do
         [ "$(readlink $link)" != $program/bin/pyetcdctl ] || rm $link
     done
-    rm -rf $program $releases
-    rm -f $unit $unit.d/backups.conf $settings $generated $record
+    rm -rf $program $program.new $releases
+    for path in $unit $unit.d/backups.conf $settings $generated $record; do rm -f $path $path.new; done
     rmdir $unit.d 2>/dev/null || true
     systemctl daemon-reload
     # Files that others have put there stay. `member` goes last, so that a second attempt works.
@@ -306,6 +347,7 @@ case ${1:-} in
 -h | --help) sed -n '2,/^set /s/^# \{0,1\}//p' "$0"; exit ;;
 -*) fail "unknown option $1; see sh $0 --help" ;;
 esac
+[ $# -le 1 ] || fail "unexpected argument $2; see sh $0 --help"
 [ "$(id -u)" = 0 ] || fail "run this script as root, for example with sudo"
 command -v systemctl >/dev/null || fail "this machine has no systemd"
 check_member
@@ -316,7 +358,6 @@ fi
 
 name=$(setting NAME "$folder/pyetcd.env")
 effective=$(has_own_settings && echo "$folder/pyetcd.env" || echo $settings)
-backups=$(setting BACKUP_DIR "$effective")
 check_files
 check_address
 if [ $# != 0 ]; then
@@ -331,13 +372,7 @@ else
     fail "pyetcd is not in $program yet; pass the path of its source archive"
 fi
 
-id pyetcd >/dev/null 2>&1 ||
-    useradd --system --user-group --home-dir /var/lib/pyetcd --shell /usr/sbin/nologin pyetcd
-case $backups in /*)
-    [ -e "$backups" ] || install -d -o pyetcd -g pyetcd -m 700 "$backups"
-    runuser -u pyetcd -- test -w "$backups" ||
-        fail "the user pyetcd cannot write backups to $backups; change the directory's owner"
-esac
+provide_user
 mkdir -p $releases
 provide_program
 if [ "$mode" = --prepare ]; then

@@ -97,7 +97,7 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
 
 def _seconds(text: str) -> int:
     try:
-        if (seconds := parse_time(text, SECOND)) <= 0:
+        if (seconds := parse_time(f"{text}s" if text.isdigit() else text, SECOND)) <= 0:
             raise ValueError("expected a duration such as 10m")
     except ValueError as error:
         raise argparse.ArgumentTypeError(f"invalid time {text!r}: {error}") from None

@@ -21,7 +21,7 @@ from pyetcd.deployment.machines import Machine
 # user's login shell, and appear neither in the process list nor in sudo's log.
 _START: Final = (
     """sh -c '[ "$(id -u)" = 0 ] || set -- sudo -n; exec "$@" sh -c "$0"'"""
-    """ 'read -r script; eval "$(echo "$script" | base64 -d)"'"""
+    """ 'read -r script && eval "$(echo "$script" | base64 -d)"'"""
 )
 _SSH: Final = ("ssh", "-T", "-o", "ConnectTimeout=30", "-o", "ServerAliveInterval=20")
 _HEARTBEAT_SECONDS: Final = 20
@@ -152,31 +152,42 @@ class Remote:
     ) -> dict[str, bytes]:
         """Run a step, show its output as it arrives, and return its reports by name.
 
-        `upload` is a tar archive, or the files for one. `download` receives the standard output.
+        `upload` is a tar archive, or the files for one. `download` receives the step's archive.
         """
-        with TemporaryFile() as payload:
+        with TemporaryFile() as payload, TemporaryFile() as errors:
             payload.write(self._script(step, *arguments))
             if isinstance(upload, Mapping):
                 pack(upload, payload)
             elif upload is not None:
                 upload.seek(0)
                 shutil.copyfileobj(upload, payload)
+            if upload is not None:
+                pack({"complete": b""}, payload)
             payload.seek(0)
-            process = subprocess.Popen(
+            with subprocess.Popen(
                 self._command(),
                 stdin=payload,
-                stdout=download or subprocess.PIPE,
-                stderr=subprocess.PIPE if download else subprocess.STDOUT,
-            )
-        reports = {}
-        with process:
-            for line in process.stdout or process.stderr or ():
-                if report := _REPORT.search(line):
-                    reports[report[1].decode()] = base64.b64decode(report[2])
-                elif text := _printable(line):
-                    self._say(f"  {self.machine.name}: {text}")
+                stdout=subprocess.PIPE,
+                stderr=errors if download else subprocess.STDOUT,
+            ) as process:
+                assert process.stdout is not None
+                reports = self._read(process.stdout, download)
+            errors.seek(0)
+            self._read(errors, None)
         if process.returncode:
             raise StepFailed(f"the step {step} failed on {self.machine.host}")
+        return reports
+
+    def _read(self, output: IO[bytes], download: IO[bytes] | None) -> dict[str, bytes]:
+        reports = {}
+        for line in output:
+            if report := _REPORT.search(line):
+                with suppress(ValueError):  # The connection was lost, so the step fails anyway.
+                    reports[report[1].decode()] = base64.b64decode(report[2])
+                if download is not None:
+                    shutil.copyfileobj(output, download)
+            elif text := _printable(line):
+                self._say(f"  {self.machine.name}: {text}")
         return reports
 
     def _command(self) -> list[str]:
@@ -213,7 +224,7 @@ def _parse_service(output: bytes) -> Service:
         is_active=fields.get("ActiveState") == "active",
         is_enabled=fields.get("UnitFileState") == "enabled",
         has_exited=fields.get("NRestarts", "0") != "0"
-        or fields.get("ActiveState") in ("failed", "inactive"),
+        or (fields.get("ActiveState") in ("failed", "inactive") and not fields.get("Job")),
         invocation=fields.get("InvocationID", ""),
     )
 

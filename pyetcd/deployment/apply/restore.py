@@ -101,7 +101,6 @@ def _gather(rollout: Rollout, backup: Backup, archive: IO[bytes]) -> list[str]:
                 urls.add(location)
             elif location:
                 rollout.say(f"Fetching the backups in {location} from {machine.host}")
-                archive.flush()
                 name = f"{machine.name}-{str(machine.host).replace(':', '.')}"
                 rollout.remotes[machine].run("send_backups", location, name, download=archive)
     return sorted(urls)

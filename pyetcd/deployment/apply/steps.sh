@@ -13,6 +13,7 @@ program=/opt/pyetcd
 releases=/opt/pyetcd-releases
 settings=/etc/pyetcd.env
 unit=/etc/systemd/system/pyetcd.service
+generated=/etc/pyetcd/generated.env
 previous=/etc/pyetcd/previous.tar
 # Holds the ID of the run that has locked this machine
 lock=/run/pyetcd-apply.lock
@@ -28,9 +29,23 @@ report_file() { [ ! -e "$2" ] || report "$1" < "$2"; }
 
 property() { systemctl show --property="$1" --value pyetcd; }
 
+# stage SOURCE TARGET: writes TARGET.new, which can then replace the target atomically.
+stage() {
+    cp -p --remove-destination "$1" "$2.new"
+    sync "$2.new"
+}
+
 unpack() {
     mkdir $work
     tar -x --ignore-zeros --no-same-owner --touch -C $work
+    # tar does not notice if its input is cut off between two files.
+    [ -e $work/complete ] || fail "the connection was lost during the upload"
+}
+
+# send TAR_ARGUMENT...: prints an archive, after a line that sets it off from a login script's output.
+send() {
+    echo | report archive
+    tar -c "$@"
 }
 
 # Locks this machine until the connection closes, or stays silent for two minutes.
@@ -62,7 +77,7 @@ status() {
 }
 
 service() {
-    systemctl show --property=ActiveState,UnitFileState,InvocationID,MainPID,NRestarts pyetcd |
+    systemctl show --property=ActiveState,UnitFileState,InvocationID,MainPID,NRestarts,Job pyetcd |
         report service
 }
 
@@ -78,7 +93,8 @@ claim() {
     [ -e $settings ] || return 0
     [ "$(sha256sum < $settings)" = "$1  -" ] || fail "$settings has just been edited; try again"
     [ "$2" = no ] || property InvocationID > /etc/pyetcd/outdated-process
-    cp $settings /etc/pyetcd/generated.env
+    stage $settings $generated
+    mv $generated.new $generated
 }
 
 # prepare [SOURCE]: builds the program, and lets it check the settings. Neither affects the member.
@@ -94,7 +110,10 @@ activate() {
     if [ ! -e $previous ]; then
         { readlink $program || echo $releases/original; } > /etc/pyetcd/previous-program
         for path in $settings $unit $unit.d/backups.conf /etc/pyetcd/*; do
-            case $path in */last-run* | */previous*) ;; *) [ ! -e "$path" ] || echo "${path#/}" ;; esac
+            case $path in
+            *.new | */previous* | */last-run | */outdated-process | */installed.sha256) ;;
+            *) [ ! -e "$path" ] || echo "${path#/}" ;;
+            esac
         done | tar -c -f $previous.new -C / -T -
         sync $previous.new /etc/pyetcd/previous-program
         mv $previous.new $previous
@@ -109,6 +128,8 @@ activate() {
 
 start() {
     systemctl enable --quiet pyetcd
+    # This also resets the count of restarts, which shows whether the member exits.
+    systemctl reset-failed pyetcd 2>/dev/null || true
     systemctl start --no-block pyetcd
 }
 
@@ -121,7 +142,7 @@ confirm() {
     current=$(realpath $program) before=$(cat /etc/pyetcd/previous-program)
     rm $previous
     [ -L $program ] && [ "$current" != "$(realpath -m "$before")" ] || return 0
-    for release in $releases/*; do
+    for release in "$releases"/*; do
         case $(realpath -m "$release") in "$current" | "$(realpath -m "$before")") ;; *) rm -rf "$release" ;; esac
     done
 }
@@ -134,8 +155,14 @@ revert() {
         stop # This machine had no member.
         return
     fi
+    mkdir $work
+    tar -x -p -f $previous -C $work
     [ "$1" = none ] || systemctl stop pyetcd
-    tar -x -p -f $previous -C /
+    (cd $work; find etc -type f) > $work/files
+    while read -r path; do stage "$work/$path" "/$path"; done < $work/files
+    # The settings precede their copy, as in install.sh.
+    [ ! -e $work$settings ] || mv $settings.new $settings
+    while read -r path; do [ ! -e "/$path.new" ] || mv "/$path.new" "/$path"; done < $work/files
     before=$(cat /etc/pyetcd/previous-program)
     if [ -d "$before" ] && { [ -L $program ] || [ ! -e $program ]; }; then
         ln -sfn "$before" $program.new
@@ -156,12 +183,12 @@ uninstall() {
 
 # send_backups DIRECTORY NAME: prints an archive in which the directory is backups/NAME.
 send_backups() {
-    [ ! -d "$1" ] || tar -c --exclude=./lost+found --transform "s,^\.,backups/$2,S" -C "$1" .
+    [ ! -d "$1" ] || send --exclude=./lost+found --transform "s,^\.,backups/$2,S" -C "$1" .
 }
 
 # restore VARIABLE=VALUE... -- ARGUMENT...: prints an archive of new data directories for all members.
 restore() {
-    while [ "$1" != -- ]; do export "$1"; shift; done
+    while [ "$1" != -- ]; do export "${1?}"; shift; done
     shift
     unpack
     cd $work
@@ -169,7 +196,7 @@ restore() {
     HOME=/var/lib/pyetcd $releases/prepared/bin/pyetcdctl snapshot restore "$@" > output ||
         fail "$(cat output)"
     sed -n 's/; start the member.*//p' output >&2
-    tar -c -C restored .
+    send -C restored .
 }
 
 # set_aside DATA_DIR WAL_DIR: moves a member's data to a place where it is never used or deleted.
@@ -177,11 +204,13 @@ set_aside() {
     stop
     number=$(date +%s)
     while [ -e "$1/set-aside/$number" ]; do number=$((number + 1)); done
-    for path in "$1/member" ${2:+"$2"/*}; do
+    # `member` goes last, because it tells the next run that there is data left to move.
+    for path in ${2:+"$2"/*} "$1/member"; do
         case $path in */set-aside | */lost+found) continue ;; esac
         [ -e "$path" ] || continue
         place=$(dirname "$path")/set-aside
-        install -d -o pyetcd -g pyetcd -m 700 "$place" "$place/$number"
+        mkdir -p "$place/$number"
+        chown --no-dereference pyetcd:pyetcd "$place" "$place/$number"
         mv "$path" "$place/$number"
     done
     [ ! -e "$1/set-aside/$number" ] || echo "moved the earlier data to $1/set-aside/$number"
@@ -212,6 +241,8 @@ if [ "$step" != hold ]; then
     [ "$(cat $lock 2>/dev/null)" = "$run" ] ||
         fail "the connection that locked this machine was lost, or the machine has rebooted"
     rm -rf $work
+    # An interrupted step may have replaced the settings, but not yet their copy.
+    ! cmp -s $settings $generated.new || mv $generated.new $generated
     trap 'cd /; rm -rf $work' EXIT
     trap 'exit 1' HUP INT PIPE TERM
 fi

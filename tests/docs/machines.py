@@ -1,7 +1,8 @@
 """Empty machines for a reader to deploy on, each with its own network, files and processes.
 
-A machine's /etc, /opt, /var and /usr/local/bin are overlays that vanish with it, so install scripts
-run unchanged as root. `ssh`, `scp`, `sudo`, `systemctl` and the package installers are stand-ins.
+A machine's /etc, /opt, /usr and /var are overlays that vanish with it, /run is its own, and all
+else but its home directory is read-only, so install scripts run unchanged as root. `ssh`, `scp`,
+`sudo`, systemd, Python and the package installers are stand-ins.
 """
 
 import os
@@ -15,28 +16,49 @@ from typing import Final
 import pyetcd
 from scripts.harness.page import Network
 
-_PYTHON: Final = f"env PYTHONPATH={Path(pyetcd.__file__).parents[1]} {sys.executable}"
-_BOOT: Final = """\
+_HERE: Final = Path(__file__).parent
+_BOOT: Final = f"""\
+shared=$(findmnt --list --noheadings --options rw --output TARGET | grep -Ev '^/(dev|proc|sys)(/|$)')
+mount --bind "$PWD" "$PWD"
+cd "$PWD"
 mount -t tmpfs layers layers
-for path in /etc /opt /var /usr/local/bin; do
+for path in /etc /opt /usr /var; do
     layer=$PWD/layers$path
     mkdir -p $layer/upper $layer/work
-    mount -t overlay overlay -o lowerdir=$path,upperdir=$layer/upper,workdir=$layer/work $path
-done
-mkdir -p /etc/systemd/system
-cp ../hosts /etc/hosts
+    echo "overlay $path overlay lowerdir=$path,upperdir=$layer/upper,workdir=$layer/work"
+done > layers/fstab
+echo "$shared" | while read -r path; do mount -o remount,bind,ro "$path"; done
+mount -t tmpfs run /run
+mount --all --fstab layers/fstab
+mkdir -p /etc/systemd/system /usr/local/sbin /run/service
+cp {_HERE}/stand_ins/* ../remote/* /usr/local/sbin
+cp ../hosts ../sources /etc
+touch journal.txt
+ln -s "$PWD/journal.txt" /var/log
+cd /run/service
+echo inactive > ActiveState
+echo 0 | tee MainPID > NRestarts
+echo | tee Job > InvocationID
 ip link set lo up
 echo up
 exec cat
 """
-# `pip install` checks that its source has arrived, and then links to the sources under test.
-_PIP: Final = f"""\
-for source; do :; done
-tar -tf "$source" >/dev/null
-printf '#!/bin/sh\\nexec {_PYTHON} -m pyetcd "$@"\\n' > /opt/pyetcd/bin/pyetcd
-printf '#!/bin/sh\\nexec {_PYTHON} -m pyetcd.ctl "$@"\\n' > /opt/pyetcd/bin/pyetcdctl
-chmod +x /opt/pyetcd/bin/*
+# Like the real one, it passes the command to a shell, whose startup files may print something.
+_SSH: Final = """\
+while :; do
+    case $1 in -o) shift 2 ;; -*) shift ;; *) break ;; esac
+done
+host=$1
+shift
+[ -e "$machines/$host/enter" ] || { echo "ssh: connect to host $host: No route to host" >&2; exit 255; }
+exec "$machines/$host/enter" "[ ! -e .profile ] || . ./.profile; $*"
 """
+_SCP: Final = """\
+for target; do :; done
+for source in "$@"; do
+    case $source in -r | "$target") continue ;; esac
+    cp -r "$source" "$machines/$(echo "${target%:}" | tr -d '[]')"
+done"""
 
 
 class Machines:
@@ -47,30 +69,25 @@ class Machines:
         self._network = network
         self._directory = directory
         self._hosts = hosts
-        self._holders: list[subprocess.Popen[bytes]] = []
+        self._holders: dict[str, subprocess.Popen[bytes]] = {}
         self.programs = directory / "reader"
-        self._remote_programs = directory / "remote"
+        place = f"machines={directory}\n"
+        _write_programs(self.programs, pipx="", ssh=place + _SSH, scp=place + _SCP)
+        logged = 'echo "${0##*/} $*" >> /var/log/installers.txt'
         _write_programs(
-            self.programs,
-            pipx="",
-            ssh=f'[ "$1" != -t ] || shift\nhost=$1\nshift\nexec "{directory}/$host/enter" "$*"',
-            scp=f"""\
-for target; do :; done
-for source in "$@"; do
-    case $source in -r | "$target") continue ;; esac
-    cp -r "$source" "{directory}/$(echo "${{target%:}}" | tr -d '[]')"
-done""",
-        )
-        _write_programs(
-            self._remote_programs,
+            directory / "remote",
             sudo='exec "$@"',
-            systemctl=f'exec {sys.executable} -S {Path(__file__).with_name("systemctl.py")} "$@"',
-            python3=f'mkdir -p "$3/bin"\ncp {directory}/pip "$3/bin"',
-            **{"apt-get": ""},
+            systemd=f"exec {sys.executable} -S {_HERE / 'systemd.py'}",
+            journalctl="tail -n 15 /var/log/journal.txt",
+            gcc="",
+            dnf=logged,
+            **{"apt-get": logged},
         )
-        _write_programs(directory, pip=_PIP)
         names = "".join(f"{address} {name}\n" for name, address in hosts.items())
         (directory / "hosts").write_text(f"127.0.0.1 localhost\n{names}")
+        (directory / "sources").write_text(
+            f"export PYTHON={sys.executable} PYTHONPATH={Path(pyetcd.__file__).parents[1]}\n"
+        )
         self._in_network(
             "ip link add name lan up type bridge\n"
             "ip address add 10.0.0.254/24 dev lan\n"
@@ -78,42 +95,55 @@ done""",
         )
 
     def boot(self, host: str) -> None:
-        """Start a machine. Raises PermissionError if this system does not allow that."""
-        home = self._directory / host
-        (home / "layers").mkdir(parents=True)
+        """Start an empty machine. Raises PermissionError if this system does not allow that."""
+        home = self.home(host)
+        (home / "layers").mkdir(parents=True, exist_ok=True)
         # All of the machine's processes die when its standard input is closed.
-        holder = subprocess.Popen(
+        self._holders[host] = holder = subprocess.Popen(
             ["unshare", "--net", "--mount", "--pid", "--fork", "--mount-proc", "sh", "-ec", _BOOT],
             cwd=home,
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
         )
-        self._holders.append(holder)
         assert holder.stdout is not None
         if holder.stdout.readline() != b"up\n":
             raise PermissionError("cannot create namespaces with overlay mounts")
         spaces = f"/proc/{holder.pid}/ns"
-        path = shlex.quote(f"{self._remote_programs}:/usr/local/bin:/usr/sbin:{os.defpath}:/sbin")
+        path = shlex.quote(f"/usr/local/sbin:/usr/local/bin:/usr/sbin:{os.defpath}:/sbin")
         _write_programs(
             home,
             enter=f"exec nsenter --net={spaces}/net --mount={spaces}/mnt"
-            f' --pid={spaces}/pid_for_children env -i -C {home} PATH={path} sh -ec "$1"',
+            f" --pid={spaces}/pid_for_children"
+            f' env -i -C {home} PATH={path} TMPDIR=/var/tmp sh -ec "$1"',
         )
         address = ip_address(self._hosts.get(host, host))
         suffix = "/24 dev eth0" if address.version == 4 else "/64 dev eth0 nodad"
         self._in_network(
             f"ip link add name port{holder.pid} up master lan type veth"
             f" peer name eth0 netns {holder.pid}\n"
-            f"{home}/enter 'ip address add {address}{suffix}; ip link set eth0 up'"
+            f"{home}/enter 'ip address add {address}{suffix}; ip link set eth0 up'\n"
+            "ip neighbour flush dev lan"
         )
+
+    def destroy(self, host: str) -> None:
+        """Kill a machine's processes, and discard its disk."""
+        (self.home(host) / "enter").unlink(missing_ok=True)
+        self._holders.pop(host).communicate()
+
+    def home(self, host: str) -> Path:
+        """Return the directory in which `ssh` starts, which the test can use too."""
+        return self._directory / host
 
     def logs(self) -> dict[str, str]:
         """Return what the service has logged on each machine."""
-        return {path.parent.name: path.read_text() for path in self._directory.glob("*/log")}
+        paths = sorted(self._directory.glob("*/journal.txt"))
+        return {
+            path.parent.name: path.read_text() for path in paths if not path.parent.is_symlink()
+        }
 
     def close(self) -> None:
-        for holder in self._holders:
-            holder.communicate()
+        for host in [*self._holders]:
+            self.destroy(host)
 
     def _in_network(self, script: str) -> None:
         subprocess.run(self._network.enter(["sh", "-ec", script]), check=True)

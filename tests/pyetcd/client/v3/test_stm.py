@@ -1,6 +1,7 @@
 """Optimistic transactions."""
 
 import asyncio
+import shutil
 import threading
 from collections import Counter
 from collections.abc import AsyncIterator, Iterator
@@ -25,7 +26,7 @@ from pyetcd.client import (
 )
 from pyetcd.testing import Cluster, Server
 from tests.pyetcd.client.v3.relay import Relay
-from tests.pyetcd.client.v3.servers import SERVERS, command_of
+from tests.pyetcd.client.v3.servers import SERVERS
 
 pytestmark = pytest.mark.slow
 
@@ -242,9 +243,13 @@ class Bank:
 @pytest.mark.asyncio
 @pytest.mark.parametrize("server", SERVERS)
 async def test_bank_transfers_survive_leader_kills_and_lost_responses(server: str) -> None:
+    # etcd 3.5.1 panics if the client of a read-only transaction disconnects, but 3.4 does not.
+    command = "" if server == "pyetcd" else "/usr/bin/etcd --enable-v2"
+    if command and not shutil.which("/usr/bin/etcd"):
+        pytest.skip("needs the package etcd-server")
     bank = Bank()
     async with AsyncExitStack() as stack:
-        cluster = stack.enter_context(Cluster(3, command=command_of(server)))
+        cluster = stack.enter_context(Cluster(3, command=command))
         cluster.leader.client.txn([], [Put(account, str(BALANCE)) for account in ACCOUNTS])
         relays = [await stack.enter_async_context(Relay(url)) for url in cluster.endpoints]
         urls = [relay.url for relay in relays]

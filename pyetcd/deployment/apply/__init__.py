@@ -4,13 +4,17 @@ A run surveys the machines and the cluster, plans from what it finds, and carrie
 remembers no progress, so after an interruption the next run simply plans what is still missing.
 
 command.py          the command line
-run.py              one run: locks the machines, surveys them, asks, and acts
+run.py              one run: surveys the machines, shows a plan, asks, and acts
+connections.py      locks the machines, finds out what they have, and records the run on them
 desired.py          what the folder wants on each machine, including the program
 remote.py           runs the steps on a machine, and parses its status
 steps.sh            those steps
 check_settings.py   validates settings, here and with the new program on each machine
-cluster.py          asks the members about the cluster, and changes its membership
+cluster.py          asks the members about the cluster, and sends them requests
+changes.py          compares what a machine has with what the folder wants
 plan.py             decides what to do and in which order, without any I/O
 rollout.py          carries out a plan, and undoes a step that fails
+monitor.py          waits until members are up, and until the quorum can do without one
+membership.py       adds, moves and removes members
 restore.py          replaces the cluster's data with a backup
 """

@@ -9,7 +9,9 @@ from functools import partial
 from typing import Final
 
 from pyetcd.deployment import InitError
-from pyetcd.deployment.apply.desired import choose_program
+from pyetcd.deployment.apply.connections import Connections
+from pyetcd.deployment.apply.desired import check_folder, choose_program, read_desired
+from pyetcd.deployment.apply.remote import StepFailed
 from pyetcd.deployment.apply.restore import Backup
 from pyetcd.deployment.apply.rollout import Options
 from pyetcd.deployment.apply.run import Run
@@ -50,9 +52,17 @@ sudo. You can interrupt it at any time, and run it again.
 Example: pyetcd apply --source ."""
 
 
+class _DryRun(Exception):
+    """The plan has been shown, and nothing more is to be done."""
+
+
 def main(arguments: Sequence[str]) -> int:
     """Run `pyetcd apply`, and return the exit status."""
-    return run_command(_run, arguments, USAGE)
+    try:
+        return run_command(_run, arguments, USAGE)
+    except KeyboardInterrupt:
+        print("\npyetcd: interrupted; run this again to do what remains", file=sys.stderr)
+        return 130
 
 
 def _run(arguments: Sequence[str]) -> None:
@@ -64,16 +74,26 @@ def _run(arguments: Sequence[str]) -> None:
         folder = ClusterFolder(path)
         if flags.source is not None:
             choose_program(folder, flags.source)
-        say, confirm = partial(print, flush=True), partial(_confirm, flags)
-        with Run(folder, options, say, confirm, takes_over=flags.take_over) as run:
-            if backup is not None:
-                run.restore(backup)
-            elif flags.uninstall:
-                run.uninstall()
-            elif flags.finish_rotation:
-                run.finish_rotation()
-            else:
-                run.apply()
+        desired = read_desired(folder)
+        if not flags.uninstall:
+            check_folder(folder, desired)
+        say = partial(print, flush=True)
+        with Connections(folder, say, takes_over=flags.take_over) as connections:
+            run = Run(folder, desired, connections, options, say, partial(_confirm, flags))
+            try:
+                if backup is not None:
+                    run.restore(backup)
+                elif flags.uninstall:
+                    run.uninstall()
+                elif flags.finish_rotation:
+                    run.finish_rotation()
+                else:
+                    run.apply()
+            except _DryRun:
+                connections.require_all("this plan is incomplete")
+                say("This was a dry run, which changes nothing.")
+            except StepFailed as error:
+                raise InitError(f"{error}; run this again to do what remains") from None
 
 
 def _parse(arguments: Sequence[str]) -> argparse.Namespace:
@@ -92,6 +112,8 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     flags = parser.parse_args(arguments)
     if flags.restore is None and (flags.at, flags.start) != (None, None):
         parser.error("--at and --from require --restore")
+    if flags.uninstall and flags.source is not None:
+        parser.error("--source has no effect with --uninstall")
     return flags
 
 
@@ -122,15 +144,14 @@ def _backup(flags: argparse.Namespace) -> Backup:
     return Backup(locations, passed, description)
 
 
-def _confirm(flags: argparse.Namespace, is_question: bool) -> bool:
-    """Return whether to go on. Without a question, only the folder may change."""
+def _confirm(flags: argparse.Namespace, has_plan: bool) -> None:
+    """Return only if the run may go on. Without a plan, it changes no more than the folder."""
     if flags.dry_run:
-        return False
-    if flags.yes or not is_question:
-        return True
+        raise _DryRun
+    if flags.yes or not has_plan:
+        return
     if not sys.stdin.isatty():
         raise InitError("there is no terminal on which to ask; pass --yes to apply this plan")
     print("Apply this plan? [y/N] ", end="", flush=True)
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
-        raise InitError("cancelled")
-    return True
+        raise InitError("cancelled, so this plan was not applied")

@@ -3,6 +3,7 @@
 import subprocess
 import tarfile
 import zipfile
+from datetime import UTC, datetime
 from importlib.resources import files
 from io import BytesIO
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Final, NamedTuple
 
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.apply.check_settings import find_problem
+from pyetcd.deployment.authority import parse_certificates
 from pyetcd.deployment.draft import digest
 from pyetcd.deployment.folders import (
     GENERATED_SETTINGS,
@@ -60,6 +62,11 @@ class Desired(NamedTuple):
         return settings.value(self.variables, name)
 
     @property
+    def program_name(self) -> str:
+        """The name of pyetcd's own archive or wheel."""
+        return max(self.program, key=lambda name: Path(name).match(_OWN_WHEEL))
+
+    @property
     def client_url(self) -> str:
         return self.value("ETCD_ADVERTISE_CLIENT_URLS").split(",")[0]
 
@@ -71,33 +78,48 @@ class Desired(NamedTuple):
 def read_desired(folder: ClusterFolder) -> list[Desired]:
     """Bring the members' folders up to date, and return their contents. Raises InitError."""
     folder.generate(folder.path / machine.name for machine in folder.machines)
-    draft, store = folder.draft, folder.admin / PROGRAM
-    program = {path.name: draft.require(path) for path in draft.files_in(store)}
-    if program:
-        _check_program(program, store)
+    draft = folder.draft
+    program = {path.name: draft.require(path) for path in draft.files_in(folder.admin / PROGRAM)}
     # install.sh derives the same name.
     release = digest(b"".join(program[name] for name in sorted(program)))[:12] if program else ""
     result = []
     for machine in folder.machines:
         own, variables = folder.path / machine.name, folder.variables(machine)
-        if draft.is_edited(own / SCRIPT):
-            raise InitError(f"{own / SCRIPT} has been edited; delete it, or run it by hand")
-        for path in draft.files_in(own):
-            if path.name not in _MEMBER_FILES:
-                folder.notes[f"{path} is not installed, because pyetcd init did not write it."] = (
-                    None
-                )
         contents = {name: draft.require(own / name) for name in _MEMBER_FILES}
         has_s3 = release and settings.value(variables, settings.BACKUP_DIR).startswith("s3://")
-        desired = Desired(machine, contents, program, variables, release + "-s3" * bool(has_s3))
+        result.append(
+            Desired(machine, contents, program, variables, release + "-s3" * bool(has_s3))
+        )
+    return result
+
+
+def check_folder(folder: ClusterFolder, members: list[Desired]) -> None:
+    """Raise InitError if the folder has something that must not be installed."""
+    if members[0].program:
+        _check_program(members[0].program, folder.admin / PROGRAM)
+    _check_expiry(folder, folder.admin / "client.pem")
+    for desired in members:
+        name = desired.machine.name
+        own = folder.path / name
+        if folder.draft.is_edited(own / SCRIPT):
+            raise InitError(f"{own / SCRIPT} has been edited; delete it, or run it by hand")
+        for path in folder.draft.files_in(own):
+            if path.name not in _MEMBER_FILES:
+                note = f"{path} is not installed, because pyetcd init did not write it."
+                folder.notes[note] = None
+        for certificate in ("server.pem", "peer.pem"):
+            _check_expiry(folder, own / certificate)
         if problem := find_problem(desired.environment):
             raise InitError(
-                f"invalid settings for {machine.name}: {problem}\nThey come from"
-                f" {folder.admin / SHARED_SETTINGS}, {folder.admin / OVERRIDES / machine.name}.env"
-                " and any edits of /etc/pyetcd.env on that machine."
+                f"invalid settings for {name}: {problem}\nCorrect {folder.admin / SHARED_SETTINGS},"
+                f" or {folder.admin / OVERRIDES / name}.env if it exists."
             )
-        result.append(desired)
-    return result
+
+
+def _check_expiry(folder: ClusterFolder, path: Path) -> None:
+    end = parse_certificates(folder.draft.require(path))[0].not_valid_after_utc
+    if end < datetime.now(UTC):
+        raise InitError(f"{path} expired on {end:%Y-%m-%d}; run pyetcd init renew first")
 
 
 def script_for(folder: ClusterFolder, machine: Machine) -> dict[str, bytes]:
@@ -111,7 +133,7 @@ def choose_program(folder: ClusterFolder, source: Path) -> None:
     if wheels := sorted(source.glob("*.whl")):
         program = {path.name: path.read_bytes() for path in wheels}
     elif source.is_dir():
-        program = {"pyetcd.tar.gz": _archive(source, folder)}
+        program = _archive(source, folder)
     else:
         program = {source.name: source.read_bytes()}
     _check_program(program, source)
@@ -123,7 +145,7 @@ def choose_program(folder: ClusterFolder, source: Path) -> None:
             folder.draft.write(path, None)
 
 
-def _archive(clone: Path, folder: ClusterFolder) -> bytes:
+def _archive(clone: Path, folder: ClusterFolder) -> dict[str, bytes]:
     def git(*arguments: str) -> bytes:
         done = subprocess.run(["git", "-C", clone, *arguments], capture_output=True)
         if done.returncode:
@@ -133,7 +155,8 @@ def _archive(clone: Path, folder: ClusterFolder) -> bytes:
 
     if git("status", "--porcelain", "--untracked-files=no"):
         folder.notes[f"The uncommitted changes in {clone} are not installed."] = None
-    return git("archive", "--format=tar.gz", "HEAD")
+    commit = git("rev-parse", "HEAD").decode()[:8]
+    return {f"pyetcd-{commit}.tar.gz": git("archive", "--format=tar.gz", "HEAD")}
 
 
 def _check_program(program: dict[str, bytes], source: Path) -> None:

@@ -6,31 +6,28 @@ from itertools import product
 from typing import Final, NamedTuple
 
 from pyetcd.client.v3.admin import Member
-from pyetcd.deployment import InitError, settings
+from pyetcd.deployment import InitError
+from pyetcd.deployment.apply import changes
 from pyetcd.deployment.apply.cluster import View
-from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH, Desired
+from pyetcd.deployment.apply.desired import Desired
 from pyetcd.deployment.apply.remote import Installed
 from pyetcd.deployment.authority import trusts
-from pyetcd.deployment.draft import digest
-from pyetcd.deployment.folders import ROOT_PASSWORD, SETTINGS, UNIT
 from pyetcd.deployment.machines import PEER_PORT, Machine
-from pyetcd.deployment.settings import MEMBER_LIST
 
-# With fewer voters, the quorum needs every one of them.
-_REDUNDANT: Final = 3
 _DOWNTIME: Final = "pass --allow-downtime if you accept an outage"
 
 
 class Action(Enum):
     """What a step does. Steps run in this order, so that the cluster is as strong as possible."""
 
-    REMOVE_DOWN = "remove it from the cluster, where it is down"
-    START = "start it"
-    UPDATE = "keep it running"
+    REMOVE_DOWN = "remove the member, which is down"
+    START = "start the member"
+    UPDATE = "keep the member running"
+    REGISTER = "tell the cluster the member's new address"
     MOVE = "move the member here"
-    JOIN = "add it to the cluster"
-    REMOVE = "remove it from the cluster"
-    RESTART = "restart it"
+    JOIN = "add the member to the cluster"
+    RESTART = "restart the member"
+    REMOVE = "remove the member from the cluster"
     UNINSTALL = "uninstall pyetcd, but keep its data and backups"
 
 
@@ -42,9 +39,21 @@ class Step(NamedTuple):
     # Whether the program is replaced
     builds: bool = False
 
+    @property
+    def installs(self) -> bool:
+        return self.action not in (Action.REMOVE_DOWN, Action.REMOVE, Action.UNINSTALL)
+
+    @property
+    def starts(self) -> bool:
+        """Whether the member gets a new process."""
+        return self.installs and self.action not in (Action.UPDATE, Action.REGISTER)
+
     def __str__(self) -> str:
-        install = f"install {', '.join(self.changes)}; " if self.changes else ""
-        return f"{self.machine.name} ({self.machine.host}): {install}{self.action.value}"
+        only_waits = self.action is Action.UPDATE and not self.changes
+        parts = (
+            ["check that the member is up"] if only_waits else [*self.changes, self.action.value]
+        )
+        return f"{self.machine.name} ({self.machine.host}): {'; '.join(parts)}"
 
 
 class Survey(NamedTuple):
@@ -64,39 +73,76 @@ class Survey(NamedTuple):
         found = self.installed
         return [(each, found[each.machine]) for each in self.desired if each.machine in found]
 
+    @property
+    def unreachable(self) -> list[Machine]:
+        return [each.machine for each in self.desired if each.machine not in self.installed]
+
+    @property
+    def has_data(self) -> bool:
+        return any(installed.has_data for _, installed in self.reachable)
+
+    def origins(self, machine: Machine) -> list[Machine]:
+        """Return the reachable machines from which a member has yet to move to `machine`."""
+        return [
+            each
+            for each in self.former
+            if each.name == machine.name and each in self.installed and has_member(each, self.view)
+        ]
+
 
 def make_plan(survey: Survey, *, allow_downtime: bool = False) -> list[Step]:
     """Return the steps in their order. Raises InitError if they would not be safe."""
     view = survey.view
     if len({probe.cluster_id for probe in view.ready}) > 1:
         raise InitError("the members belong to different clusters; see pyetcdctl health")
-    if not allow_downtime:
-        _check_trust(survey)
-    if not view.is_serving:
-        _check_data(survey)
+    if not allow_downtime and (distrust := find_distrust(survey)):
+        raise InitError(
+            f"{distrust}; restore the old CA and use pyetcd init rotate, or {_DOWNTIME}"
+        )
+    _check_data(survey)
     removals = [*_removals(survey)]
-    staying = len(view.voters) - len(removals)
-    joining = sum(view.member(desired.machine) is None for desired, _ in survey.reachable)
+    obstacle = _obstacle_to_restarts(survey, removals)
     steps = [
         step
         for desired, installed in survey.reachable
-        if (step := _step(desired, installed, view, staying + joining))
+        if (step := _step(desired, installed, view, restarts_are_free=not obstacle))
     ]
-    if not allow_downtime:
-        _check_redundancy(steps, survey, staying + joining)
+    for step in steps:
+        _check_source_of_data(step, survey)
+        if not allow_downtime:
+            _check_downtime(step, survey, obstacle)
     steps += [*removals, *_uninstalls(survey, [*steps, *removals])]
-    order = list(Action)
-    return sorted(
-        steps,
-        key=lambda step: (order.index(step.action), view.is_leader(view.member(step.machine))),
-    )
+
+    def position(step: Step) -> tuple[int, bool, bool]:
+        installed = survey.installed.get(step.machine, Installed())
+        is_leader = view.is_leader(view.member(step.machine))
+        return [*Action].index(step.action), is_leader, installed.service.is_running
+
+    return sorted(steps, key=position)
+
+
+def installation(desired: Desired, installed: Installed) -> Step:
+    """Return a step that installs whatever a machine lacks, and starts it. Raises InitError."""
+    builds = changes.needs_build(desired, installed)
+    return Step(Action.START, desired.machine, changes.describe(desired, installed), builds)
+
+
+def has_member(machine: Machine, view: View) -> bool:
+    """Return whether the cluster is known to have a member of this name at this address."""
+    member = view.member(machine)
+    return member is not None and machine.url(PEER_PORT) in member.peer_urls
+
+
+def is_vacated(machine: Machine, view: View) -> bool:
+    """Return whether the cluster is known to have no member of this name at this address."""
+    return view.is_serving and not has_member(machine, view)
 
 
 def is_up(desired: Desired, view: View) -> bool:
     """Return whether a member serves at its desired address, and is not behind."""
     member = view.member(desired.machine)
     probe = view.probe(member)
-    if member is None or probe is None or not _is_at(member, desired.machine):
+    if member is None or probe is None or not has_member(desired.machine, view):
         return False
     # Only with `auto` is a learner promoted. Any other is meant to stay a learner.
     is_replica = member.is_learner and desired.value("ETCD_INITIAL_CLUSTER_STATE") != "auto"
@@ -104,64 +150,50 @@ def is_up(desired: Desired, view: View) -> bool:
 
 
 def is_needed(machine: Machine, view: View) -> bool:
-    """Return whether the other ready members of a serving cluster are too few for a quorum."""
+    """Return whether the cluster serves, but its other ready members are too few for a quorum."""
     member = view.member(machine)
     others = [voter for voter in view.voters if voter != member and view.is_ready(voter)]
-    return len(others) <= len(view.voters) // 2
+    return member in view.voters and len(others) <= len(view.voters) // 2
 
 
-def remarks(survey: Survey) -> Iterator[str]:
-    """Yield what the user should know about edits that a run cannot act on."""
-    for desired, installed in survey.reachable:
-        name, digests = desired.machine.name, installed.digests
-        if installed.is_edited(UNIT_PATH) and digests[UNIT_PATH] != digest(desired.files[UNIT]):
-            yield f"{name} keeps its edited {UNIT_PATH}; delete it to get the current one."
-        if not installed.has_data or SETTINGS not in installed.files:
-            continue
-        if ROOT_PASSWORD in _changed_credentials(desired, installed):
-            yield (
-                f"{ROOT_PASSWORD} only applies to a new cluster. To change the password of this"
-                " one, also run: pyetcdctl user passwd root"
+def find_distrust(survey: Survey) -> str:
+    """Describe certificates that the running members would reject or vice versa, or return ""."""
+    running = [installed for _, installed in survey.reachable if installed.service.is_active]
+    pairs = (("ca.pem", "server.pem"), ("peer-ca.pem", "peer.pem"))
+    for (desired, _), installed, (ca, certificate) in product(survey.reachable, running, pairs):
+        old, new = installed.files, desired.files
+        is_known = ca in old and certificate in old
+        if is_known and not (
+            trusts(old[ca], new[certificate]) and trusts(new[ca], old[certificate])
+        ):
+            return (
+                f"the {ca} and {certificate} of {desired.machine.name} do not work with those that"
+                " the running members have"
             )
-        if settings.TOKEN in _changed_variables(desired, installed):
-            yield f"A new {settings.TOKEN} neither creates another cluster nor changes this one."
+    return ""
 
 
-def describe_changes(desired: Desired, installed: Installed) -> Step:
-    """Return a step that installs whatever a machine lacks. Raises InitError without a program."""
-    is_other = desired.release not in ("", installed.text("release"))
-    builds = is_other or not installed.version
-    if builds and not desired.program:
-        raise InitError(
-            f"{desired.machine.name} has no working pyetcd, and the folder has none to install;"
-            " pass --source with a clone of pyetcd, its source archive or a directory of wheels"
-        )
-    replaced = f" instead of {installed.version}" if installed.version else ""
-    changes = [f"the program {desired.release}{replaced}"] * builds
-    if SETTINGS not in installed.files:
-        changes.append("the service")
-    else:
-        changes += _changed_variables(desired, installed)
-        changes += ["the systemd unit"] * _has_new_unit(desired, installed)
-        credentials = _changed_credentials(desired, installed)
-        changes += ["certificates"] * any(name.endswith(".pem") for name in credentials)
-        changes += [name for name in credentials if not name.endswith(".pem")]
-    return Step(Action.START, desired.machine, tuple(changes), builds)
+# ------------------------------------------------------------------------------------------- steps
 
 
-def _step(desired: Desired, installed: Installed, view: View, final_voters: int) -> Step | None:
-    step, member = describe_changes(desired, installed), view.member(desired.machine)
+def _step(
+    desired: Desired, installed: Installed, view: View, *, restarts_are_free: bool
+) -> Step | None:
+    step, member = installation(desired, installed), view.member(desired.machine)
+    restarts = changes.needs_restart(desired, installed)
     if view.is_serving and member is None:
         return step._replace(action=Action.JOIN)
-    if member is not None and not _is_at(member, desired.machine):
-        return step._replace(action=Action.MOVE)
+    if member is not None and not has_member(desired.machine, view):
+        # Without a quorum, a member is started at its new address before the cluster can know it.
+        is_there = (desired.client_url, member.id) in (
+            (probe.url, probe.member_id) for probe in view.ready
+        )
+        return step._replace(action=Action.REGISTER if is_there and not restarts else Action.MOVE)
     if not installed.service.is_running:
         return step
-    changed = _changed_variables(desired, installed)
     # A running member only warns about an old member list, which is not worth an outage.
-    if changed == [MEMBER_LIST] and final_voters < _REDUNDANT:
-        changed = []
-    if step.builds or changed or installed.is_outdated or _has_new_unit(desired, installed):
+    is_free = restarts_are_free if view.is_serving else not installed.service.is_active
+    if restarts or (is_free and changes.changed_variables(desired, installed)):
         return step._replace(action=Action.RESTART if is_up(desired, view) else Action.START)
     is_unfinished = installed.is_unconfirmed or not installed.service.is_enabled
     if step.changes or is_unfinished or not is_up(desired, view):
@@ -173,10 +205,7 @@ def _removals(survey: Survey) -> Iterator[Step]:
     view = survey.view
     listed = [view.member(desired.machine) for desired in survey.desired]
     # A member may be meant to replace one that leaves, so a working one waits for all newcomers.
-    is_waiting = any(
-        member is None and desired.machine not in survey.installed
-        for desired, member in zip(survey.desired, listed, strict=True)
-    )
+    is_waiting = any(view.member(machine) not in view.voters for machine in survey.unreachable)
     for member in view.members:
         if member in listed:
             continue
@@ -187,15 +216,16 @@ def _removals(survey: Survey) -> Iterator[Step]:
                 f" {', '.join(member.peer_urls)}, which the folder has never listed; add it with"
                 f" pyetcd init add, or remove it with: pyetcdctl member remove {member.id:x}"
             )
+        machine = max(known, key=lambda each: has_member(each, view))
         if not view.is_ready(member):
-            yield Step(Action.REMOVE_DOWN, known[-1])
+            yield Step(Action.REMOVE_DOWN, machine)
         elif not is_waiting:
-            yield Step(Action.REMOVE, known[-1])
+            yield Step(Action.REMOVE, machine)
 
 
 def _uninstalls(survey: Survey, steps: list[Step]) -> Iterator[Step]:
     """Yield a step for each former machine that no member needs once `steps` are done."""
-    leaving = (Action.REMOVE, Action.REMOVE_DOWN, Action.MOVE)
+    leaving = (Action.REMOVE, Action.REMOVE_DOWN, Action.MOVE, Action.REGISTER)
     names = {step.machine.name for step in steps if step.action in leaving}
     for machine in survey.former:
         is_free = is_vacated(machine, survey.view) or machine.name in names
@@ -203,69 +233,91 @@ def _uninstalls(survey: Survey, steps: list[Step]) -> Iterator[Step]:
             yield Step(Action.UNINSTALL, machine)
 
 
-def is_vacated(machine: Machine, view: View) -> bool:
-    """Return whether the cluster is known to have no member of this name on this machine."""
-    member = view.member(machine)
-    return view.is_serving and (member is None or not _is_at(member, machine))
+# ------------------------------------------------------------------------------------------ checks
 
 
-def _check_redundancy(steps: list[Step], survey: Survey, final_voters: int) -> None:
-    for step in steps:
-        voters = len(survey.view.voters) if step.action is Action.MOVE else final_voters
-        member = survey.view.member(step.machine)
-        stops_voter = step.action in (Action.RESTART, Action.MOVE) and member in survey.view.voters
-        if stops_voter and voters < _REDUNDANT:
+def _obstacle_to_restarts(survey: Survey, removals: list[Step]) -> str:
+    """Return why the quorum will need every working member when the restarts begin, or ""."""
+    view = survey.view
+    gone = [view.member(step.machine) for step in removals if step.action is Action.REMOVE_DOWN]
+    voters = [voter for voter in view.voters if voter not in gone]
+    joining = [
+        desired
+        for desired, _ in survey.reachable
+        if view.member(desired.machine) not in view.voters
+        and desired.value("ETCD_INITIAL_CLUSTER_STATE") == "auto"
+    ]
+    down = [
+        member
+        for member in map(view.member, survey.unreachable)
+        if member is not None and member in voters and not view.is_ready(member)
+    ]
+    return _obstacle(len(voters) + len(joining), down)
+
+
+def _obstacle(voters: int, down: list[Member]) -> str:
+    if voters - len(down) - 1 > voters // 2:
+        return ""
+    if voters < 3:
+        return "in a cluster of fewer than three members; add members"
+    names = " and ".join(member.name for member in down)
+    return f"as long as the cluster lacks {names}; repair or remove {names}"
+
+
+def _check_downtime(step: Step, survey: Survey, obstacle: str) -> None:
+    view, name = survey.view, step.machine.name
+    member = view.member(step.machine)
+    if step.action is Action.MOVE and len(view.voters) < 3:
+        obstacle = _obstacle(len(view.voters), []) + " first"  # Moves come before joins.
+    if step.starts and obstacle and member in view.voters and view.is_ready(member):
+        raise InitError(
+            f"{name} must be restarted, but the quorum needs it {obstacle}, or {_DOWNTIME}"
+        )
+    if step.starts and not view.is_serving and survey.installed[step.machine].service.is_active:
+        url = next(each.client_url for each in survey.desired if each.machine.name == name)
+        # If the member has only changed its address, it still responds at the old one.
+        if len(view.probes) < sum(each.service.is_active for each in survey.installed.values()):
+            reasons = "".join(f" ({error})" for error in view.errors if url in error)
             raise InitError(
-                f"{step.machine.name} must be restarted, but with fewer than {_REDUNDANT} members,"
-                f" the quorum needs every one of them; {_DOWNTIME}"
+                f"{name} must be restarted, but not all running members respond to this machine"
+                f"{reasons}, so they may have a quorum that needs it; check the firewall and the"
+                f" certificates, or {_DOWNTIME}"
             )
 
 
-def _check_trust(survey: Survey) -> None:
-    """Refuse certificates that the running members or their clients would reject, or vice versa."""
-    active = [installed for _, installed in survey.reachable if installed.service.is_active]
-    pairs = (("ca.pem", "server.pem"), ("peer-ca.pem", "peer.pem"))
-    for (desired, _), installed, (ca, certificate) in product(survey.reachable, active, pairs):
-        old, new = installed.files, desired.files
-        is_known = ca in old and certificate in old
-        if is_known and not (
-            trusts(old[ca], new[certificate]) and trusts(new[ca], old[certificate])
-        ):
-            raise InitError(
-                f"the {ca} and {certificate} of {desired.machine.name} do not work with those that"
-                " the running members have; restore the old CA, and replace it with pyetcd init"
-                f" rotate, or {_DOWNTIME}"
-            )
+def _check_source_of_data(step: Step, survey: Survey) -> None:
+    """Refuse to start a voter without data, unless the other members can supply it."""
+    machine, view = step.machine, survey.view
+    member, has_data = view.member(machine), survey.installed[machine].has_data
+    if not step.starts or member not in view.voters:
+        return
+    changes_machine = step.action is Action.MOVE and (survey.origins(machine) or not has_data)
+    if len(view.voters) < 3 and changes_machine:
+        raise InitError(
+            f"a cluster of fewer than three members cannot move {machine.name} to another machine;"
+            f" undo this with pyetcd init move, add a member at {machine.host}, and then remove"
+            f" {machine.name}"
+        )
+    if len(view.voters) < 3 and not has_data:
+        raise InitError(
+            f"the ETCD_DATA_DIR of {machine.name} has no data, and a cluster of fewer than three"
+            " members cannot supply it; stop the member and move its data there, or undo the change"
+        )
+    if changes_machine and not has_data and view.is_ready(member) and not survey.origins(machine):
+        raise InitError(
+            f"{machine.name} is still running on its old machine, which cannot be reached to stop"
+            " it; shut that machine down or repair ssh, and run this again"
+        )
 
 
 def _check_data(survey: Survey) -> None:
     """Refuse to replace a cluster that has lost all its data with an empty one."""
-    has_data = any(installed.has_data for _, installed in survey.reachable)
     restores = all(each.value("ETCD_IF_BACKUPS_EXIST") == "restore" for each in survey.desired)
-    if survey.has_served and not has_data and not restores:
-        raise InitError(
-            "this cluster has run before, but no listed machine that can be reached has its data;"
-            " pass --restore to restore a backup, or use pyetcd init to prepare a new cluster"
-        )
-
-
-def _is_at(member: Member, machine: Machine) -> bool:
-    return machine.url(PEER_PORT) in member.peer_urls
-
-
-def _changed_variables(desired: Desired, installed: Installed) -> list[str]:
-    found = settings.parse(installed.files.get(SETTINGS, b""), "/etc/pyetcd.env")
-    return settings.differences(found, desired.variables)
-
-
-def _changed_credentials(desired: Desired, installed: Installed) -> list[str]:
-    return [
-        name
-        for name, paths in CREDENTIALS.items()
-        if {*map(installed.digests.get, paths)} != {digest(desired.files[name])}
-    ]
-
-
-def _has_new_unit(desired: Desired, installed: Installed) -> bool:
-    is_current = installed.digests.get(UNIT_PATH) == digest(desired.files[UNIT])
-    return not is_current and not installed.is_edited(UNIT_PATH)
+    if survey.view.is_serving or survey.has_data or not survey.has_served or restores:
+        return
+    if names := ", ".join(machine.name for machine in survey.unreachable):
+        raise InitError(f"only {names} may still have the cluster's data; check that ssh works")
+    raise InitError(
+        "this cluster has run before, but no listed machine has its data; pass --restore to restore"
+        " a backup, or use pyetcd init to prepare a new cluster"
+    )

@@ -1,113 +1,91 @@
-"""One run of `pyetcd apply`: locks the machines, surveys them, shows a plan, asks, and acts."""
+"""One run of `pyetcd apply`: surveys the machines, shows a plan, asks, and acts."""
 
-import secrets
 from collections.abc import Callable, Iterable
-from concurrent.futures import ThreadPoolExecutor
-from typing import Final, Self
 
-from pyetcd.deployment import InitError, settings
-from pyetcd.deployment.apply.cluster import Cluster
-from pyetcd.deployment.apply.desired import read_desired
+from pyetcd.deployment import InitError
+from pyetcd.deployment.apply import changes
+from pyetcd.deployment.apply.cluster import View
+from pyetcd.deployment.apply.connections import Connections
+from pyetcd.deployment.apply.desired import Desired, read_desired
 from pyetcd.deployment.apply.plan import (
     Action,
     Step,
     Survey,
-    describe_changes,
+    find_distrust,
+    installation,
     is_vacated,
     make_plan,
-    remarks,
 )
-from pyetcd.deployment.apply.remote import Installed, Remote, StepFailed
 from pyetcd.deployment.apply.restore import Backup, restore
 from pyetcd.deployment.apply.rollout import Options, Rollout
-from pyetcd.deployment.folders import GENERATED_SETTINGS, IDENTITY, SETTINGS, ClusterFolder
-from pyetcd.deployment.machines import CLIENT_PORT, Machine, parse_machines
+from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.rotation import TRUSTING
-
-_SETTINGS_PATH: Final = "/etc/pyetcd.env"
 
 
 class Run:
-    """Holds the machines' locks during its `with` block. Methods raise InitError or OSError."""
+    """The forms of the command. Methods raise InitError, OSError, or whatever `confirm` raises."""
 
     def __init__(
         self,
         folder: ClusterFolder,
+        desired: list[Desired],
+        connections: Connections,
         options: Options,
         say: Callable[[str], None],
-        confirm: Callable[[bool], bool],
-        *,
-        takes_over: bool = False,
+        confirm: Callable[[bool], None],
     ) -> None:
-        """`confirm` is told whether there is a plan to ask about, and returns whether to go on."""
+        """`confirm` is called before anything is written, and told whether there is a plan."""
         self._folder = folder
+        self._desired = desired
+        self._connections = connections
         self._options = options
         self._say = say
         self._confirm = confirm
-        self._takes_over = takes_over
-        self._id = secrets.token_hex(8)
-        self._remotes: dict[Machine, Remote] = {}
-        self._unreachable: dict[Machine, str] = {}
         self._shown: set[str] = set()
-        known = parse_machines(folder.state.machines) if folder.state.machines else []
-        self._former = [machine for machine in known if machine not in folder.machines]
-        # This also validates the folder before any machine is contacted.
-        urls = [desired.client_url for desired in read_desired(folder)]
-        self._cluster = Cluster(folder.admin, [*urls, *(m.url(CLIENT_PORT) for m in self._former)])
-
-    def __enter__(self) -> Self:
-        try:
-            for machine in [*self._folder.machines, *self._former]:
-                self._lock(machine)
-        except BaseException:
-            self.__exit__()
-            raise
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        for remote in self._remotes.values():
-            remote.close()
 
     def apply(self) -> None:
         """Make the machines match the folder."""
-        if self._converge():
-            self._finish()
+        self._converge(self._survey())
+        self._finish()
 
     def finish_rotation(self) -> None:
         """Give the members certificates from the new CAs, and then drop the old ones."""
         folder = self._folder
         if not folder.state.rotation:
-            self._say("No rotation of the CAs is in progress.")
+            self._say("The folder has no old CAs left to drop.")
             self.apply()
             return
-        self._require_all("the old CAs can be dropped")
+        self._connections.require_all("the old CAs cannot be dropped")
         if folder.state.rotation == TRUSTING:
-            if any(step.changes for step in self._plan(self._survey())):
+            if self._plan(self._survey()):
                 raise InitError(
                     "the machines do not match the folder yet; run pyetcd apply, give the clients"
                     " their new folders, and then finish the rotation"
                 )
-            folder.advance_rotation()
+            self._advance_rotation()
         warning = "Then the old CAs are dropped, which locks out any client with its old folder."
-        if self._converge(warning):
-            folder.advance_rotation()
-            self._confirm = lambda _: True
-            self._converge()
-            self._finish()
+        self._converge(self._survey(), warning)
+        self._say("\nDropping the old CAs")
+        self._advance_rotation()
+        self._confirm = lambda _: None
+        self.apply()
 
     def restore(self, backup: Backup) -> None:
         """Replace the cluster with one that has the data of a backup."""
-        self._require_all("a backup can be restored")
+        self._connections.require_all("no backup can be restored")
         survey = self._survey()
-        steps = [describe_changes(*found) for found in survey.reachable]
-        former = [Step(Action.UNINSTALL, each) for each in self._former if each in survey.installed]
+        steps = [installation(*found) for found in survey.reachable]
+        former = [
+            Step(Action.UNINSTALL, each) for each in survey.former if each in survey.installed
+        ]
         warning = (
             f"First, all members are stopped, and their data is replaced with {backup.description}."
             "\nThe current data stays on each machine, in the data directory's set-aside folder."
         )
-        if self._propose(survey, [*steps, *former], warning):
-            restore(self._rollout(survey), self._folder, steps, backup)
-            self._finish()
+        self._propose(survey, [*steps, *former], warning)
+        self._connections.claim(survey)
+        restore(self._rollout(survey), self._folder, steps, backup)
+        self._finish()
 
     def uninstall(self) -> None:
         """Remove the service, the program and the keys from all machines."""
@@ -117,170 +95,98 @@ class Run:
             for machine, installed in survey.installed.items()
             if installed.digests or installed.version
         ]
-        if self._propose(survey, steps, "This stops the cluster." if steps else ""):
-            for step in steps:
-                self._rollout(survey).uninstall(step.machine)
-            self._require_all("pyetcd is gone from all machines")
-            self._say("pyetcd is uninstalled. To start it with the same data, run pyetcd apply.")
+        self._propose(survey, steps, "This stops the cluster." if steps else "")
+        self._folder.save()
+        for number, step in enumerate(steps, 1):
+            self._say(f"[{number}/{len(steps)}] {step}")
+            self._rollout(survey).uninstall(step.machine)
+        self._connections.require_all("pyetcd may still be installed there")
+        self._say("pyetcd is uninstalled. To start it with the same data, run pyetcd apply.")
 
-    # -------------------------------------------------------------------------------------- survey
-
-    def _lock(self, machine: Machine) -> None:
-        self._say(f"Connecting to {machine.name} ({machine.host})")
-        remote = Remote(machine, self._id, self._say)
-        try:
-            outcome = remote.lock()
-        except StepFailed as error:
-            outcome, self._unreachable[machine] = "", str(error)
-        if outcome == "held":
-            self._remotes[machine] = remote
-            return
-        remote.close()
-        if outcome == "busy":
-            raise InitError(
-                f"another pyetcd apply is running on {machine.host}; wait until it has finished."
-                " If it has lost its connection, its lock expires within two minutes"
-            )
-        if outcome == "same" and machine in self._folder.machines:
-            raise InitError(f"{machine.host} is another member's machine; each needs its own")
+    def _advance_rotation(self) -> None:
+        self._folder.advance_rotation()
+        self._desired = read_desired(self._folder)
 
     def _survey(self) -> Survey:
-        folder = self._folder
-        data_dirs = {
-            each.machine.name: each.value("ETCD_DATA_DIR") for each in read_desired(folder)
-        }
-
-        def inspect(remote: Remote) -> Installed:
-            return remote.status(data_dirs.get(remote.machine.name, ""))
-
-        with ThreadPoolExecutor() as threads:
-            found = dict(
-                zip(self._remotes, threads.map(inspect, self._remotes.values()), strict=True)
-            )
-        for machine, installed in [*found.items()]:
-            identity = installed.files.get(IDENTITY)
-            if machine in self._former and identity != folder.identity(machine):
-                del found[machine]
-            elif identity not in (None, folder.identity(machine)):
-                raise InitError(
-                    f"{machine.host} has another member ({installed.text(IDENTITY)}); give"
-                    f" {machine.name} another machine, or remove that member first"
-                )
-            else:
-                self._check_current(machine, installed)
-        for machine in folder.machines:
-            if machine in found:
-                source = f"{_SETTINGS_PATH} on {machine.host}"
-                edits = _edits(found[machine], folder.variables(machine), source)
-                folder.adopt(machine, edits, source)
-        view = self._cluster.view()
-        return Survey(read_desired(folder), self._former, found, view, folder.state.has_served)
-
-    def _check_current(self, machine: Machine, installed: Installed) -> None:
-        last_run = installed.text("last-run")
-        if last_run and last_run not in self._folder.state.runs:
-            if not self._takes_over:
-                raise InitError(
-                    f"{self._folder.path} is outdated, because another copy of it has changed"
-                    f" {machine.name} since; use that copy. If it is lost, check this one with"
-                    " --take-over --dry-run, and then pass --take-over"
-                )
-            self._folder.state.runs.append(last_run)
+        survey = self._connections.survey(self._desired)
+        self._desired = survey.desired
+        if self._options.allow_downtime and find_distrust(survey):
+            # No member could come up before the others have the new certificates too.
+            return survey._replace(view=View())
+        return survey
 
     def _plan(self, survey: Survey) -> list[Step]:
         if self._folder.state.is_restoring:
             raise InitError("a restore was interrupted; repeat it with --restore")
+        # Two runs can then never work on the same cluster through different machines.
+        if len(survey.reachable) <= len(survey.unreachable):
+            self._connections.require_all("nothing was changed")
         return make_plan(survey, allow_downtime=self._options.allow_downtime)
 
-    # ------------------------------------------------------------------------------------- actions
-
-    def _converge(self, warning: str = "") -> bool:
-        """Plan and act. Return whether the user has let the run go on."""
-        survey = self._survey()
+    def _converge(self, survey: Survey, warning: str = "") -> None:
+        """Plan, ask and act, until all reachable machines match the folder."""
         steps = self._plan(survey)
-        # Two runs can then never work on the same cluster through different machines.
-        if steps and 2 * len(survey.reachable) <= len(survey.desired):
-            self._require_all("anything is changed")
-        if not self._propose(survey, steps, warning):
-            return False
-        if steps:
-            self._rollout(survey).execute(steps)
-        if steps and not survey.view.is_serving and not self._unreachable:
-            # Only a cluster with a quorum tells who its members are.
-            survey = self._survey()
-            if (steps := self._plan(survey)) and self._propose(survey, steps):
-                self._rollout(survey).execute(steps)
-        return True
+        self._propose(survey, steps, warning)
+        if steps or self._connections.takes_over:
+            self._connections.claim(survey)
+        if not steps:
+            return
+        self._rollout(survey).execute(steps)
+        result = self._survey()
+        # Only a cluster with a quorum tells who its members are.
+        if not survey.view.is_serving and result.view.is_serving and self._plan(result):
+            self._converge(result)
+            return
+        for desired, installed in result.reachable:
+            if installed.has_edited_settings or changes.describe(desired, installed):
+                raise InitError(
+                    f"{desired.machine.name} does not match the folder, probably because someone"
+                    " has just edited its files; run this again"
+                )
 
-    def _propose(self, survey: Survey, steps: list[Step], warning: str = "") -> bool:
-        """Show a plan. If the user accepts it, save the folder and claim the machines."""
+    def _propose(self, survey: Survey, steps: list[Step], warning: str = "") -> None:
+        """Show a plan, and return if the user accepts it."""
         folder = self._folder
-        self._show_once([*folder.notes, *remarks(survey)])
-        for machine, reason in self._unreachable.items():
-            self._show_once([f"Cannot reach {machine.name} ({machine.host}): {reason}"])
+        self._show_once(folder.notes)
+        for found in survey.reachable:
+            self._show_once(changes.remarks(*found))
         if steps:
             self._say("\nPlan:\n" + "".join(f"  {step}\n" for step in steps))
         if warning:
             self._say(f"{warning}\n")
         if not steps and not warning:
-            self._say(f"There is nothing to change{' elsewhere' if self._unreachable else ''}.")
-        if not self._confirm(bool(steps or warning)):
-            return False
-        claims = bool(steps) or self._takes_over
-        folder.remember([machine for machine in folder.machines if machine in survey.installed])
+            self._say(f"There is nothing to change{' elsewhere' if survey.unreachable else ''}.")
+        self._confirm(bool(steps or warning))
+        folder.remember([desired.machine for desired, _ in survey.reachable])
         folder.state.has_served |= survey.view.is_serving
-        if claims and self._id not in folder.state.runs:
-            folder.state.runs.append(self._id)
-        folder.save()
-        for desired, installed in survey.reachable if claims else ():
-            digest = installed.digests.get(_SETTINGS_PATH, "")
-            is_edited = installed.has_edited_settings
-            self._remotes[desired.machine].run("claim", digest, "yes" if is_edited else "no")
-        return True
 
     def _finish(self) -> None:
-        folder, view = self._folder, self._cluster.view()
+        folder, connections = self._folder, self._connections
+        view = connections.cluster.view()
         folder.state.has_served |= view.is_serving
-        for machine in self._former:
+        for machine in connections.former:
             if is_vacated(machine, view):
                 folder.state.machines.remove(str(machine))
-                if machine in self._unreachable:
+                if machine in connections.unreachable:
                     self._say(
                         f"{machine.host} may still have the service and keys of {machine.name}. If"
                         " it comes back, disable the service, and delete /etc/pyetcd."
                     )
         folder.save()
         self._show_once(folder.notes)
-        self._require_all("all machines match the folder")
+        connections.require_all("the folder was applied only to the other machines")
         self._say("All machines match the folder.")
-        if folder.state.rotation == TRUSTING:
+        if folder.state.rotation:
             self._say(
                 "Once all clients have their new folders, run: pyetcd apply --finish-rotation"
             )
 
     def _rollout(self, survey: Survey) -> Rollout:
-        return Rollout(self._folder, survey, self._remotes, self._cluster, self._options, self._say)
-
-    def _require_all(self, goal: str) -> None:
-        missing = [each for each in self._folder.machines if each in self._unreachable]
-        if missing:
-            lines = "".join(f"\n  {each.name}: {self._unreachable[each]}" for each in missing)
-            raise InitError(
-                f"these machines must be reached before {goal}:{lines}\nCheck that ssh works, and"
-                " run this again. To replace a machine, use pyetcd init move."
-            )
+        remotes, cluster = self._connections.remotes, self._connections.cluster
+        return Rollout(self._folder, survey, remotes, cluster, self._options, self._say)
 
     def _show_once(self, lines: Iterable[str]) -> None:
         for line in lines:
             if line not in self._shown:
                 self._shown.add(line)
                 self._say(line)
-
-
-def _edits(installed: Installed, wanted: settings.Variables, source: str) -> settings.Variables:
-    """Return the edits of a machine's settings that the folder lacks."""
-    if SETTINGS not in installed.files:
-        return {}
-    copy = installed.files.get(GENERATED_SETTINGS)
-    generated = None if copy is None else settings.parse(copy, source)
-    return settings.edits(settings.parse(installed.files[SETTINGS], source), generated, wanted)

@@ -1,0 +1,100 @@
+"""Compares what the folder wants on a machine with what the machine has. Does no I/O."""
+
+from collections.abc import Iterator
+from typing import Final
+
+from pyetcd.deployment import InitError, settings
+from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH, Desired
+from pyetcd.deployment.apply.remote import Installed
+from pyetcd.deployment.draft import digest
+from pyetcd.deployment.folders import GENERATED_SETTINGS, ROOT_PASSWORD, SETTINGS, UNIT
+from pyetcd.deployment.settings import MEMBER_LIST, Variables
+
+SETTINGS_PATH: Final = "/etc/pyetcd.env"
+
+
+def describe(desired: Desired, installed: Installed) -> tuple[str, ...]:
+    """Return what must be installed, in words. Raises InitError if the program is missing."""
+    changes = []
+    if needs_build(desired, installed):
+        if not desired.program:
+            raise InitError(
+                f"{desired.machine.name} has no working pyetcd, and the folder has none to install;"
+                " pass --source with a clone of pyetcd, its source archive or a directory of wheels"
+            )
+        replaced = f" in place of {installed.version}" if installed.version else ""
+        changes.append(f"install {desired.program_name}{replaced}")
+    if SETTINGS not in installed.files:
+        return (*changes, "set up the service")
+    variables = changed_variables(desired, installed)
+    credentials = _changed_credentials(desired, installed)
+    if names := [name for name in variables if name != MEMBER_LIST]:
+        changes.append(f"change {', '.join(names)}")
+    endpoints = "pyetcdctl.endpoints"
+    updates = [
+        *["the member list"] * (MEMBER_LIST in variables or endpoints in credentials),
+        *["the systemd unit"] * _has_new_unit(desired, installed),
+        *["the certificates"] * any(name.endswith(".pem") for name in credentials),
+        *(name for name in credentials if not name.endswith(".pem") and name != endpoints),
+    ]
+    return (*changes, f"update {', '.join(updates)}") if updates else tuple(changes)
+
+
+def needs_build(desired: Desired, installed: Installed) -> bool:
+    return not installed.version or desired.release not in ("", installed.text("release"))
+
+
+def needs_restart(desired: Desired, installed: Installed) -> bool:
+    """Return whether a running member must be restarted for more than a new member list."""
+    return (
+        needs_build(desired, installed)
+        or installed.is_outdated
+        or _has_new_unit(desired, installed)
+        or any(name != MEMBER_LIST for name in changed_variables(desired, installed))
+    )
+
+
+def changed_variables(desired: Desired, installed: Installed) -> list[str]:
+    found = settings.parse(installed.files.get(SETTINGS, b""), SETTINGS_PATH)
+    return settings.differences(found, desired.variables)
+
+
+def edits(installed: Installed, wanted: Variables, source: str) -> Variables:
+    """Return the edits of a machine's settings that the folder lacks."""
+    if SETTINGS not in installed.files:
+        return {}
+    copy = installed.files.get(GENERATED_SETTINGS)
+    generated = None if copy is None else settings.parse(copy, source)
+    return settings.edits(settings.parse(installed.files[SETTINGS], source), generated, wanted)
+
+
+def remarks(desired: Desired, installed: Installed) -> Iterator[str]:
+    """Yield what the user should know about edits that do not have the obvious effect."""
+    if installed.is_edited(UNIT_PATH) and not _has_unit(desired, installed):
+        name = desired.machine.name
+        yield f"{name} keeps its edited {UNIT_PATH}; delete it to get the current one."
+    if not installed.has_data or SETTINGS not in installed.files:
+        return
+    if ROOT_PASSWORD in _changed_credentials(desired, installed):
+        yield (
+            f"{ROOT_PASSWORD} only applies to a new cluster. To change the password of this one,"
+            " also run: pyetcdctl user passwd root"
+        )
+    if settings.TOKEN in changed_variables(desired, installed):
+        yield f"A new {settings.TOKEN} neither creates another cluster nor changes this one."
+
+
+def _changed_credentials(desired: Desired, installed: Installed) -> list[str]:
+    return [
+        name
+        for name, paths in CREDENTIALS.items()
+        if {*map(installed.digests.get, paths)} != {digest(desired.files[name])}
+    ]
+
+
+def _has_unit(desired: Desired, installed: Installed) -> bool:
+    return installed.digests.get(UNIT_PATH) == digest(desired.files[UNIT])
+
+
+def _has_new_unit(desired: Desired, installed: Installed) -> bool:
+    return not _has_unit(desired, installed) and not installed.is_edited(UNIT_PATH)

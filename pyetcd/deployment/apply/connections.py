@@ -1,0 +1,150 @@
+"""Locks the machines for one run, finds out what they have, and records the run on them."""
+
+import secrets
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from typing import Self
+
+from pyetcd.deployment import InitError
+from pyetcd.deployment.apply.changes import SETTINGS_PATH, edits
+from pyetcd.deployment.apply.cluster import Cluster
+from pyetcd.deployment.apply.desired import Desired, read_desired
+from pyetcd.deployment.apply.plan import Survey
+from pyetcd.deployment.apply.remote import Installed, Remote, StepFailed
+from pyetcd.deployment.folders import IDENTITY, ClusterFolder
+from pyetcd.deployment.machines import CLIENT_PORT, Machine, parse_machines
+
+
+class Connections:
+    """Holds the machines' locks during its `with` block. Methods raise InitError or OSError."""
+
+    def __init__(
+        self, folder: ClusterFolder, say: Callable[[str], None], *, takes_over: bool = False
+    ) -> None:
+        self._folder = folder
+        self._say = say
+        self.takes_over = takes_over
+        self._run_id = secrets.token_hex(8)
+        known = parse_machines(folder.state.machines) if folder.state.machines else []
+        self.former = [machine for machine in known if machine not in folder.machines]
+        self.remotes: dict[Machine, Remote] = {}
+        # Why the other machines cannot be reached
+        self.unreachable: dict[Machine, str] = {}
+        # The members that the last survey has asked
+        self.cluster = Cluster(folder.admin, [])
+
+    def __enter__(self) -> Self:
+        try:
+            for machine in [*self._folder.machines, *self.former]:
+                self._lock(machine)
+        except BaseException:
+            self.__exit__()
+            raise
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        for remote in set(self.remotes.values()):
+            remote.close()
+
+    def survey(self, desired: list[Desired]) -> Survey:
+        """Return what the machines have. Edits of their settings become part of the folder."""
+        folder = self._folder
+        installed = self._inspect(desired)
+        if self._adopt_edits(installed):
+            # The edits may name another data directory.
+            desired = read_desired(folder)
+            installed = self._inspect(desired)
+        urls = [each.client_url for each in desired]
+        self.cluster = Cluster(folder.admin, urls + [each.url(CLIENT_PORT) for each in self.former])
+        view = self.cluster.view()
+        return Survey(desired, self.former, installed, view, folder.state.has_served)
+
+    def claim(self, survey: Survey) -> None:
+        """Save the folder, and record on the machines that all other copies of it are outdated."""
+        if self._run_id not in self._folder.state.runs:
+            self._folder.state.runs.append(self._run_id)
+        self._folder.save()
+        for machine, installed in survey.installed.items():
+            digest = installed.digests.get(SETTINGS_PATH, "")
+            is_edited = installed.has_edited_settings
+            self.remotes[machine].run("claim", digest, "yes" if is_edited else "no")
+
+    def require_all(self, consequence: str) -> None:
+        """Raise InitError unless all listed machines have been reached."""
+        if missing := [each for each in self._folder.machines if each in self.unreachable]:
+            names = ", ".join(f"{machine.name} ({machine.host})" for machine in missing)
+            raise InitError(
+                f"cannot reach {names}, so {consequence}. Check that ssh works, and run this again."
+                " To replace a machine, use pyetcd init move."
+            )
+
+    def _lock(self, machine: Machine) -> None:
+        # Several former members may have been assigned to one machine. Its files tell which it has.
+        for other in self.former:
+            if other.host == machine.host and other in self.remotes:
+                self.remotes[machine] = self.remotes[other]
+                return
+        self._say(f"Connecting to {machine.name} ({machine.host})")
+        self.remotes[machine] = remote = Remote(machine, self._run_id, self._say)
+        try:
+            outcome = remote.lock()
+        except StepFailed as error:
+            outcome, self.unreachable[machine] = "", str(error)
+            self._say(f"  cannot reach {machine.name}: {error}")
+        if outcome != "held":
+            self.remotes.pop(machine).close()
+        if outcome == "busy":
+            raise InitError(
+                f"another pyetcd apply is running on {machine.host}; wait until it has finished."
+                " If it has lost its connection, its lock expires within two minutes."
+            )
+        if outcome == "same" and machine in self._folder.machines:
+            raise InitError(f"{machine.host} is another member's machine; each needs its own")
+
+    def _inspect(self, desired: list[Desired]) -> dict[Machine, Installed]:
+        data_dirs = {each.machine: each.value("ETCD_DATA_DIR") for each in desired}
+        remotes = [*dict.fromkeys(self.remotes.values())]
+        with ThreadPoolExecutor() as threads:
+            statuses = threads.map(
+                lambda each: each.status(data_dirs.get(each.machine, "")), remotes
+            )
+            by_remote = dict(zip(remotes, statuses, strict=True))
+        found = {}
+        for machine, remote in self.remotes.items():
+            installed = by_remote[remote]
+            identity = installed.files.get(IDENTITY)
+            if identity == self._folder.identity(machine) or (
+                identity is None and machine not in self.former
+            ):
+                self._check_current(machine, installed)
+                found[machine] = installed
+            elif machine not in self.former:
+                raise InitError(
+                    f"{machine.host} has another member ({installed.text(IDENTITY)}); give"
+                    f" {machine.name} another machine, or remove that member first"
+                )
+        return found
+
+    def _check_current(self, machine: Machine, installed: Installed) -> None:
+        last_run = installed.text("last-run")
+        if last_run and last_run not in self._folder.state.runs:
+            if not self.takes_over:
+                raise InitError(
+                    f"{self._folder.path} is outdated, because another copy of it has changed"
+                    f" {machine.name} since; use that copy. If it is lost, check this one with"
+                    " --take-over --dry-run, and then pass --take-over."
+                )
+            self._folder.state.runs.append(last_run)
+
+    def _adopt_edits(self, found: dict[Machine, Installed]) -> bool:
+        """Keep the edits on each member's machine, or on the one that it is leaving, if any."""
+        has_edits = False
+        for machine in self._folder.machines:
+            for each, installed in found.items():
+                source = f"{SETTINGS_PATH} on {each.host}"
+                if each.name == machine.name and (
+                    variables := edits(installed, self._folder.variables(machine), source)
+                ):
+                    self._folder.adopt(machine, variables, source)
+                    has_edits = True
+        return has_edits

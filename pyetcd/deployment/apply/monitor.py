@@ -1,0 +1,97 @@
+"""Waits until members are up, and until the quorum can do without one."""
+
+import time
+from collections.abc import Callable, Iterator, Mapping
+from typing import Final, NamedTuple
+
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from pyetcd.deployment import InitError
+from pyetcd.deployment.apply.cluster import Cluster, View
+from pyetcd.deployment.apply.desired import Desired
+from pyetcd.deployment.apply.plan import is_needed, is_up
+from pyetcd.deployment.apply.remote import Remote
+from pyetcd.deployment.authority import parse_certificates
+from pyetcd.deployment.machines import Machine
+
+# How long a cluster may need to settle after the previous step
+SETTLE_SECONDS: Final = 60.0
+_POLL_SECONDS: Final = 1.0
+# How often to ask a machine whether its member has crashed, and to say that the wait goes on
+_SERVICE_SECONDS: Final = 5.0
+_PROGRESS_SECONDS: Final = 30.0
+
+
+class Failure(NamedTuple):
+    machine: Machine
+    # What follows the member's name in a sentence
+    problem: str
+
+
+class Monitor:
+    """Observes a cluster, and never changes it."""
+
+    def __init__(
+        self, cluster: Cluster, timeout_seconds: float, say: Callable[[str], None]
+    ) -> None:
+        self.cluster = cluster
+        self._timeout_seconds = timeout_seconds
+        self._say = say
+
+    def views(self, seconds: float, awaited: str) -> Iterator[View]:
+        """Yield the cluster's state repeatedly, until the time is up."""
+        began = said = time.monotonic()
+        while True:
+            yield self.cluster.view()
+            now = time.monotonic()
+            if now - began >= seconds:
+                return
+            if now - said >= _PROGRESS_SECONDS:
+                self._say(f"  still waiting for {awaited}")
+                said = now
+            time.sleep(_POLL_SECONDS)
+
+    def wait(
+        self,
+        machines: list[Machine],
+        is_done: Callable[[Machine, View], bool],
+        started: Mapping[Machine, Remote],
+    ) -> Failure | None:
+        """Wait for members. Return one that takes too long, or one in `started` that exits."""
+        waiting, asked, view = machines, time.monotonic(), View()
+        for view in self.views(self._timeout_seconds, ", ".join(each.name for each in machines)):
+            waiting = [machine for machine in waiting if not is_done(machine, view)]
+            if not waiting:
+                return None
+            if time.monotonic() - asked >= _SERVICE_SECONDS:
+                for machine in waiting:
+                    if machine in started and started[machine].service().has_exited:
+                        return Failure(machine, "has exited")
+                asked = time.monotonic()
+        host = f"//{waiting[0].url_host}:"
+        reasons = "".join(f" ({error})" for error in view.errors if host in error)
+        limit = f"the --timeout of {self._timeout_seconds:g} s"
+        return Failure(waiting[0], f"has not come up within {limit}{reasons}")
+
+    def serves(self, desired: Desired, view: View) -> bool:
+        """Return whether a member is up, and has loaded its desired certificate."""
+        if not is_up(desired, view):
+            return False
+        if desired.value("ETCD_CERT_FILE") != "/etc/pyetcd/server.pem":
+            return True
+        expected = parse_certificates(desired.files["server.pem"])[0].public_bytes(Encoding.DER)
+        return self.cluster.certificate(desired.client_url) == expected
+
+    def require_spare(self, machine: Machine) -> None:
+        """Wait until there is a quorum that does not need a member. Raises InitError."""
+        view = View()
+        for view in self.views(SETTLE_SECONDS, f"a quorum that does not need {machine.name}"):
+            if view.is_serving and not is_needed(machine, view):
+                # The count of ready members says nothing about full disks or broken links.
+                if not view.is_ready(view.member(machine)) or self.cluster.tolerance(view) >= 1:
+                    return
+        down = ", ".join(voter.name for voter in view.voters if not view.is_ready(voter))
+        raise InitError(
+            f"{machine.name} is left running, because the quorum needs it; see pyetcdctl health,"
+            f" repair {down or 'the other members'}, and run this again"
+        )

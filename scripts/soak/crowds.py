@@ -15,6 +15,8 @@ BODY_BYTES: Final = 100 * 1024 * 1024
 SPARE_DESCRIPTORS: Final = 150
 # Few enough that a busy machine completes their TLS handshakes within the member's timeout
 CONNECTING_AT_ONCE: Final = 25
+# Without TLS, the limit is the member's backlog of connections that it has yet to accept.
+PLAIN_AT_ONCE: Final = 500
 ALMOST_HTTP: Final = (
     b"",
     b"GET /v2/keys/ HTTP/1.1\r\n",
@@ -31,14 +33,17 @@ async def crowd(scene: Scene, size: int, first_bytes: str) -> None:
     member = scene.choose()
     before = len(member.process.descriptors())
     scene.note(f"{size} connections to {member.name}")
+    # Silent clients skip the TLS handshake. Thousands of handshakes take minutes, so the member
+    # would close the first connections long before the last ones are open.
+    endpoint = member.endpoint if first_bytes else replace(member.endpoint, credentials=None)
     writers: list[asyncio.StreamWriter] = []
-    limit = asyncio.Semaphore(CONNECTING_AT_ONCE)
+    limit = asyncio.Semaphore(CONNECTING_AT_ONCE if endpoint.tls else PLAIN_AT_ONCE)
 
     async def connect() -> None:
         async with limit:
             try:
                 async with asyncio.timeout(10):
-                    _, writer = await member.endpoint.connect()
+                    _, writer = await endpoint.connect()
             except (OSError, TimeoutError) as error:
                 scene.problems.append(f"a connection to {member.name} failed: {error!r}")
                 return
@@ -46,6 +51,7 @@ async def crowd(scene: Scene, size: int, first_bytes: str) -> None:
             writers.append(writer)
 
     await asyncio.gather(*(connect() for _ in range(size)))
+    scene.note(f"{len(member.process.descriptors()) - before} are open at once")
     await scene.hold(1.0, 2.0)
     for writer in writers:
         writer.transport.abort()

@@ -53,6 +53,18 @@ env:
 oneMemberPerNode: true
 nodeSelector: {}
 tolerations: []
+# Spreads the members over zones, so that a quorum survives the loss of one of three. The chart adds
+# the labelSelector. Volumes usually stay in their zone, so set this before you install.
+topologySpreadConstraints: []
+#  - {topologyKey: topology.kubernetes.io/zone, maxSkew: 1, whenUnsatisfiable: DoNotSchedule}
+# An existing PriorityClass for the members, so that other pods are preempted or evicted first.
+priorityClassName: ""
+# Annotations of the members' pods, as strings.
+podAnnotations: {}
+
+# Set this on OpenShift, whose default policy assigns the pods' user and fsGroup, and rejects the
+# chart's fsGroup of 999. Elsewhere, the members need that fsGroup to use their volumes.
+openshift: false
 
 # Lets a node drain evict only one member at a time.
 disruptionBudget: true

@@ -22,7 +22,7 @@ def recipes(page: str) -> list[str]:
 INSTALL, SCALE_UP, ENABLE_BACKUPS = recipes("containers.md")
 FORCE_NEW_CLUSTER, ADD_MEMBERS = recipes("recovery.md")
 (RESTORE,) = recipes("restore.md")
-UPGRADE: Final = "helm upgrade etcd deploy/chart --reuse-values --wait"
+UPGRADE: Final = "helm upgrade etcd deploy/chart --reset-then-reuse-values --wait"
 SERVICE: Final = f"https://etcd-client.{NAMESPACE}.svc:2379"
 CA: Final = "/etc/pyetcd/tls/ca.crt"
 AWKWARD_TEXT: Final = """a'b"c $(POD) $$ `id` \\ {{ . }}: #"""

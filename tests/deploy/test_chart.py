@@ -2,6 +2,7 @@
 
 import base64
 import json
+import re
 import shutil
 import ssl
 import subprocess
@@ -89,6 +90,35 @@ def test_pods_meet_the_restricted_standard(name: str) -> None:
     assert pod["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
     assert container["securityContext"]["allowPrivilegeEscalation"] is False
     assert container["securityContext"]["capabilities"] == {"drop": ["ALL"]}
+
+
+@pytest.mark.parametrize("name", ["StatefulSet/etcd", "Job/etcd-scaling"])
+def test_only_openshift_chooses_the_group_of_the_volumes(name: str) -> None:
+    context = pod_of(render()[name])["securityContext"]
+    assert context["fsGroup"] == 999
+    pod = pod_of(render("--set=openshift=true")[name])
+    assert pod["securityContext"] == {key: context[key] for key in context.keys() - {"fsGroup"}}
+    assert not re.search("runAsUser|runAsGroup", json.dumps(pod))
+
+
+def test_members_get_the_zones_the_priority_and_the_annotations() -> None:
+    zones = {"topologyKey": "zone", "maxSkew": 1, "whenUnsatisfiable": "DoNotSchedule"}
+    racks = zones | {"topologyKey": "rack", "labelSelector": {"matchLabels": {"tier": "store"}}}
+    values = {
+        "topologySpreadConstraints": [zones, racks],
+        "priorityClassName": "1",
+        "podAnnotations": {"example.com/scrape": "true"},
+    }
+    objects = render(*(f"--set-json={key}={json.dumps(value)}" for key, value in values.items()))
+    members = objects["StatefulSet/etcd"]["spec"]
+    pod = members["template"]["spec"]
+    own_zones = zones | {"labelSelector": members["selector"]}
+    assert pod["topologySpreadConstraints"] == [own_zones, racks]
+    assert pod["priorityClassName"] == "1"
+    assert members["template"]["metadata"]["annotations"] == values["podAnnotations"]
+    default = render()["StatefulSet/etcd"]["spec"]["template"]
+    assert default["spec"].keys().isdisjoint(values)
+    assert default["metadata"].keys() == {"labels"}
 
 
 def test_client_service_routes_only_to_ready_members() -> None:
@@ -194,6 +224,9 @@ def test_names_that_look_like_other_types_stay_strings() -> None:
         ("tls.clients=no", "clients"),
         ("tls.secret=own,tls.issuerRef.name=ca", "set only one"),
         ("tls.issuerRef.kind=Issuer", "set tls.issuerRef.name"),
+        ("topologySpreadConstraints[0].topologyKey=zone", "maxSkew"),
+        ("podAnnotations.scrape=true", "scrape"),
+        ("openshift=no", "openshift"),
         ("backup.url=/backups", "url"),
         ("backup.secret=s3", "set backup.url"),
         ("env.ETCD_DEBUG=true", "ETCD_DEBUG"),

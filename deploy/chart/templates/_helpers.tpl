@@ -31,7 +31,9 @@ automountServiceAccountToken: false
 enableServiceLinks: false # variables such as ETCD_CLIENT_PORT would look like flags
 securityContext:
   runAsNonRoot: true
+  {{- if not .Values.openshift }}
   fsGroup: 999
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 imagePullSecrets: {{ toJson .Values.imagePullSecrets }}

@@ -54,11 +54,25 @@ spec:
   podManagementPolicy: Parallel # a quorum must start together
   selector: {matchLabels: {{ include "pyetcd.members" . }}}
   template:
-    metadata: {labels: {{ include "pyetcd.members" . }}}
+    metadata:
+      labels: {{ include "pyetcd.members" . }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
       {{- include "pyetcd.pod" . | nindent 6 }}
       {{- with .Values.serviceAccountName }}
       serviceAccountName: {{ quote . }}
+      {{- end }}
+      {{- with .Values.priorityClassName }}
+      priorityClassName: {{ quote . }}
+      {{- end }}
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints:
+        {{- range . }}
+        {{- $selector := .labelSelector | default (printf "matchLabels: %s" (include "pyetcd.members" $) | fromYaml) }}
+        - {{ set (deepCopy .) "labelSelector" $selector | toJson }}
+        {{- end }}
       {{- end }}
       {{- if .Values.oneMemberPerNode }}
       affinity:

@@ -1,4 +1,4 @@
-# podman build -t pyetcd .
+# podman build -f Containerfile -t pyetcd .
 # podman run -p 127.0.0.1:2379:2379 -v pyetcd:/var/lib/pyetcd pyetcd
 
 FROM debian:trixie-slim AS build
@@ -6,7 +6,8 @@ RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-de
 COPY pyproject.toml setup.py README.md LICENSE /source/
 COPY raft /source/raft
 COPY pyetcd /source/pyetcd
-RUN python3 -m venv /opt/pyetcd && PYETCD_COMPILE=1 PYETCD_AS_ETCD=1 /opt/pyetcd/bin/pip install --no-cache-dir '/source[s3]'
+RUN python3 -m venv /opt/pyetcd && PYETCD_COMPILE=1 PYETCD_AS_ETCD=1 /opt/pyetcd/bin/pip install --no-cache-dir \
+    --constraint /source/pyetcd/deployment/constraints.txt '/source[s3]'
 
 FROM debian:trixie-slim
 RUN apt-get update && apt-get install --yes --no-install-recommends python3 && rm -rf /var/lib/apt/lists/* \

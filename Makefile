@@ -6,7 +6,10 @@
 SUITABLE := import ensurepip, pathlib, sys, sysconfig; \
 	sys.exit(sys.version_info < (3, 11) or not pathlib.Path(sysconfig.get_path("include"), "Python.h").exists())
 PYTHON ?= $(shell /usr/bin/python3 -c '$(SUITABLE)' 2>/dev/null && echo /usr/bin/python3 || echo python3)
-PIP := -m pip --disable-pip-version-check install --quiet
+# The versions of the runtime dependencies, which the install script and the image also use
+LOCK := pyetcd/deployment/constraints.txt
+DEPENDENCIES := pyproject.toml $(wildcard $(LOCK))
+PIP := -m pip --disable-pip-version-check install --quiet --constraint $(LOCK)
 BIN := .venv/bin
 RUNTIME := .venv/runtime.stamp
 TOOLS := .venv/tools.stamp
@@ -75,6 +78,7 @@ Generated files
   site-serve         serve that site
   messages           the v3 messages, from their .proto files
   golden             the expected output of golden tests
+  lock               the versions of the dependencies; ARGS=--upgrade takes the newest
 
 Builds and tools
   wheel              compile pyetcd into build/wheel
@@ -89,7 +93,7 @@ endef
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: test-slow-faults test-slow-clients test-slow-sim test-slow-scripts test-extended
 .PHONY: sim-coordination sim-links long-run test-kubernetes helm
-.PHONY: mutants mutation-test bench scoreboard run start kill docs site site-serve messages ci clean venv
+.PHONY: mutants mutation-test bench scoreboard run start kill docs site site-serve messages lock ci clean venv
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
 ifeq ($(filter-out 0,$(COMPILED)),)
@@ -319,6 +323,15 @@ site-serve: $(SITE)
 messages: $(TOOLS)
 	$(BIN)/python scripts/v3_messages.py
 
+# Resolves all extras first, so that the versions also suit the tools. uv is installed without the
+# old lock file, which may contradict pyproject.toml.
+RESOLVE := $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --no-annotate pyproject.toml
+lock: venv
+	$(BIN)/python -m pip --disable-pip-version-check install --quiet $$(grep -o 'uv==[0-9.]*' pyproject.toml)
+	mkdir -p build && cp $(LOCK) build/all-extras.txt
+	$(RESOLVE) --all-extras --output-file build/all-extras.txt $(ARGS)
+	$(RESOLVE) --extra s3 --constraints build/all-extras.txt --custom-compile-command 'make lock' --output-file $(LOCK)
+
 ci:
 	.ci/run
 
@@ -336,8 +349,8 @@ venv:
 	@$(CREATE_VENV)
 
 # Nothing to do after `pip install .`, so that `make run` also works offline.
-$(RUNTIME): pyproject.toml
-	@test $(BIN)/pyetcd -nt pyproject.toml || { \
+$(RUNTIME): $(DEPENDENCIES)
+	@test $(BIN)/pyetcd -nt pyproject.toml -a $(BIN)/pyetcd -nt $(LOCK) || { \
 		echo "installing pyetcd into .venv: half a minute" && \
 		$(CREATE_VENV) && \
 		$(BIN)/python $(PIP) --editable .; }
@@ -369,10 +382,10 @@ $(SEAWEEDFS):
 	touch $@
 
 # pip shows the progress of a build only among all its other output.
-$(COMPILED_RUNTIME) $(CONDA_RUNTIME): pyproject.toml setup.py $(shell find raft pyetcd -name '*.py')
+$(COMPILED_RUNTIME) $(CONDA_RUNTIME): $(DEPENDENCIES) setup.py $(shell find raft pyetcd -name '*.py')
 	@echo "compiling pyetcd into $(@D): a minute or two on two cores"
 	@$(PYTHON) -m venv --clear $(@D)
-	@PYETCD_COMPILE=1 $(@D)/bin/python -m pip install --verbose . 2>&1 \
+	@PYETCD_COMPILE=1 $(@D)/bin/python -m pip install --verbose --constraint $(LOCK) . 2>&1 \
 		| tee $(@D)/pip.log | grep --line-buffered -o 'compiling pyetcd: .*' || true
 	@test -x $(@D)/bin/pyetcd || { tail -n 40 $(@D)/pip.log; exit 1; }
 	@touch $@

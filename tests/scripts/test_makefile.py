@@ -1,5 +1,6 @@
 """The Makefile's help, and its handling of `.venv`."""
 
+import os
 import re
 import shutil
 import subprocess
@@ -8,6 +9,7 @@ from pathlib import Path
 import pytest
 
 MAKEFILE = Path(__file__).parents[2] / "Makefile"
+LOCK = "pyetcd/deployment/constraints.txt"
 
 pytestmark = pytest.mark.skipif(not shutil.which("make"), reason="make is not installed")
 
@@ -26,6 +28,21 @@ def test_environment_is_created_only_if_it_is_incomplete(tmp_path, programs, is_
         command, cwd=tmp_path, capture_output=True, text=True, check=True
     ).stdout
     assert ("created -m venv" in output, "installed\n" in output) == (is_created, True)
+
+
+@pytest.mark.parametrize("changed", [None, "pyproject.toml", LOCK])
+def test_installation_is_repeated_only_if_the_dependencies_have_changed(tmp_path, changed):
+    """`make run` must work offline after `pip install .`."""
+    for name in ("pyproject.toml", LOCK, ".venv/bin/python", ".venv/bin/pip", ".venv/bin/pyetcd"):
+        path = tmp_path / name
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text('#!/bin/sh\necho "$@"\n')
+        path.chmod(0o755)
+        modified = 3 if name == changed else 2 if name.startswith(".venv") else 1
+        os.utime(path, (modified, modified))
+    command = ["make", "-s", "-f", MAKEFILE, ".venv/runtime.stamp"]
+    output = subprocess.check_output(command, cwd=tmp_path, text=True)
+    assert f"--constraint {LOCK}" in output if changed else output == ""
 
 
 def test_help_lists_exactly_the_targets():

@@ -27,7 +27,7 @@ def build_wheel(directory: Path, **variables: str) -> dict[str, str]:
     assert path.name.endswith("-py3-none-any.whl")  # no compiled modules
     with zipfile.ZipFile(path) as wheel:
         assert {"raft/consensus/core.py", "pyetcd/py.typed"} <= set(wheel.namelist())
-        for name in ("install.sh", "pyetcd.service"):
+        for name in ("install.sh", "pyetcd.service", "constraints.txt"):
             assert f"pyetcd/deployment/{name}" in wheel.namelist()
         name = next(name for name in wheel.namelist() if name.endswith("METADATA"))
         text = wheel.read(name).decode()

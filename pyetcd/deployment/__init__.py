@@ -2,11 +2,16 @@
 
 command.py       the command line of `pyetcd init`, and the next steps that it prints
 machines.py      member names and addresses, as users type them
-settings.py      environment files, and the edits that people make in them
-folders.py       what each folder contains
-draft.py         changes to the folders, which are saved together and spare edited files
+layout.py        where the cluster's directory is, and what its files are called
+folders.py       the changes that the commands make, and what each folder contains
+settings.py      the format of environment files, and the edits that people make in them
+overrides.py     each member's settings, from the shared ones and its own overrides
+credentials.py   the certificates and CA bundles in each folder
 authority.py     certificate authorities, and the certificates that they issue
 rotation.py      the stages in which the authorities are replaced
+adoption.py      recognizes the files that release 1.4 has generated
+draft.py         collects changes to the folders, and knows which files have been edited
+journal.py       writes those changes, and completes them after a crash
 install.sh       installs a member's folder on its machine
 pyetcd.service   the systemd unit; deploy/pyetcd.service links to it, since a wheel must include it
 apply/           `pyetcd apply`

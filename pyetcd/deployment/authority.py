@@ -1,6 +1,8 @@
 """Certificate authorities (CAs), and certificates that pass strict verification (RFC 5280)."""
 
 import re
+from codecs import BOM_UTF8
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple, Self, TypeAlias, TypeVar
 
@@ -10,6 +12,7 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from pyetcd.certificates.pem import read_blocks
 from pyetcd.deployment.machines import Machine
 
 CA_LIFETIME: Final = timedelta(days=3650)
@@ -29,7 +32,7 @@ _PEM_BLOCK: Final = re.compile(
     rb"-----BEGIN CERTIFICATE-----.*?-----END CERTIFICATE-----[ \t]*\r?\n?", re.DOTALL
 )
 # The names of the CAs that `pyetcd init` creates
-_OWN_NAME: Final = re.compile(r"CN=pyetcd-[0-9a-f]{16} (client|peer) CA")
+_GENERATED_NAME: Final = re.compile(r"pyetcd-[0-9a-f]{16} (client|peer) CA")
 
 
 class KeyPair(NamedTuple):
@@ -50,18 +53,19 @@ class KeyPair(NamedTuple):
         """Parse a key, and find its certificate and the issuers in a bundle. Raises ValueError."""
         bundle = parse_certificates(certificate_pem)
         try:
-            key = serialization.load_pem_private_key(key_pem, password=None)
+            key = serialization.load_pem_private_key(b"".join(read_blocks(key_pem)), password=None)
         except TypeError:
             raise ValueError("the key has a passphrase") from None
         except (ValueError, UnsupportedAlgorithm):
             raise ValueError("the key is not a valid private key in PEM format") from None
         if not isinstance(key, PrivateKey):
             raise ValueError("the key is neither an ECDSA nor an RSA key")
-        matching = [each for each in bundle if each.public_key() == key.public_key()]
-        if not matching:
+        # A bundle may have several versions of a certificate.
+        bundle.sort(key=lambda each: each.not_valid_after_utc, reverse=True)
+        chain = [each for each in bundle if has_key(each, key)][:1]
+        if not chain:
             raise ValueError("the key does not match the certificate")
-        chain = [max(matching, key=lambda each: each.not_valid_after_utc)]
-        while not _is_issued_by(chain[-1], chain[-1]) and (
+        while not _is_root(chain[-1]) and (
             above := [
                 each for each in bundle if each not in chain and _is_issued_by(chain[-1], each)
             ]
@@ -76,7 +80,7 @@ class KeyPair(NamedTuple):
     @property
     def certificate_pem(self) -> bytes:
         """The certificate, followed by the intermediate CAs that lead to a root."""
-        intermediates = [each for each in self.issuers if not _is_issued_by(each, each)]
+        intermediates = [each for each in self.issuers if not _is_root(each)]
         return b"".join(map(_pem, [self.certificate, *intermediates]))
 
     @property
@@ -87,14 +91,58 @@ class KeyPair(NamedTuple):
             serialization.NoEncryption(),
         )
 
+    @property
+    def name(self) -> str:
+        """The common name, which is the user that a client's certificate logs in as."""
+        names = self.certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
+        return str(names[-1].value) if names else ""
+
+    @property
+    def expiry(self) -> datetime:
+        """When the certificate expires, or one of the CAs above it."""
+        return min(each.not_valid_after_utc for each in self.chain)
+
+    @property
+    def is_generated_authority(self) -> bool:
+        """Whether `pyetcd init` has created this CA, as opposed to a company's own."""
+        return _is_root(self.certificate) and bool(_GENERATED_NAME.fullmatch(self.name))
+
+    @property
+    def looks_issued(self) -> bool:
+        """Whether the certificate has the exact lifetime and the one host that `issue` sets."""
+        lifetime = self.certificate.not_valid_after_utc - self.certificate.not_valid_before_utc
+        hosts = _extension(self.certificate, x509.SubjectAlternativeName) or ()
+        return lifetime == LIFETIME + _CLOCK_SKEW and len(hosts) <= 1
+
     def check_authority(self) -> None:
         """Raise ValueError unless certificates that this pair issues would be accepted."""
         constraints = _extension(self.certificate, x509.BasicConstraints)
-        if constraints is None or not constraints.ca:
-            raise ValueError("the certificate is not a CA's")
+        usage = _extension(self.certificate, x509.KeyUsage)
+        if constraints is None or not constraints.ca or (usage and not usage.key_cert_sign):
+            raise ValueError("the certificate may not sign others")
+        self.check([SERVER, CLIENT])
+
+    def check(self, usages: list[x509.ObjectIdentifier], machine: Machine | None = None) -> None:
+        """Raise ValueError unless the certificate is valid now, for `usages` and on `machine`."""
         for certificate in self.chain:
-            if certificate.not_valid_after_utc < datetime.now(UTC):
-                raise ValueError(f"{certificate.subject.rfc4514_string()} has expired")
+            start, end = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+            name = certificate.subject.rfc4514_string()
+            if not start <= datetime.now(UTC) <= end:
+                raise ValueError(f"{name} is valid only from {start:%F %R} to {end:%F %R} UTC")
+            allowed = _extension(certificate, x509.ExtendedKeyUsage)
+            for usage in usages:
+                if allowed is not None and usage not in allowed:
+                    purpose = "serverAuth" if usage == SERVER else "clientAuth"
+                    raise ValueError(f"the extended key usage of {name} lacks {purpose}")
+        if machine is not None and not self._is_valid_for(machine):
+            raise ValueError(f"it is not valid for {machine.host}")
+
+    def is_trusted_by(self, bundle: Certificates) -> bool:
+        """Return whether a CA in a bundle has issued the certificate, or one of its issuers."""
+        return any(
+            each in bundle or any(_is_issued_by(each, issuer) for issuer in bundle)
+            for each in self.chain
+        )
 
     def extended(self) -> Self:
         """Return this CA, with a new certificate if it would expire before one that it issues now.
@@ -102,20 +150,18 @@ class KeyPair(NamedTuple):
         The name and the key stay the same, so either certificate verifies all that the CA signs.
         A company's own CA is returned as it is.
         """
-        subject = self.certificate.subject
-        is_lasting = self.certificate.not_valid_after_utc > datetime.now(UTC) + LIFETIME
-        if is_lasting or self.issuers or not _OWN_NAME.fullmatch(subject.rfc4514_string()):
+        if self.expiry > datetime.now(UTC) + LIFETIME or not self.is_generated_authority:
             return self
-        return self._replace(certificate=_self_signed(subject, self.key))
+        return self._replace(certificate=_self_signed(self.certificate.subject, self.key))
 
     def issue(
         self, name: str, usages: list[x509.ObjectIdentifier], machine: Machine | None = None
     ) -> "KeyPair":
         """Return a new pair with the common name `name`, valid for the host of `machine`."""
-        key = _new_key()
+        key, now = _new_key(), datetime.now(UTC)
         # A certificate outlasts no CA above it, so that the members' expiry warnings cover those.
-        ends = [datetime.now(UTC) + LIFETIME, *(each.not_valid_after_utc for each in self.chain)]
-        builder = _builder(_subject(name), key, self.certificate.subject, min(ends), is_ca=False)
+        period = now, min(now + LIFETIME, self.expiry)
+        builder = _builder(_subject(name), key, self.certificate.subject, period, is_ca=False)
         builder = builder.add_extension(self._identifier(), critical=False)
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
         if machine is not None:
@@ -126,11 +172,13 @@ class KeyPair(NamedTuple):
     def has_issued(self, pair: "KeyPair") -> bool:
         return _is_issued_by(pair.certificate, self.certificate)
 
-    def is_valid_for(self, machine: Machine) -> bool:
+    def _is_valid_for(self, machine: Machine) -> bool:
         """Return whether the certificate names a machine's host, directly or with a wildcard."""
-        names = _extension(self.certificate, x509.SubjectAlternativeName) or ()
-        wildcard = x509.DNSName(f"*.{str(machine.host).partition('.')[2]}")
-        return _host_name(machine) in names or wildcard in names
+        names = _extension(self.certificate, x509.SubjectAlternativeName)
+        if names is None or not isinstance(machine.host, str):
+            return _host_name(machine) in (names or ())
+        accepted = (machine.host, f"*.{machine.host.partition('.')[2]}")
+        return any(name.lower() in accepted for name in names.get_values_for_type(x509.DNSName))
 
     def _identifier(self) -> x509.AuthorityKeyIdentifier:
         # Verifiers compare this with the CA's own identifier, which other tools derive differently.
@@ -142,35 +190,38 @@ class KeyPair(NamedTuple):
 def parse_certificates(pem: bytes) -> Certificates:
     """Return the certificates in a PEM file. Raises ValueError if it has none, or a damaged one."""
     try:
-        return x509.load_pem_x509_certificates(pem)
+        return x509.load_pem_x509_certificates(b"".join(read_blocks(pem)))
     except ValueError:
         raise ValueError("the file is not a valid certificate in PEM format") from None
 
 
-def trusts(bundle_pem: bytes, chain_pem: bytes) -> bool:
-    """Return whether a CA in a bundle has issued a certificate, or an intermediate CA after it."""
-    try:
-        bundle, chain = parse_certificates(bundle_pem), parse_certificates(chain_pem)
-    except ValueError:
-        return False
-    return any(_is_issued_by(certificate, issuer) for certificate in chain for issuer in bundle)
+def has_key(certificate: x509.Certificate, key: PrivateKey) -> bool:
+    with suppress(ValueError, UnsupportedAlgorithm):
+        return certificate.public_key() == key.public_key()
+    return False
 
 
-def replace_in_bundle(bundle_pem: bytes, old: Certificates, new: Certificates) -> bytes:
-    """Return a bundle that has `new`, and none of the other `old`. The rest stays as written."""
+def without(bundle_pem: bytes, unwanted: Certificates) -> bytes:
+    """Return a bundle without some certificates. The rest stays as written, including comments."""
+    return _PEM_BLOCK.sub(
+        lambda block: b"" if parse_certificates(block[0])[0] in unwanted else block[0], bundle_pem
+    )
 
-    def keep(block: re.Match[bytes]) -> bytes:
-        certificate = x509.load_pem_x509_certificate(block[0])
-        return block[0] if certificate in new or certificate not in old else b""
 
-    present = parse_certificates(bundle_pem)
-    kept = _PEM_BLOCK.sub(keep, bundle_pem)
-    added = b"".join(_pem(certificate) for certificate in new if certificate not in present)
-    return kept + b"\n" + added if kept and added and not kept.endswith(b"\n") else kept + added
+def merged(bundle_pem: bytes, other_pem: bytes) -> bytes:
+    """Return a bundle followed by what only another one has, including comments."""
+    added = without(other_pem, parse_certificates(bundle_pem)).removeprefix(BOM_UTF8)
+    if added.strip() in bundle_pem:
+        return bundle_pem
+    return bundle_pem.removesuffix(b"\n") + b"\n" + added
 
 
 def _pem(certificate: x509.Certificate) -> bytes:
     return certificate.public_bytes(serialization.Encoding.PEM)
+
+
+def _is_root(certificate: x509.Certificate) -> bool:
+    return certificate.issuer == certificate.subject
 
 
 def _is_issued_by(certificate: x509.Certificate, issuer: x509.Certificate) -> bool:
@@ -202,13 +253,19 @@ def _subject(name: str) -> x509.Name:
 
 
 def _self_signed(subject: x509.Name, key: PrivateKey) -> x509.Certificate:
-    builder = _builder(subject, key, subject, datetime.now(UTC) + CA_LIFETIME, is_ca=True)
+    now = datetime.now(UTC)
+    builder = _builder(subject, key, subject, (now, now + CA_LIFETIME), is_ca=True)
     own_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(key.public_key())
     return builder.add_extension(own_id, critical=False).sign(key, hashes.SHA256())
 
 
 def _builder(
-    subject: x509.Name, key: PrivateKey, issuer: x509.Name, end: datetime, *, is_ca: bool
+    subject: x509.Name,
+    key: PrivateKey,
+    issuer: x509.Name,
+    period: tuple[datetime, datetime],
+    *,
+    is_ca: bool,
 ) -> x509.CertificateBuilder:
     usage = x509.KeyUsage(
         digital_signature=True,
@@ -223,8 +280,8 @@ def _builder(
     )
     return (
         x509.CertificateBuilder(issuer, subject, key.public_key(), x509.random_serial_number())
-        .not_valid_before(datetime.now(UTC) - _CLOCK_SKEW)
-        .not_valid_after(end)
+        .not_valid_before(period[0] - _CLOCK_SKEW)
+        .not_valid_after(period[1])
         .add_extension(x509.BasicConstraints(is_ca, 0 if is_ca else None), critical=True)
         .add_extension(usage, critical=True)
         .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)

@@ -5,26 +5,29 @@ import os
 import shlex
 import sys
 from collections.abc import Callable, Iterator, Sequence
+from datetime import timedelta
+from functools import partial
 from pathlib import Path
-from typing import Final, NoReturn
+from typing import Final, NoReturn, TypeAlias
 
 from pyetcd.client import client_folder
 from pyetcd.deployment import InitError
-from pyetcd.deployment.authority import LIFETIME
 from pyetcd.deployment.draft import locked
-from pyetcd.deployment.folders import (
+from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.layout import (
     CLIENT_LIST,
     DEFAULT_DIR,
     ENCLOSING,
     ROOT_PASSWORD,
     SHARED_SETTINGS,
-    ClusterFolder,
     find_cluster,
     is_cluster,
+    is_default,
 )
-from pyetcd.deployment.machines import ADMIN, CLIENT_PORT, PEER_PORT, Machine, parse_machines
+from pyetcd.deployment.machines import ADMIN, PEER_PORT, Machine, endpoints, parse_machines
+from pyetcd.deployment.rotation import TRUSTING
+from pyetcd.deployment.settings import DEFAULT_BACKUP_DIR
 
-DEFAULT_BACKUP_DIR: Final = "/var/backups/pyetcd"
 USAGE: Final = f"""\
 usage: pyetcd init NAME=HOST... [--backup-dir LOCATION]
        prepare a cluster with mutual TLS, authentication and continuous backups
@@ -67,6 +70,8 @@ _TAKES: Final = {
     "renew": "no arguments",
     "rotate": "no arguments",
 }
+# Changes a cluster's folders, and yields the lines that say what to do next
+_Change: TypeAlias = Callable[[ClusterFolder], Iterator[str]]
 
 
 class Parser(argparse.ArgumentParser):
@@ -125,10 +130,7 @@ def _run(arguments: Sequence[str]) -> None:
                 f"{command} takes {_TAKES[command]}"
             )
             path = find_cluster(flags.dir)
-            with locked(path):
-                cluster = ClusterFolder(path)
-                steps = change(cluster)
-                cluster.save()
+            prepare = partial(ClusterFolder, path)
         case [word, *_] if word.isalpha():
             parser.error(f"expected {', '.join(_TAKES)} or NAME=HOST, not {word!r}")
         case _ if flags.dir is None and any(map(is_cluster, ENCLOSING)):
@@ -139,39 +141,44 @@ def _run(arguments: Sequence[str]) -> None:
         case words:
             backups = DEFAULT_BACKUP_DIR if flags.backup_dir is None else flags.backup_dir
             path = flags.dir or Path(DEFAULT_DIR)
-            cluster = ClusterFolder.create(path, parse_machines(words), backups)
-            cluster.save()
-            steps = [*_after_create(cluster, backups)]
-    print("\n".join([*steps, *(f"\n{note}" for note in cluster.notes)]))
+            prepare = partial(ClusterFolder.create, path, parse_machines(words), backups)
+            change = partial(_after_create, backups=backups)
+    command_line = repr((flags.words, flags.backup_dir))
+    with locked(path) as interrupted:
+        if output := interrupted.get(command_line):
+            cluster = ClusterFolder(path)
+        else:
+            cluster = prepare()
+            output = "\n\n".join(["\n".join(change(cluster)), *cluster.notes])
+        cluster.notes.clear()
+        cluster.save({command_line: output})
+    print("\n\n".join([output, *cluster.notes]))
 
 
-def _parse_change(command: str, words: list[str]) -> Callable[[ClusterFolder], list[str]] | None:
-    """Return a function that makes a change and returns the next steps, or None for bad words."""
+def _parse_change(command: str, words: list[str]) -> _Change | None:
+    """Return the change that a command makes, or None if its arguments are wrong."""
     match command, words:
-        case "add" | "move", _ if len(machines := parse_machines(words)) == 1:
-            change = _add if command == "add" else _move
-            return lambda cluster: [*change(cluster, machines[0])]
+        case "add" | "move", [_, *_] if len(machines := parse_machines(words)) == 1:
+            return partial(_add if command == "add" else _move, machine=machines[0])
         case "remove", [name]:
-            return lambda cluster: [*_remove(cluster, name)]
+            return partial(_remove, name=name)
         case "client", [user]:
-            return lambda cluster: [*_add_client(cluster, user)]
+            return partial(_add_client, user=user)
         case "renew", []:
-            return lambda cluster: [*_renew(cluster)]
+            return _renew
         case "rotate", []:
-            return lambda cluster: [*_rotate(cluster)]
+            return _rotate
         case _:
             return None
 
 
 def _after_create(cluster: ClusterFolder, backups: str) -> Iterator[str]:
-    count = len(cluster.machines)
     yield f"Wrote a folder for each member, and one for you, to {cluster.path}."
     yield f"Keep {cluster.admin} private and back it up: it has the CA keys and {ROOT_PASSWORD}."
-    if count < 3 or count % 2 == 0:
-        yield f"Failures tolerated: {(count - 1) // 2}. Three members tolerate one, and five two."
+    yield from _fault_tolerance(cluster)
     if backups.lower().startswith("s3:"):
         yield "Unless the machines have IAM roles, add the AWS_ variables for the bucket to"
-        yield f"{ADMIN}/{SHARED_SETTINGS}. To install by hand, also add them to each pyetcd.env."
+        yield f"{ADMIN}/{SHARED_SETTINGS}. To install by hand, then run `pyetcd init renew`."
     else:
         yield f"Members save backups to {backups}, which should be on a separate disk."
     yield f"\nTo install the members over SSH, run `{_apply(cluster)} --source CLONE`, where CLONE"
@@ -201,7 +208,10 @@ def _add(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:
 
 
 def _move(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:
-    cluster.move_member(machine)
+    if cluster.move_member(machine) == machine:
+        yield f"{machine.name} is already at {machine.host}."
+        yield f"If that is a new machine, run `{_apply(cluster)}` to install the member on it."
+        return
     yield f"Changed the address of {machine.name} to {machine.host} in all folders."
     yield f"\nTo move the member, run `{_apply(cluster)}`. Then give the clients the new endpoints."
 
@@ -209,6 +219,7 @@ def _move(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:
 def _remove(cluster: ClusterFolder, name: str) -> Iterator[str]:
     cluster.remove_member(name)
     yield f"Took {name} off the member lists in all folders."
+    yield from _fault_tolerance(cluster)
     yield f"\nTo remove it from the cluster, run `{_apply(cluster)}`."
     yield "A copy of its keys would still work. To rule that out, run `pyetcd init rotate` next."
 
@@ -218,15 +229,18 @@ def _rotate(cluster: ClusterFolder) -> Iterator[str]:
     yield "Added the new CAs to all folders, and issued new certificates for the clients."
     yield f"\n1. Run `{_apply(cluster)}`, so that the members trust the new CAs."
     yield "2. Give all clients their new folders, and restart those that read them only once."
+    yield "   These folders work only after step 1."
     yield from (f"     {_quote(folder)}" for folder in cluster.clients())
     yield f"3. Run `{_apply(cluster)} --finish-rotation`, which drops the old CAs."
+    yield f"\nClients trust the old CA as well until they get the {client_folder.CA} of step 3."
 
 
 def _add_client(cluster: ClusterFolder, user: str) -> Iterator[str]:
     folder, ctl = cluster.add_client(user), _ctl(cluster)
     yield f"Wrote {folder}. Give the client its ca.pem, client.pem and client-key.pem."
-    urls = ",".join(machine.url(CLIENT_PORT) for machine in cluster.machines)
-    yield f"\nEndpoints: {urls}"
+    if cluster.state.rotation == TRUSTING:
+        yield f"The certificate is from the new CA, so it works once `{_apply(cluster)}` has run."
+    yield f"\nEndpoints: {endpoints(cluster.machines)}"
     yield "etcdctl:   --cacert=ca.pem --cert=client.pem --key=client-key.pem"
     yield 'Python:    tls_context(ca_file="ca.pem", cert_file="client.pem",'
     yield '                       key_file="client-key.pem")'
@@ -243,8 +257,8 @@ def _add_client(cluster: ClusterFolder, user: str) -> Iterator[str]:
 
 
 def _renew(cluster: ClusterFolder) -> Iterator[str]:
-    cluster.renew()
-    yield f"Issued new certificates and keys, which expire in {LIFETIME.days} days."
+    days = round(cluster.renew() / timedelta(days=1))
+    yield f"Issued new certificates and keys, which expire in {days} days."
     yield "This revokes nothing: the old ones, including a removed member's, work until they"
     yield "expire. To lock someone out, use `pyetcd init rotate`."
     yield f"\nTo install them, run `{_apply(cluster)}`. Members load them without a restart."
@@ -253,6 +267,12 @@ def _renew(cluster: ClusterFolder) -> Iterator[str]:
     if clients := cluster.clients():
         yield f"\nThen give the clients in {cluster.admin / CLIENT_LIST} their new files:\n"
         yield from (f"  {_quote(folder)}" for folder in clients)
+
+
+def _fault_tolerance(cluster: ClusterFolder) -> Iterator[str]:
+    count = len(cluster.machines)
+    if count < 3 or count % 2 == 0:
+        yield f"Failures tolerated: {(count - 1) // 2}. Three members tolerate one, and five two."
 
 
 def _install(
@@ -269,8 +289,7 @@ def _install(
 
 def _apply(cluster: ClusterFolder) -> str:
     """Return the command that applies this cluster from the current directory."""
-    is_default = cluster.path in (*ENCLOSING, Path(DEFAULT_DIR))
-    return "pyetcd apply" if is_default else f"pyetcd apply --dir {_quote(cluster.path)}"
+    return "pyetcd apply" + ("" if is_default(cluster.path) else f" --dir {_quote(cluster.path)}")
 
 
 def _ctl(cluster: ClusterFolder) -> str:

@@ -14,9 +14,8 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Final
 
-from pyetcd.deployment import InitError
+from pyetcd.deployment import InitError, journal
 from pyetcd.deployment.machines import ADMIN
-from pyetcd.system.files import create_private, flush_directory, flush_file
 
 STATE: Final = "state.json"
 
@@ -27,8 +26,8 @@ class State:
 
     # Identifies the cluster on its machines, and stays the same when the CAs are rotated
     identity: str = ""
-    # By relative path; a file has two digests while it is being replaced
-    digests: dict[str, list[str]] = field(default_factory=dict)
+    # Of the generated files, by relative path
+    digests: dict[str, str] = field(default_factory=dict)
     # NAME=HOST of every machine that may have the service, including those of former members
     machines: list[str] = field(default_factory=list)
     # The IDs of the runs of `pyetcd apply` that have changed a machine
@@ -48,18 +47,17 @@ class Draft:
         """Read the state file. Raises InitError if it is damaged."""
         self._root = root
         self._state_file = root / ADMIN / STATE
-        # The new contents in the order in which they are written; None deletes a file
-        self._changes: dict[Path, bytes | None] = {}
+        self._changes: journal.Changes = {}
         self.state = self._read_state()
+        # What the user should know, such as the edits that were kept; a dict for its order
+        self.notes: dict[str, None] = {}
+
+    def note(self, text: str) -> None:
+        self.notes[text] = None
 
     def read(self, path: Path) -> bytes | None:
         """Return a file's content, or None if it does not exist."""
-        if path in self._changes:
-            return self._changes[path]
-        try:
-            return path.read_bytes()
-        except FileNotFoundError:
-            return None
+        return self._changes[path] if path in self._changes else journal.read(path)
 
     def require(self, path: Path) -> bytes:
         """Return a file's content. Raises InitError if it does not exist."""
@@ -82,6 +80,8 @@ class Draft:
         """Replace a file, or delete it if `content` is None."""
         if self.read(path) != content:
             self._changes[path] = content
+            if content is not None and path.is_symlink():
+                self.note(f"{path} is no longer a link to {path.readlink()}, which is unchanged.")
 
     def generate(self, path: Path, content: bytes | None) -> None:
         """Like `write`, and remember that this content is no edit."""
@@ -89,44 +89,46 @@ class Draft:
         if content is None:
             self.state.digests.pop(self._key(path), None)
         else:
-            self.state.digests[self._key(path)] = [digest(content)]
+            self.record(path, content)
+
+    def record(self, path: Path, content: bytes) -> None:
+        """Remember that a file with this content has not been edited."""
+        self.state.digests[self._key(path)] = digest(content)
+
+    def update(self, path: Path, content: bytes, advice: str) -> None:
+        """Like `generate`, but keep an edited file. `advice` completes the note that says so."""
+        if self.is_edited(path) and self.read(path) != content:
+            self.note(f"{path} is kept, because it has been edited; {advice}.")
+        else:
+            self.generate(path, content)
+
+    def was_generated(self, path: Path) -> bool:
+        """Return whether a file has been generated, even if it was edited or deleted since."""
+        return self._key(path) in self.state.digests
 
     def is_edited(self, path: Path) -> bool:
         content = self.read(path)
-        known = self.state.digests.get(self._key(path), [])
-        return content is not None and digest(content) not in known
+        return content is not None and digest(content) != self.state.digests.get(self._key(path))
 
-    def save(self) -> None:
-        """Write all changes. After a crash, no generated file is mistaken for an edited one."""
-        if self._changes:
-            before = self._read_state()
-            for key, digests in self.state.digests.items():
-                before.digests[key] = sorted({*before.digests.get(key, []), *digests})
-            self._write_state(before)
-        for path, content in self._changes.items():
-            if content is None:
-                _delete(path)
-            else:
-                _write(path, content)
+    def save(self, outputs: journal.Outputs | None = None) -> None:
+        """Write all changes. If that is interrupted, `locked` completes it."""
+        self.write(self._state_file, f"{json.dumps(asdict(self.state), indent=1)}\n".encode())
+        journal.commit(self._root, self._changes, outputs or {})
         self._changes.clear()
-        if self.state != self._read_state():
-            self._write_state(self.state)
 
     def _key(self, path: Path) -> str:
         return path.relative_to(self._root).as_posix()
 
     def _read_state(self) -> State:
         content = self.read(self._state_file)
-        try:
-            return State() if content is None else State(**json.loads(content))
-        except (TypeError, ValueError):
-            raise InitError(
-                f"{self._state_file} is damaged, or from a newer pyetcd; restore it from your"
-                " backup, or upgrade pyetcd on this machine"
-            ) from None
-
-    def _write_state(self, state: State) -> None:
-        _write(self._state_file, f"{json.dumps(asdict(state), indent=1)}\n".encode())
+        with suppress(TypeError, ValueError):
+            state = State() if content is None else State(**json.loads(content))
+            if [*map(type, vars(state).values())] == [*map(type, vars(State()).values())]:
+                return state
+        raise InitError(
+            f"{self._state_file} is damaged, or from a newer pyetcd; restore it from your backup,"
+            " or upgrade pyetcd on this machine"
+        )
 
 
 def digest(content: bytes) -> str:
@@ -134,10 +136,13 @@ def digest(content: bytes) -> str:
 
 
 @contextmanager
-def locked(root: Path) -> Iterator[None]:
-    """Keep other commands from using the folders. Raises InitError if one is doing so."""
-    if sys.platform == "win32":
-        yield
+def locked(root: Path) -> Iterator[journal.Outputs]:
+    """Keep other commands from using the folders. Raises InitError if one is doing so.
+
+    If the last command was interrupted while it saved, this completes it and yields its output.
+    """
+    if sys.platform == "win32" or not (root / ADMIN).is_dir():
+        yield journal.recover(root)
         return
     import fcntl
 
@@ -151,28 +156,6 @@ def locked(root: Path) -> Iterator[None]:
             ) from None
         except OSError:
             pass  # Some network file systems cannot lock a directory. Each machine has a lock too.
-        yield
+        yield journal.recover(root)
     finally:
         os.close(descriptor)
-
-
-def _write(path: Path, content: bytes) -> None:
-    """Replace a file atomically. Only this user can read it, or enter a new directory above it."""
-    for folder in reversed(path.parents):
-        if not folder.exists():
-            folder.mkdir(mode=0o700)
-    temporary = path.with_name(f".{path.name}.new")
-    with create_private(temporary) as file:
-        file.write(content)
-        flush_file(file)
-    if path.suffix == ".sh":
-        temporary.chmod(0o700)
-    temporary.replace(path)
-    flush_directory(path.parent)
-
-
-def _delete(path: Path) -> None:
-    path.unlink(missing_ok=True)
-    flush_directory(path.parent)
-    with suppress(OSError):  # The folder has other files.
-        path.parent.rmdir()

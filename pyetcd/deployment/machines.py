@@ -65,6 +65,10 @@ def parse_machines(words: Iterable[str]) -> list[Machine]:
     return machines
 
 
+def endpoints(machines: Iterable[Machine]) -> str:
+    return ",".join(machine.url(CLIENT_PORT) for machine in machines)
+
+
 def check_name(name: str) -> str:
     """Return the name of a member or client. Raises InitError if it is invalid."""
     if not _NAME.fullmatch(name):

@@ -1,6 +1,7 @@
 """Reads and writes the members' environment files, and finds the edits that people make in them."""
 
 import re
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, TypeAlias
 
@@ -21,9 +22,19 @@ Variables: TypeAlias = dict[str, str]
 MEMBER_LIST: Final = "ETCD_INITIAL_CLUSTER"
 TOKEN: Final = "ETCD_INITIAL_CLUSTER_TOKEN"
 BACKUP_DIR: Final = "ETCD_BACKUP_DIR"
+DEFAULT_BACKUP_DIR: Final = "/var/backups/pyetcd"
 
-_ASSIGNMENT: Final = re.compile(r"(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)\s*=\s*(.*)")
-_MEMBER_LINE: Final = re.compile(rf"^[^\S\n]*(export\s+)?{MEMBER_LIST}\s*=.*$", re.MULTILINE)
+# A comment, or a line together with those that a backslash joins to it
+_STATEMENT: Final = re.compile(r"(?:[^\S\n]*[#;].*|(?:[^\\\n]|\\[\s\S])*)(?:\n|\Z)")
+# As in systemd, quotes count only at the start of a value, and after other quoted parts.
+_ASSIGNMENT: Final = re.compile(
+    r"""(?:export\s+)? (?P<name>[A-Za-z_][A-Za-z0-9_]*) \s*=\s*
+    (?P<value>
+        (?: (?:'[^']*' | "(?:[^"\\]|\\.)*") \s* )*
+        (?P<bare> (?!["'\s]) (?:[^\\]|\\.)* )
+    )""",
+    re.VERBOSE,
+)
 _PEER_URL: Final = re.compile(rf"(?<==)https://([^,]*):{PEER_PORT}\b")
 # What systemd and the shell both read literally, without quotes
 _PLAIN: Final = re.compile(r"[\w./:@+=-]+", re.ASCII)
@@ -68,21 +79,36 @@ def decode(content: bytes, source: str | Path) -> str:
         text = content.decode("utf-8-sig")
     except UnicodeError:
         raise InitError(f"{source} is not valid UTF-8; save it in that encoding") from None
-    return re.sub(r"\r\n?", "\n", text).removesuffix("\n") + "\n"
+    return re.sub(r"\r\n?", "\n", text).removesuffix("\n") + "\n" if text else ""
 
 
 def parse(content: bytes, source: str | Path) -> Variables:
-    """Parse an environment file. Raises InitError for a line that systemd would silently skip."""
-    variables = {}
-    for number, line in enumerate(map(str.strip, decode(content, source).split("\n")), 1):
-        if not line or line.startswith(("#", ";")):
-            continue
-        match = _ASSIGNMENT.fullmatch(line)
-        if match is None or _is_continued(match[2]):
+    """Parse an environment file. Raises InitError for a line that systemd would misread."""
+    return dict(assignments(content, source))
+
+
+def assignments(content: bytes, source: str | Path) -> Iterator[tuple[str, str]]:
+    """Like `parse`, but yield each name and value, even if a later line replaces it."""
+    number = 1
+    for written, line in _statements(decode(content, source)):
+        if line and not _is_comment(line):
             # The line is not quoted, because it may hold a secret.
-            raise InitError(f"{source}, line {number}: expected NAME=VALUE on one line")
-        variables[match[1]] = match[2]
-    return variables
+            place = f"{source}, line {number}"
+            if (match := _ASSIGNMENT.fullmatch(line)) is None or "\0" in line:
+                raise InitError(
+                    f"{place}: expected NAME=VALUE, with any quotes closed on that line"
+                )
+            if re.search(r"\s#", line[match.start("bare") - 1 :]):
+                raise InitError(
+                    f"{place}: a comment would become part of {match['name']}; move it to its own"
+                    " line, or quote the value"
+                )
+            yield match["name"], match["value"]
+        number += written.count("\n")
+
+
+def comments(text: str) -> list[str]:
+    return [line for _, line in _statements(text) if _is_comment(line)]
 
 
 def render(variables: Variables) -> bytes:
@@ -105,7 +131,9 @@ def edits(found: Variables, generated: Variables | None, wanted: Variables) -> V
     `generated` is the file before the edits, or None if release 1.4 wrote it, which kept no copy.
     """
     if generated is None:
-        generated = {name: wanted.get(name, "") for name in shared_variables([], "", "")}
+        generated = shared_variables([], wanted.get(TOKEN, ""), DEFAULT_BACKUP_DIR)
+        if found.get(BACKUP_DIR) != DEFAULT_BACKUP_DIR:
+            generated[BACKUP_DIR] = wanted.get(BACKUP_DIR, "")
         for machine in parse_member_list(found, "the settings of a member"):
             if machine.name == value(wanted, "ETCD_NAME"):
                 generated |= own_variables(machine)
@@ -135,7 +163,19 @@ def parse_member_list(variables: Variables, source: str | Path) -> list[Machine]
 
 def with_member_list(text: str, machines: list[Machine]) -> bytes:
     """Replace the member list in an environment file, and keep everything else as it is."""
-    return _MEMBER_LINE.sub(f"{MEMBER_LIST}={member_list(machines)}", text).encode()
+    new = f"{MEMBER_LIST}={member_list(machines)}\n"
+    return "".join(
+        new if _name(line) == MEMBER_LIST else written for written, line in _statements(text)
+    ).encode()
+
+
+def with_variables(text: str, variables: Variables) -> bytes:
+    """Append variables to an environment file, and turn their earlier lines into comments."""
+    kept = "".join(
+        f"# {line}\n" if _name(line) in variables else written
+        for written, line in _statements(text)
+    )
+    return kept.encode() + render(variables)
 
 
 def check_backups(text: str) -> str:
@@ -152,6 +192,16 @@ def check_backups(text: str) -> str:
     return str(location) if isinstance(location, S3Url) else location.as_posix()
 
 
-def _is_continued(text: str) -> bool:
-    """Return whether systemd would read the following line as part of this value."""
-    return text.endswith("\\") or (text.startswith(('"', "'")) and text[0] not in text[1:])
+def _statements(text: str) -> Iterator[tuple[str, str]]:
+    """Yield each statement as it is written, and as one line without surrounding whitespace."""
+    for written in _STATEMENT.findall(text):
+        yield written, written.removesuffix("\n").replace("\\\n", "").strip()
+
+
+def _is_comment(line: str) -> bool:
+    return line.startswith(("#", ";"))
+
+
+def _name(line: str) -> str:
+    match = _ASSIGNMENT.fullmatch(line)
+    return match["name"] if match else ""

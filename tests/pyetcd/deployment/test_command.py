@@ -4,11 +4,7 @@ import logging
 import os
 import shlex
 import shutil
-import ssl
 import subprocess
-from collections.abc import Callable
-from contextlib import suppress
-from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
@@ -17,90 +13,24 @@ from cryptography import x509
 import pyetcd.deployment
 from pyetcd.client import client_folder
 from pyetcd.config import parse
-from pyetcd.deployment import authority
 from pyetcd.deployment.command import USAGE, main
+from tests.pyetcd.deployment.clusters import (
+    ADMIN,
+    APP,
+    CLUSTER,
+    MEMBERS,
+    NODE1,
+    OVERRIDES,
+    append,
+    connects,
+    contents,
+    create,
+    init,
+    refusal,
+    settings,
+)
 
-MEMBERS = ("node1=10.0.0.1", "node2=db2.example.com", "node3=fd00::3")
-CLUSTER = Path("cluster")
-ADMIN = CLUSTER / "admin"
-
-Refusal = Callable[..., str]
-
-pytestmark = pytest.mark.slow
-
-
-@pytest.fixture(autouse=True)
-def _empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    (tmp_path / "work").mkdir()
-    monkeypatch.chdir(tmp_path / "work")
-    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
-    # Flushing hundreds of files would take most of the time.
-    monkeypatch.setattr("os.fsync", lambda _: None)
-
-
-@pytest.fixture
-def refusal(capsys: pytest.CaptureFixture[str]) -> Refusal:
-    """Runs a command that must fail without changing a file, and returns its error."""
-
-    def run(*arguments: str) -> str:
-        before = contents()
-        assert main(arguments) == 1
-        assert contents() == before
-        return capsys.readouterr().err
-
-    return run
-
-
-def init(*arguments: str) -> None:
-    assert main(arguments) == 0
-
-
-def contents() -> dict[Path, bytes]:
-    return {path: path.read_bytes() for path in Path().rglob("*") if path.is_file()}
-
-
-def settings(name: str) -> dict[str, str]:
-    lines = (CLUSTER / name / "pyetcd.env").read_text().splitlines()
-    return dict(line.split("=", 1) for line in lines)
-
-
-def handshake(server_pair: Path, host: str, client_pair: Path, ca: Path) -> None:
-    """Connect with the strict checks that are the default since Python 3.13. Raises SSLError."""
-    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
-    contexts = []
-    for purpose, pair in (
-        (ssl.Purpose.SERVER_AUTH, client_pair),
-        (ssl.Purpose.CLIENT_AUTH, server_pair),
-    ):
-        context = ssl.create_default_context(purpose, cafile=ca)
-        context.verify_flags |= ssl.VERIFY_X509_STRICT
-        context.verify_mode = ssl.CERT_REQUIRED
-        context.load_cert_chain(f"{pair}.pem", f"{pair}-key.pem")
-        contexts.append(context)
-    client = contexts[0].wrap_bio(back, there, server_hostname=host)
-    server = contexts[1].wrap_bio(there, back, server_side=True)
-    for side in (client, server):
-        with suppress(ssl.SSLWantReadError):
-            side.do_handshake()
-    client.do_handshake()
-    server.do_handshake()
-
-
-@pytest.mark.parametrize("member", MEMBERS)
-def test_certificates_pass_strict_verification_only_for_their_purpose(member: str) -> None:
-    init(*MEMBERS)
-    name, host = member.split("=")
-    server, peer, client = (CLUSTER / name / pair for pair in ("server", "peer", "client"))
-    handshake(server, host, client, ADMIN / "ca.pem")
-    handshake(peer, host, peer, CLUSTER / name / "peer-ca.pem")
-    handshake(peer, host, peer, ADMIN / "peer-ca.pem")
-    for wrong in (
-        (server, "10.0.0.9", client, ADMIN / "ca.pem"),
-        (server, host, server, ADMIN / "ca.pem"),
-        (peer, host, client, ADMIN / "peer-ca.pem"),
-    ):
-        with pytest.raises(ssl.SSLCertVerificationError):
-            handshake(*wrong)
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
 
 
 def test_files_are_private_and_ca_keys_stay_with_the_administrator() -> None:
@@ -190,11 +120,13 @@ def test_hosts_are_normalized(typed: str, advertised: str, listening: str) -> No
         ("add a=db b=db2", "add takes one NAME=HOST"),
         ("renew --backup-dir=/mnt", "only to a new cluster"),
         ("renew", "there is no cluster in this directory or ./cluster"),
+        ("move", "move takes one NAME=HOST"),
+        ("rotate now", "rotate takes no arguments"),
         ("remove", "remove takes one member name"),
         ("delete node3", "renew, rotate or NAME=HOST, not 'delete'"),
     ],
 )
-def test_invalid_input_writes_nothing(refusal: Refusal, typed: str, error: str) -> None:
+def test_invalid_input_writes_nothing(typed: str, error: str) -> None:
     assert error in refusal(*typed.split())
 
 
@@ -206,7 +138,7 @@ def test_usage_is_an_error_only_without_arguments(capsys: pytest.CaptureFixture[
     assert contents() == {}
 
 
-def test_unusable_directory_is_named_in_the_error(refusal: Refusal) -> None:
+def test_unusable_directory_is_named_in_the_error() -> None:
     CLUSTER.touch()
     assert refusal(*MEMBERS).startswith("pyetcd: cannot use cluster")
 
@@ -216,14 +148,14 @@ def test_existing_empty_directory_is_accepted() -> None:
     init(*MEMBERS)
 
 
-def test_edited_member_list_is_validated(refusal: Refusal) -> None:
+def test_edited_member_list_is_validated() -> None:
     init(*MEMBERS)
     shared = ADMIN / "shared.env"
     shared.write_text(shared.read_text().replace("db2.example.com", "10.0.0.1"))
     assert "needs its own machine" in refusal("renew")
 
 
-def test_existing_cluster_member_or_client_is_not_overwritten(refusal: Refusal) -> None:
+def test_existing_cluster_member_or_client_is_not_overwritten() -> None:
     init(*MEMBERS)
     init("client", "app")
     (CLUSTER / "notes").touch()
@@ -233,15 +165,6 @@ def test_existing_cluster_member_or_client_is_not_overwritten(refusal: Refusal) 
     assert "already exists" in refusal("add", "notes=10.0.0.4")
     assert "already exists" in refusal("client", "app")
     assert "invalid name" in refusal("client", "../admin")
-
-
-def test_damaged_ca_is_reported_until_it_is_restored(refusal: Refusal) -> None:
-    init(*MEMBERS)
-    key = (ADMIN / "ca-key.pem").read_bytes()
-    (ADMIN / "ca-key.pem").write_bytes((ADMIN / "peer-ca-key.pem").read_bytes())
-    assert "does not match" in refusal("renew")
-    (ADMIN / "ca-key.pem").write_bytes(key)
-    init("renew")
 
 
 def test_new_member_gets_the_shared_settings_and_others_keep_theirs() -> None:
@@ -268,17 +191,17 @@ def test_renewal_replaces_exactly_the_issued_certificates_and_keys() -> None:
 
 
 def test_renewal_needs_only_the_administrators_folder_and_follows_its_list() -> None:
-    init(*MEMBERS)
+    create()
     (CLUSTER / "node1").rename("delivered")
     shared = ADMIN / "shared.env"
     shared.write_text(shared.read_text().replace(",node3=https://[fd00::3]:2380", ""))
     init("renew")
-    handshake(CLUSTER / "node1/peer", "10.0.0.1", Path("delivered/peer"), ADMIN / "peer-ca.pem")
+    assert connects(Path("delivered/peer"), CLUSTER / "node1/peer", "10.0.0.1", "peer-ca.pem")
     assert (CLUSTER / "node1/member").read_text() == Path("delivered/member").read_text()
     assert "node3" not in settings("node2")["ETCD_INITIAL_CLUSTER"]
 
 
-def test_renewal_follows_the_list_of_clients_and_keeps_their_users(refusal: Refusal) -> None:
+def test_renewal_follows_the_list_of_clients_and_keeps_their_users() -> None:
     init(*MEMBERS)
     clients = CLUSTER / "clients"
     for user in ("app", "web"):
@@ -295,8 +218,8 @@ def test_renewal_follows_the_list_of_clients_and_keeps_their_users(refusal: Refu
     assert "clients.txt: invalid name" in refusal("renew")
 
 
-def test_mistyped_member_can_be_added_again(refusal: Refusal) -> None:
-    init(*MEMBERS)
+def test_mistyped_member_can_be_added_again() -> None:
+    create()
     shared = (ADMIN / "shared.env").read_text()
     init("add", "node4=10.0.0.44")
     assert "To undo an earlier add" in refusal("add", "node4=10.0.0.4")
@@ -308,9 +231,9 @@ def test_mistyped_member_can_be_added_again(refusal: Refusal) -> None:
 
 @pytest.mark.parametrize("directory", [CLUSTER, ADMIN])
 def test_forgetting_add_creates_no_second_cluster(
-    refusal: Refusal, monkeypatch: pytest.MonkeyPatch, directory: Path
+    monkeypatch: pytest.MonkeyPatch, directory: Path
 ) -> None:
-    init(*MEMBERS)
+    create()
     monkeypatch.chdir(directory)
     assert "pyetcd init add" in refusal("node4=10.0.0.4")
     init("node4=10.0.0.4", "--dir=second")
@@ -329,22 +252,23 @@ def test_pyetcdctl_trusts_a_members_folder(monkeypatch: pytest.MonkeyPatch) -> N
         ("renew", "This revokes nothing"),
         ("renew", "delete each copied folder"),
         ("add node4=10.0.0.4", "systemctl restart pyetcd"),
-        ("client app", "Endpoints: https://10.0.0.1:2379,"),
+        ("renew", "expire in 730 days"),
+        ("move node1=10.0.0.1", "node1 is already at 10.0.0.1"),
+        ("move node1=10.0.0.9", "To move the member, run `pyetcd apply`"),
+        ("remove node1", "Failures tolerated: 0"),
+        ("rotate --dir=cluster/admin", "`pyetcd apply --dir cluster/admin/.. --finish-rotation`"),
+        ("client web", "Endpoints: https://10.0.0.1:2379,"),
     ],
 )
-def test_output_says_what_remains_to_be_done(
-    capsys: pytest.CaptureFixture[str], command: str, advice: str
-) -> None:
-    init(*MEMBERS)
-    capsys.readouterr()
-    init(*command.split())
-    assert advice in capsys.readouterr().out
+def test_output_says_what_remains_to_be_done(command: str, advice: str) -> None:
+    create()
+    assert advice in init(*command.split())
 
 
-def test_printed_commands_quote_paths(capsys: pytest.CaptureFixture[str]) -> None:
+def test_printed_commands_quote_paths() -> None:
     directory = "my $cluster; x"
-    init("a=10.0.0.1", "--dir", directory)
-    lines = capsys.readouterr().out.splitlines()
+    output = init("a=10.0.0.1", "--dir", directory)
+    lines = output.splitlines()
     commands = [shlex.split(line) for line in lines if line.startswith("  ")]
     assert ["scp", "-r", f"{directory}/a", f"{directory}/pyetcd.tar.gz", "10.0.0.1:"] in commands
     assert ["cd", f"{directory}/admin"] in commands
@@ -352,26 +276,22 @@ def test_printed_commands_quote_paths(capsys: pytest.CaptureFixture[str]) -> Non
 
 @pytest.mark.parametrize(("directory", "printed"), [("-x", "./-x"), ("a:b", "./a:b"), ("x", "x")])
 def test_printed_paths_cannot_be_mistaken_for_flags_or_remote_paths(
-    capsys: pytest.CaptureFixture[str], directory: str, printed: str
+    directory: str, printed: str
 ) -> None:
-    init("a=10.0.0.1", f"--dir={directory}")
-    assert f"scp -r {printed}/a " in capsys.readouterr().out
+    output = init("a=10.0.0.1", f"--dir={directory}")
+    assert f"scp -r {printed}/a " in output
 
 
-def test_absolute_path_with_a_colon_is_printed_unchanged(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
+def test_absolute_path_with_a_colon_is_printed_unchanged() -> None:
     directory = Path("a:b").resolve()
-    init("a=10.0.0.1", f"--dir={directory}")
-    assert f"scp -r {directory}/a " in capsys.readouterr().out
+    output = init("a=10.0.0.1", f"--dir={directory}")
+    assert f"scp -r {directory}/a " in output
 
 
 @pytest.mark.parametrize(("count", "warns"), [(1, True), (3, False), (4, True)])
-def test_cluster_size_with_poor_fault_tolerance_is_pointed_out(
-    capsys: pytest.CaptureFixture[str], count: int, warns: bool
-) -> None:
-    init(*(f"node{number}=10.0.0.{number}" for number in range(1, count + 1)))
-    assert ("Failures tolerated" in capsys.readouterr().out) == warns
+def test_cluster_size_with_poor_fault_tolerance_is_pointed_out(count: int, warns: bool) -> None:
+    output = init(*(f"node{number}=10.0.0.{number}" for number in range(1, count + 1)))
+    assert ("Failures tolerated" in output) == warns
 
 
 @pytest.mark.skipif(not shutil.which("git"), reason="needs git")
@@ -384,25 +304,63 @@ def test_git_ignores_every_written_file() -> None:
     assert subprocess.check_output(untracked, text=True) == "notes\n"
 
 
-def test_renewal_extends_an_expiring_ca_without_breaking_trust(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    with monkeypatch.context() as patch:
-        patch.setattr(authority, "CA_LIFETIME", timedelta(days=10))
-        init(*MEMBERS)
-    old = Path("old")
-    (CLUSTER / "node2").rename(old)
-    init("renew")
-    for name in ("ca.pem", "peer-ca.pem"):
-        ca = x509.load_pem_x509_certificate((ADMIN / name).read_bytes())
-        assert ca.not_valid_after_utc > datetime.now(UTC) + authority.LIFETIME
-    for ca_file in (old / "ca.pem", ADMIN / "ca.pem"):
-        handshake(CLUSTER / "node1/server", "10.0.0.1", old / "client", ca_file)
-
-
 def test_unwritable_home_directory_fails_with_advice(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    tmp_path: Path,
 ) -> None:
     (tmp_path / "config").touch()
-    init(*MEMBERS)
-    assert f"export PYETCDCTL_DIR={ADMIN.resolve()}" in capsys.readouterr().out
+    output = init(*MEMBERS)
+    assert f"export PYETCDCTL_DIR={ADMIN.resolve()}" in output
+
+
+def test_suggested_apply_names_a_cluster_that_it_would_not_find(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    create()
+    monkeypatch.chdir(CLUSTER)
+    assert "`pyetcd apply --dir cluster --source" in init("a=10.0.0.1", "--dir=cluster")
+
+
+def test_steps_of_add_copy_only_folders_that_exist() -> None:
+    create()
+    shutil.rmtree(NODE1)
+    commands = map(str.split, init("add", "node4=10.0.0.4").splitlines())
+    copied = [Path(words[2]) for words in commands if words[:1] == ["scp"]]
+    assert NODE1 in copied
+    assert all(folder.is_dir() for folder in copied)
+
+
+def test_moved_member_gets_matching_settings_and_certificates() -> None:
+    create()
+    identity = (NODE1 / "member").read_text()
+    assert "still has the address" not in init("move", "node1=10.0.0.11")
+    assert connects(APP / "client", NODE1 / "server", "10.0.0.11")
+    assert connects(CLUSTER / "node2/peer", NODE1 / "peer", "10.0.0.11", "peer-ca.pem")
+    assert [path for path, content in contents().items() if b"//10.0.0.1:" in content] == []
+    assert (NODE1 / "member").read_text() == identity
+
+
+def test_move_points_out_an_override_with_the_old_address() -> None:
+    create()
+    append(OVERRIDES, "ETCD_LISTEN_METRICS_URLS=http://10.0.0.1:2381\n")
+    assert f"still has the address 10.0.0.1; change it in {OVERRIDES}" in init("move", "node1=db1")
+
+
+def test_removed_member_leaves_all_lists_but_its_edits_stay() -> None:
+    create()
+    append(NODE1 / "pyetcd.env", "ETCD_UI=off\n")
+    append(NODE1 / "pyetcd.service", "Nice=1\n")
+    assert f"{NODE1 / 'pyetcd.service'} is kept" in init("remove", "node1")
+    assert [path.name for path in NODE1.iterdir()] == ["pyetcd.service"]
+    assert OVERRIDES.read_text() == "ETCD_UI=off\n"
+    assert [path.name for path, text in contents().items() if b"10.0.0.1" in text] == ["state.json"]
+    init("remove", "node2")
+    init("add", "node2=10.0.0.2")
+
+
+def test_impossible_move_or_removal_is_refused() -> None:
+    init("a=10.0.0.1", "b=10.0.0.2")
+    assert "there is no member 'c'; the members are a, b" in refusal("move", "c=10.0.0.3")
+    assert "there is no member 'c'" in refusal("remove", "c")
+    assert "needs its own machine" in refusal("move", "a=10.0.0.2")
+    init("remove", "b")
+    assert "a is the only member" in refusal("remove", "a")

@@ -1,0 +1,148 @@
+"""Keeps the certificates and CA bundles in each folder current, and checks those of the user."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Final
+
+from cryptography import x509
+
+from pyetcd.client import client_folder
+from pyetcd.deployment import InitError
+from pyetcd.deployment.authority import CLIENT, LIFETIME, SERVER, KeyPair, parse_certificates
+from pyetcd.deployment.draft import Draft
+from pyetcd.deployment.layout import SHARED_SETTINGS, key_file
+from pyetcd.deployment.machines import Machine
+from pyetcd.deployment.rotation import SWITCHING, Authority
+from pyetcd.deployment.settings import Variables
+
+_PEER_CHECKS: Final = ("ETCD_PEER_CERT_ALLOWED_CN", "ETCD_PEER_CERT_ALLOWED_HOSTNAME")
+
+
+class Credentials:
+    """The PEM files of a cluster. Methods raise InitError or OSError."""
+
+    def __init__(self, draft: Draft, admin: Path) -> None:
+        self._draft = draft
+        self.ca = Authority(draft, admin / client_folder.CA, "client")
+        self.peer_ca = Authority(draft, admin / "peer-ca.pem", "peer")
+        self.authorities = (self.ca, self.peer_ca)
+        self._renews = False
+
+    @property
+    def lifetime(self) -> timedelta:
+        """How long the members' certificates last if they are issued now."""
+        expiry = min(authority.issuer().expiry for authority in self.authorities)
+        return min(LIFETIME, expiry - datetime.now(UTC))
+
+    @contextmanager
+    def renewing(self) -> Iterator[None]:
+        """Within the block, valid certificates are replaced too."""
+        self._renews = True
+        try:
+            yield
+        finally:
+            self._renews = False
+
+    def review(self, members: list[Variables]) -> None:
+        """Report problems of the CAs, given the settings of all members."""
+        for authority in self.authorities:
+            authority.review()
+        if self.ca.issuer(for_client=True).is_trusted_by(self.peer_ca.lasting) and not all(
+            any(name in variables for name in _PEER_CHECKS) for variables in members
+        ):
+            self._draft.note(
+                f"Warning: {self.peer_ca.bundle_file} also trusts the clients' certificates, so a"
+                " client can pose as a member and bypass authentication. Give the members a"
+                " separate CA, without a shared root in that file, or list their names in"
+                f" {_PEER_CHECKS[0]} in {SHARED_SETTINGS}."
+            )
+
+    def generate_client(self, folder: Path, user: str, *, is_operator: bool) -> None:
+        """`is_operator` is for the administrator and the members, who use the old CA for longer."""
+        issuer = self.ca.issuer(for_client=not is_operator)
+        self._copy_bundle(folder, self.ca)
+        self._generate_pair(folder / client_folder.CERTIFICATE, self.ca, issuer, user, [CLIENT])
+
+    def generate_member(self, folder: Path, machine: Machine) -> None:
+        for name, ca, usages in (
+            ("server.pem", self.ca, [SERVER]),
+            ("peer.pem", self.peer_ca, [SERVER, CLIENT]),
+        ):
+            self._generate_pair(folder / name, ca, ca.issuer(), machine.name, usages, machine)
+        self._copy_bundle(folder, self.peer_ca)
+
+    def _copy_bundle(self, folder: Path, ca: Authority) -> None:
+        """Copy the trusted CAs to a folder. An edited copy is kept as long as it can work."""
+        path = folder / ca.bundle_file.name
+        if path == ca.bundle_file:
+            return
+        advice = f"make the edit in {ca.bundle_file} instead, and delete this file"
+        if self._draft.is_edited(path) and (content := self._draft.require(path)) != ca.bundle:
+            if self._draft.state.rotation:
+                raise InitError(f"{path} has been edited, so its CAs cannot be rotated; {advice}")
+            found = []
+            with suppress(ValueError):
+                found = parse_certificates(content)
+            if not any(each in found for each in ca.issuer().chain):
+                raise InitError(f"{path} has been edited, and lacks the current CA; {advice}")
+        self._draft.update(path, ca.bundle, f"to change all folders, {advice}")
+
+    def _generate_pair(
+        self,
+        path: Path,
+        ca: Authority,
+        issuer: KeyPair,
+        name: str,
+        usages: list[x509.ObjectIdentifier],
+        machine: Machine | None = None,
+    ) -> None:
+        """Issue a certificate unless a suitable one exists. One that the user supplied must fit."""
+        draft, key = self._draft, key_file(path)
+        is_supplied = draft.is_edited(path) or draft.is_edited(key)
+        try:
+            pair = KeyPair.load(draft.read(path) or b"", draft.read(key) or b"")
+            pair.check(usages, machine)
+            if pair.certificate != parse_certificates(draft.require(path))[0]:
+                raise ValueError("the key's certificate is not the first in the file")
+            if is_supplied and not pair.is_trusted_by(ca.trusted):
+                raise ValueError(f"no CA in {ca.bundle_file} has issued it")
+        except ValueError as error:
+            if is_supplied:
+                raise InitError(
+                    f"cannot use {path} with {key}, which have been edited: {error}; replace them,"
+                    " or delete both to get new ones"
+                ) from None
+        else:
+            if is_supplied:
+                self._keep(path, ca, pair, None if machine else name)
+                return
+            if not pair.is_trusted_by(ca.trusted):
+                draft.note(
+                    f"The CA in {ca.bundle_file} has been replaced, so all its certificates are"
+                    " too. Members and clients that are already running reject the new ones; to"
+                    " change their CA without downtime, restore the old files, and use pyetcd init"
+                    " rotate."
+                )
+            if issuer.has_issued(pair) and not self._renews:
+                return
+        pair = issuer.issue(name, usages, machine)
+        draft.generate(key, pair.key_pem)
+        draft.generate(path, pair.certificate_pem)
+
+    def _keep(self, path: Path, ca: Authority, pair: KeyPair, user: str | None) -> None:
+        """Say what follows from keeping a certificate that the user has supplied."""
+        remedy = "replace it and its key, or delete both to get new ones"
+        if not pair.is_trusted_by(ca.lasting):
+            problem = f"{path} has been edited, and is from the old CA"
+            if self._draft.state.rotation == SWITCHING:
+                raise InitError(f"{problem}; {remedy}")
+            self._draft.note(f"{problem}; before you finish the rotation, {remedy}.")
+        elif self._renews:
+            self._draft.note(
+                f"{path} is not renewed, because it has been edited. It expires on"
+                f" {pair.expiry:%F}; {remedy}."
+            )
+        if user not in (None, pair.name):
+            self._draft.note(f"{path} logs in as {pair.name!r} instead of {user!r}.")

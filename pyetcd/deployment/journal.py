@@ -1,0 +1,103 @@
+"""Changes several files so that a crash cannot leave only some of them changed for good.
+
+All new contents first go to a journal, from which the next command completes an interrupted change.
+"""
+
+import json
+from base64 import b64decode, b64encode
+from contextlib import suppress
+from pathlib import Path
+from typing import Final, TypeAlias
+from zlib import crc32
+
+from pyetcd.deployment import InitError
+from pyetcd.deployment.machines import ADMIN
+from pyetcd.system.files import create_private, flush_directory, flush_file
+
+_JOURNAL: Final = Path(ADMIN, ".journal")
+
+# New contents by path; None deletes a file
+Changes: TypeAlias = dict[Path, bytes | None]
+# What a command prints, by its arguments, so that it can do so when it is repeated after a crash
+Outputs: TypeAlias = dict[str, str]
+
+
+def commit(root: Path, changes: Changes, outputs: Outputs) -> None:
+    """Change files below `root`. Raises OSError."""
+    if not changes:
+        return
+    entries = [
+        (
+            path.relative_to(root).as_posix(),
+            crc32(read(path) or b""),
+            None if content is None else b64encode(content).decode(),
+        )
+        for path, content in changes.items()
+    ]
+    _put(root / _JOURNAL, json.dumps([entries, outputs]).encode())
+    _complete(root, changes)
+
+
+def recover(root: Path) -> Outputs:
+    """Complete an interrupted `commit`, and return its outputs. Raises InitError or OSError."""
+    journal = root / _JOURNAL
+    if (text := read(journal)) is None:
+        if _temporary(journal).exists():
+            _put(journal, None)
+        return {}
+    try:
+        entries, outputs = json.loads(text)
+        changes = {root / name: None if new is None else b64decode(new) for name, _, new in entries}
+    except (TypeError, ValueError):
+        raise InitError(f"{journal} is damaged; restore {root} from your backup") from None
+    for name, old_checksum, _ in entries:
+        content = read(root / name)
+        if content not in (None, changes[root / name]) and crc32(content or b"") != old_checksum:
+            raise InitError(
+                f"{root / name} has been edited since a command was interrupted; move it away, run"
+                " this again, and then repeat the edit"
+            )
+    _complete(root, changes)
+    return dict(outputs)
+
+
+def read(path: Path) -> bytes | None:
+    """Return a file's content, or None if it does not exist. Raises OSError."""
+    try:
+        return path.read_bytes()
+    except FileNotFoundError:
+        return None
+
+
+def _complete(root: Path, changes: Changes) -> None:
+    for path, content in changes.items():
+        _put(path, content)
+    _put(root / _JOURNAL, None)
+
+
+def _put(path: Path, content: bytes | None) -> None:
+    """Replace a file atomically, or delete it. Only this user can read new files and folders."""
+    temporary = _temporary(path)
+    if content is None:
+        temporary.unlink(missing_ok=True)
+        with suppress(FileNotFoundError):
+            path.unlink()
+            flush_directory(path.parent)
+        with suppress(OSError):  # The folder has other files.
+            path.parent.rmdir()
+        return
+    for folder in reversed(path.parents):
+        if not folder.exists():
+            folder.mkdir(mode=0o700)
+            flush_directory(folder.parent)
+    with create_private(temporary) as file:
+        file.write(content)
+        flush_file(file)
+    if path.suffix == ".sh":
+        temporary.chmod(0o700)
+    temporary.replace(path)
+    flush_directory(path.parent)
+
+
+def _temporary(path: Path) -> Path:
+    return path.with_name(f".{path.name}.new")

@@ -1,0 +1,119 @@
+"""Derives each member's settings from the administrator's folder, and moves edits back there."""
+
+from collections import Counter
+from pathlib import Path
+
+from pyetcd.deployment import InitError, settings
+from pyetcd.deployment.draft import Draft
+from pyetcd.deployment.layout import GENERATED_SETTINGS, OVERRIDES, SETTINGS, SHARED_SETTINGS
+from pyetcd.deployment.machines import ADMIN, Machine
+from pyetcd.deployment.settings import MEMBER_LIST, Variables
+
+
+class MemberSettings:
+    """The environment files of a cluster. Methods raise InitError or OSError."""
+
+    def __init__(self, draft: Draft, root: Path) -> None:
+        self._draft = draft
+        self._root = root
+        self._admin = root / ADMIN
+        self._shared_file = self._admin / SHARED_SETTINGS
+        shared = settings.parse(draft.require(self._shared_file), self._shared_file)
+        self.machines = settings.parse_member_list(shared, self._shared_file)
+        # As it was before this command, since scripts make the same edit in every file
+        self._first_list = shared[MEMBER_LIST]
+
+    def variables(self, machine: Machine) -> Variables:
+        """Return a member's settings. An override with an empty value removes a variable."""
+        path = self._overrides_file(machine)
+        shared, overrides = self._read(self._shared_file), self._read(path)
+        if MEMBER_LIST in overrides:
+            raise InitError(f"{path} sets {MEMBER_LIST}, which belongs in {self._shared_file}")
+        if names := [name for name, text in overrides.items() if shared.get(name, text) != text]:
+            self._draft.note(f"{path} overrides {', '.join(names)} of {SHARED_SETTINGS}.")
+        shared[MEMBER_LIST] = settings.member_list(self.machines)
+        merged = settings.own_variables(machine) | shared | overrides
+        return {name: text for name, text in merged.items() if text}
+
+    def source(self, machine: Machine, name: str) -> Path:
+        """Return the file in which to change one of a member's variables."""
+        path = self._overrides_file(machine)
+        return path if name in self._read(path) else self._shared_file
+
+    def set_machines(self, machines: list[Machine]) -> None:
+        self.machines = machines
+        text = self._text(self._shared_file)
+        self._draft.write(self._shared_file, settings.with_member_list(text, machines))
+
+    def adopt(self, machine: Machine, edits: Variables, source: str | Path) -> None:
+        """Keep edits of a member's settings by adding them to its overrides."""
+        if not edits:
+            return
+        path = self._overrides_file(machine)
+        earlier = self._read(path)
+        self._draft.write(path, settings.with_variables(self._text(path), edits))
+        self._draft.note(f"The edits of {', '.join(edits)} in {source} are kept in {path}.")
+        if names := [name for name, text in edits.items() if earlier.get(name, text) != text]:
+            self._draft.note(
+                f"The earlier values of {', '.join(names)} in {path} are now comments."
+            )
+
+    def generate(self, machine: Machine) -> None:
+        """Write the settings into a member's folder, after adopting any edits there."""
+        path, copy = (self._root / machine.name / name for name in (SETTINGS, GENERATED_SETTINGS))
+        if self._draft.is_edited(copy) and self._text(copy) != self._text(path):
+            raise InitError(
+                f"{copy} has been edited, but is only a record; make the edit in"
+                f" {self._overrides_file(machine)} instead, and delete this file"
+            )
+        if self._draft.is_edited(path):
+            has_copy = self._draft.read(copy) is not None and not self._draft.is_edited(copy)
+            self._adopt_file(machine, path, self._read(copy) if has_copy else None)
+        for each in (path, copy):
+            self._draft.generate(each, settings.render(self.variables(machine)))
+
+    def review(self) -> None:
+        """Point out the files and lines in the administrator's folder that have no effect."""
+        known = [self._shared_file, *map(self._overrides_file, self.machines)]
+        misplaced = [path for path in self._draft.files_in(self._admin) if path.suffix == ".env"]
+        for path in (*misplaced, *self._draft.files_in(self._admin / OVERRIDES)):
+            if path not in known:
+                self._draft.note(
+                    f"{path} has no effect, because it is not {OVERRIDES}/NAME.env of a member."
+                )
+                continue
+            distinct = dict.fromkeys(settings.assignments(self._draft.require(path), path))
+            for name, count in Counter(name for name, _ in distinct).items():
+                if count > 1:
+                    self._draft.note(f"{path} sets {name} more than once; the last line counts.")
+
+    def _adopt_file(self, machine: Machine, path: Path, generated: Variables | None) -> None:
+        found, wanted = self._read(path), self.variables(machine)
+        lists = (self._first_list, wanted[MEMBER_LIST], (generated or found).get(MEMBER_LIST))
+        if MEMBER_LIST not in found or found[MEMBER_LIST] not in lists:
+            raise InitError(
+                f"{MEMBER_LIST} has been edited in {path}, but all members share that list; undo"
+                f" the edit, and use pyetcd init add, move or remove, or edit {self._shared_file}"
+            )
+        overrides = self._overrides_file(machine)
+        text = self._text(overrides)
+        known = settings.comments(self._text(self._shared_file) + text)
+        if added := [line for line in settings.comments(self._text(path)) if line not in known]:
+            self._draft.write(overrides, (text + "".join(f"{line}\n" for line in added)).encode())
+            self._draft.note(f"The comments in {path} are kept in {overrides}.")
+        edits = settings.edits(found, generated, wanted)
+        self.adopt(machine, edits, path)
+        if generated is None:
+            # Without the copy, a line that was deleted here looks like one that was added there.
+            before = wanted | edits | {MEMBER_LIST: self._first_list}
+            if names := settings.differences(found, before):
+                self._draft.note(f"{path} now follows {self._admin} in {', '.join(names)}.")
+
+    def _overrides_file(self, machine: Machine) -> Path:
+        return self._admin / OVERRIDES / f"{machine.name}.env"
+
+    def _read(self, path: Path) -> Variables:
+        return settings.parse(self._draft.read(path) or b"", path)
+
+    def _text(self, path: Path) -> str:
+        return settings.decode(self._draft.read(path) or b"", path)

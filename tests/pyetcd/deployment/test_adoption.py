@@ -1,0 +1,137 @@
+"""Folders that release 1.4 has written are adopted with their edits."""
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.settings import edits, parse
+from scripts.harness.releases import extract
+from tests.pyetcd.deployment import company
+from tests.pyetcd.deployment.clusters import (
+    ADMIN,
+    APP,
+    CLUSTER,
+    MEMBERS,
+    NODE1,
+    OVERRIDES,
+    SHARED,
+    append,
+    change,
+    contents,
+    init,
+    reach,
+    replace,
+    run,
+    settings,
+)
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
+
+RELEASE = "546e0eb5"
+COMMAND_LINES = (" ".join(MEMBERS), "client app", "add node4=10.0.0.4", "renew")
+
+
+@pytest.fixture(scope="module")
+def written(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:
+    """The directory in which release 1.4 has run `COMMAND_LINES`, and what it has printed."""
+    sources = extract(RELEASE) or pytest.skip("needs the history of git")
+    directory = tmp_path_factory.mktemp("old")
+    program = (
+        "import sys; from pyetcd.deployment.command import main\n"
+        "sys.exit(any(main(line.split()) for line in sys.argv[1:]))"
+    )
+    output = subprocess.check_output(
+        [sys.executable, "-c", program, *COMMAND_LINES],
+        cwd=directory,
+        env={"PYTHONPATH": str(sources), "XDG_CONFIG_HOME": str(directory / "config")},
+        text=True,
+    )
+    return directory, output.replace(str(directory.resolve()), "")
+
+
+@pytest.fixture(autouse=True)
+def _old_cluster(empty_directory: None, written: tuple[Path, str]) -> None:
+    shutil.copytree(written[0] / CLUSTER, CLUSTER)
+
+
+def test_printed_commands_are_those_of_the_release(written: tuple[Path, str]) -> None:
+    shutil.rmtree(CLUSTER)
+    output = "".join(init(*line.split()) for line in COMMAND_LINES).replace(str(Path.cwd()), "")
+    old, new = (
+        [line for line in text.splitlines() if line.startswith(" ")]
+        for text in (written[1], output)
+    )
+    assert new == old
+
+
+def test_unedited_folders_get_only_the_new_script_and_unit() -> None:
+    shutil.rmtree(APP)
+    before = contents()
+    assert change(ClusterFolder.generate) == ""
+    changed = {path.name for path, text in contents().items() if before.get(path) != text}
+    assert changed == {"state.json", "generated.env", "install.sh", "pyetcd.service"}
+
+
+@pytest.mark.extended
+def test_edit_of_any_file_is_kept_and_reported(written: tuple[Path, str]) -> None:
+    for path in (*NODE1.iterdir(), ADMIN / "pyetcdctl.endpoints"):
+        shutil.rmtree(CLUSTER)
+        shutil.copytree(written[0] / CLUSTER, CLUSTER)
+        append(path, "# my edit\n")
+        _, output = run("renew")
+        assert "# my edit" in (OVERRIDES if path.name == "pyetcd.env" else path).read_text(), path
+        assert str(path).replace("-key", "") in output, path
+
+
+def test_ignored_edits_of_the_shared_settings_now_reach_the_members() -> None:
+    append(SHARED, "ETCD_UI=off\n")
+    replace(SHARED, "V2=false", "V2=true")
+    replace(SHARED, "/var/backups/pyetcd", "/mnt")
+    replace(SHARED, "ETCD_IF_BACKUPS_EXIST=wait\n", "")
+    replace(SHARED, ",node4=https://10.0.0.4:2380", "")
+    replace(NODE1 / "pyetcd.env", "/var/lib/pyetcd", "/data")
+    replace(CLUSTER / "node2/pyetcd.env", "/var/backups/pyetcd", "/disk")
+    output = init("move", "node1=10.0.0.11")
+    assert f"{NODE1 / 'pyetcd.env'} now follows" in output
+    assert "endpoints is kept" not in output
+    assert OVERRIDES.read_text() == "ETCD_DATA_DIR=/data/node1.etcd\n"
+    own = settings("node1")
+    assert (own["ETCD_UI"], own["ETCD_ENABLE_V2"], own["ETCD_BACKUP_DIR"]) == (
+        "off",
+        "true",
+        "/mnt",
+    )
+    assert "ETCD_IF_BACKUPS_EXIST" not in own
+    assert settings("node2")["ETCD_BACKUP_DIR"] == "/disk"
+
+
+def test_machine_with_the_original_settings_has_no_edits() -> None:
+    installed = parse((NODE1 / "pyetcd.env").read_bytes(), "machine")
+    replace(NODE1 / "pyetcd.env", "V2=false", "V2=true")
+    change(ClusterFolder.generate)
+    assert edits(installed, None, settings("node1")) == {}
+
+
+@company.needs_openssl
+def test_edited_cas_reach_all_folders_and_the_identity_stays() -> None:
+    identity = (NODE1 / "member").read_text()
+    append(ADMIN / "ca.pem", company.authority("partner"))
+    company.authority("peer")
+    company.install("peer", ADMIN / "peer-ca")
+    init("renew")
+    assert (APP / "ca.pem").read_text() == (ADMIN / "ca.pem").read_text()
+    assert (NODE1 / "peer-ca.pem").read_text() == Path("peer.pem").read_text()
+    assert (NODE1 / "member").read_text() == identity
+    assert all(reach(CLUSTER, CLUSTER).values())
+
+
+@company.needs_openssl
+def test_own_certificate_from_the_clusters_ca_is_kept() -> None:
+    names = "subjectAltName=IP:10.0.0.1,DNS:balancer"
+    supplied = company.issue(NODE1 / "server", "node1", ADMIN / "ca", names, days=731)
+    init("renew")
+    assert (NODE1 / "server.pem").read_text() == supplied

@@ -1,0 +1,113 @@
+"""A command that is interrupted while it saves is completed by the next one."""
+
+from collections.abc import Callable
+from itertools import count
+from pathlib import Path
+
+import pytest
+
+from pyetcd.deployment.command import main
+from pyetcd.deployment.draft import locked
+from pyetcd.deployment.folders import ClusterFolder
+from tests.pyetcd.deployment.clusters import (
+    CLUSTER,
+    COMMANDS,
+    NODE1,
+    SHARED,
+    append,
+    change,
+    contents,
+    create,
+    init,
+    reach,
+    refusal,
+    replace,
+    restore,
+    settings,
+)
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
+
+
+class Crash(BaseException):
+    pass
+
+
+def crashes(action: Callable[[], object], steps: int) -> bool:
+    """Interrupt an action before its next rename or deletion, after this many of them."""
+    remaining = count(steps, -1)
+
+    def limited(operation: Callable[..., object]) -> Callable[..., object]:
+        def run_or_crash(path: Path, *arguments: object, **options: object) -> object:
+            if path.exists() and next(remaining) <= 0:
+                raise Crash
+            return operation(path, *arguments, **options)
+
+        return run_or_crash
+
+    with pytest.MonkeyPatch.context() as patch:
+        for name in ("replace", "unlink"):
+            patch.setattr(Path, name, limited(getattr(Path, name)))
+        try:
+            action()
+        except Crash:
+            return True
+    return False
+
+
+def outline() -> dict[Path, object]:
+    """Return all files, without what is random."""
+    return {
+        path: text.count(b"BEGIN") if path.suffix == ".pem" else len(text)
+        for path, text in contents().items()
+    }
+
+
+@pytest.mark.parametrize(
+    "stride",
+    [pytest.param(12, id="sampled"), pytest.param(1, marks=pytest.mark.extended, id="all")],
+)
+@pytest.mark.parametrize("command", ["node1=10.0.0.1", *COMMANDS])
+def test_repeating_an_interrupted_command_completes_it(command: str, stride: int) -> None:
+    words = command.split()
+    if command in COMMANDS:
+        create()
+    original = contents()
+    expected = init(*words), outline()
+    for steps in count(0, stride):
+        restore(original)
+        if not crashes(lambda: main(words), steps):
+            break
+        assert (init(*words), outline()) == expected
+        saved = contents()
+        assert change(ClusterFolder.generate) == ""
+        assert contents() == saved
+    assert steps > 0
+
+
+def test_interrupted_end_of_a_rotation_is_completed_by_any_command() -> None:
+    create()
+    init("rotate")
+    change(ClusterFolder.advance_rotation)
+    assert crashes(lambda: change(ClusterFolder.advance_rotation), 3)
+    init("client", "web")
+    assert ClusterFolder(CLUSTER).state.rotation == ""
+    assert (NODE1 / "peer-ca.pem").read_text().count("BEGIN") == 1
+    assert all(reach(CLUSTER, CLUSTER).values())
+
+
+def test_edit_after_an_interruption_is_not_overwritten() -> None:
+    init("a=10.0.0.1")
+    assert crashes(lambda: main(["add", "b=10.0.0.2"]), 1)
+    append(SHARED, "A=1\n")
+    assert f"{SHARED} has been edited since a command was interrupted" in refusal("renew")
+    replace(SHARED, "A=1\n", "")
+    init("renew")
+    assert settings("b")["ETCD_NAME"] == "b"
+
+
+def test_second_command_is_refused_while_one_is_running() -> None:
+    init("a=10.0.0.1")
+    with locked(CLUSTER):
+        assert "another pyetcd init or pyetcd apply" in refusal("renew")
+    init("renew")

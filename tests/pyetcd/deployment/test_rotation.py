@@ -1,0 +1,181 @@
+"""A rotation of the CAs interrupts nobody, and afterwards locks out the old certificates."""
+
+import shutil
+from itertools import pairwise
+from pathlib import Path
+
+import pytest
+
+from pyetcd.deployment import InitError
+from pyetcd.deployment.folders import ClusterFolder
+from tests.pyetcd.deployment import company
+from tests.pyetcd.deployment.clusters import (
+    ADMIN,
+    APP,
+    CLUSTER,
+    NODE1,
+    append,
+    change,
+    connects,
+    create,
+    init,
+    reach,
+    refusal,
+    run,
+)
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
+
+pytestmark.append(company.needs_openssl)
+
+
+def advance() -> str:
+    return change(ClusterFolder.advance_rotation)
+
+
+def rotate() -> tuple[str, list[Path]]:
+    """Rotate, and return the output, and the folders as they were before and in each stage."""
+    stages = [shutil.copytree(CLUSTER, Path("before"))]
+    output = init("rotate")
+    for name in ("trusting", "switching"):
+        stages.append(shutil.copytree(CLUSTER, Path(name)))
+        advance()
+    return output, [*stages, CLUSTER]
+
+
+def accepted(old: Path) -> list[bool]:
+    """Return whether each port accepts an old certificate from someone who trusts the new CAs."""
+    for name in ("ca.pem", "peer-ca.pem"):
+        shutil.copy(ADMIN / name, old / "node2")
+    return [
+        connects(old / "node2" / pair, NODE1 / port, "10.0.0.1", ca, is_strict=False)
+        for pair, port, ca in (("client", "server", "ca.pem"), ("peer", "peer", "peer-ca.pem"))
+    ]
+
+
+@pytest.mark.parametrize("is_company", [False, True])
+def test_adjacent_stages_work_together_and_the_last_locks_out_the_first(is_company: bool) -> None:
+    create()
+    identity = (NODE1 / "member").read_text()
+    for name in ("ca", "peer-ca") * is_company:
+        root = company.authority(f"{name}-root")
+        company.install(
+            name, ADMIN / f"next-{name}", company.authority(name, f"{name}-root") + root
+        )
+    output, stages = rotate()
+    assert "stay valid" not in output
+    for earlier, later in pairwise(stages):
+        assert all([*reach(earlier, later).values(), *reach(later, later).values()])
+        # Clients get their new folders only once the members trust the new CA.
+        failing = {who for who, works in reach(later, earlier).items() if not works}
+        assert failing == ({"app"} if earlier == stages[0] else set())
+    assert reach(stages[1], CLUSTER)["app"]
+    assert accepted(stages[0]) == [False, False]
+    assert not any(reach(CLUSTER, stages[0]).values())
+    assert (NODE1 / "member").read_text() == identity
+    assert [*ADMIN.glob("next-*")] == []
+    assert change(ClusterFolder.generate) == ""
+    assert run("rotate")[0] == is_company
+
+
+@pytest.mark.parametrize("stage", [0, 1])
+def test_other_commands_work_during_a_rotation(stage: int) -> None:
+    create()
+    init("rotate")
+    for _ in range(stage):
+        advance()
+    before = shutil.copytree(CLUSTER, Path("before"))
+    assert "already being rotated" in refusal("rotate")
+    init("renew")
+    assert ("from the new CA" in init("client", "web")) == (stage == 0)
+    assert all(reach(CLUSTER, before).values())
+    web = shutil.copytree(CLUSTER / "clients/web", Path("web"))
+    for _ in range(2 - stage):
+        advance()
+    assert connects(web / "client", NODE1 / "server", "10.0.0.1")
+
+
+def test_other_cas_and_comments_survive() -> None:
+    create()
+    partner = f"# Partner\n{company.authority('partner')}"
+    successor = f"# Ours\n{company.authority('ours')}# Branch\n{company.authority('branch')}"
+    append(ADMIN / "ca.pem", partner)
+    company.install("ours", ADMIN / "next-ca", successor)
+    rotate()
+    assert (APP / "ca.pem").read_text() == partner + successor
+
+
+def test_companys_ca_is_not_replaced_unasked_and_can_be_kept() -> None:
+    create()
+    own = company.authority("ca")
+    company.install("ca", ADMIN / "ca")
+    init("renew")
+    assert "cannot choose the next one" in refusal("rotate")
+    shutil.copy("ca.pem", ADMIN / "next-ca.pem")
+    assert "next-ca-key.pem is missing" in refusal("rotate")
+    company.install("ca", ADMIN / "next-ca")
+    output, stages = rotate()
+    assert f"stay valid after this rotation, because {ADMIN / 'ca.pem'}" in output
+    assert (ADMIN / "ca.pem").read_text() == own
+    assert accepted(stages[0]) == [True, False]
+
+
+@pytest.mark.parametrize("has_root", [False, True])
+def test_shared_root_that_keeps_old_certificates_valid_is_pointed_out(has_root: bool) -> None:
+    create()
+    root = company.authority("root") * has_root
+    for name in ("ca", "next-ca"):
+        company.install(name, ADMIN / name, company.authority(name, "root") + root)
+    init("renew")
+    output, stages = rotate()
+    assert "removes CN=ca from" in output
+    assert ("stay valid" in output) == accepted(stages[0])[0] == has_root
+
+
+def test_all_versions_of_the_old_ca_and_its_root_are_dropped() -> None:
+    create()
+    bundle = company.authority("root") + company.authority("ca", "root", days=999)
+    company.install("ca", ADMIN / "ca", bundle)
+    append(
+        ADMIN / "ca.pem", company.authority("ca", "root", key=("-key", str(ADMIN / "ca-key.pem")))
+    )
+    init("renew")
+    successor = company.authority("new")
+    company.install("new", ADMIN / "next-ca")
+    rotate()
+    assert (ADMIN / "ca.pem").read_text() == successor
+
+
+def test_edited_bundle_that_would_miss_the_new_ca_stops_the_rotation() -> None:
+    create()
+    path = NODE1 / "peer-ca.pem"
+    for _ in range(3):
+        append(path, "# A comment\n")
+        is_first = not ClusterFolder(CLUSTER).state.rotation
+        step = ClusterFolder.begin_rotation if is_first else ClusterFolder.advance_rotation
+        with pytest.raises(InitError, match="its CAs cannot be rotated"):
+            change(step)
+        path.unlink()
+        change(step)
+
+
+def test_supplied_certificate_must_be_replaced_before_the_members_switch() -> None:
+    create()
+    company.issue(ADMIN / "client", "root", ADMIN / "ca")
+    assert "before you finish the rotation" in init("rotate")
+    with pytest.raises(InitError, match="is from the old CA"):
+        advance()
+    company.issue(ADMIN / "client", "root", ADMIN / "next-ca")
+    assert advance() == advance() == ""
+
+
+def test_successor_cannot_be_changed_or_lost_unnoticed() -> None:
+    create()
+    init("rotate")
+    append(ADMIN / "next-ca.pem", company.authority("other"))
+    assert "edited since the rotation began" in refusal("renew")
+    (ADMIN / "next-ca.pem").unlink()
+    advance()
+    (ADMIN / "next-peer-ca-key.pem").unlink()
+    with pytest.raises(InitError, match=r"next-peer-ca-key\.pem is missing"):
+        advance()

@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives import hashes
 
 from pyetcd.client.client_folder import ENDPOINTS
 from pyetcd.deployment.authority import KeyPair
-from pyetcd.deployment.folders import ROOT_PASSWORD
+from pyetcd.deployment.layout import ROOT_PASSWORD
 from pyetcd.deployment.machines import ADMIN, CLIENTS
 from scripts.harness.credentials import Credentials
 from scripts.harness.processes import COMMAND, IMPORT_PATH, Member
@@ -59,11 +59,9 @@ class Deployment:
         self._init("add", f"{name}={host}")
         self._add_shared_host(name)
 
-    def forget_member(self, name: str) -> None:
-        """Take a removed member off all member lists."""
-        entry = rf"{re.escape(name)}=https://[^,\n]*"
-        for path in self.folder.glob("*/*.env"):
-            path.write_text(re.sub(rf",{entry}|(?<==){entry},", "", path.read_text()))
+    def remove_member(self, name: str) -> None:
+        """Take a member off all lists, and delete its settings, so that it cannot start again."""
+        self._init("remove", name)
 
     def settings(self, name: str) -> dict[str, str]:
         """Return the variables in a member's environment file, adapted to this machine."""
@@ -77,6 +75,9 @@ class Deployment:
         return settings
 
     def _init(self, *arguments: str) -> None:
+        # `pyetcd init` keeps edited endpoints, so delete those that have other ports.
+        for path in self._endpoint_files():
+            path.unlink()
         # The command records its folders in the user's configuration.
         variables = {"PYTHONPATH": IMPORT_PATH, "XDG_CONFIG_HOME": str(self.directory / "config")}
         subprocess.run(
@@ -85,8 +86,11 @@ class Deployment:
             stdout=subprocess.DEVNULL,
             check=True,
         )
-        for path in self.folder.rglob(ENDPOINTS):
+        for path in self._endpoint_files():
             path.write_text(self._with_ports(path.read_text()))
+
+    def _endpoint_files(self) -> list[Path]:
+        return [*self.folder.rglob(ENDPOINTS)] if self._ports else []
 
     def _with_ports(self, text: str) -> str:
         def replace(match: re.Match[str]) -> str:

@@ -158,7 +158,7 @@ class Cluster:
             self.configure(member, self.members, "new")
         self.balancer = None
         if self.deployment:
-            self.deployment.forget_member(self.guest.name)
+            self.deployment.remove_member(self.guest.name)
             self.balancer = replace(self.guest.endpoint, host=SHARED_HOST)
             urls = [endpoint.url for endpoint in self.endpoints]
             self._resources.enter_context(running_balancer(PORT, urls, self.deployment.admin))
@@ -359,7 +359,7 @@ class Cluster:
 
         await self.until(question, f"{member.name} to be removed")
         if self.deployment:
-            self.deployment.forget_member(member.name)
+            await asyncio.to_thread(self.deployment.remove_member, member.name)
 
     async def replace(self, member: Member) -> None:
         """Remove a member, and start a new one at its node."""

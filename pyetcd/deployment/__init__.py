@@ -13,6 +13,7 @@ adoption.py      recognizes the files that release 1.4 has generated
 draft.py         collects changes to the folders, and knows which files have been edited
 journal.py       writes those changes, and completes them after a crash
 install.sh       installs a member's folder on its machine
+constraints.txt  the tested versions of the dependencies, which `make lock` generates
 pyetcd.service   the systemd unit; deploy/pyetcd.service links to it, since a wheel must include it
 apply/           `pyetcd apply`
 """

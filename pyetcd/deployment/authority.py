@@ -195,6 +195,15 @@ def parse_certificates(pem: bytes) -> Certificates:
         raise ValueError("the file is not a valid certificate in PEM format") from None
 
 
+def trusts(bundle_pem: bytes, chain_pem: bytes) -> bool:
+    """Return whether a CA in a bundle has issued a certificate, or an intermediate CA after it."""
+    try:
+        bundle, chain = parse_certificates(bundle_pem), parse_certificates(chain_pem)
+    except ValueError:
+        return False
+    return any(_is_issued_by(certificate, issuer) for certificate in chain for issuer in bundle)
+
+
 def has_key(certificate: x509.Certificate, key: PrivateKey) -> bool:
     with suppress(ValueError, UnsupportedAlgorithm):
         return certificate.public_key() == key.public_key()

@@ -23,16 +23,11 @@ from pyetcd.deployment.journal import Outputs
 from pyetcd.deployment.layout import (
     CERTIFIED_BY,
     CLIENT_LIST,
-    DEFAULT_DIR,
-    GENERATED_SETTINGS,
     IDENTITY,
-    OVERRIDES,
     ROOT_PASSWORD,
     SCRIPT,
-    SETTINGS,
     SHARED_SETTINGS,
     UNIT,
-    find_cluster,
 )
 from pyetcd.deployment.machines import (
     ADMIN,
@@ -45,20 +40,6 @@ from pyetcd.deployment.machines import (
 from pyetcd.deployment.overrides import MemberSettings
 from pyetcd.deployment.rotation import SWITCHING, TRUSTING
 from pyetcd.deployment.settings import Variables
-
-__all__ = [
-    "DEFAULT_DIR",
-    "GENERATED_SETTINGS",
-    "IDENTITY",
-    "OVERRIDES",
-    "ROOT_PASSWORD",
-    "SCRIPT",
-    "SETTINGS",
-    "SHARED_SETTINGS",
-    "UNIT",
-    "ClusterFolder",
-    "find_cluster",
-]
 
 
 class ClusterFolder:

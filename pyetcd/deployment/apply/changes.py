@@ -7,7 +7,7 @@ from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH, Desired
 from pyetcd.deployment.apply.remote import Installed
 from pyetcd.deployment.draft import digest
-from pyetcd.deployment.folders import GENERATED_SETTINGS, ROOT_PASSWORD, SETTINGS, UNIT
+from pyetcd.deployment.layout import GENERATED_SETTINGS, ROOT_PASSWORD, SETTINGS, UNIT
 from pyetcd.deployment.settings import MEMBER_LIST, Variables
 
 SETTINGS_PATH: Final = "/etc/pyetcd.env"

@@ -17,7 +17,8 @@ from pyetcd.deployment.apply.rollout import Options
 from pyetcd.deployment.apply.run import Run
 from pyetcd.deployment.command import Parser, run_command
 from pyetcd.deployment.draft import locked
-from pyetcd.deployment.folders import DEFAULT_DIR, ClusterFolder, find_cluster
+from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.layout import DEFAULT_DIR, find_cluster
 from pyetcd.parsers.moment import parse_moment
 from pyetcd.parsers.units import SECOND, parse_time
 

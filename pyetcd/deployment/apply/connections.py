@@ -11,7 +11,8 @@ from pyetcd.deployment.apply.cluster import Cluster
 from pyetcd.deployment.apply.desired import Desired, read_desired
 from pyetcd.deployment.apply.plan import Survey
 from pyetcd.deployment.apply.remote import Installed, Remote, StepFailed
-from pyetcd.deployment.folders import IDENTITY, ClusterFolder
+from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.layout import IDENTITY
 from pyetcd.deployment.machines import CLIENT_PORT, Machine, parse_machines
 
 

@@ -3,7 +3,6 @@
 import subprocess
 import tarfile
 import zipfile
-from datetime import UTC, datetime
 from importlib.resources import files
 from io import BytesIO
 from pathlib import Path
@@ -11,9 +10,9 @@ from typing import Final, NamedTuple
 
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.apply.check_settings import find_problem
-from pyetcd.deployment.authority import parse_certificates
 from pyetcd.deployment.draft import digest
-from pyetcd.deployment.folders import (
+from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.layout import (
     GENERATED_SETTINGS,
     IDENTITY,
     OVERRIDES,
@@ -21,7 +20,6 @@ from pyetcd.deployment.folders import (
     SETTINGS,
     SHARED_SETTINGS,
     UNIT,
-    ClusterFolder,
 )
 from pyetcd.deployment.machines import Machine
 from pyetcd.deployment.settings import Variables
@@ -97,7 +95,6 @@ def check_folder(folder: ClusterFolder, members: list[Desired]) -> None:
     """Raise InitError if the folder has something that must not be installed."""
     if members[0].program:
         _check_program(members[0].program, folder.admin / PROGRAM)
-    _check_expiry(folder, folder.admin / "client.pem")
     for desired in members:
         name = desired.machine.name
         own = folder.path / name
@@ -105,21 +102,12 @@ def check_folder(folder: ClusterFolder, members: list[Desired]) -> None:
             raise InitError(f"{own / SCRIPT} has been edited; delete it, or run it by hand")
         for path in folder.draft.files_in(own):
             if path.name not in _MEMBER_FILES:
-                note = f"{path} is not installed, because pyetcd init did not write it."
-                folder.notes[note] = None
-        for certificate in ("server.pem", "peer.pem"):
-            _check_expiry(folder, own / certificate)
+                folder.draft.note(f"{path} is not installed, because pyetcd init did not write it.")
         if problem := find_problem(desired.environment):
             raise InitError(
                 f"invalid settings for {name}: {problem}\nCorrect {folder.admin / SHARED_SETTINGS},"
                 f" or {folder.admin / OVERRIDES / name}.env if it exists."
             )
-
-
-def _check_expiry(folder: ClusterFolder, path: Path) -> None:
-    end = parse_certificates(folder.draft.require(path))[0].not_valid_after_utc
-    if end < datetime.now(UTC):
-        raise InitError(f"{path} expired on {end:%Y-%m-%d}; run pyetcd init renew first")
 
 
 def script_for(folder: ClusterFolder, machine: Machine) -> dict[str, bytes]:
@@ -154,7 +142,7 @@ def _archive(clone: Path, folder: ClusterFolder) -> dict[str, bytes]:
         return done.stdout
 
     if git("status", "--porcelain", "--untracked-files=no"):
-        folder.notes[f"The uncommitted changes in {clone} are not installed."] = None
+        folder.draft.note(f"The uncommitted changes in {clone} are not installed.")
     commit = git("rev-parse", "HEAD").decode()[:8]
     return {f"pyetcd-{commit}.tar.gz": git("archive", "--format=tar.gz", "HEAD")}
 

@@ -63,7 +63,7 @@ class Run:
                     " their new folders, and then finish the rotation"
                 )
             self._advance_rotation()
-        warning = "Then the old CAs are dropped, which locks out any client with its old folder."
+        warning = "This also drops the old CAs, which locks out any client with its old folder."
         self._converge(self._survey(), warning)
         self._say("\nDropping the old CAs")
         self._advance_rotation()
@@ -74,6 +74,12 @@ class Run:
         """Replace the cluster with one that has the data of a backup."""
         self._connections.require_all("no backup can be restored")
         survey = self._survey()
+        stoppable = sum(each.service.is_running for each in survey.installed.values())
+        if len({probe.member_id for probe in survey.view.probes}) > stoppable:
+            raise InitError(
+                "a member is running on a machine that the folder does not list, or that cannot be"
+                " reached, and would keep serving the old data; stop it, and run this again"
+            )
         steps = [installation(*found) for found in survey.reachable]
         former = [
             Step(Action.UNINSTALL, each) for each in survey.former if each in survey.installed

@@ -1,6 +1,7 @@
 """Certificate authorities (CAs), and certificates that pass strict verification (RFC 5280)."""
 
 import re
+import warnings
 from codecs import BOM_UTF8
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -10,6 +11,7 @@ from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
+from cryptography.utils import CryptographyDeprecationWarning
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from pyetcd.certificates.pem import read_blocks
@@ -190,7 +192,9 @@ class KeyPair(NamedTuple):
 def parse_certificates(pem: bytes) -> Certificates:
     """Return the certificates in a PEM file. Raises ValueError if it has none, or a damaged one."""
     try:
-        return x509.load_pem_x509_certificates(b"".join(read_blocks(pem)))
+        # Some widely trusted roots have the serial number 0, which causes a warning.
+        with warnings.catch_warnings(action="ignore", category=CryptographyDeprecationWarning):
+            return x509.load_pem_x509_certificates(b"".join(read_blocks(pem)))
     except ValueError:
         raise ValueError("the file is not a valid certificate in PEM format") from None
 

@@ -120,10 +120,9 @@ class Credentials:
                 return
             if not pair.is_trusted_by(ca.trusted):
                 draft.note(
-                    f"The CA in {ca.bundle_file} has been replaced, so all its certificates are"
-                    " too. Members and clients that are already running reject the new ones; to"
-                    " change their CA without downtime, restore the old files, and use pyetcd init"
-                    " rotate."
+                    f"The CA in {ca.bundle_file} has been replaced, so new certificates are issued."
+                    " If the cluster is already running, it will reject them; in that case, restore"
+                    " the old CA's files, and use pyetcd init rotate."
                 )
             if issuer.has_issued(pair) and not self._renews:
                 return

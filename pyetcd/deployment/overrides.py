@@ -21,7 +21,7 @@ class MemberSettings:
         shared = settings.parse(draft.require(self._shared_file), self._shared_file)
         self.machines = settings.parse_member_list(shared, self._shared_file)
         # As it was before this command, since scripts make the same edit in every file
-        self._first_list = shared[MEMBER_LIST]
+        self._first_list = settings.value(shared, MEMBER_LIST)
 
     def variables(self, machine: Machine) -> Variables:
         """Return a member's settings. An override with an empty value removes a variable."""
@@ -89,8 +89,9 @@ class MemberSettings:
 
     def _adopt_file(self, machine: Machine, path: Path, generated: Variables | None) -> None:
         found, wanted = self._read(path), self.variables(machine)
-        lists = (self._first_list, wanted[MEMBER_LIST], (generated or found).get(MEMBER_LIST))
-        if MEMBER_LIST not in found or found[MEMBER_LIST] not in lists:
+        lists = [settings.value(each, MEMBER_LIST) for each in (wanted, generated or found)]
+        listed = settings.value(found, MEMBER_LIST)
+        if not listed or listed not in (self._first_list, *lists):
             raise InitError(
                 f"{MEMBER_LIST} has been edited in {path}, but all members share that list; undo"
                 f" the edit, and use pyetcd init add, move or remove, or edit {self._shared_file}"

@@ -78,7 +78,8 @@ def test_expiring_ca_is_extended_without_breaking_trust(monkeypatch: pytest.Monk
 def test_rsa_ca_and_the_rest_of_its_bundle_stay_as_they_are() -> None:
     create()
     own = company.authority("rsa", key=("-newkey", "rsa:2048"))
-    bundle = f"# Partner\n{company.authority('partner')}\n# Ours\n{own}"
+    partner = company.authority("partner", key=("-newkey", "ed25519", "-set_serial", "0"))
+    bundle = f"# Partner\n{partner}\n# Ours\n{own}"
     company.install("rsa", ADMIN / "ca", bundle)
     assert "has been replaced" in init("renew")
     assert {(each / "ca.pem").read_text() for each in (ADMIN, NODE1, APP)} == {bundle}

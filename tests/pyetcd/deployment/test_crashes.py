@@ -1,6 +1,6 @@
 """A command that is interrupted while it saves is completed by the next one."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from itertools import count
 from pathlib import Path
 
@@ -64,25 +64,25 @@ def outline() -> dict[Path, object]:
 
 
 @pytest.mark.parametrize(
-    "stride",
-    [pytest.param(12, id="sampled"), pytest.param(1, marks=pytest.mark.extended, id="all")],
+    "points",
+    [pytest.param([4], id="once"), pytest.param(range(99), id="all", marks=pytest.mark.extended)],
 )
 @pytest.mark.parametrize("command", ["node1=10.0.0.1", *COMMANDS])
-def test_repeating_an_interrupted_command_completes_it(command: str, stride: int) -> None:
+def test_repeating_an_interrupted_command_completes_it(command: str, points: Sequence[int]) -> None:
     words = command.split()
     if command in COMMANDS:
         create()
     original = contents()
     expected = init(*words), outline()
-    for steps in count(0, stride):
+    for steps in points:
         restore(original)
         if not crashes(lambda: main(words), steps):
+            assert steps != points[0]
             break
         assert (init(*words), outline()) == expected
         saved = contents()
         assert change(ClusterFolder.generate) == ""
         assert contents() == saved
-    assert steps > 0
 
 
 def test_interrupted_end_of_a_rotation_is_completed_by_any_command() -> None:

@@ -30,10 +30,8 @@ from tests.pyetcd.deployment.clusters import (
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
 
 
-@pytest.mark.parametrize(
-    "command",
-    [COMMANDS[0], *(pytest.param(each, marks=pytest.mark.extended) for each in COMMANDS[1:])],
-)
+@pytest.mark.extended
+@pytest.mark.parametrize("command", COMMANDS)
 def test_edit_of_any_generated_file_is_kept_and_reported(command: str) -> None:
     create()
     names = ("client.pem", "client-key.pem", "pyetcdctl.endpoints")
@@ -47,6 +45,29 @@ def test_edit_of_any_generated_file_is_kept_and_reported(command: str) -> None:
         is_pair = path.suffix == ".pem" and not path.name.endswith("ca.pem")
         if command in ("renew", "rotate") or not is_pair:
             assert str(path).replace("-key", "") in output, path
+
+
+def test_renewal_keeps_and_reports_edited_files_until_they_are_deleted() -> None:
+    create()
+    paths = [*APP.iterdir(), *NODE1.glob("*.pem")]
+    paths += [NODE1 / name for name in ("install.sh", "pyetcd.service", "root-password")]
+    for path in paths:
+        append(path, "# my edit\n")
+    output = init("renew")
+    for path in paths:
+        assert path.read_text().endswith("# my edit\n")
+        assert str(path).replace("-key", "") in output
+        path.unlink()
+    assert "edited" not in init("renew")
+
+
+@pytest.mark.parametrize("name", ["member", "generated.env"])
+def test_edit_of_a_record_is_refused_until_it_is_deleted(name: str) -> None:
+    create()
+    append(NODE1 / name, "A=1\n")
+    assert f"{NODE1 / name} has been edited" in refusal("renew")
+    (NODE1 / name).unlink()
+    init("renew")
 
 
 @pytest.mark.parametrize("command", COMMANDS)
@@ -152,6 +173,8 @@ def test_member_list_is_edited_only_together_with_the_shared_one() -> None:
     replace(NODE1 / "pyetcd.env", entry, "")
     assert "all members share that list" in refusal("renew")
     replace(SHARED, entry, "")
+    replace(SHARED, "CLUSTER=", 'CLUSTER="')
+    replace(SHARED, "com:2380", 'com:2380"')
     assert "node3 is not updated, because shared.env does not list it" in init("add", "node4=db4")
     assert settings("node1")["ETCD_INITIAL_CLUSTER"].endswith("com:2380,node4=https://db4:2380")
     append(OVERRIDES, "ETCD_INITIAL_CLUSTER=a=https://a:2380\n")

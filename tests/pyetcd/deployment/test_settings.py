@@ -1,7 +1,5 @@
 """Environment files are read as systemd reads them, or refused."""
 
-from contextlib import suppress
-
 import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
@@ -55,13 +53,13 @@ def test_other_encodings_are_refused() -> None:
         settings.parse("A=1".encode("utf-16"), "file")
 
 
+@pytest.mark.slow
 @seed(1)
 @given(_TEXTS)
 def test_rewriting_a_file_changes_only_what_was_asked(text: str) -> None:
-    found = None
-    with suppress(InitError):
+    try:
         found = settings.parse(text.encode(), "file")
-    if found is None:
+    except InitError:
         return
     assert settings.parse(settings.render(found), "file") == found
     decoded = settings.decode(text.encode(), "file")

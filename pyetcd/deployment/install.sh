@@ -193,7 +193,8 @@ build() {
         if [ -e "$1" ]; then set -- --constraint "$1"; else set --; fi
         pip_install "$@" "pyetcd-server$extras"
     fi
-    "$release/bin/pyetcd" --version >/dev/null || fail "the new program does not start"
+    built=$("$release/bin/pyetcd" --version) || fail "the new program does not start"
+    echo "$built" | sed -n 's/^pyetcd Version:/built pyetcd/p'
     sync -f "$release"
     echo "$id" > "$release/release"
     sync "$release/release"
@@ -233,7 +234,7 @@ switch_program() {
         mv $program $releases/original
     fi
     mv -T $program.new $program
-    echo "installed $($program/bin/pyetcd --version | sed -n 's/^pyetcd Version:/pyetcd/p')"
+    echo "installed $program as a link to $(readlink $program)"
     changed=yes
 }
 

@@ -105,16 +105,13 @@ class Remote:
         assert holder.stdout is not None
         with suppress(BrokenPipeError):
             holder.stdin.write(self._script("hold"))
-        lines = []
-        for line in holder.stdout:
-            if report := _REPORT.search(line):
-                threading.Thread(target=self._keep_lock, args=(holder.stdin,), daemon=True).start()
-                return base64.b64decode(report[2]).decode().strip()
-            lines.append(_printable(line))
-        reason = lines[-1] if lines else "ssh printed nothing"
+        outcome, reason = _await_report(holder.stdout)
+        if outcome:
+            threading.Thread(target=self._keep_lock, args=(holder.stdin,), daemon=True).start()
+            return outcome
         if "sudo" in reason:
             reason += "; log in as root, or as a user who can run sudo without a password"
-        raise StepFailed(reason)
+        raise StepFailed(reason or "ssh printed nothing")
 
     def close(self) -> None:
         self._is_closed.set()
@@ -171,21 +168,24 @@ class Remote:
                 stderr=errors if download else subprocess.STDOUT,
             ) as process:
                 assert process.stdout is not None
-                reports = self._read(process.stdout, download)
+                _, login = _await_report(process.stdout)
+                if download is not None:
+                    shutil.copyfileobj(process.stdout, download)
+                reports = self._read(process.stdout)
             errors.seek(0)
-            self._read(errors, None)
+            self._read(errors)
         if process.returncode:
-            raise StepFailed(f"the step {step} failed on {self.machine.host}")
+            reason = f" ({login})" if login else ""
+            raise StepFailed(f"the step {step} failed on {self.machine.host}{reason}")
         return reports
 
-    def _read(self, output: IO[bytes], download: IO[bytes] | None) -> dict[str, bytes]:
+    def _read(self, output: IO[bytes]) -> dict[str, bytes]:
+        """Show a step's messages, and return its reports."""
         reports = {}
         for line in output:
             if report := _REPORT.search(line):
                 with suppress(ValueError):  # The connection was lost, so the step fails anyway.
                     reports[report[1].decode()] = base64.b64decode(report[2])
-                if download is not None:
-                    shutil.copyfileobj(output, download)
             elif text := _printable(line):
                 self._say(f"  {self.machine.name}: {text}")
         return reports
@@ -215,6 +215,16 @@ def pack(contents: Mapping[str, bytes], output: IO[bytes]) -> None:
 
 def in_folder(folder: str, contents: Mapping[str, bytes]) -> dict[str, bytes]:
     return {f"{folder}/{name}": content for name, content in contents.items()}
+
+
+def _await_report(output: IO[bytes]) -> tuple[str, str]:
+    """Skip the login's output. Return the first report, or else "" and the last line."""
+    last = ""
+    for line in output:
+        if report := _REPORT.search(line):
+            return base64.b64decode(report[2]).decode().strip(), ""
+        last = _printable(line) or last
+    return "", last
 
 
 def _parse_service(output: bytes) -> Service:

@@ -27,6 +27,10 @@ class Backup(NamedTuple):
 def restore(rollout: Rollout, folder: ClusterFolder, steps: list[Step], backup: Backup) -> None:
     """Stop all members, restore the backup, and start them. Raises InitError."""
     survey, say = rollout.survey, rollout.say
+    if not backup.locations and not any(each.value(settings.BACKUP_DIR) for each in survey.desired):
+        raise InitError(
+            f"the members have no {settings.BACKUP_DIR}; pass the backup's location to --restore"
+        )
     rollout.prepare(steps)
     # The members stop first, so that the backups include their last writes.
     for machine in survey.installed:
@@ -87,8 +91,7 @@ def _gather(rollout: Rollout, backup: Backup, archive: IO[bytes]) -> list[str]:
     urls = {location for location in backup.locations if location.startswith("s3://")}
     for number, location in enumerate(backup.locations, 1):
         if location not in urls:
-            with tarfile.open(fileobj=archive, mode="w|", dereference=True) as part:
-                part.add(location, f"backups/{number}-{Path(location).resolve().name}")
+            _append(Path(location).resolve(), f"backups/{number}-", archive)
     if not backup.locations:
         own = {
             each.machine.name: each.value(settings.BACKUP_DIR) for each in rollout.survey.desired
@@ -104,6 +107,18 @@ def _gather(rollout: Rollout, backup: Backup, archive: IO[bytes]) -> list[str]:
                 name = f"{machine.name}-{str(machine.host).replace(':', '.')}"
                 rollout.remotes[machine].run("send_backups", location, name, download=archive)
     return sorted(urls)
+
+
+def _append(path: Path, prefix: str, archive: IO[bytes]) -> None:
+    """Append a file or directory with a prefix to its name, following symbolic links."""
+
+    def skip_loop(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+        # A restored data directory has a link to itself.
+        source = path.parent / entry.name.removeprefix(prefix)
+        return None if source.parent.resolve().is_relative_to(source.resolve()) else entry
+
+    with tarfile.open(fileobj=archive, mode="w|", dereference=True) as part:
+        part.add(path, prefix + path.name, filter=skip_loop)
 
 
 def _cluster_flags(desired: Desired) -> list[str]:

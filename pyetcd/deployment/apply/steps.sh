@@ -35,17 +35,12 @@ stage() {
     sync "$2.new"
 }
 
+# unpack [PATH...]
 unpack() {
     mkdir $work
-    tar -x --ignore-zeros --no-same-owner --touch -C $work
+    tar -x --ignore-zeros --no-same-owner --touch -C $work ${1:+"$@" complete}
     # tar does not notice if its input is cut off between two files.
     [ -e $work/complete ] || fail "the connection was lost during the upload"
-}
-
-# send TAR_ARGUMENT...: prints an archive, after a line that sets it off from a login script's output.
-send() {
-    echo | report archive
-    tar -c "$@"
 }
 
 # Locks this machine until the connection closes, or stays silent for two minutes.
@@ -183,7 +178,7 @@ uninstall() {
 
 # send_backups DIRECTORY NAME: prints an archive in which the directory is backups/NAME.
 send_backups() {
-    [ ! -d "$1" ] || send --exclude=./lost+found --transform "s,^\.,backups/$2,S" -C "$1" .
+    [ ! -d "$1" ] || tar -c --exclude=./lost+found --transform "s,^\.,backups/$2,S" -C "$1" .
 }
 
 # restore VARIABLE=VALUE... -- ARGUMENT...: prints an archive of new data directories for all members.
@@ -193,10 +188,12 @@ restore() {
     unpack
     cd $work
     [ ! -d backups ] || set -- "$@" backups/*
-    HOME=/var/lib/pyetcd $releases/prepared/bin/pyetcdctl snapshot restore "$@" > output ||
-        fail "$(cat output)"
+    HOME=/var/lib/pyetcd $releases/prepared/bin/pyetcdctl snapshot restore "$@" > output 2> notes ||
+        fail "$(cat notes)"
+    # This leaves out the advice on how to start the members by hand.
     sed -n 's/; start the member.*//p' output >&2
-    send -C restored .
+    sed '/^add your usual flags/d' notes >&2
+    tar -c -C restored .
 }
 
 # set_aside DATA_DIR WAL_DIR: moves a member's data to a place where it is never used or deleted.
@@ -218,7 +215,7 @@ set_aside() {
 
 # place NAME DATA_DIR WAL_DIR: gives a member its restored data.
 place() {
-    unpack
+    unpack "./$1.etcd"
     set_aside "$2" "$3"
     for path in /var/lib/pyetcd "$2" ${3:+"$3"}; do
         [ -d "$path" ] || install -d -o pyetcd -g pyetcd -m 700 "$path"
@@ -235,6 +232,8 @@ place() {
 # ------------------------------------------------------------------------------------------ main
 
 if [ "$step" != hold ]; then
+    # This sets the step's output off from a banner or a login script's.
+    echo | report begin
     command -v systemctl >/dev/null || fail "this machine has no systemd"
     exec 9>>/run/pyetcd-step.lock
     flock -n 9 || { echo "waiting for a step of an interrupted run to finish" >&2; flock 9; }

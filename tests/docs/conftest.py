@@ -1,12 +1,16 @@
 """The reader who runs the examples of the manual."""
 
+import os
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from scripts.harness.page import Network, Reader
 from scripts.harness.processes import OTHER_SERVER
+from tests.docs.administrator import Administrator
+from tests.docs.machines import Machines
 
 TOOLS = ("bash", "curl", "ip", "nsenter", "openssl", "unshare")
 
@@ -24,3 +28,29 @@ def reader(tmp_path: Path):
     yield reader
     reader.close()
     network.close()
+
+
+@pytest.fixture
+def machines(reader: Reader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Machines]:
+    """The reader's machines, of which only 10.0.0.1 has been started."""
+    if not all(map(shutil.which, ("git", "runuser", "setpriv", "useradd"))):
+        pytest.skip("needs git, runuser, setpriv and useradd")
+    if any(map(os.path.exists, ("/etc/pyetcd", "/etc/pyetcd.env", "/opt/pyetcd"))):
+        pytest.skip("pyetcd is deployed on this machine, so its overlays would not be empty")
+    machines = Machines(reader.network, tmp_path / "machines", {"db4.example.com": "10.0.0.4"})
+    monkeypatch.setenv("PATH", f"{machines.programs}:{os.environ['PATH']}")
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    try:
+        machines.boot("10.0.0.1")
+        yield machines
+    except PermissionError as error:
+        pytest.skip(str(error))
+    finally:
+        machines.close()
+        for host, log in machines.logs().items():
+            print(f"--- {host}:\n{log[-3000:]}")  # noqa: T201 (shown after a failure)
+
+
+@pytest.fixture
+def admin(machines: Machines, tmp_path: Path) -> Administrator:
+    return Administrator(machines, tmp_path)

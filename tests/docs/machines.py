@@ -18,7 +18,7 @@ from scripts.harness.page import Network
 
 _HERE: Final = Path(__file__).parent
 _BOOT: Final = f"""\
-shared=$(findmnt --list --noheadings --options rw --output TARGET | grep -Ev '^/(dev|proc|sys)(/|$)')
+shared=$(findmnt -ln --options rw --output TARGET | grep -Ev '^/(dev|proc|sys)(/|$)')
 mount --bind "$PWD" "$PWD"
 cd "$PWD"
 mount -t tmpfs layers layers
@@ -50,7 +50,7 @@ while :; do
 done
 host=$1
 shift
-[ -e "$machines/$host/enter" ] || { echo "ssh: connect to host $host: No route to host" >&2; exit 255; }
+[ -e "$machines/$host/enter" ] || { echo "ssh: $host: No route to host" >&2; exit 255; }
 exec "$machines/$host/enter" "[ ! -e .profile ] || . ./.profile; $*"
 """
 _SCP: Final = """\
@@ -94,8 +94,12 @@ class Machines:
             "ip address add fd00::fe/64 dev lan nodad || true"
         )
 
-    def boot(self, host: str) -> None:
-        """Start an empty machine. Raises PermissionError if this system does not allow that."""
+    def boot(self, *hosts: str) -> None:
+        """Start empty machines. Raises PermissionError if this system does not allow that."""
+        for host in hosts:
+            self._boot(host)
+
+    def _boot(self, host: str) -> None:
         home = self.home(host)
         (home / "layers").mkdir(parents=True, exist_ok=True)
         # All of the machine's processes die when its standard input is closed.
@@ -130,6 +134,19 @@ class Machines:
         (self.home(host) / "enter").unlink(missing_ok=True)
         self._holders.pop(host).communicate()
 
+    def change_address(self, old: str, new: str) -> None:
+        self.home(new).mkdir()
+        enter = (self.home(old) / "enter").rename(self.home(new) / "enter")
+        self._holders[new] = self._holders.pop(old)
+        script = f"ip address delete {old}/24 dev eth0; ip address add {new}/24 dev eth0"
+        subprocess.run([enter, script], check=True)
+
+    def beside(self, command: list[str]) -> list[str]:
+        """Return a command that runs `command` on the reader's network, with its host names."""
+        script = 'mount --bind "$0" /etc/hosts; exec "$@"'
+        hosts = str(self._directory / "hosts")
+        return self._network.enter(["unshare", "--mount", "sh", "-ec", script, hosts, *command])
+
     def home(self, host: str) -> Path:
         """Return the directory in which `ssh` starts, which the test can use too."""
         return self._directory / host
@@ -137,9 +154,7 @@ class Machines:
     def logs(self) -> dict[str, str]:
         """Return what the service has logged on each machine."""
         paths = sorted(self._directory.glob("*/journal.txt"))
-        return {
-            path.parent.name: path.read_text() for path in paths if not path.parent.is_symlink()
-        }
+        return {path.parent.name: path.read_text() for path in paths}
 
     def close(self) -> None:
         for host in [*self._holders]:

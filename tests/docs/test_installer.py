@@ -1,0 +1,307 @@
+"""The rules of install.sh and of the steps of `pyetcd apply`, on a machine without a member."""
+
+import itertools
+import zipfile
+from collections.abc import Iterator
+from io import BytesIO
+from pathlib import Path
+
+import pytest
+
+from pyetcd.deployment.apply.desired import CREDENTIALS, Desired, choose_program, read_desired
+from pyetcd.deployment.apply.remote import Installed, Remote, StepFailed, in_folder, pack
+from pyetcd.deployment.draft import digest
+from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.machines import parse_machines
+from tests.docs.administrator import IDLE, Administrator, release
+from tests.docs.machines import Machines
+
+pytestmark = pytest.mark.slow
+
+HOST = "10.0.0.1"
+UNIT = "/etc/systemd/system/pyetcd.service"
+# Counts the commands that change the machine, and kills the whole login at the chosen one.
+KILLER = """\
+#!/bin/sh
+read -r left < /run/left
+echo $((left - 1)) > /run/left
+[ "$left" = 0 ] || PATH=${PATH#*:} exec "${0##*/}" "$@"
+pid=$$ login=
+while [ $pid -gt 1 ]; do
+    login="$pid $login"
+    read -r _ _ _ pid _ < /proc/$pid/stat
+done
+kill -KILL $login
+"""
+
+
+class Installer:
+    """A cluster's folders in the home directory of its only machine."""
+
+    def __init__(self, admin: Administrator, home: Path) -> None:
+        self.admin = admin
+        self.home = home
+        self.folder = self.create("cluster")
+        for name in ("first", "second"):
+            release(home / f"{name}.tar", IDLE)
+
+    def create(self, name: str, host: str = HOST) -> ClusterFolder:
+        machines = parse_machines([f"a={host}"])
+        folder = ClusterFolder.create(self.home / name, machines, "/var/backups/pyetcd")
+        folder.save()
+        return folder
+
+    def run(self, commands: str) -> str:
+        return self.admin.on(HOST, commands)
+
+    def install(self, arguments: str = "", folder: str = "cluster") -> str:
+        return self.run(f"sh {folder}/a/install.sh {arguments}")
+
+    def refusal(self, arguments: str = "", folder: str = "cluster") -> str:
+        return self.run(f"if sh {folder}/a/install.sh {arguments}; then false; fi")
+
+    def version(self) -> str:
+        return self.run("/opt/pyetcd/bin/pyetcd --version").split()[-1]
+
+    def configure(self, line: str) -> Desired:
+        with (self.folder.admin / "shared.env").open("a") as shared:
+            shared.write(f"{line}\n")
+        [desired] = read_desired(self.folder)
+        self.folder.save()
+        return desired
+
+
+@pytest.fixture
+def installer(admin: Administrator, machines: Machines) -> Installer:
+    return Installer(admin, machines.home(HOST))
+
+
+@pytest.fixture
+def remote(installer: Installer) -> Iterator[Remote]:
+    remote = Remote(installer.folder.machines[0], "run", print)
+    try:
+        assert remote.lock() == "held"
+        yield remote
+    finally:
+        remote.close()
+
+
+def test_script_overwrites_only_its_own_files(installer: Installer) -> None:
+    installer.run("mkdir /etc/pyetcd; echo theirs > /etc/pyetcd/server-key.pem")
+    assert "server-key.pem was not installed by this script" in installer.refusal("first.tar")
+    assert installer.run("cat /etc/pyetcd/*; rm /etc/pyetcd/*") == "theirs\n"
+    output = installer.install("first.tar")
+    assert "delete the copied folder cluster/a," in output
+    assert "nothing changed" not in output
+    modes = installer.run("stat -c %U:%a /etc/pyetcd.env /etc/pyetcd/generated.env")
+    assert modes.split() == ["root:600"] * 2
+    installer.folder.renew()
+    installer.folder.save()
+    assert "installed /etc/pyetcd/server-key.pem" in installer.install()
+    installer.run("echo edited >> /etc/pyetcd/client/ca.pem")
+    assert "client/ca.pem was not installed by this script" in installer.refusal()
+    # Another cluster's folder is refused until nothing is left of the first member.
+    installer.create("other folder")
+    for path in ("/etc/pyetcd.env", UNIT, "/etc/pyetcd"):
+        assert "belongs to a different member" in installer.refusal(folder="'other folder'")
+        installer.run(f"mv {path} {path}.old")
+    assert "a is running" in installer.install(folder="'other folder'")
+
+
+def test_each_release_is_built_once_unless_it_breaks(installer: Installer) -> None:
+    assert "compiling" in installer.install("--prepare first.tar")
+    installer.run("test ! -e /opt/pyetcd; test ! -e /etc/pyetcd.env")
+    assert "compiling" not in installer.install("first.tar")
+    assert "systemctl restart pyetcd" in installer.install("second.tar")
+    assert installer.version() == "second"
+    release(installer.home / "bad.tar", "exit 1")
+    assert "the new program does not start" in installer.refusal("bad.tar")
+    assert len(installer.run("ls -d /opt/pyetcd-releases/*.*").split()) == 2
+    installer.run("echo exit 1 > /opt/pyetcd/bin/run")
+    assert "no longer starts" in installer.refusal()
+    assert "compiling" in installer.install("second.tar")
+    assert installer.version() == "second"
+
+
+def test_unit_and_settings_are_updated_unless_they_were_edited(installer: Installer) -> None:
+    installer.install("first.tar")
+    installer.configure("ETCD_MAX_BACKUPS=5")
+    installer.run("echo Nice=1 >> cluster/a/pyetcd.service")
+    assert "systemctl restart pyetcd" in installer.install()
+    installer.run(f"grep Nice=1 {UNIT}; grep MAX_BACKUPS=5 /etc/pyetcd.env")
+    installer.run(f"echo Nice=2 >> {UNIT}; echo ETCD_DEBUG=true >> /etc/pyetcd.env")
+    output = installer.install()
+    assert f"kept {UNIT}" in output
+    assert "kept /etc/pyetcd.env" in output
+    installer.run(f"grep Nice=2 {UNIT}; grep DEBUG /etc/pyetcd.env")
+    installer.folder.move_member(*parse_machines(["a=db4.example.com"]))
+    installer.folder.save()
+    assert "a has moved to https://db4.example.com:2380" in installer.refusal()
+
+
+@pytest.mark.extended
+def test_mistakes_are_explained(installer: Installer) -> None:
+    installer.create("nat", "192.0.2.1")
+    assert "behind NAT" in installer.refusal("first.tar", "nat")
+    assert "pass the path of its source archive" in installer.refusal()
+    assert "unexpected argument --prepare" in installer.refusal("first.tar --prepare")
+    installer.run("mkdir -p /var/backups/pyetcd")
+    assert "cannot write to /var/backups/pyetcd" in installer.refusal("first.tar")
+
+
+@pytest.mark.extended
+def test_member_can_write_to_its_directories(installer: Installer) -> None:
+    installer.configure('ETCD_DATA_DIR="/var/ann\'s data"\nETCD_WAL_DIR=/var/100%')
+    writes = '[ "$*" != "-m pyetcd" ] || touch "$ETCD_DATA_DIR/a" $ETCD_WAL_DIR/a || exit'
+    release(installer.home / "writes.tar", f"{writes}\n{IDLE}")
+    installer.install("writes.tar")
+    assert 'ReadWritePaths="-/var/100%%"' in installer.run(f"cat {UNIT}.d/backups.conf")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("manager", "packages"),
+    [("apt-get", "gcc libc6-dev python3.11-dev"), ("dnf", "gcc python3.11-devel")],
+)
+def test_suitable_python_and_a_compiler_are_installed(
+    installer: Installer, manager: str, packages: str
+) -> None:
+    installer.run(f"""\
+cd /usr/local/sbin
+mv python3 /var/python3.12
+ln -s /bin/false python3
+ln -sf /bin/false gcc
+rm -f apt-get dnf /usr/bin/apt-get /usr/bin/dnf
+for old in 3.11 3.12 3.13 3.14; do ln -s /bin/false python$old; done
+cat > {manager} <<'END'
+#!/bin/sh
+echo "$*" >> /var/log/installers.txt
+case $* in *python3.1[34]) exit 1 ;; *python3.12) ln -sf /var/python3.12 /usr/local/sbin ;; esac
+END
+chmod +x {manager}""")
+    installer.install("--prepare first.tar")
+    log = installer.run("cat /var/log/installers.txt")
+    assert f"{packages}\npython3.12 -m venv\n" in log
+
+
+@pytest.mark.parametrize("kind", ["archive", "wheels"])
+def test_script_and_apply_agree_on_the_release_and_the_files(
+    installer: Installer, remote: Remote, kind: str
+) -> None:
+    source = installer.home / "first.tar"
+    if kind == "wheels":
+        source = installer.home / "my wheels"
+        source.mkdir()
+        (source / "README").write_text("not a wheel")
+        for name in ("pyetcd_server-1-py3-none-any", "PyYAML-6", "pip-25"):
+            with zipfile.ZipFile(installer.home / name, "w") as wheel:
+                wheel.writestr(name, "")
+            (source / f"{name}.whl").symlink_to(installer.home / name)
+    choose_program(installer.folder, source)
+    desired = installer.configure("ETCD_BACKUP_DIR=s3://bucket/prefix" * (kind == "wheels"))
+    installer.install(f"--no-start '{source}'")
+    installed = remote.status("")
+    assert installed.text("release") == desired.release
+    wanted = {path: name for name, paths in CREDENTIALS.items() for path in paths}
+    wanted |= {UNIT: "pyetcd.service", "/etc/pyetcd.env": "pyetcd.env"}
+    assert contents(installed) == {
+        path: digest(desired.files[name]) for path, name in wanted.items()
+    }
+    if kind == "wheels":
+        [_, pip] = installer.run("cat /var/log/installers.txt").splitlines()
+        assert pip.endswith(f"--no-index --find-links {source} pyetcd-server[s3]")
+
+
+@pytest.mark.extended
+def test_uninstall_keeps_data_backups_and_the_files_of_others(installer: Installer) -> None:
+    installer.install("first.tar")
+    kept = ["/etc/pyetcd/theirs", "/var/backups/pyetcd/backup", "/var/lib/pyetcd/data"]
+    installer.run(f"touch {' '.join(kept)}")
+    for _ in range(2):
+        installer.install("--uninstall")
+    found = installer.run("find /etc /opt /usr/local/bin /var/backups /var/lib/pyetcd ! -type d")
+    assert sorted(path for path in found.splitlines() if "pyetcd" in path) == kept
+    assert installer.run("systemctl show --property=MainPID --value pyetcd") == "0\n"
+
+
+def test_upload_that_is_cut_off_between_two_files_is_refused(
+    installer: Installer, remote: Remote
+) -> None:
+    upload = BytesIO()
+    pack({"member/install.sh": b"touch /run/ran"}, upload)
+    remote.run("uninstall", upload=upload)
+    installer.run("rm /run/ran")
+    # The input ends after the script's line, the file's header and its only block.
+    (installer.home / ".profile").write_text(
+        "rm .profile; { read -r line; echo $line; head -c 1024; } > /run/cut; exec < /run/cut\n"
+    )
+    with pytest.raises(StepFailed):
+        remote.run("uninstall", upload=upload)
+    installer.run("test ! -e /run/ran")
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("step", ["activate", "revert"])
+def test_step_can_be_killed_at_any_command(installer: Installer, remote: Remote, step: str) -> None:
+    """The machine starts like one of release 1.4, with the program in /opt/pyetcd itself."""
+    installer.install("first.tar")
+    installer.run(
+        "mv $(realpath /opt/pyetcd) /opt/first; rm /opt/pyetcd; mv /opt/first /opt/pyetcd"
+    )
+    installer.install("--prepare second.tar")
+    before = remote.status("")
+    installer.folder.renew()
+    desired = installer.configure("ETCD_MAX_BACKUPS=5")
+    (installer.home / "killer").write_text(KILLER)
+    installer.run("""\
+tar -cf /var/before.tar -C / opt/pyetcd opt/pyetcd-releases etc/pyetcd etc/pyetcd.env
+mkdir /run/killer
+for name in cp install ln mv rm systemctl tar; do install killer /run/killer/$name; done""")
+
+    def run(step: str, commands: int | None = None) -> bool:
+        """Return whether the step has finished within this number of commands."""
+        if commands is not None:
+            profile = f"rm .profile; echo {commands} > /run/left; PATH=/run/killer:$PATH\n"
+            (installer.home / ".profile").write_text(profile)
+        try:
+            remote.run(step, "restart", upload=in_folder("member", desired.files))
+        except StepFailed:
+            assert commands is not None
+            return False
+        return True
+
+    run("activate")
+    after = remote.status("")
+    assert (before.version, after.version) == ("first", "second")
+    for commands in itertools.count():
+        installer.run("rm -r /opt/pyetcd* /etc/pyetcd*; tar -xpf /var/before.tar -C /")
+        if step == "revert":
+            run("activate")
+        is_finished = run(step, commands)
+        killed = remote.status("")
+        assert not killed.has_edited_settings, commands
+        for path, found in contents(killed).items():
+            assert found in (before.digests[path], after.digests[path]), (commands, path)
+        if not killed.is_unconfirmed:
+            assert contents(killed) == contents(before), commands
+        # The next run activates the folder, and reverts that if the member does not come back.
+        for following, expected in (("activate", after), ("revert", before)):
+            run(following)
+            found = remote.status("")
+            assert (found.version, contents(found)) == (expected.version, contents(expected))
+            assert found.service.is_enabled
+            assert not found.service.has_exited
+        if is_finished:
+            break
+    assert commands > 20
+
+
+def contents(installed: Installed) -> dict[str, str]:
+    """Return the digests of a machine's files, apart from the scripts' own records."""
+    records = ("generated.env", "installed.sha256", "outdated-process", "previous", ".new")
+    return {
+        path: found
+        for path, found in installed.digests.items()
+        if not any(name in path for name in records)
+    }

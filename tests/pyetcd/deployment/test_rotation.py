@@ -53,7 +53,7 @@ def accepted(old: Path) -> list[bool]:
     ]
 
 
-@pytest.mark.parametrize("is_company", [False, True])
+@pytest.mark.parametrize("is_company", [False, pytest.param(True, marks=pytest.mark.extended)])
 def test_adjacent_stages_work_together_and_the_last_locks_out_the_first(is_company: bool) -> None:
     create()
     identity = (NODE1 / "member").read_text()
@@ -65,11 +65,12 @@ def test_adjacent_stages_work_together_and_the_last_locks_out_the_first(is_compa
     output, stages = rotate()
     assert "stay valid" not in output
     for earlier, later in pairwise(stages):
-        assert all([*reach(earlier, later).values(), *reach(later, later).values()])
+        assert all(reach(earlier, later).values())
         # Clients get their new folders only once the members trust the new CA.
         failing = {who for who, works in reach(later, earlier).items() if not works}
         assert failing == ({"app"} if earlier == stages[0] else set())
-    assert reach(stages[1], CLUSTER)["app"]
+    assert all(all(reach(stage, stage).values()) for stage in stages[1:])
+    assert connects(stages[1] / "clients/app/client", NODE1 / "server", "10.0.0.1")
     assert accepted(stages[0]) == [False, False]
     assert not any(reach(CLUSTER, stages[0]).values())
     assert (NODE1 / "member").read_text() == identity
@@ -78,7 +79,7 @@ def test_adjacent_stages_work_together_and_the_last_locks_out_the_first(is_compa
     assert run("rotate")[0] == is_company
 
 
-@pytest.mark.parametrize("stage", [0, 1])
+@pytest.mark.parametrize("stage", [0, pytest.param(1, marks=pytest.mark.extended)])
 def test_other_commands_work_during_a_rotation(stage: int) -> None:
     create()
     init("rotate")

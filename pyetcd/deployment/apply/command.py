@@ -20,6 +20,7 @@ from pyetcd.deployment.draft import locked
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.layout import DEFAULT_DIR, find_cluster
 from pyetcd.parsers.moment import parse_moment
+from pyetcd.parsers.revision_bump import parse_bump
 from pyetcd.parsers.units import SECOND, parse_time
 
 USAGE: Final = f"""\
@@ -49,6 +50,7 @@ sudo. You can interrupt it at any time, and run it again.
   --take-over       use this folder although another copy of it is newer
   --at TIME         restore the state at this time, such as 14:30 or "10m ago"
   --from FILE       the full backup to start from, if the restore asks for one
+  --bump-revision N how many revisions a restore skips (default: a billion)
 
 Example: pyetcd apply --source ."""
 
@@ -110,9 +112,10 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     modes.add_argument("--restore", nargs="*")
     parser.add_argument("--at")
     parser.add_argument("--from", dest="start")
+    parser.add_argument("--bump-revision")
     flags = parser.parse_args(arguments)
-    if flags.restore is None and (flags.at, flags.start) != (None, None):
-        parser.error("--at and --from require --restore")
+    if flags.restore is None and {flags.at, flags.start, flags.bump_revision} != {None}:
+        parser.error("--bump-revision, --at and --from require --restore")
     if flags.uninstall and flags.source is not None:
         parser.error("--source has no effect with --uninstall")
     return flags
@@ -133,6 +136,12 @@ def _backup(flags: argparse.Namespace) -> Backup:
         if not location.startswith("s3://") and not os.path.exists(location):
             raise InitError(f"cannot restore {location!r}: no such file or directory")
     passed = [f"--from={flags.start}"] if flags.start else []
+    if flags.bump_revision is not None:
+        try:
+            passed += ["--mark-compacted"] * bool(parse_bump(flags.bump_revision).step)
+        except ValueError as error:
+            raise InitError(f"invalid --bump-revision {flags.bump_revision!r}: {error}") from None
+        passed.append(f"--bump-revision={flags.bump_revision}")
     description = ", ".join(locations) or "their backups"
     if flags.at is not None:
         try:

@@ -175,8 +175,9 @@ class Run:
                 folder.state.machines.remove(str(machine))
                 if machine in connections.unreachable:
                     self._say(
-                        f"{machine.host} may still have the service and keys of {machine.name}. If"
-                        " it comes back, disable the service, and delete /etc/pyetcd."
+                        f"{machine.host} may still have the service and keys of {machine.name}."
+                        " Unless that machine only has a new address, disable the service and"
+                        " delete /etc/pyetcd if it comes back."
                     )
         folder.save()
         self._show_once(folder.notes)

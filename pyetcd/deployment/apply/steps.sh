@@ -190,9 +190,9 @@ restore() {
     [ ! -d backups ] || set -- "$@" backups/*
     HOME=/var/lib/pyetcd $releases/prepared/bin/pyetcdctl snapshot restore "$@" > output 2> notes ||
         fail "$(cat notes)"
-    # This leaves out the advice on how to start the members by hand.
+    # This leaves out the advice on how to start the members by hand, and a flag that is implied.
     sed -n 's/; start the member.*//p' output >&2
-    sed '/^add your usual flags/d' notes >&2
+    sed '/^add your usual flags/d; s/=N --mark-compacted/=N/' notes >&2
     tar -c -C restored .
 }
 

@@ -60,9 +60,9 @@ def run_once(lines: list[tuple[str, str]], stops: int) -> int:
         while select.select([notices, exits, stops], [], [])[0] == [notices]:
             if b"READY=1" in notices.recv(4096).split():
                 publish(ActiveState="active")
-    os.close(exits)
-    process.terminate()
-    return process.wait()
+        os.close(exits)
+        process.terminate()
+        return process.wait()
 
 
 def main() -> None:

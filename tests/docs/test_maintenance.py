@@ -1,0 +1,244 @@
+"""`pyetcd apply` does each task of the maintenance page, with the real scripts and real members."""
+
+import re
+import shutil
+import time
+from pathlib import Path
+
+import pytest
+
+from scripts.harness.releases import extract
+from tests.docs.administrator import HEALTHY, Administrator, release
+from tests.docs.machines import Machines
+
+pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(900)]
+
+HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
+INIT = "pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3"
+RELEASE_1_4 = "546e0eb5"
+PROCESS = "systemctl show --property=InvocationID --value pyetcd"
+REVERTED = "The change was reverted, and the member is up again."
+VERSION = "/opt/pyetcd/bin/pyetcd --version"
+
+
+@pytest.fixture
+def deployed(admin: Administrator, machines: Machines, tmp_path: Path) -> Administrator:
+    """An administrator who has deployed `first.tar`, and is in the administrator's folder."""
+    machines.boot(*HOSTS[1:])
+    (machines.home("10.0.0.1") / ".profile").write_text("printf 'Welcome'\n")
+    release(tmp_path / "first.tar")
+    admin.run(f"{INIT}\npyetcd apply --source first.tar\ncd cluster/admin")
+    return admin
+
+
+def everywhere(admin: Administrator, command: str) -> list[str]:
+    return [admin.on(host, command).removeprefix("Welcome").strip() for host in HOSTS]
+
+
+def apply(admin: Administrator, command: str = "pyetcd apply") -> str:
+    """Run a command while a client writes, and check that a second run has nothing to do."""
+    with admin.writing():
+        output = admin.run(command)
+    assert "There is nothing to change." in admin.run("pyetcd apply --dry-run")
+    return output
+
+
+def members(admin: Administrator) -> list[str]:
+    """Return NAME=HOST of all voters."""
+    listed = admin.run("pyetcdctl member list")
+    return sorted(map("=".join, re.findall(r"started, (\w+), https://(.*?):2380.*false", listed)))
+
+
+def test_settings_and_releases_change_without_downtime(deployed: Administrator) -> None:
+    admin, before = deployed, everywhere(deployed, PROCESS)
+    admin.run("cp shared.env ../good.env; echo ETCD_MAX_BACKUPS=many >> shared.env")
+    assert "invalid settings" in admin.fail("pyetcd apply")
+    assert everywhere(admin, PROCESS) == before
+    admin.run("cp ../good.env shared.env; echo ETCD_MAX_BACKUPS=5 >> shared.env")
+    apply(admin)
+    assert not set(everywhere(admin, PROCESS)) & set(before)
+    everywhere(admin, "grep MAX_BACKUPS=5 /etc/pyetcd.env")
+    release(admin.home / "second.tar")
+    for name, builds in (("second", 3), ("first", 0)):
+        assert apply(admin, f"pyetcd apply --source ../../{name}.tar").count("compiling") == builds
+        assert everywhere(admin, VERSION) == [f"pyetcd Version: {name}"] * 3
+
+
+def test_member_that_does_not_come_back_is_reverted(deployed: Administrator) -> None:
+    admin, before = deployed, everywhere(deployed, PROCESS)
+    release(admin.home / "bad.tar", '[ "$*" != "-m pyetcd" ] || { echo it crashed; exit 1; }')
+    admin.run("echo ETCD_MAX_BACKUPS=5 >> shared.env")
+    with admin.writing():
+        output = admin.fail("pyetcd apply --source ../../bad.tar")
+    assert "it crashed" in output
+    assert REVERTED in output
+    assert len(set(everywhere(admin, PROCESS)) & set(before)) == 2
+    assert everywhere(admin, VERSION) == ["pyetcd Version: first"] * 3
+    assert "MAX_BACKUPS" not in "".join(everywhere(admin, "cat /etc/pyetcd.env"))
+    assert "edits" not in apply(admin, "pyetcd apply --source ../../first.tar")
+    everywhere(admin, "grep MAX_BACKUPS=5 /etc/pyetcd.env")
+
+
+def test_only_one_run_works_at_a_time_and_a_killed_one_leaves_nothing(
+    deployed: Administrator,
+) -> None:
+    admin = deployed
+    admin.run("cp -r .. ../../copy; echo ETCD_MAX_BACKUPS=5 >> shared.env")
+    with admin.writing(), admin.start("exec pyetcd apply --yes") as run:
+        assert run.stdout is not None
+        assert any(line.startswith("Preparing") for line in run.stdout)
+        assert "another pyetcd" in admin.fail("pyetcd apply")
+        assert "another pyetcd apply is running" in admin.fail("pyetcd apply --dir ../../copy")
+        assert any(line.startswith("[") for line in run.stdout)
+        # The kill comes while a step has the keys, and perhaps has stopped the member.
+        uploaded = " || ".join(f"ssh {host} test -e /var/lib/pyetcd-apply/member" for host in HOSTS)
+        admin.run(f"until {uploaded}; do :; done >/dev/null")
+        run.kill()
+        run.wait()
+        everywhere(
+            admin, "for lock in apply step; do flock -w 60 /run/pyetcd-$lock.lock true; done"
+        )
+        everywhere(admin, "test ! -e /var/lib/pyetcd-apply")
+        admin.run(HEALTHY)
+    apply(admin)
+    everywhere(admin, "grep MAX_BACKUPS=5 /etc/pyetcd.env; test ! -e /etc/pyetcd/previous.tar")
+    assert "is outdated" in admin.fail("pyetcd apply --dir ../../copy")
+
+
+def test_members_are_added_and_removed(deployed: Administrator, machines: Machines) -> None:
+    admin = deployed
+    machines.boot("db4.example.com")
+    admin.run("pyetcd init add node4=db4.example.com")
+    apply(admin)
+    assert "node4=db4.example.com" in members(admin)
+    admin.run("pyetcd init remove node2")
+    apply(admin)
+    assert members(admin) == ["node1=10.0.0.1", "node3=10.0.0.3", "node4=db4.example.com"]
+    admin.on("10.0.0.2", "test ! -e /etc/pyetcd; ls /var/lib/pyetcd/node2.etcd/member")
+    # The machine still has the data of the removed member.
+    admin.run("pyetcd init add node2=10.0.0.2")
+    apply(admin)
+    assert "node2=10.0.0.2" in members(admin)
+
+
+def test_members_are_moved_and_replaced(deployed: Administrator, machines: Machines) -> None:
+    admin = deployed
+    with admin.writing():
+        machines.change_address("10.0.0.2", "10.0.0.12")
+        admin.run("pyetcd init move node2=10.0.0.12\npyetcd apply")
+    machines.boot("10.0.0.13")
+    admin.run("pyetcd init move node3=10.0.0.13")
+    apply(admin)
+    admin.on("10.0.0.3", "test ! -e /etc/pyetcd; ls /var/lib/pyetcd/node3.etcd/member")
+    with admin.writing():
+        machines.destroy("10.0.0.1")
+        assert "cannot reach node1 (10.0.0.1)" in admin.fail("pyetcd apply")
+        machines.boot("10.0.0.1")
+        admin.run("pyetcd apply")
+    with admin.writing():
+        machines.destroy("10.0.0.13")
+        admin.run("pyetcd init move node3=10.0.0.3\npyetcd apply")
+    assert members(admin) == ["node1=10.0.0.1", "node2=10.0.0.12", "node3=10.0.0.3"]
+    admin.run("pyetcdctl health")
+
+
+def test_certificates_and_authorities_are_replaced_without_a_restart(
+    deployed: Administrator,
+) -> None:
+    admin, before = deployed, everywhere(deployed, PROCESS)
+    admin.run("pyetcd init client root\npyetcd init renew\ncp -r ../clients/root ../old")
+    apply(admin)
+    with admin.writing("../old"):
+        admin.run("pyetcd init rotate\npyetcd apply\ncp -r ../clients/root ../new")
+        admin.run("PYETCDCTL_DIR=../old pyetcdctl put a 1")
+    with admin.writing("../new"):
+        admin.run("pyetcd apply --finish-rotation")
+    admin.run("PYETCDCTL_DIR=../new pyetcdctl put a 2\ncp ca.pem ../old")
+    admin.fail("PYETCDCTL_DIR=../old pyetcdctl --command-timeout=3s put a 3")
+    assert everywhere(admin, PROCESS) == before
+    # Only a restart shows that the members also accept each other's new certificates.
+    with admin.writing():
+        admin.on("10.0.0.2", "systemctl restart pyetcd")
+        admin.run(HEALTHY)
+
+
+def test_backups_are_restored(deployed: Administrator, machines: Machines) -> None:
+    admin, get = deployed, "pyetcdctl get --print-value-only color"
+    admin.run("pyetcdctl put color red; sleep 3")
+    moment = int(time.time())
+    admin.run("sleep 3; pyetcdctl put color green; echo ETCD_WAL_DIR=/var/wal >> shared.env")
+    admin.run(f"pyetcd apply --restore --at @{moment}")
+    assert admin.run(get) == "red\n"
+    everywhere(admin, "ls /var/wal/*.wal /var/lib/pyetcd/*/set-aside/*/member/wal/*.wal")
+    admin.run("pyetcdctl put color blue")
+    everywhere(admin, "systemctl stop pyetcd; rm -r /var/lib/pyetcd/*/member /var/wal/*")
+    assert "--restore" in admin.fail("pyetcd apply")
+    admin.run("pyetcd apply --restore")
+    assert admin.run(get) == "blue\n"
+    # After a total loss, the administrator has only a copy of the backups.
+    admin.run("pyetcdctl put color yellow")
+    everywhere(admin, "systemctl stop pyetcd; cp -r /var/backups/pyetcd backups")
+    for host in HOSTS:
+        shutil.move(machines.home(host) / "backups", admin.home / f"from {host}")
+        machines.destroy(host)
+        machines.boot(host)
+    assert "no backups" in admin.fail("pyetcd apply --restore")
+    admin.run("pyetcd apply --restore ../../from*")
+    assert admin.run(get) == "yellow\n"
+    with admin.writing():
+        machines.destroy("10.0.0.3")
+        machines.boot("10.0.0.3")
+        admin.run("pyetcd apply")
+        admin.on("10.0.0.2", "systemctl stop pyetcd; rm -r /var/lib/pyetcd/* /var/wal/*")
+        admin.on("10.0.0.2", "systemctl restart pyetcd")
+        admin.run(HEALTHY)
+
+
+def test_uninstalled_cluster_starts_again_with_its_data(deployed: Administrator) -> None:
+    admin = deployed
+    admin.run("pyetcdctl put color red\npyetcd apply --uninstall")
+    left = "find /etc/pyetcd* /etc/systemd/system/pyetcd* /opt/pyetcd* /usr/*/bin/pyetcd* 2>&-"
+    assert everywhere(admin, f"{left} || true") == [""] * 3
+    assert "nothing to change" in admin.run("pyetcd apply --uninstall")
+    admin.run("pyetcd apply")
+    assert "red" in admin.run("pyetcdctl get color")
+
+
+def test_single_member_is_changed_and_restored(admin: Administrator) -> None:
+    release(admin.home / "first.tar")
+    admin.run("pyetcd init a=10.0.0.1\npyetcd apply --source first.tar\ncd cluster/admin")
+    admin.run("pyetcdctl put color red\npyetcdctl snapshot save ../red.db\npyetcdctl del color")
+    admin.run("""echo 'ETCD_DATA_DIR="/var/my data"' >> shared.env""")
+    assert "revision 1002," in admin.run("pyetcd apply --restore ../red.db --bump-revision 1000")
+    admin.run("pyetcdctl snapshot restore ../red.db --name a --data-dir ../data")
+    admin.run("pyetcd apply --restore ../data\necho ETCD_MAX_BACKUPS=5 >> shared.env")
+    assert "--allow-downtime" in admin.fail("pyetcd apply")
+    admin.run("pyetcd apply --allow-downtime")
+    assert "red" in admin.run("pyetcdctl get color")
+
+
+def test_cluster_of_release_1_4_is_adopted_with_its_edits(
+    admin: Administrator, machines: Machines
+) -> None:
+    sources = extract(RELEASE_1_4) or pytest.skip("git lacks release 1.4")
+    machines.boot(*HOSTS[1:])
+    release(admin.home / "old.tar", f"PYTHONPATH={sources}")
+    release(admin.home / "new.tar")
+    admin.run(f"PYTHONPATH={sources} {INIT}\necho ETCD_MAX_BACKUPS=7 >> cluster/node3/pyetcd.env")
+    for number, host in enumerate(HOSTS, 1):
+        admin.run(f"scp -r cluster/node{number} old.tar {host}:")
+        admin.on(host, f"sh node{number}/install.sh old.tar")
+    admin.run(f"cd cluster/admin\n{HEALTHY}\nrm -r ../node2 ../node3")
+    unit = "/etc/systemd/system/pyetcd.service"
+    admin.on("10.0.0.1", f"echo Nice=1 >> {unit}")
+    admin.on("10.0.0.2", "echo ETCD_MAX_BACKUPS=5 >> /etc/pyetcd.env")
+    apply(admin)
+    release(admin.home / "bad.tar", '[ "$*" != "-m pyetcd" ] || exit 1')
+    with admin.writing():
+        assert REVERTED in admin.fail("pyetcd apply --source ../../bad.tar")
+    assert everywhere(admin, VERSION) == ["pyetcd Version: old"] * 3
+    for name in ("new", "old"):
+        apply(admin, f"pyetcd apply --source ../../{name}.tar")
+        assert everywhere(admin, VERSION) == [f"pyetcd Version: {name}"] * 3
+    edits = everywhere(admin, f"grep -h 'MAX_BACKUPS\\|^Nice' /etc/pyetcd.env {unit}")
+    assert edits == ["Nice=1", "ETCD_MAX_BACKUPS=5", "ETCD_MAX_BACKUPS=7"]

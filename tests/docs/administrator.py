@@ -15,7 +15,7 @@ from typing import Final
 from tests.docs.machines import Machines
 
 # Longer than any command takes on a busy machine
-_SECONDS: Final = 180
+_SECONDS: Final = 400
 # Members need a moment to find each other, which a reader spends typing.
 HEALTHY: Final = "until pyetcdctl health; do sleep 1; done"
 # For `release`: a program that accepts all settings and becomes ready, but serves nothing

@@ -1,0 +1,189 @@
+"""What `pyetcd apply` prints and asks, and the input that it rejects."""
+
+import subprocess
+import tarfile
+from io import StringIO
+from pathlib import Path
+
+import pytest
+
+from pyetcd.deployment.apply.command import USAGE
+from pyetcd.deployment.draft import locked
+from tests.pyetcd.deployment.apply.lab import Lab, members, source
+from tests.pyetcd.deployment.apply.model import ADMIN
+
+pytestmark = pytest.mark.slow
+
+SETTING = "ETCD_SNAPSHOT_COUNT=5000"
+
+
+class Terminal(StringIO):
+    def isatty(self) -> bool:
+        return True
+
+
+def test_a_run_shows_its_plan_asks_and_shows_its_progress(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lab.deploy()
+    lab.set(SETTING)
+    monkeypatch.setattr("sys.stdin", Terminal("y\n"))
+    assert lab.run().output.splitlines() == [
+        "Connecting to node1 (10.0.0.1)",
+        "Connecting to node2 (10.0.0.2)",
+        "Connecting to node3 (10.0.0.3)",
+        "",
+        "Plan:",
+        "  node2 (10.0.0.2): change ETCD_SNAPSHOT_COUNT; restart the member",
+        "  node3 (10.0.0.3): change ETCD_SNAPSHOT_COUNT; restart the member",
+        "  node1 (10.0.0.1): change ETCD_SNAPSHOT_COUNT; restart the member",
+        "",
+        "Apply this plan? [y/N] Preparing node2",
+        "Preparing node3",
+        "Preparing node1",
+        "[1/3] node2 (10.0.0.2): change ETCD_SNAPSHOT_COUNT; restart the member",
+        "  node2 is up",
+        "[2/3] node3 (10.0.0.3): change ETCD_SNAPSHOT_COUNT; restart the member",
+        "  node3 is up",
+        "[3/3] node1 (10.0.0.1): change ETCD_SNAPSHOT_COUNT; restart the member",
+        "  node1 is up",
+        "All machines match the folder.",
+    ]
+    # Without a plan, there is no question, and so no need for a terminal.
+    monkeypatch.setattr("sys.stdin", StringIO())
+    assert lab.run().status == 0
+
+
+@pytest.mark.parametrize("mode", ["", "--finish-rotation", "--restore", "--uninstall"])
+def test_nothing_is_written_anywhere_without_consent(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch, mode: str
+) -> None:
+    lab.deploy()
+    if mode == "--finish-rotation":
+        lab.init("rotate")
+        lab.apply()
+    else:
+        lab.edit(2, SETTING)
+    flags = mode or source("1.6")
+    before, paths = lab.state(), {*Path().rglob("*")}
+    for extra, answer, status, text in (
+        ("--dry-run --yes", StringIO(), 0, "This was a dry run"),
+        ("", Terminal("\n"), 1, "cancelled"),
+        ("", StringIO("y\n"), 1, "pass --yes"),
+    ):
+        monkeypatch.setattr("sys.stdin", answer)
+        result = lab.run(f"{flags} {extra}")
+        assert (result.status, result.events) == (status, [])
+        assert "Plan:" in result.output
+        assert text in result.output
+        assert (lab.state(), {*Path().rglob("*")}) == (before, paths)
+
+
+def test_a_dry_run_fails_if_it_cannot_see_every_machine(lab: Lab) -> None:
+    lab.deploy()
+    lab.world.host(3).has_ssh = False
+    assert "cannot reach node3 (10.0.0.3), so this plan is incomplete" in lab.refuse("--dry-run")
+
+
+def test_ctrl_c_releases_the_locks_and_says_how_to_continue(lab: Lab) -> None:
+    def interrupt(_: str) -> None:
+        raise KeyboardInterrupt
+
+    lab.deploy()
+    lab.observer = interrupt
+    result = lab.run()
+    assert (result.status, lab.locks) == (130, {})
+    assert "interrupted; run this again" in result.output
+
+
+def test_bad_input_is_rejected_before_any_machine_is_contacted(lab: Lab) -> None:
+    assert lab.run("--help").output == f"{USAGE}\n"
+    assert "there is no cluster in" in lab.refuse()
+    lab.init(members(1))
+    for folder in ("two", "damaged"):
+        Path(folder).mkdir()
+    for version in ("1.5", "1.6"):
+        wheel = Path(source(version).split()[1])
+        wheel.rename("two" / wheel)
+    Path("damaged/pyetcd_server-1.5-py3-none-any.whl").write_text("no archive")
+    Path("notes.txt").write_text("no archive")
+    with tarfile.open("other.tar.gz", "w:gz") as archive:
+        archive.add("notes.txt")
+    for flags, problem in {
+        "--force": "unrecognized arguments: --force",
+        "--timeout soon": "invalid time 'soon'",
+        "--timeout 0": "invalid time '0'",
+        "--at 14:30": "--at and --from require --restore",
+        "--restore --at tomorrow": 'invalid time "tomorrow"',
+        "--restore missing": "cannot restore 'missing'",
+        "--restore --uninstall": "not allowed with",
+        "--uninstall --source two": "--source has no effect",
+        "--source=": "--source is empty",
+        "--source missing": "cannot use missing",
+        "--source two": "several wheels of pyetcd",
+        "--source damaged": "does not hold pyetcd",
+        "--source notes.txt": "does not hold pyetcd",
+        "--source other.tar.gz": "does not hold pyetcd",
+    }.items():
+        output = lab.refuse(flags)
+        assert output.startswith("pyetcd: ")
+        assert problem in output
+    with locked(ADMIN.parent):
+        assert "another pyetcd init or pyetcd apply" in lab.refuse()
+
+
+@pytest.mark.parametrize(
+    ("file", "line", "problem"),
+    [
+        ("shared.env", "ETCD_SNAPSHOT_COUNT=many", "invalid settings for node1"),
+        ("shared.env", "ETCD_SNAPSHOT_CONT=1", "ETCD_SNAPSHOT_CONT"),
+        ("members/node1.env", "no assignment", "line 1: expected NAME=VALUE"),
+        ("program/notes.txt", "no archive", "does not hold pyetcd"),
+        ("../node1/install.sh", "exit", "install.sh has been edited"),
+    ],
+)
+def test_a_bad_folder_is_rejected_before_any_machine_is_contacted(
+    lab: Lab, file: str, line: str, problem: str
+) -> None:
+    lab.init(members(1))
+    lab.set(line, file)
+    output = lab.refuse()
+    assert output.startswith("pyetcd: ")
+    assert problem in output
+
+
+def test_edits_without_the_obvious_effect_are_pointed_out(lab: Lab) -> None:
+    lab.deploy(1)
+    lab.set("", "../node1/extra.pem")
+    lab.set("longer", "root-password")
+    lab.set("ETCD_INITIAL_CLUSTER_TOKEN=another")
+    output = lab.apply("--dry-run --allow-downtime").output
+    for text in ("extra.pem is not installed", "user passwd root", "neither creates another"):
+        assert text in output
+
+
+def test_a_clone_is_installed_as_of_its_last_commit(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    Path("clone/pyetcd").mkdir(parents=True)
+    Path("clone/pyetcd/version.py").touch()
+    with tarfile.open("archive", "w:gz") as archive:
+        archive.add("clone")
+    outputs = {
+        "status": b" M README.md",
+        "rev-parse": b"1a2b3c4d5e6f",
+        "archive": Path("archive").read_bytes(),
+    }
+
+    def git(command: list[str], **_: object) -> subprocess.CompletedProcess[bytes]:
+        output = outputs.get(command[3])
+        return subprocess.CompletedProcess(command, int(output is None), output, b"not a clone")
+
+    monkeypatch.setattr(subprocess, "run", git)
+    lab.init(members(1))
+    assert "pass --source" in lab.fail().output
+    output = lab.apply("--dry-run --source clone").output
+    assert "The uncommitted changes in clone are not installed" in output
+    assert "install pyetcd-1a2b3c4d.tar.gz; set up the service; start the member" in output
+    outputs.clear()
+    assert "cannot pack clone (not a clone)" in lab.refuse("--source clone")

@@ -1,0 +1,278 @@
+"""Which steps a plan has, in which order, and which plans are refused."""
+
+from collections import defaultdict
+from dataclasses import replace
+
+import pytest
+
+from pyetcd.client.v3.admin import Member
+from pyetcd.deployment import InitError, settings
+from pyetcd.deployment.apply.cluster import Probe, View
+from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH, Desired
+from pyetcd.deployment.apply.plan import Survey, is_needed, make_plan
+from pyetcd.deployment.apply.remote import Installed, Service
+from pyetcd.deployment.draft import digest
+from pyetcd.deployment.machines import Machine
+
+SETTING = {"ETCD_SNAPSHOT_COUNT": "5000"}
+RUNNING = Service(is_running=True, is_active=True, is_enabled=True, invocation="1")
+EMPTY = Installed()
+
+
+def machines(text: str) -> list[Machine]:
+    """Parse words such as "a" for the member a on its usual machine, or "ax" for a on machine x."""
+    return [Machine(word[0], f"{word[-1]}.test") for word in text.split()]
+
+
+def variables(machine: Machine, listed: list[Machine]) -> settings.Variables:
+    return settings.own_variables(machine) | settings.shared_variables(listed, "token", "/backups")
+
+
+class Situation:
+    """A healthy cluster that its first member leads, and a folder that may list other members."""
+
+    def __init__(self, current: str = "a b c", listed: str = "") -> None:
+        self.current, self.listed = machines(current), machines(listed or current)
+        self.down = ""
+        self.settings: settings.Variables = {}
+        self.files: dict[str, bytes] = defaultdict(bytes)
+        self.release = "1"
+        self.members = [
+            Member(number, machine.name, (machine.url(2380),), (), False)
+            for number, machine in enumerate(self.current, 1)
+        ]
+        self.installed = dict.fromkeys(self.listed, EMPTY)
+        paths = [UNIT_PATH, *(path for paths in CREDENTIALS.values() for path in paths)]
+        for machine in self.current:
+            content = settings.render(variables(machine, self.current))
+            files = {"pyetcd.env": content, "generated.env": content, "release": b"1"}
+            files["installed.sha256"] = f"{digest(b'')}  - {UNIT_PATH}".encode()
+            digests = dict.fromkeys(paths, digest(b""))
+            self.installed[machine] = Installed(files, digests, "1.5", True, RUNNING)
+
+    def change(self, word: str, **fields: object) -> "Situation":
+        (machine,) = machines(word)
+        self.installed[machine] = self.installed[machine]._replace(**fields)
+        return self
+
+    def stop(self, words: str) -> "Situation":
+        self.down += words
+        for word in words.split():
+            self.change(word, service=Service())
+        return self
+
+    def hide(self, words: str) -> "Situation":
+        for machine in machines(words):
+            del self.installed[machine]
+        return self
+
+    def set(self, changes: settings.Variables = SETTING) -> "Situation":
+        self.settings |= changes
+        return self
+
+    @property
+    def survey(self) -> Survey:
+        up = [(number, each) for number, each in enumerate(self.current, 1)]
+        up = [(number, each) for number, each in up if each.name not in self.down]
+        serves = 2 * len(up) > sum(not member.is_learner for member in self.members)
+        probes = [
+            Probe(each.url(2379), number, 1, up[0][0] * serves, serves, tuple(self.members))
+            for number, each in up
+        ]
+        program = {"pyetcd.tar.gz": b""} if self.release else {}
+        desired = [
+            Desired(
+                each,
+                self.files,
+                program,
+                variables(each, self.listed) | self.settings,
+                self.release,
+            )
+            for each in self.listed
+        ]
+        former = [machine for machine in self.current if machine not in self.listed]
+        return Survey(desired, former, self.installed, View(tuple(probes)), has_served=True)
+
+    def plan(self, **options: bool) -> str:
+        steps = make_plan(self.survey, **options)
+        return ", ".join(f"{step.action.name.lower()} {step.machine.name}" for step in steps)
+
+    def lines(self) -> list[str]:
+        return [str(step) for step in make_plan(self.survey)]
+
+
+@pytest.mark.parametrize(
+    ("situation", "plan"),
+    [
+        (Situation(), ""),
+        (Situation().set(), "restart b, restart c, restart a"),
+        (Situation().set().hide("b"), "restart c, restart a"),
+        (Situation().set().stop("c"), "start c, restart b, restart a"),
+        (Situation().stop("b").hide("b"), ""),
+        (Situation("a b c d e").set().stop("e").hide("e d"), "restart b, restart c, restart a"),
+        (Situation().change("b", version=""), "restart b"),
+        (Situation().change("b", service=RUNNING._replace(is_enabled=False)), "update b"),
+        # Without a quorum, stopped members come first, because they may restore it.
+        (Situation().stop("b c"), "start b, start c, update a"),
+        (Situation().stop("b c").set(), "start b, start c, start a"),
+        (Situation("a b c", "a b").stop("b c"), "start b, update a"),
+        # Membership
+        (Situation("a b c", "a b c d"), "join d, restart b, restart c, restart a"),
+        (Situation("a", "a b c"), "join b, join c, restart a"),
+        (Situation("a b c", "b c"), "restart b, restart c, remove a, uninstall a"),
+        (Situation("a b c", "a b").set(), "restart b, restart a, remove c, uninstall c"),
+        (Situation("a b c", "a b d"), "join d, restart b, restart a, remove c, uninstall c"),
+        (Situation("a b c", "a b d").hide("d"), "restart b, restart a"),
+        (
+            Situation("a b c", "a b d").stop("c").hide("c"),
+            "remove_down c, join d, restart b, restart a",
+        ),
+        (Situation("a b c", "a bx c"), "move b, restart c, restart a, uninstall b"),
+        (Situation("a b c", "a bx c").stop("b").hide("b"), "move b, restart c, restart a"),
+        (Situation("a b c", "a bx c").hide("bx"), "restart c, restart a"),
+        # A new member list alone is not worth an outage.
+        (Situation("a", "a b"), "update a, join b"),
+        (Situation("a b", "a"), "update a, remove b, uninstall b"),
+        (Situation("a b c", "a b").stop("c").hide("c"), "remove_down c, update b, update a"),
+    ],
+)
+def test_a_plan_has_the_necessary_steps_in_the_safest_order(
+    situation: Situation, plan: str
+) -> None:
+    assert situation.plan() == plan
+
+
+@pytest.mark.parametrize(
+    ("situation", "problem"),
+    [
+        (
+            Situation("a").set(),
+            "a must be restarted, but the quorum needs it in a cluster of fewer",
+        ),
+        (Situation("a b").set(), "fewer than three members"),
+        (Situation("a", "a b").set(), "fewer than three members"),
+        (Situation("a b c", "a b").stop("c").set(), "fewer than three members"),
+        (Situation().stop("c").hide("c").set(), "as long as the cluster lacks c; repair or remove"),
+        (Situation("a b c d e").stop("d e").hide("d e").set(), "the cluster lacks d and e"),
+        (Situation("a b", "a bx c").hide("b").change("bx", has_data=True), "add members first"),
+    ],
+)
+def test_a_restart_that_would_cost_the_quorum_needs_permission(
+    situation: Situation, problem: str
+) -> None:
+    with pytest.raises(InitError, match=f"{problem}.*--allow-downtime"):
+        situation.plan()
+    assert "restart" in situation.plan(allow_downtime=True)
+
+
+@pytest.mark.parametrize(
+    ("situation", "problem"),
+    [
+        (Situation("a", "ax"), "cannot move a to another machine"),
+        (Situation("a b", "a bx").change("bx", has_data=True), "cannot move b to another machine"),
+        (Situation("a").set().change("a", has_data=False), "the ETCD_DATA_DIR of a has no data"),
+        (Situation("a b c", "a bx c").hide("b"), "b is still running on its old machine"),
+        (Situation("a").stop("a").change("a", has_data=False), "pass --restore"),
+        (Situation("a b c", "ax bx c").stop("a b c").hide("c"), "only c may still have"),
+    ],
+)
+def test_a_member_is_never_started_without_a_source_for_its_data(
+    situation: Situation, problem: str
+) -> None:
+    with pytest.raises(InitError, match=problem):
+        situation.plan(allow_downtime=True)
+
+
+def test_members_that_restore_automatically_may_start_without_data() -> None:
+    situation = Situation("a").stop("a").change("a", has_data=False)
+    assert situation.set({"ETCD_IF_BACKUPS_EXIST": "restore"}).plan() == "start a"
+
+
+def test_a_member_that_the_folder_has_never_listed_is_not_removed() -> None:
+    survey = Situation("a b c", "a b").survey._replace(former=[])
+    with pytest.raises(InitError, match=r"member c at .* pyetcdctl member remove 3"):
+        make_plan(survey)
+
+
+def test_members_of_different_clusters_are_left_alone() -> None:
+    survey = Situation().survey
+    first, *others = survey.view.probes
+    with pytest.raises(InitError, match="different clusters"):
+        make_plan(survey._replace(view=View((first._replace(cluster_id=2), *others))))
+
+
+def test_a_registered_newcomer_is_only_started_and_a_removal_waits_for_it() -> None:
+    situation = Situation("a b c", "a b d")
+    situation.members.append(Member(4, "", ("https://d.test:2380",), (), True))
+    assert situation.plan() == "start d, restart b, restart a, remove c, uninstall c"
+    assert situation.hide("d").plan() == "restart b, restart a"
+
+
+@pytest.mark.parametrize(("state", "plan"), [("auto", "update d"), ("existing", "")])
+def test_only_a_learner_that_will_be_promoted_is_waited_for(state: str, plan: str) -> None:
+    situation = Situation("a b c d")
+    situation.members[3] = replace(situation.members[3], is_learner=True)
+    survey = situation.survey
+    *voters, learner = survey.view.probes
+    wanted = survey.desired[3].variables
+    wanted["ETCD_INITIAL_CLUSTER_STATE"] = state
+    content = settings.render(wanted)
+    survey.installed[situation.current[3]].files.update(
+        {"pyetcd.env": content, "generated.env": content}
+    )
+    steps = make_plan(survey._replace(view=View((*voters, learner._replace(is_ready=False)))))
+    assert [f"{step.action.name.lower()} d" for step in steps] == [plan] * bool(plan)
+
+
+def test_a_step_says_what_it_changes() -> None:
+    situation = Situation("a b c", "a b c d").set()
+    situation.release = "2"
+    situation.files |= {"pyetcd.service": b"new", "peer.pem": b"new"}
+    assert situation.lines()[:2] == [
+        "d (d.test): install pyetcd.tar.gz; set up the service; add the member to the cluster",
+        "b (b.test): install pyetcd.tar.gz in place of 1.5; change ETCD_SNAPSHOT_COUNT; update the"
+        " member list, the systemd unit, the certificates; restart the member",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("file", "action"),
+    [("server.pem", "update"), ("ca.pem", "update"), ("pyetcd.service", "restart")],
+)
+def test_a_new_unit_needs_a_restart_but_new_certificates_do_not(file: str, action: str) -> None:
+    situation = Situation()
+    situation.files[file] = b"new"
+    assert situation.plan() == f"{action} b, {action} c, {action} a"
+
+
+def test_an_interrupted_change_is_finished() -> None:
+    situation = Situation()
+    _, second, third = situation.installed.values()
+    situation.change("b", digests={**second.digests, "/etc/pyetcd/previous.tar": ""})
+    situation.change("c", files={**third.files, "outdated-process": b"1"})
+    assert situation.plan() == "update b, restart c"
+
+
+def test_a_folder_without_a_program_keeps_the_installed_one_if_it_works() -> None:
+    situation = Situation()
+    situation.release = ""
+    assert situation.plan() == ""
+    with pytest.raises(InitError, match=r"b has no working pyetcd.*--source"):
+        situation.change("b", version="").plan()
+
+
+@pytest.mark.parametrize(
+    ("current", "down", "needed"),
+    [
+        ("a", "", "a"),
+        ("a b", "", "ab"),
+        ("a b c", "", ""),
+        ("a b c", "c", "ab"),
+        ("a b c d", "d", "abc"),
+    ],
+)
+def test_the_quorum_needs_a_member_if_too_few_others_are_ready(
+    current: str, down: str, needed: str
+) -> None:
+    view = Situation(current).stop(down).survey.view
+    assert "".join(each.name for each in machines(current) if is_needed(each, view)) == needed

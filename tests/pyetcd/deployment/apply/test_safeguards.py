@@ -1,0 +1,490 @@
+"""Each safeguard stops the harm, and lets the run through once the cause is gone.
+
+The tasks in test_interruptions.py show that none of them hinders an ordinary run.
+"""
+
+from collections.abc import Callable
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pyetcd.deployment import authority
+from pyetcd.deployment.apply.cluster import View
+from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH
+from pyetcd.deployment.authority import KeyPair
+from tests.pyetcd.deployment.apply.lab import Lab, members, source
+from tests.pyetcd.deployment.apply.model import ADMIN, CRASHING, HANGING, Program, World
+
+pytestmark = pytest.mark.slow
+
+SETTING = "ETCD_SNAPSHOT_COUNT=5000"
+
+
+def restarted(events: list[str]) -> list[str]:
+    return [event.split()[-1] for event in events if event.startswith("activate restart")]
+
+
+def recovers(lab: Lab, flags: str = "") -> list[str]:
+    events = lab.apply(flags).events
+    lab.check_converged()
+    return events
+
+
+def when(lab: Lab, moment: str, action: Callable[[], object]) -> None:
+    lab.observer = lambda seen: action() if seen == moment else None
+
+
+# ------------------------------------------------------------------ a member does not come back
+
+
+def test_a_program_that_fails_its_checks_stops_no_member(lab: Lab) -> None:
+    lab.deploy()
+    result = lab.fail(source("unbuildable"))
+    assert "before any member was changed" in result.output
+    assert restarted(result.events) == []
+
+
+@pytest.mark.parametrize(
+    ("version", "setting", "problem"),
+    [
+        ("crashing", SETTING, "node2 has exited"),
+        ("1.6", CRASHING, "node2 has exited"),
+        ("1.6", HANGING, "node2 has not come up within the --timeout of 20 s"),
+    ],
+)
+def test_a_member_that_does_not_come_back_gets_its_previous_program_and_settings(
+    lab: Lab, version: str, setting: str, problem: str
+) -> None:
+    lab.deploy()
+    files = lab.world.host(2).files
+    lab.set(setting)
+    result = lab.fail(f"{source(version)} --timeout 20s")
+    assert problem in result.output
+    assert "the journal of node2" in result.output
+    assert "reverted, and the member is up again" in result.output
+    assert restarted(result.events) == ["node2"]
+    assert (lab.world.host(2).files, lab.world.host(2).process.program.version) == (files, "1.5")
+    lab.set("ETCD_MAX_WALS=5")
+    recovers(lab, source("1.6"))
+
+
+@pytest.mark.parametrize("change", ["add node4=10.0.0.4", "move node2=10.0.0.4"])
+def test_a_failure_on_a_new_machine_leaves_the_old_members_running(lab: Lab, change: str) -> None:
+    lab.deploy()
+    lab.init(change)
+    overrides = f"members/{change.split()[1][:5]}.env"
+    lab.set(CRASHING, overrides)
+    assert "The change was reverted" in lab.fail().output
+    assert all(lab.world.is_ready(lab.world.host(number)) for number in (1, 2, 3))
+    assert not lab.world.host(4).is_enabled
+    lab.set("ETCD_MAX_WALS=", overrides)
+    recovers(lab)
+
+
+def test_a_failed_newcomer_can_be_removed_again(lab: Lab) -> None:
+    lab.deploy()
+    lab.init("add node4=10.0.0.4")
+    lab.set(CRASHING, "members/node4.env")
+    lab.fail()
+    lab.init("remove node4")
+    assert restarted(recovers(lab)) == []
+
+
+def test_a_newcomer_that_the_quorum_needs_is_not_stopped_for_being_invisible(lab: Lab) -> None:
+    lab.deploy(1)
+    lab.init("add node2=10.0.0.2")
+    lab.world.host(2).is_visible = False
+    assert "left as it is, because the quorum needs it" in lab.fail("--timeout 9s").output
+    lab.world.host(2).is_visible = True
+    recovers(lab)
+
+
+def test_a_member_that_comes_up_in_another_cluster_is_reverted(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def as_stranger(world: World, *arguments: Any) -> View:
+        found = view(world, *arguments)
+        probes = [
+            probe._replace(cluster_id=0)
+            if world.hosts[probe.url[8:-5]].process.has(SETTING)
+            else probe
+            for probe in found.probes
+        ]
+        return found._replace(probes=tuple(probes))
+
+    lab.deploy()
+    lab.set(SETTING)
+    view = World.view
+    monkeypatch.setattr(World, "view", as_stranger)
+    assert "node2 has come up in a different cluster" in lab.fail().output
+    assert not lab.world.host(2).process.has(SETTING)
+
+
+def test_a_failure_of_the_first_start_shows_the_journal(lab: Lab) -> None:
+    lab.init(members(1, 2, 3))
+    assert "the journal of node1" in lab.fail(source("crashing")).output
+    recovers(lab, source("1.5"))
+
+
+# ----------------------------------------------------------------------------------- the quorum
+
+
+def test_the_leader_is_last_even_if_it_changes_during_the_run(lab: Lab) -> None:
+    lab.deploy(5)
+    lab.set(SETTING)
+    successor = lab.world.host(3).own_data.member_id
+    when(lab, "after confirm node2", lambda: setattr(lab.world, "leader", successor))
+    assert restarted(recovers(lab)) == ["node2", "node4", "node5", "node1", "node3"]
+
+
+def test_a_stopped_member_is_started_before_any_other_is_restarted(lab: Lab) -> None:
+    lab.deploy()
+    lab.world.host(3).stop()
+    lab.set(SETTING)
+    assert restarted(recovers(lab)) == ["node3", "node2", "node1"]
+
+
+def test_a_degraded_cluster_gets_certificates_but_no_restarts(lab: Lab) -> None:
+    lab.deploy()
+    lab.power_off(3)
+    lab.init("renew")
+    assert "confirm node1" in lab.fail().events
+    lab.set(SETTING)
+    assert "the quorum needs it as long as the cluster lacks node3" in lab.refuse()
+    lab.power_on(3)
+    recovers(lab)
+
+
+@pytest.mark.parametrize("fault", ["crash", "full disk"])
+def test_a_fault_during_the_run_stops_the_restarts(lab: Lab, fault: str) -> None:
+    lab.deploy()
+    lab.set(SETTING)
+
+    def fail() -> None:
+        lab.world.has_full_disk = fault == "full disk"
+        if fault == "crash":
+            lab.world.host(2).stop()
+
+    when(lab, "after confirm node2", fail)
+    result = lab.fail()
+    assert "node3 is left running, because the quorum needs it" in result.output
+    assert restarted(result.events) == ["node2"]
+    lab.observer, lab.world.has_full_disk = lambda _: None, False
+    recovers(lab)
+
+
+def test_a_member_is_not_removed_if_the_rest_would_have_no_quorum(lab: Lab) -> None:
+    lab.deploy()
+    lab.init("remove node3")
+    when(lab, "after confirm node1", lab.world.host(2).stop)
+    assert "cannot remove node3: too few of the other members are up" in lab.fail().output
+    lab.observer = lambda _: None
+    recovers(lab)
+
+
+@pytest.mark.parametrize("size", [1, 2])
+def test_a_small_cluster_restarts_only_with_permission(lab: Lab, size: int) -> None:
+    lab.deploy(size)
+    lab.init("renew")
+    assert restarted(recovers(lab)) == []
+    lab.set(SETTING)
+    assert "--allow-downtime" in lab.refuse()
+    assert len(restarted(recovers(lab, "--allow-downtime"))) == size
+
+
+def test_a_cluster_grows_and_shrinks_by_two_members_at_once(lab: Lab) -> None:
+    lab.deploy(1)
+    for number in (2, 3):
+        lab.init(f"add {members(number)}")
+    recovers(lab)
+    for number in (1, 2):
+        lab.init(f"remove node{number}")
+    recovers(lab)
+
+
+def test_a_removed_member_rejoins_without_its_old_data(lab: Lab) -> None:
+    lab.deploy()
+    old = lab.world.host(3).own_data
+    lab.init("remove node3")
+    recovers(lab)
+    lab.init("add node3=10.0.0.3")
+    assert "set_aside node3" in recovers(lab)
+    assert lab.world.host(3).set_aside == [old]
+
+
+def test_a_machine_changes_its_member_only_after_the_old_one_is_removed(lab: Lab) -> None:
+    lab.deploy()
+    lab.init("remove node3")
+    lab.init("add node0=10.0.0.3")
+    assert "10.0.0.3 has another member (node3" in lab.refuse()
+    lab.init("remove node0")
+    recovers(lab)
+    lab.init("add node0=10.0.0.3")
+    recovers(lab)
+
+
+def test_a_member_moves_only_if_its_old_process_can_be_stopped(lab: Lab) -> None:
+    lab.deploy()
+    lab.init("move node2=10.0.0.4")
+    lab.world.host(2).has_ssh = False
+    assert "node2 is still running on its old machine" in lab.refuse()
+    lab.power_off(2)
+    assert "10.0.0.2 may still have the service and keys of node2" in lab.apply().output
+
+
+def test_a_single_member_follows_its_machine_to_a_new_address(lab: Lab) -> None:
+    lab.deploy(1)
+    host = lab.world.hosts["10.0.0.4"] = lab.world.host(1)
+    lab.erase(1)
+    host.process = None  # It cannot listen at the old address.
+    lab.power_off(1)
+    lab.init("move node1=10.0.0.4")
+    assert restarted(recovers(lab)) == ["node1"]
+
+
+# ------------------------------------------------------------------------------ without a quorum
+
+
+def test_the_members_of_a_cluster_without_a_quorum_start_together(lab: Lab) -> None:
+    lab.deploy()
+    for number in (2, 3):
+        lab.world.host(number).stop()
+    lab.wait()
+    lab.set(SETTING)
+    lab.init("add node4=10.0.0.4")
+    assert restarted(recovers(lab)) == ["node2", "node3", "node4", "node1", "node4"]
+
+
+def test_members_behind_a_firewall_are_not_mistaken_for_an_outage(lab: Lab) -> None:
+    lab.deploy()
+    lab.set(SETTING)
+    for host in lab.world.hosts.values():
+        host.is_visible = False
+    assert "check the firewall" in lab.refuse()
+    for host in lab.world.hosts.values():
+        host.is_visible = True
+    recovers(lab)
+
+
+def test_expired_certificates_are_renewed_without_a_restart(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lab.deploy()
+    with monkeypatch.context() as patch:
+        patch.setattr(authority, "LIFETIME", -timedelta(hours=1))
+        lab.init("renew")
+    for number in (1, 2, 3):
+        lab.world.host(number).files |= {
+            path: Path(f"cluster/node{number}/{name}").read_bytes()
+            for name, paths in CREDENTIALS.items()
+            for path in paths
+        }
+    lab.wait()
+    assert not lab.world.quorum()
+    assert restarted(recovers(lab)) == []
+
+
+def test_a_cluster_that_has_lost_its_data_is_not_started_empty(lab: Lab) -> None:
+    lab.deploy()
+    lab.erase(1, 2, 3)
+    assert "pass --restore" in lab.refuse()
+    assert "cannot restore" in lab.fail("--restore").output
+    Path("copy").write_text("a backup")
+    recovers(lab, "--restore copy")
+
+
+def test_data_is_found_in_a_directory_that_was_chosen_on_the_machine(lab: Lab) -> None:
+    lab.deploy(1)
+    host = lab.world.host(1)
+    host.data = {"/data": host.own_data}
+    host.stop()
+    lab.edit(1, "ETCD_DATA_DIR=/data")
+    recovers(lab)
+
+
+def test_a_member_is_not_restarted_once_it_has_helped_to_regain_the_quorum(lab: Lab) -> None:
+    lab.deploy()
+    lab.power_off(3)
+    lab.world.host(2).stop()
+    lab.wait()
+    lab.set(SETTING)
+    when(lab, "after activate restart node2", lab.wait)
+    assert "node1 is left running, because the quorum needs it" in lab.fail().output
+    lab.power_on(3)
+    recovers(lab)
+
+
+def test_only_a_restore_continues_an_interrupted_restore(lab: Lab) -> None:
+    lab.deploy()
+    when(lab, "after place node1", lambda: lab.power_off(2))
+    lab.fail("--restore")
+    lab.observer = lambda _: None
+    lab.power_on(2)
+    assert "a restore was interrupted" in lab.refuse()
+    recovers(lab, "--restore")
+
+
+def test_a_restore_requires_that_every_old_member_can_be_stopped(lab: Lab) -> None:
+    lab.deploy()
+    lab.init("move node3=10.0.0.4")
+    lab.world.host(3).has_ssh = False
+    assert "would keep serving the old data" in lab.refuse("--restore")
+    lab.world.host(3).has_ssh = True
+    recovers(lab, "--restore")
+
+
+def test_an_uninstalled_cluster_starts_again_with_its_data(lab: Lab) -> None:
+    lab.deploy()
+    data = [host.own_data for host in lab.world.hosts.values()]
+    shared = (ADMIN / "shared.env").read_bytes()
+    lab.set("ETCD_SNAPSHOT_COUNT=invalid")
+    lab.apply("--uninstall")
+    (ADMIN / "shared.env").write_bytes(shared)
+    recovers(lab)
+    assert [host.own_data for host in lab.world.hosts.values()] == data
+
+
+# ------------------------------------------------------------------------- unreachable machines
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_an_unreachable_machine_is_named_and_caught_up_later(lab: Lab, is_new: bool) -> None:
+    lab.init(members(1, 2, 3)) if is_new else lab.deploy()
+    lab.world.host(3).has_ssh = False
+    result = lab.fail(source("1.6"))
+    assert "No route to host" in result.output
+    assert "pyetcd: cannot reach node3 (10.0.0.3)" in result.output
+    assert sorted(restarted(result.events)) == ["node1", "node2"]
+    lab.world.host(3).has_ssh = True
+    assert restarted(recovers(lab)) == ["node3"]
+
+
+@pytest.mark.parametrize("moment", ["before", "after"])
+def test_a_connection_that_is_lost_during_a_restart_stops_the_run(lab: Lab, moment: str) -> None:
+    lab.deploy()
+    lab.set(SETTING)
+    host = lab.world.host(2)
+    when(lab, f"{moment} activate restart node2", lambda: setattr(host, "has_ssh", False))
+    assert "The change could not be reverted" in lab.fail().output
+    lab.observer, host.has_ssh = lambda _: None, True
+    recovers(lab)
+
+
+@pytest.mark.parametrize("numbers", [(2, 3), (1, 2, 3)])
+def test_a_minority_of_the_machines_is_left_alone(lab: Lab, numbers: tuple[int, ...]) -> None:
+    lab.deploy()
+    lab.init("renew")
+    lab.power_off(*numbers)
+    output = lab.refuse()
+    assert "so nothing was changed" in output
+    assert "--restore" not in output
+    lab.power_on(*numbers)
+    recovers(lab)
+
+
+@pytest.mark.parametrize("flags", ["--restore", "--finish-rotation"])
+def test_some_tasks_need_every_machine(lab: Lab, flags: str) -> None:
+    lab.deploy()
+    lab.init("rotate")
+    lab.apply()
+    lab.world.host(3).has_ssh = False
+    assert "cannot reach node3" in lab.refuse(flags)
+    lab.world.host(3).has_ssh = True
+    recovers(lab, flags)
+
+
+# --------------------------------------------------------------------------------- certificates
+
+
+def test_certificates_that_a_member_does_not_load_are_reverted_without_a_restart(lab: Lab) -> None:
+    lab.deploy(1)
+    lab.init("renew")
+    lab.world.host(1).reloads = False
+    assert lab.fail("--timeout 9s").events[-1] == "revert none node1"
+    lab.world.host(1).reloads = True
+    recovers(lab)
+
+
+def test_a_rotation_is_finished_only_once_every_machine_trusts_the_new_cas(lab: Lab) -> None:
+    lab.deploy()
+    lab.init("rotate")
+    lab.world.host(3).has_ssh = False
+    lab.fail()
+    lab.world.host(3).has_ssh = True
+    assert "the machines do not match the folder yet" in lab.refuse("--finish-rotation")
+    assert "pyetcd apply --finish-rotation" in lab.apply().output
+    when(lab, "after confirm node2", lambda: setattr(lab.world.host(3), "has_ssh", False))
+    lab.fail("--finish-rotation")
+    lab.observer, lab.world.host(3).has_ssh = lambda _: None, True
+    assert "pyetcd apply --finish-rotation" in lab.apply().output
+    assert "--finish-rotation" not in lab.apply("--finish-rotation").output
+    lab.check_converged()
+
+
+@pytest.mark.parametrize("name", ["ca", "peer-ca"])
+def test_a_ca_is_replaced_without_a_rotation_only_with_permission(lab: Lab, name: str) -> None:
+    lab.deploy()
+    pair = KeyPair.new_authority("another CA")
+    (ADMIN / f"{name}.pem").write_bytes(pair.certificate_pem)
+    (ADMIN / f"{name}-key.pem").write_bytes(pair.key_pem)
+    assert "pyetcd init rotate" in lab.refuse()
+    recovers(lab, "--allow-downtime")
+
+
+# ------------------------------------------------------------------------- other administrators
+
+
+def test_a_second_run_at_the_same_time_is_refused(lab: Lab) -> None:
+    lab.deploy()
+    lab.set(SETTING)
+    lab.locks[id(lab.world.host(2))] = "another run"
+    assert "another pyetcd apply is running on 10.0.0.2" in lab.refuse()
+    lab.locks.clear()
+    recovers(lab)
+
+
+def test_an_outdated_copy_of_the_folder_is_refused_until_it_takes_over(lab: Lab) -> None:
+    lab.deploy()
+    outdated = lab.state()
+    lab.set(SETTING)
+    lab.apply()
+    newer = lab.state()
+    lab.load_folder(outdated)
+    for flags in ("", "--restore", "--uninstall"):
+        assert "cluster is outdated" in lab.refuse(flags)
+    lab.set(SETTING)
+    assert restarted(recovers(lab, "--take-over")) == []
+    lab.check_idle()
+    lab.load_folder(newer)
+    assert "cluster is outdated" in lab.refuse()
+
+
+def test_two_members_cannot_share_a_machine(lab: Lab) -> None:
+    lab.init(members(1, 2))
+    lab.world.hosts["10.0.0.2"] = lab.world.host(1)
+    assert "10.0.0.2 is another member's machine" in lab.refuse(source("1.5"))
+    lab.erase(2)
+    recovers(lab, source("1.5"))
+
+
+@pytest.mark.parametrize("moment", ["before claim node2", "before prepare node2"])
+def test_an_edit_during_the_run_is_neither_lost_nor_overlooked(lab: Lab, moment: str) -> None:
+    lab.deploy()
+    lab.set(SETTING)
+    when(lab, moment, lambda: lab.edit(2, "ETCD_MAX_WALS=7"))
+    assert "edited" in lab.fail().output
+    lab.observer = lambda _: None
+    recovers(lab)
+    assert all(map(lab.world.host(2).process.has, (SETTING, "ETCD_MAX_WALS=7")))
+
+
+def test_an_edited_unit_is_kept_and_a_broken_program_is_rebuilt(lab: Lab) -> None:
+    lab.deploy()
+    host = lab.world.host(2)
+    host.files |= {UNIT_PATH: b"an edited unit"}
+    host.program = Program(host.program.release, "")
+    result = lab.apply()
+    assert f"node2 keeps its edited {UNIT_PATH}" in result.output
+    assert (restarted(result.events), host.program.version) == (["node2"], "1.5")

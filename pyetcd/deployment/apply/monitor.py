@@ -17,6 +17,8 @@ from pyetcd.deployment.machines import Machine
 # How long a cluster may need to settle after the previous step
 SETTLE_SECONDS: Final = 60.0
 _POLL_SECONDS: Final = 1.0
+# Members look for new certificates and CAs once a second.
+_RELOAD_SECONDS: Final = 2.0
 # How often to ask a machine whether its member has crashed, and to say that the wait goes on
 _SERVICE_SECONDS: Final = 5.0
 _PROGRESS_SECONDS: Final = 30.0
@@ -72,6 +74,10 @@ class Monitor:
         reasons = "".join(f" ({error})" for error in view.errors if host in error)
         limit = f"the --timeout of {self._timeout_seconds:g} s"
         return Failure(waiting[0], f"has not come up within {limit}{reasons}")
+
+    def wait_for_reload(self) -> None:
+        """Give a running member time to load its files. It does not tell which CAs it trusts."""
+        time.sleep(_RELOAD_SECONDS)
 
     def serves(self, desired: Desired, view: View) -> bool:
         """Return whether a member is up, and has loaded its desired certificate."""

@@ -127,8 +127,10 @@ class Rollout:
 
     def _install(self, step: Step) -> None:
         self.install(step.machine, "restart" if step.starts else "none")
-        if not step.starts and not self.survey.installed[step.machine].service.is_enabled:
-            self.remotes[step.machine].run("start")
+        if not step.starts:
+            if not self.survey.installed[step.machine].service.is_enabled:
+                self.remotes[step.machine].run("start")
+            self._monitor.wait_for_reload()
 
     def _report(self, failure: Failure) -> str:
         """Return whole lines that describe a failure, including the end of the member's journal."""
@@ -157,10 +159,11 @@ class Rollout:
         started = [step.machine for step in steps if self._is_starting(step)]
         if failure := self._try_cluster([step.machine for step in steps], started):
             report = self._report(failure)
-            for machine in started:
-                if self.remotes[machine].service().has_exited:
-                    self.remotes[machine].run("revert", "restart")
-                    report += f"The changes on {machine.name} were reverted. "
+            exited = [each for each in started if self.remotes[each].service().has_exited]
+            for machine in exited:
+                self.remotes[machine].run("revert", "restart")
+            if names := ", ".join(machine.name for machine in exited):
+                report += f"The changes on {names} were reverted.\n"
             raise InitError(report + _ADVICE)
 
     def _try_cluster(self, machines: list[Machine], started: list[Machine]) -> Failure | None:
@@ -227,7 +230,7 @@ class Rollout:
             outcome = self._undo(step)
         except InitError as error:
             outcome = f"The change could not be reverted, because {error}"
-        raise InitError(f"{report}{outcome}. The remaining steps were skipped.\n{_ADVICE}")
+        raise InitError(f"{report}{outcome}. Any later steps were skipped.\n{_ADVICE}")
 
     def _try_member(self, step: Step) -> Failure | None:
         machine, cluster_id = step.machine, self.survey.view.ready[0].cluster_id

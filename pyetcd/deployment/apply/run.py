@@ -132,6 +132,8 @@ class Run:
     def _converge(self, survey: Survey, warning: str = "") -> None:
         """Plan, ask and act, until all reachable machines match the folder."""
         steps = self._plan(survey)
+        if steps and survey.has_data and not survey.view.is_serving:
+            self._say("Without a reachable quorum, the members are changed all at once.")
         self._propose(survey, steps, warning)
         if steps or self._connections.takes_over:
             self._connections.claim(survey)

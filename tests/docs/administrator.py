@@ -44,6 +44,9 @@ class Administrator:
             with self.start(script, pass_fds=[terminal]) as shell:
                 try:
                     output, _ = shell.communicate(timeout=_SECONDS)
+                except subprocess.TimeoutExpired as error:
+                    error.add_note((error.output or b"").decode(errors="replace"))
+                    raise
                 finally:
                     shell.kill()
         finally:

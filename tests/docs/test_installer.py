@@ -184,7 +184,7 @@ chmod +x {manager}""")
     assert f"{packages}\npython3.12 -m venv\n" in log
 
 
-@pytest.mark.parametrize("kind", ["archive", "wheels"])
+@pytest.mark.parametrize("kind", [pytest.param("archive", marks=pytest.mark.extended), "wheels"])
 def test_script_and_apply_agree_on_the_release_and_the_files(
     installer: Installer, remote: Remote, kind: str
 ) -> None:

@@ -174,9 +174,12 @@ class _Run:
 
         current = self._leader()
         partners = case.partners(current.number) if current else set()
+        stranded = {case.impaired} if current and self._cannot_catch_up(current) else set()
+        partners -= stranded
         for machine in self._machines:
             has_leader = bool(_server(machine).leader)
-            assert has_leader == (machine.number in partners), f"{machine.number}: {has_leader=}"
+            is_right = has_leader == (machine.number in partners) or machine.number in stranded
+            assert is_right, f"{machine.number}: {has_leader=}"
         if not case.is_writable:
             return 0.0
         pause = self._longest_pause(began_at)
@@ -207,6 +210,14 @@ class _Run:
             computer.write_seconds = hung_seconds if condition == HUNG else SLOW_WRITE_SECONDS
         elif condition == FULL:
             computer.disk.is_full = True
+
+    def _cannot_catch_up(self, leader: Machine) -> bool:
+        """Return whether the impaired member needs a snapshot, for which its disk has no space.
+
+        It then serves nothing, and reports no leader as soon as its lag exceeds the limit.
+        """
+        own, leaders = (_server(machine).node.core.log for machine in (self._impaired, leader))
+        return self._case.condition == FULL and own.last_index + 1 < leaders.first_index
 
     def _check_served(self, number: int, start: float, end: float, revision: int) -> None:
         probe = self._probes[number]

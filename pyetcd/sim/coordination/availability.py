@@ -23,7 +23,8 @@ class WorkingMembers:
     def sample(self) -> list[int]:
         """Return the members that keep up with the leader, provided that they form a quorum."""
         leader = self._cluster.leader()
-        if leader is None:
+        # A leader holds back all writes while it tries to hand over, for up to an election timeout.
+        if leader is None or leader.core.status().transferee:
             return []
         expected, self._last_index = self._last_index, leader.core.log.last_index
         blocked, leader_id = self._cluster.network.blocked, leader.server_id

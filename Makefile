@@ -65,6 +65,7 @@ Simulations and faults (tests/faults.md)
   faults             inject faults into real members, as root
   long-run           look for leaks during an hour of load, as root
   test-kubernetes    run a Kubernetes control plane and the Helm chart, as root
+  test-machines      run every task of pyetcd apply on virtual machines, as root
   mutants            check that the simulators find known bugs
   mutation-test      print small changes that the tests miss
 
@@ -92,7 +93,7 @@ endef
 .PHONY: help setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
 .PHONY: test-slow-faults test-slow-clients test-slow-sim test-slow-scripts test-extended
-.PHONY: sim-coordination sim-links long-run test-kubernetes helm
+.PHONY: sim-coordination sim-links long-run test-kubernetes test-machines helm
 .PHONY: mutants mutation-test bench scoreboard run start kill docs site site-serve messages lock ci clean venv
 
 # `make run COMPILED=1` runs the compiled wheel, and `make run` the sources, even if .venv holds a copy.
@@ -281,6 +282,10 @@ long-run: $(WHEEL)
 # A kubeadm control plane with simulated nodes, and the Helm chart; needs root. See tests/faults.md.
 test-kubernetes: $(TOOLS) $(KUBERNETES) $(HELM) $(SEAWEEDFS)
 	$(BIN)/python -m scripts.kubernetes $(if $(ONLY),--only $(ONLY))
+
+# `pyetcd apply` on Debian guests under QEMU; needs root. See tests/faults.md.
+test-machines: $(TOOLS)
+	$(BIN)/python -m scripts.machines $(if $(ONLY),--only $(ONLY)) $(if $(filter-out 0,$(COMPILED)),--compiled)
 
 # Injects known bugs, one at a time, and fails if the simulations or `raft.lab check` miss one.
 mutants: $(TOOLS)

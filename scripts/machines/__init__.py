@@ -1,0 +1,1 @@
+"""Tests `pyetcd apply` on virtual machines; see tests/faults.md."""

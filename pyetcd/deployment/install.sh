@@ -320,7 +320,7 @@ link_pyetcdctl() {
 }
 
 uninstall() {
-    [ ! -e $unit ] || systemctl disable --now pyetcd
+    [ ! -e $unit ] || systemctl disable --quiet --now pyetcd
     for link in /usr/local/bin/pyetcdctl /usr/bin/pyetcdctl; do
         [ "$(readlink $link)" != $program/bin/pyetcdctl ] || rm $link
     done

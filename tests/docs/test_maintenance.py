@@ -7,12 +7,17 @@ from pathlib import Path
 
 import pytest
 
+from scripts.harness.page import blocks
 from scripts.harness.releases import extract
 from tests.docs.administrator import HEALTHY, Administrator, release
 from tests.docs.machines import Machines
+from tests.docs.manual import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(900)]
 
+[EDIT, APPLY], [UPGRADE], [RESTORE] = (
+    block.text.splitlines() for block in blocks((ROOT / "docs" / "maintenance.md").read_text())
+)
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 INIT = "pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3"
 RELEASE_1_4 = "546e0eb5"
@@ -54,13 +59,14 @@ def test_settings_and_releases_change_without_downtime(deployed: Administrator) 
     admin.run("cp shared.env ../good.env; echo ETCD_MAX_BACKUPS=many >> shared.env")
     assert "invalid settings" in admin.fail("pyetcd apply")
     assert everywhere(admin, PROCESS) == before
-    admin.run("cp ../good.env shared.env; echo ETCD_MAX_BACKUPS=5 >> shared.env")
-    apply(admin)
+    admin.run(f"cp ../good.env shared.env; {EDIT}")
+    apply(admin, APPLY)
     assert not set(everywhere(admin, PROCESS)) & set(before)
-    everywhere(admin, "grep MAX_BACKUPS=5 /etc/pyetcd.env")
+    everywhere(admin, "grep QUOTA_BACKEND_BYTES=1GiB /etc/pyetcd.env")
     release(admin.home / "second.tar")
     for name, builds in (("second", 3), ("first", 0)):
-        assert apply(admin, f"pyetcd apply --source ../../{name}.tar").count("compiling") == builds
+        command = UPGRADE.replace("~/pyetcd", f"../../{name}.tar")
+        assert apply(admin, command).count("compiling") == builds
         assert everywhere(admin, VERSION) == [f"pyetcd Version: {name}"] * 3
 
 
@@ -173,7 +179,7 @@ def test_backups_are_restored(deployed: Administrator, machines: Machines) -> No
     admin.run("pyetcdctl put color blue")
     everywhere(admin, "systemctl stop pyetcd; rm -r /var/lib/pyetcd/*/member /var/wal/*")
     assert "--restore" in admin.fail("pyetcd apply")
-    admin.run("pyetcd apply --restore")
+    admin.run(RESTORE)
     assert admin.run(get) == "blue\n"
     # After a total loss, the administrator has only a copy of the backups.
     admin.run("pyetcdctl put color yellow")
@@ -182,7 +188,7 @@ def test_backups_are_restored(deployed: Administrator, machines: Machines) -> No
         shutil.move(machines.home(host) / "backups", admin.home / f"from {host}")
         machines.destroy(host)
         machines.boot(host)
-    assert "no backups" in admin.fail("pyetcd apply --restore")
+    assert "no backups" in admin.fail(RESTORE)
     admin.run("pyetcd apply --restore ../../from*")
     assert admin.run(get) == "yellow\n"
     with admin.writing():

@@ -144,13 +144,11 @@ test-slow-clients: $(TOOLS)
 
 # These run in virtual time. CI gives them a low priority, hence the long timeout.
 SIMULATIONS := simulations pyetcd/sim raft/sim mutants
-# Except the test of their runner, which has a short timeout in real time
-RUNNER := tests/simulations/test_runner.py
 test-slow-sim: $(TOOLS)
-	$(SLOW) --timeout=900 $(addprefix tests/,$(SIMULATIONS)) --ignore $(RUNNER)
+	$(SLOW) --timeout=900 $(addprefix tests/,$(SIMULATIONS))
 
 test-slow-scripts: $(TOOLS)
-	$(SLOW) tests/scripts $(RUNNER)
+	$(SLOW) tests/scripts
 
 test-slow-others: $(TOOLS)
 	$(SLOW) $(addprefix --ignore tests/,cluster docs pyetcd clients scripts $(SIMULATIONS))

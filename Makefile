@@ -258,8 +258,9 @@ sim-links: $(RUNTIME)
 	$(BIN)/python -m pyetcd.sim.links $(if $(SEED),--seed $(SEED))
 
 # Under two minutes. The seeds start at the commit's hash, so each commit tries new ones.
+# CI gives them a low priority, hence the long timeout.
 sim-ci: $(RUNTIME)
-	$(SIMULATE) --first $(COMMIT) --seconds 10
+	$(SIMULATE) --first $(COMMIT) --seconds 10 --timeout 1400
 
 # Runs until you press Ctrl-C, after which `tee` must still record the summary.
 soak: $(RUNTIME)

@@ -2,6 +2,7 @@
 
 import os
 import ssl
+from enum import Enum, auto
 from typing import Any, Final, NamedTuple
 
 # Maps Go's TLS 1.2 cipher suites to their OpenSSL names, or to "" if OpenSSL lacks them.
@@ -49,6 +50,14 @@ class TlsProtocol(NamedTuple):
     ciphers: str = ""
 
 
+class AddressCheck(Enum):
+    """What happens to a connection from an address for which its certificate is not valid."""
+
+    SKIP = auto()
+    WARN = auto()
+    REQUIRE = auto()
+
+
 class SelfSigned(NamedTuple):
     """The parameters of a self-signed certificate to generate."""
 
@@ -85,6 +94,10 @@ class TlsFiles(NamedTuple):
     skips_verification: bool = False
     # Whether to choose HTTP/1.1 when a client offers both HTTP/1.1 and HTTP/2.
     prefers_http1: bool = False
+    # Whether to accept remote certificates with an outdated hash or a very short key.
+    allows_weak: bool = False
+    # Applies only to the peer port.
+    address_check: AddressCheck = AddressCheck.WARN
 
     @property
     def is_empty(self) -> bool:

@@ -13,6 +13,15 @@ MIN_CHANGES_SECONDS: Final = 0.1
 S3_EXTRA_MISSING: Final = "s3:// requires boto3; install it with: pip install 'pyetcd-server[s3]'"
 
 
+class S3Encryption(NamedTuple):
+    """The server-side encryption to request for uploads."""
+
+    # A value of the x-amz-server-side-encryption header, such as aws:kms
+    algorithm: str
+    # The KMS key, or "" for the account's default key
+    kms_key: str = ""
+
+
 class BackupConfig(NamedTuple):
     """Where and how often a member saves backups, and how many it keeps."""
 
@@ -24,6 +33,7 @@ class BackupConfig(NamedTuple):
     max_weekly: int = 0
     # How often changes are saved between full backups; 0 disables continuous backup.
     changes_seconds: float = 0
+    encryption: S3Encryption | None = None
 
 
 def read_backups(settings: Settings, data_dir: Path) -> BackupConfig | None:
@@ -60,4 +70,23 @@ def read_backups(settings: Settings, data_dir: Path) -> BackupConfig | None:
         settings.number("max-daily-backups"),
         settings.number("max-weekly-backups"),
         changes_seconds,
+        _read_encryption(settings, location),
     )
+
+
+def _read_encryption(settings: Settings, location: Path | S3Url) -> S3Encryption | None:
+    algorithm, key = settings.text("backup-s3-encryption"), settings.text("backup-s3-kms-key")
+    if not algorithm and not key:
+        return None
+    if not isinstance(location, S3Url):
+        flag = "--backup-s3-encryption" if algorithm else "--backup-s3-kms-key"
+        raise ConfigError(
+            f"{flag} cannot encrypt the directory {location}; set --backup-dir=s3://bucket/prefix,"
+            " or remove the flag and encrypt the disk"
+        )
+    if key and algorithm == "AES256":
+        raise ConfigError(
+            "--backup-s3-encryption AES256 uses no KMS key; set it to aws:kms, or remove"
+            " --backup-s3-kms-key"
+        )
+    return S3Encryption(algorithm or "aws:kms", key)

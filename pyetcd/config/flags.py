@@ -164,6 +164,10 @@ backup-interval DURATION 1h
     interval between full backups to --backup-dir
 backup-changes-interval DURATION 3s
     how often changes are shipped to --backup-dir between full backups; 0 disables continuous backup
+backup-s3-encryption |AES256|aws:kms|aws:kms:dsse
+    server-side encryption to request for each upload to S3, instead of the bucket's default
+backup-s3-kms-key TEXT
+    ID, alias or ARN of the KMS key that encrypts the backups in S3. Implies aws:kms
 max-backups NUMBER 24
     number of recent full backups to keep, with their changes; 0 keeps everything
 max-daily-backups NUMBER 7
@@ -290,6 +294,15 @@ peer-cert-allowed-cn TEXT
     comma-separated common names (CN) to accept in certificates
 peer-cert-allowed-hostname TEXT
     comma-separated host names; a certificate is accepted only if it is valid for one of them
+peer-require-address-match SWITCH false
+    reject a member whose certificate is not valid for the address that it connects from, as etcd
+    does. By default, such a member is accepted with a warning
+peer-skip-client-san-verification SWITCH false
+    do not compare a member's address with its certificate at all, for example behind NAT
+experimental-peer-skip-client-san-verification SWITCH false
+    deprecated alias for --peer-skip-client-san-verification
+allow-weak-certificates SWITCH false
+    accept certificates that are signed with MD5 or SHA-1, or have a key of less than 1024 bits
 auto-tls SWITCH false
     generate a self-signed certificate for https client URLs. Traffic is encrypted, but clients
     cannot verify the server. --cert-file takes precedence
@@ -452,10 +465,6 @@ _WITHOUT_EFFECT = useless_rows(
             "downgrade-check-time=5s experimental-downgrade-check-time=5s"
         ),
         "members never connect to client ports": "client-cert-file client-key-file",
-        "members do not check peer addresses against certificate SANs": (
-            "peer-skip-client-san-verification=false"
-            " experimental-peer-skip-client-san-verification=false"
-        ),
         "acknowledged writes are always synced to disk": "unsafe-no-fsync=false",
         "/metrics always has all metrics": "metrics=basic",
         "there is only one logger": "logger=zap",

@@ -49,7 +49,7 @@ retry-delay DURATION 1m
 _OWN_TLS: Final = (
     "cert-file key-file trusted-ca-file client-crl-file client-cert-allowed-cn"
     " client-cert-allowed-hostname auto-tls self-signed-cert-validity tls-min-version"
-    " tls-max-version debug"
+    " tls-max-version allow-weak-certificates debug"
 )
 # Flags that `read_tls_files` reads but the proxy does not offer
 _UNNAMED_TLS: Final = ("ca-file", "client-cert-auth", "cipher-suites")
@@ -190,6 +190,7 @@ def parse_grpc_proxy(argv: Sequence[str]) -> GrpcProxyConfig:
             client_cert_file=cert,
             client_key_file=key,
             skips_verification=skips_verification,
+            allows_weak=settings.switch("allow-weak-certificates"),
         ),
         is_debug=settings.switch("debug"),
         notes=tuple(settings.notes),

@@ -5,7 +5,14 @@ import ssl
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from pyetcd.certificates.files import CIPHERS, TLS_1_3_SUITES, SelfSigned, TlsFiles, TlsProtocol
+from pyetcd.certificates.files import (
+    CIPHERS,
+    TLS_1_3_SUITES,
+    AddressCheck,
+    SelfSigned,
+    TlsFiles,
+    TlsProtocol,
+)
 from pyetcd.config.command_line import ConfigError, Settings, parse_seconds
 from pyetcd.config.flags import FLAGS
 from pyetcd.parsers.urls import Urls, address, is_secure, is_unix
@@ -127,7 +134,22 @@ def _files(settings: Settings, prefix: str) -> TlsFiles:
         crl_file=settings.text(f"{port}-crl-file"),
         allowed_names=settings.words(f"{port}-cert-allowed-cn"),
         allowed_hosts=settings.words(f"{port}-cert-allowed-hostname"),
+        allows_weak=settings.switch("allow-weak-certificates"),
+        address_check=_address_check(settings) if prefix else AddressCheck.WARN,
     )
+
+
+def _address_check(settings: Settings) -> AddressCheck:
+    name = "peer-skip-client-san-verification"
+    skip_flag = settings.newer(name, f"experimental-{name}")
+    if not settings.switch("peer-require-address-match"):
+        return AddressCheck.SKIP if settings.switch(skip_flag) else AddressCheck.WARN
+    if settings.switch(skip_flag):
+        raise ConfigError(
+            f"--peer-require-address-match and --{skip_flag} are mutually exclusive; set only one"
+            " of them"
+        )
+    return AddressCheck.REQUIRE
 
 
 def _check_no_certificate(
@@ -240,6 +262,7 @@ def _check_client_certificates(files: TlsFiles) -> None:
         f"--{files.port}-cert-allowed-cn": files.allowed_names,
         f"--{files.port}-cert-allowed-hostname": files.allowed_hosts,
         f"--{files.port}-crl-file": files.crl_file,
+        "--peer-require-address-match": files.address_check is AddressCheck.REQUIRE,
     }
     given = [flag for flag, value in flags.items() if value]
     if files.allowed_names and files.allowed_hosts:

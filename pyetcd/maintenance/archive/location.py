@@ -6,7 +6,7 @@ from pathlib import Path
 from threading import Event
 from typing import Protocol
 
-from pyetcd.config.backups import S3_EXTRA_MISSING
+from pyetcd.config.backups import S3_EXTRA_MISSING, S3Encryption
 from pyetcd.maintenance.archive.directory import Directory
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.parsers.backup_location import S3Url
@@ -58,7 +58,12 @@ class Location(Protocol):
 
 
 def open_location(
-    where: Path | S3Url, writer: str = "", *, backoff: bool = True, stop: Event | None = None
+    where: Path | S3Url,
+    writer: str = "",
+    *,
+    backoff: bool = True,
+    stop: Event | None = None,
+    encryption: S3Encryption | None = None,
 ) -> Location:
     """Open a directory or S3 location. Members that share it must pass different `writer` names.
 
@@ -72,7 +77,7 @@ def open_location(
         from pyetcd.maintenance.archive.s3 import Bucket
     except ImportError:
         raise BackupError(S3_EXTRA_MISSING) from None
-    return Bucket(where, backoff=backoff, stop=stop)
+    return Bucket(where, backoff=backoff, stop=stop, encryption=encryption)
 
 
 def write_file(upload: Upload, pieces: Iterable[bytes]) -> None:

@@ -7,6 +7,7 @@ import base64
 import errno
 import hashlib
 import io
+import logging
 import shutil
 import tempfile
 from collections.abc import Callable, Iterator
@@ -20,6 +21,7 @@ import boto3
 from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError, NoCredentialsError
 
+from pyetcd.config.backups import S3Encryption
 from pyetcd.maintenance.archive.s3_retries import (
     CONNECTION_ERRORS,
     error_code,
@@ -29,6 +31,8 @@ from pyetcd.maintenance.archive.s3_retries import (
 )
 from pyetcd.maintenance.errors import Archived
 from pyetcd.parsers.backup_location import S3Url
+
+log = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
@@ -72,8 +76,17 @@ _REJECTED: Final = {
 class Bucket:
     """A `Location` in an S3 bucket. With `backoff`, it waits out temporary failures."""
 
-    def __init__(self, url: S3Url, *, backoff: bool = True, stop: Event | None = None) -> None:
+    def __init__(
+        self,
+        url: S3Url,
+        *,
+        backoff: bool = True,
+        stop: Event | None = None,
+        encryption: S3Encryption | None = None,
+    ) -> None:
         self._url = url
+        self._encryption = encryption
+        self._warned_of_encryption = False
         self._backoff = backoff
         self._stop = stop or Event()
         self._is_directory_bucket = url.bucket.endswith(_DIRECTORY_SUFFIXES)
@@ -140,6 +153,26 @@ class Bucket:
             digest = hashlib.md5(arguments["Body"], usedforsecurity=False).digest()
             arguments["ContentMD5"] = base64.b64encode(digest).decode()
         return self._request(name, lambda client: getattr(client, operation)(**arguments))
+
+    def create(self, operation: str, name: str, **arguments: Any) -> Any:
+        """Like `call`, for the operations that create an object, which choose its encryption."""
+        if self._encryption is None:
+            return self.call(operation, name, **arguments)
+        algorithm, kms_key = self._encryption
+        if kms_key:
+            arguments["SSEKMSKeyId"] = kms_key
+        response = self.call(operation, name, ServerSideEncryption=algorithm, **arguments)
+        # Some S3-compatible stores ignore the headers, but do not reject them.
+        is_confirmed = response.get("ServerSideEncryption") == algorithm
+        if not is_confirmed and not self._warned_of_encryption:
+            self._warned_of_encryption = True
+            log.warning(
+                "the object store did not confirm %s encryption for %s, so the backups may be"
+                " unencrypted; check that it supports server-side encryption",
+                algorithm,
+                self._path(name),
+            )
+        return response
 
     def _retry(
         self, name: str, send: Callable[[Any], T], received: Callable[[], int] = lambda: 0
@@ -281,7 +314,7 @@ class _Upload:
 
     def commit(self) -> None:
         if not self._upload_id:
-            self._bucket.call("put_object", self._name, Body=bytes(self._buffer))
+            self._bucket.create("put_object", self._name, Body=bytes(self._buffer))
             return
         self._send_part()
         self._call("complete_multipart_upload", MultipartUpload={"Parts": self._parts})
@@ -295,7 +328,7 @@ class _Upload:
 
     def _send_part(self) -> None:
         if not self._upload_id:
-            self._upload_id = self._bucket.call("create_multipart_upload", self._name)["UploadId"]
+            self._upload_id = self._bucket.create("create_multipart_upload", self._name)["UploadId"]
         number = len(self._parts) + 1
         body = bytes(memoryview(self._buffer)[: self._part_bytes])
         del self._buffer[: self._part_bytes]

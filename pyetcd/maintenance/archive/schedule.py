@@ -93,7 +93,9 @@ class ScheduledBackups:
         self._server = server
         self._state = state
         writer = f"{server.cluster_id:x}-{server.member_id:x}"
-        self._location = location or open_location(config.directory, writer, backoff=False)
+        self._location = location or open_location(
+            config.directory, writer, backoff=False, encryption=config.encryption
+        )
         self._catalog = Catalog(self._location)
         # Unlike `_catalog`, this catalog includes the backups of other clusters.
         self._whole_catalog = Catalog(self._location)

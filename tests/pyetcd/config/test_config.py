@@ -989,6 +989,16 @@ def test_tls_flags_apply_to_both_ports(argv: str, protocol: TlsProtocol) -> None
             " only one of them",
         ),
         (
+            "-peer-require-address-match",
+            "--peer-require-address-match has no effect without certificates; set --peer-cert-file,"
+            " --peer-key-file and --peer-trusted-ca-file, too",
+        ),
+        (
+            "-peer-require-address-match -peer-skip-client-san-verification",
+            "--peer-require-address-match and --peer-skip-client-san-verification are mutually"
+            " exclusive; set only one of them",
+        ),
+        (
             "-log-level loud",
             "--log-level: couldn't parse log level loud; expected debug, info, warn, error or"
             " fatal",

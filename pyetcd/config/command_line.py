@@ -137,7 +137,7 @@ _DEPENDENT: Final = {
     ),
     ("backup-dir",): (
         "if-backups-exist backup-interval backup-changes-interval max-backups max-daily-backups"
-        " max-weekly-backups"
+        " max-weekly-backups backup-s3-encryption backup-s3-kms-key"
     ),
     ("force-new-cluster",): "force-new-cluster-bump-revision",
     ("auto-tls", "peer-auto-tls"): "self-signed-cert-validity",

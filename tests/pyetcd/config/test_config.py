@@ -163,7 +163,7 @@ def test_each_flag_sets_its_field() -> None:
         "listen_metrics_urls": ("http://a:5",),
         "max_snapshots": 0,
         "max_wals": 1,
-        "backups": (Path("/b"), 120, 3, 4, 5, 6),
+        "backups": (Path("/b"), 120, 3, 4, 5, 6, None),
         "cors": frozenset({"http://x:1", "*"}),
         "host_whitelist": frozenset({"a", "b"}),
         "initial_advertise_peer_urls": ("http://a:3",),

@@ -49,7 +49,7 @@ The cluster of `make run`
 More tests (CONTRIBUTING.md)
   ci                 everything that CI runs
   lint               check formatting, types, imports and links
-  test-slow          the slow tests; test-slow-cluster, -faults, -docs, -pyetcd, -clients, -sim, -scripts and -others run a part
+  test-slow          the slow tests; test-slow-cluster, -faults, -docs, -pyetcd, -backups, -clients, -sim, -scripts and -others run a part
   test-wheel         the tests on the compiled modules
   test-pure          the tests without the C extensions of the dependencies
   test-conda         the tests on the compiled modules, with the newest Python
@@ -92,7 +92,7 @@ endef
 
 .PHONY: help setup check lint fix test test-slow test-slow-cluster test-slow-docs test-slow-pyetcd test-slow-others
 .PHONY: test-pure test-wheel test-conda seaweedfs wheel release golden sim sim-pyetcd sim-ci soak faults
-.PHONY: test-slow-faults test-slow-clients test-slow-sim test-slow-scripts test-extended
+.PHONY: test-slow-faults test-slow-backups test-slow-clients test-slow-sim test-slow-scripts test-extended
 .PHONY: sim-coordination sim-links long-run test-kubernetes test-machines helm
 .PHONY: mutants mutation-test bench scoreboard run start kill docs site site-serve messages lock ci clean venv
 
@@ -123,7 +123,7 @@ test: $(TOOLS)
 
 SLOW := $(PYTEST) -m "slow and not extended" --durations=10
 # `make -j3 test-slow` runs the parts at the same time. They wait more than they compute.
-test-slow: $(addprefix test-slow-,cluster faults docs pyetcd clients sim scripts others)
+test-slow: $(addprefix test-slow-,cluster faults docs pyetcd backups clients sim scripts others)
 
 FAULTS := cluster/test_soak.py cluster/test_go_client.py
 test-slow-cluster: $(TOOLS)
@@ -137,7 +137,10 @@ test-slow-docs: $(TOOLS)
 
 CLIENTS := clients pyetcd/client pyetcd/ctl
 test-slow-pyetcd: $(TOOLS)
-	$(SLOW) tests/pyetcd $(addprefix --ignore tests/,pyetcd/sim $(CLIENTS))
+	$(SLOW) tests/pyetcd $(addprefix --ignore tests/,pyetcd/sim pyetcd/maintenance $(CLIENTS))
+
+test-slow-backups: $(TOOLS)
+	$(SLOW) tests/pyetcd/maintenance
 
 test-slow-clients: $(TOOLS)
 	$(SLOW) $(addprefix tests/,$(CLIENTS))
@@ -153,9 +156,13 @@ test-slow-scripts: $(TOOLS)
 test-slow-others: $(TOOLS)
 	$(SLOW) $(addprefix --ignore tests/,cluster docs pyetcd clients scripts $(SIMULATIONS))
 
+# The parts that Windows can run. Members with data on a disk need Linux or macOS.
+ON_WINDOWS := -p pyetcd.client -p pyetcd.ctl -p pyetcd.testing -m pyetcd.pytest_plugin -m pyetcd.cli
+
 # What CI leaves out to stay within half an hour. CONTRIBUTING.md says which tests belong here.
-test-extended: $(TOOLS) site test-wheel
+test-extended: $(TOOLS) site test-wheel test-pure
 	$(BIN)/mypy --platform darwin --cache-dir .mypy_cache/darwin
+	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 $(ON_WINDOWS)
 	$(PYTEST) -m extended --durations=10 --timeout=900
 
 # Tests the compiled modules, also in real members, in the environment of the target's first prerequisite.
@@ -218,14 +225,10 @@ test-pure: $(TOOLS)
 check: lint
 	$(PYTEST) -q $(QUICK) --hypothesis-profile=ci
 
-# The parts that Windows can run. Members with data on a disk need Linux or macOS.
-ON_WINDOWS := -p pyetcd.client -p pyetcd.ctl -p pyetcd.testing -m pyetcd.pytest_plugin -m pyetcd.cli
-
 lint: $(TOOLS)
 	$(BIN)/ruff format --check --quiet $(SOURCES)
 	$(BIN)/ruff check --quiet $(SOURCES)
 	$(BIN)/mypy
-	$(BIN)/mypy --platform win32 --cache-dir .mypy_cache/win32 $(ON_WINDOWS)
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/python scripts/tidy.py
 	$(BIN)/python scripts/config_docs.py --check

@@ -36,6 +36,7 @@ def test_simulation_notices_a_watch_that_outlives_its_permission() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_simulation_notices_a_watch_that_resumes_past_a_deletion() -> None:
     _, problem, _ = notice("resume_despite_a_compacted_deletion")
     assert "a watch of" in problem

@@ -92,6 +92,7 @@ def test_upgrade_page_names_each_change(offered: set[str]) -> None:
     assert [words for words in DOCUMENTED.values() if words not in CHANGELOG] == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("release", RELEASES, ids=lambda path: path.stem)
 def test_released_functions_require_no_new_arguments(release: Path, offered: set[str]) -> None:
     recorded = set(release.read_text().splitlines())

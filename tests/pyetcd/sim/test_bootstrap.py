@@ -45,6 +45,7 @@ async def stays_unavailable(site: Site, *machines: Machine) -> bool:
     return not await site.wait(lambda: any(member.is_voter for member in machines), 15)
 
 
+@pytest.mark.extended
 def test_random_faults_lose_nothing_and_end_with_all_members(tmp_path: Path) -> None:
     """The seeds in tests/simulations/seeds.txt cover grown clusters of three and five members."""
     counts: Counter[str] = simulate(2, tmp_path)

@@ -101,7 +101,14 @@ def test_bad_clients_trigger_their_faults(faults: dict[str, Any], events: list[s
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, 1, 3], ids=["default budget", "small budget", "slow uploads"])
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(0, id="default budget", marks=pytest.mark.extended),
+        pytest.param(1, id="small budget"),
+        pytest.param(3, id="slow uploads", marks=pytest.mark.extended),
+    ],
+)
 def test_bystanders_make_progress_despite_a_greedy_client(seed: int) -> None:
     counts = passed(draw_bystanders(seed)).counts
     assert counts["cycles of pressure"] >= 3

@@ -115,6 +115,7 @@ def test_missing_standard_library_module_is_reported(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 @pytest.mark.parametrize("packed", [True, False], ids=["zipapp", "only bytecode"])
 def test_program_runs_from_a_zipapp_or_from_bytecode_alone(tmp_path: Path, packed: bool) -> None:
     site = tmp_path / "site"

@@ -82,6 +82,7 @@ def test_verbose_run_has_same_trace() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.extended
 def test_trace_does_not_depend_on_hash_seed() -> None:
     shown = set()
     for hash_seed in ("1", "2"):

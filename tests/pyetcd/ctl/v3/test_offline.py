@@ -111,6 +111,7 @@ def test_command_waits_for_a_server_that_starts(monkeypatch: pytest.MonkeyPatch)
     assert len(answered) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.timeout(10)
 def test_mirror_that_runs_once_reports_an_unreachable_cluster(
     capsys: pytest.CaptureFixture[str],

@@ -143,6 +143,7 @@ _DEPENDENT: Final = {
     ("auto-tls", "peer-auto-tls"): "self-signed-cert-validity",
     ("auto-compaction-retention",): "auto-compaction-mode",
     ("enable-log-rotation",): "log-rotation-config-json",
+    ("audit-log",): "audit-log-output audit-log-max-bytes audit-key-prefixes audit-write-prefixes",
 }
 
 

@@ -15,6 +15,7 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from pyetcd.certificates.files import TlsFiles
+from pyetcd.config.audit import AuditConfig, read_audit
 from pyetcd.config.backups import BackupConfig, read_backups
 from pyetcd.config.command_line import (
     ENDS_WITH_CR,
@@ -185,6 +186,8 @@ class Config:
     log_outputs: tuple[str, ...]
     log_as_json: bool
     log_rotation: Rotation | None
+    # The audit log's settings, or None if `--audit-log` is not set
+    audit: AuditConfig | None = None
 
     # The names of the flags that were set explicitly
     explicit: frozenset[str]
@@ -339,6 +342,7 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
         log_outputs=read_log_outputs(settings),
         log_as_json=settings.text("log-format") == "json",
         log_rotation=read_log_rotation(settings),
+        audit=read_audit(settings, data_dir),
         explicit=frozenset(settings.explicit),
         notes=tuple(settings.notes),
     )

@@ -332,6 +332,19 @@ bcrypt-cost NUMBER 10
     bcrypt cost for hashing new passwords, from 4 to 31. Each increment doubles the login time
 """)
 
+_AUDIT = read_rows("""
+audit-log SWITCH false
+    record logins, denied requests and administrative actions as JSON lines, whatever the log level
+audit-log-output TEXT
+    directory for the audit log (default: DATA-DIR/audit), or stderr, stdout or systemd/journal
+audit-log-max-bytes NUMBER/bytes 134217728
+    limit on the total size of the audit log's files, in bytes; at least 16MiB
+audit-key-prefixes WORDS
+    comma-separated key prefixes whose reads and writes are also recorded, or * for all keys
+audit-write-prefixes WORDS
+    like --audit-key-prefixes, but records only writes
+""")
+
 _LOGGING = read_rows("""
 debug SWITCH false
     enable debug logging
@@ -517,6 +530,7 @@ SECTIONS: Final = (
     Section("security", _SECURITY),
     Section("API", _APIS, "The limits apply to the v3 API."),
     Section("logging", _LOGGING),
+    Section("audit", _AUDIT),
     Section("unsafe", _UNSAFE, "These flags can cause data loss. Use them only for recovery."),
     Section("other", _OTHER),
     Section("unsupported", _REFUSED, in_help=False),

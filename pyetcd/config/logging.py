@@ -10,9 +10,14 @@ from pyetcd.system.logs import LevelsError, parse_level, parse_package_levels
 
 def read_log_outputs(settings: Settings) -> tuple[str, ...]:
     words = settings.text(settings.newer("log-outputs", "log-output")).split(",")
-    known = {"default": "stderr", "stderr": "stderr", "stdout": "stdout", "journal": JOURNAL}
-    outputs = [known.get(word.strip().lower(), word.strip()) for word in words if word.strip()]
+    outputs = [output_named(word) for word in words if word.strip()]
     return tuple(dict.fromkeys(outputs)) or ("stderr",)
+
+
+def output_named(word: str) -> str:
+    """Return the canonical name of a stream or of the journal, or else the path."""
+    known = {"default": "stderr", "stderr": "stderr", "stdout": "stdout", "journal": JOURNAL}
+    return known.get(word.strip().lower(), word.strip())
 
 
 def read_log_rotation(settings: Settings) -> Rotation | None:

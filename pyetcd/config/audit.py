@@ -1,0 +1,48 @@
+"""The flags of the audit log."""
+
+import os
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from pyetcd.config.command_line import ConfigError, Settings
+from pyetcd.config.logging import output_named
+from pyetcd.config.security import IN_MEMORY
+
+# Log files are rotated at whole MiB, and the audit log has up to sixteen of them.
+MIN_BYTES: Final = 16 << 20
+
+
+class AuditConfig(NamedTuple):
+    # "stderr", "stdout", the journal or the path of a directory
+    output: str
+    max_bytes: int
+    # The prefixes of the keys whose reads and whose writes are recorded; b"" matches all keys.
+    read_prefixes: tuple[bytes, ...] = ()
+    write_prefixes: tuple[bytes, ...] = ()
+
+
+def read_audit(settings: Settings, data_dir: Path) -> AuditConfig | None:
+    """Return the audit log's settings, if it is on. Raises ConfigError if they are invalid."""
+    if not settings.switch("audit-log"):
+        return None
+    max_bytes = settings.number("audit-log-max-bytes")
+    if max_bytes < MIN_BYTES:
+        raise ConfigError(f"--audit-log-max-bytes {max_bytes} is too small; set at least 16MiB")
+    default = "stderr" if str(data_dir) == IN_MEMORY else str(data_dir / "audit")
+    reads = _prefixes(settings, "audit-key-prefixes")
+    return AuditConfig(
+        output_named(settings.text("audit-log-output")) or default,
+        max_bytes,
+        read_prefixes=reads,
+        write_prefixes=reads + _prefixes(settings, "audit-write-prefixes"),
+    )
+
+
+def _prefixes(settings: Settings, name: str) -> tuple[bytes, ...]:
+    words = sorted(settings.words(name))
+    for word in words:
+        if word != "*" and word.endswith("*"):
+            raise ConfigError(
+                f"--{name} {word}: prefixes are not patterns; use {word.rstrip('*') or '*'}"
+            )
+    return tuple(b"" if word == "*" else os.fsencode(word) for word in words)

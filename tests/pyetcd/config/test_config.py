@@ -208,6 +208,7 @@ def test_each_flag_sets_its_field() -> None:
         "log_outputs": ("stdout",),
         "log_as_json": False,
         "log_rotation": None,
+        "audit": None,
     }
 
 

@@ -12,6 +12,19 @@ from pyetcd.http.response import BODYLESS, StreamedResponse
 
 # The header that lists the proxies a request has passed through, as comma-separated IDs
 PROXY_HEADER: Final = b"x-etcd-proxy"
+# The headers that mark a request as forwarded. Its connection's certificate is then the proxy's and
+# identifies nobody, because otherwise all clients of the proxy would inherit its permissions.
+FORWARDING_HEADERS: Final = frozenset(
+    (
+        PROXY_HEADER,
+        b"forwarded",
+        b"via",
+        b"x-forwarded-for",
+        b"x-forwarded-host",
+        b"x-forwarded-proto",
+        b"x-real-ip",
+    )
+)
 
 
 class RequestConnection(Protocol):
@@ -129,8 +142,10 @@ class Request:
     @property
     def common_name(self) -> str:
         """The common name in the client's verified certificate, or "" if there is none."""
-        # Ignore a proxy's certificate; otherwise all of its clients would inherit its permissions.
-        return "" if self.header(PROXY_HEADER) is not None else self._connection.common_name
+        for name, _ in self.headers:
+            if name in FORWARDING_HEADERS:
+                return ""
+        return self._connection.common_name
 
     @property
     def is_secure(self) -> bool:

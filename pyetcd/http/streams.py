@@ -34,6 +34,7 @@ from pyetcd.framing.hpack import Decoder, Encoder, Field
 from pyetcd.http.budget import LARGE_BYTES, Account
 from pyetcd.http.flushes import Flushes
 from pyetcd.http.outbox import ABORTED, OPEN, Outbox
+from pyetcd.http.request import FORWARDING_HEADERS
 from pyetcd.http.uploads import Upload, Uploads
 from pyetcd.step_size import StepSize
 from raft.transport.addresses import address_text, host_of
@@ -98,7 +99,8 @@ class Http2Stream(Outbox):
 
     @property
     def common_name(self) -> str:
-        return common_name(self.streams.transport)
+        is_direct = FORWARDING_HEADERS.isdisjoint(self.headers)
+        return common_name(self.streams.transport) if is_direct else ""
 
     @property
     def has_left(self) -> bool:

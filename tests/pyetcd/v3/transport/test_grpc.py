@@ -7,6 +7,7 @@ import queue
 import ssl
 from collections.abc import Iterator
 from contextlib import closing
+from functools import partial
 from itertools import chain, count, groupby
 from pathlib import Path
 from typing import Any
@@ -396,6 +397,8 @@ def test_server_sees_the_common_name_of_a_verified_certificate(
         trusted_ca_file=authority.path,
         client_cert_auth=client_cert_auth,
     )
+    # The certificate of a proxy says nothing about the client of the proxy.
+    forwarding = ("X-Etcd-Proxy", "X-Forwarded-For", "X-Real-IP", "Forwarded", "Via")
     cert, key = authority.issue("alice")
     credentials = grpc.ssl_channel_credentials(
         *[Path(path).read_bytes() for path in (authority.path, key, cert)]
@@ -406,13 +409,16 @@ def test_server_sees_the_common_name_of_a_verified_certificate(
         address = f"127.0.0.1:{server.port}"
         with grpc.secure_channel(address, credentials) as channel:
             call(channel, "KV.Put", PutRequest(b"k", b"v" * 100_000))
-            assert call(channel, "KV.Range", RangeRequest(b"who")).kvs[0].value == common_name
+            who = partial(callable_of(channel, "KV.Range"), RangeRequest(b"who"), timeout=20)
+            for name in forwarding:
+                assert who(metadata=[(name.lower(), "1d")]).kvs[0].value == b""
+            assert who().kvs[0].value == common_name
         with closing(http.client.HTTPSConnection(address, context=context)) as connection:
             connection.request("GET", "/")
             assert connection.getresponse().read() == b"hello " + common_name
-            # The certificate of a proxy says nothing about the client of the proxy.
-            connection.request("GET", "/", headers={"X-Etcd-Proxy": "1d"})
-            assert connection.getresponse().read() == b"hello "
+            for name in forwarding:
+                connection.request("GET", "/", headers={name: "1d"})
+                assert connection.getresponse().read() == b"hello "
 
 
 def test_http1_clients_use_the_same_port(server: Server) -> None:

@@ -5,6 +5,7 @@ a key pair. A member that has only the public key accepts tokens but cannot issu
 """
 
 import logging
+from base64 import urlsafe_b64decode
 from pathlib import Path
 from typing import Any, Final
 
@@ -24,6 +25,13 @@ MIN_SECRET_BYTES: Final = 32
 _BLANK: Final = b"\xef\xbb\xbf\xff\xfe\0\t\n\v\f\r \"'"
 # PEM markers that identify a public key or a certificate, which must not be used as a secret
 _PUBLIC: Final = (b"PUBLIC KEY-----", b"-----BEGIN CERTIFICATE")
+# What PyJWT validates. As in etcd, claims such as `aud` and `iat` are ignored. It cannot check the
+# signature, because it rejects some secrets that etcd accepts. The caller checks `exp` on each use.
+_VALIDATION: Final[Any] = {
+    "verify_signature": False,
+    "verify_nbf": True,
+    "require": ["username", "revision", "exp"],
+}
 
 
 class Signatures:
@@ -64,8 +72,16 @@ class Signatures:
     def sign(self, content: bytes) -> bytes:
         return self._algorithm.sign(content, self._private)
 
-    def verify(self, content: bytes, signature: bytes) -> bool:
-        return self._algorithm.verify(content, self._public, signature)
+    def claims_of(self, token: str) -> dict[str, Any] | None:
+        """Return a token's claims, or None if it is forged, malformed or not valid yet."""
+        content, _, signature = token.rpartition(".")
+        try:
+            decoded = urlsafe_b64decode(signature + "==")
+            if self._algorithm.verify(content.encode(), self._public, decoded):
+                return jwt.decode(f"{content}.", options=_VALIDATION)
+        except (ValueError, TypeError, OverflowError, jwt.InvalidTokenError):
+            pass
+        return None
 
     def _read(self, option: str, path: Path, config: JwtConfig) -> Any:
         flag = f"--auth-token: {option}={path}"

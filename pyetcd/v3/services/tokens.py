@@ -2,7 +2,7 @@
 
 import json
 import secrets
-from base64 import urlsafe_b64decode, urlsafe_b64encode
+from base64 import urlsafe_b64encode
 from collections.abc import Callable
 from hashlib import blake2b
 from typing import Final, NamedTuple, Protocol
@@ -29,6 +29,14 @@ class Identity(NamedTuple):
     user: str
     # The auth revision at which the user was authenticated
     revision: int
+
+
+class _Claims(NamedTuple):
+    """The content of a signed token."""
+
+    identity: Identity
+    # Unix time in seconds
+    expiration: float
 
 
 class Tokens(Protocol):
@@ -118,23 +126,17 @@ class JsonWebTokens:
         self._signatures.warn_if_short()
         # The claims of verified tokens, oldest first. Keyed by digest to limit memory use: base64
         # decoding ignores stray characters, so a valid token can be padded to any length.
-        self._verified: dict[bytes, object] = {}
+        self._verified: dict[bytes, _Claims] = {}
 
     def identify(self, token: str) -> Identity:
-        match self._read_claims(token):
-            case {"username": str(user), "revision": int(revision), "exp": int(expiration)} if (
-                self._server.wall_clock() < expiration * NANOSECONDS
-            ):
-                return Identity(user, revision)
-            case _:
-                raise V3Error(*INVALID_TOKEN)
+        claims = self._read_claims(token)
+        if claims is not None and self._server.wall_clock() < claims.expiration * NANOSECONDS:
+            return claims.identity
+        raise V3Error(*INVALID_TOKEN)
 
     def owner(self, token: str) -> str:
-        match self._read_claims(token):
-            case {"username": str(user)}:
-                return user
-            case _:
-                return ""
+        claims = self._read_claims(token)
+        return "" if claims is None else claims.identity.user
 
     def issue(self, user: str, done: Callable[[Result], None]) -> None:
         if not self._signatures.can_sign:
@@ -146,18 +148,20 @@ class JsonWebTokens:
         content = f"{_encode_json(head)}.{_encode_json(claims)}"
         done(f"{content}.{_encode(self._signatures.sign(content.encode()))}")
 
-    def _read_claims(self, token: str) -> object:
-        """Return the claims of a token, or None if its signature is invalid."""
+    def _read_claims(self, token: str) -> _Claims | None:
+        """Return the claims of a token, or None if it is invalid for any reason but its expiry."""
         digest = _digest(token)
         if digest in self._verified:
             return self._verified[digest]
-        content, _, signature = token.rpartition(".")
-        try:
-            if not self._signatures.verify(content.encode(), _decode(signature)):
+        match self._signatures.claims_of(token):
+            case {
+                "username": str(user),
+                "revision": int() | float() as revision,
+                "exp": int() | float() as expiration,
+            } if 0 <= revision < 2**64:
+                claims = _Claims(Identity(user, int(revision)), expiration)
+            case _:
                 return None
-            claims: object = json.loads(_decode(content.partition(".")[2]))
-        except ValueError:
-            return None
         if len(self._verified) >= _MAX_VERIFIED:
             del self._verified[next(iter(self._verified))]
         self._verified[digest] = claims
@@ -174,7 +178,3 @@ def _encode_json(value: object) -> str:
 
 def _encode(data: bytes) -> str:
     return urlsafe_b64encode(data).rstrip(b"=").decode()
-
-
-def _decode(text: str) -> bytes:
-    return urlsafe_b64decode(text + "==")

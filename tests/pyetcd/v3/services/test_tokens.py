@@ -2,6 +2,7 @@
 
 import hmac
 import json
+import math
 import tracemalloc
 from base64 import urlsafe_b64encode
 from pathlib import Path
@@ -55,6 +56,14 @@ def test_token_from_another_member_identifies_its_user(tokens):
     assert tokens.identify(sign(CLAIMS)) == ("alice", 7)
 
 
+@pytest.mark.parametrize(
+    "claims",
+    [{"exp": NOW + 0.5}, {"revision": 7.0}, {"nbf": NOW}, {"aud": "x", "sub": 1, "iat": 2**40}],
+)
+def test_claims_that_etcd_accepts_are_accepted(tokens, claims):
+    assert tokens.identify(sign(CLAIMS | claims)) == ("alice", 7)
+
+
 def test_signature_is_checked_once(tokens, monkeypatch):
     """A client sends its token with each of thousands of requests."""
     token = sign(CLAIMS)
@@ -93,6 +102,9 @@ def test_issued_token_has_the_auth_revision(tokens):
         sign(CLAIMS)[:-1],
         sign(CLAIMS | {"exp": NOW}),
         sign(CLAIMS | {"username": None}),
+        *(sign(CLAIMS | {"nbf": nbf}) for nbf in (2**40, "soon", None, [], math.inf)),
+        *(sign(CLAIMS | {"exp": exp}) for exp in (None, str(NOW + 1), math.nan)),
+        *(sign(CLAIMS | {"revision": revision}) for revision in (math.inf, math.nan, "7")),
         sign({}),
         sign([]),
     ],

@@ -68,7 +68,10 @@ def find_root_password(settings: Settings, environ: Mapping[str, str]) -> RootPa
     if ROOT_PASSWORD_FLAG in settings.explicit:
         return RootPassword(f"--{ROOT_PASSWORD_FLAG}", content=b"")
     own_variable = FLAGS[ROOT_PASSWORD_FLAG].environment
-    for variable in (own_variable, ROOT_PASSWORD_FILE_VARIABLE, ROOT_PASSWORD_VARIABLE):
+    if own_variable in environ and not unquoted(environ[own_variable]):
+        return RootPassword(own_variable, content=b"")
+    # Bitnami's images treat these as unset if they are empty, and existing setups rely on that.
+    for variable in (ROOT_PASSWORD_FILE_VARIABLE, ROOT_PASSWORD_VARIABLE):
         if variable in environ and not unquoted(environ[variable]):
             settings.warn(
                 f"{variable} is empty, so a new cluster has NO AUTHENTICATION and is open to"

@@ -107,10 +107,18 @@ def test_empty_flag_or_setting_is_an_empty_password(tmp_path: Path, value: str) 
         assert read(argv, ETCD_ROOT_PASSWORD="value") == b"value"
 
 
-@pytest.mark.parametrize(
-    "variable", ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE", "ETCD_INITIAL_ROOT_PASSWORD_FILE"]
-)
-def test_empty_variable_causes_a_warning_unless_there_is_a_password(variable: str) -> None:
+@pytest.mark.parametrize("value", ["", '""'])
+def test_empty_variable_of_the_flag_is_an_empty_password(value: str) -> None:
+    variable = "ETCD_INITIAL_ROOT_PASSWORD_FILE"
+    password = parse([], {variable: value}).root_password  # An existing cluster never reads it.
+    assert password is not None
+    with pytest.raises(ConfigError, match="the password is empty"):
+        password.read()
+    assert read([], ETCD_ROOT_PASSWORD="value", **{variable: value}) == b"value"
+
+
+@pytest.mark.parametrize("variable", ["ETCD_ROOT_PASSWORD", "ETCD_ROOT_PASSWORD_FILE"])
+def test_empty_bitnami_variable_causes_a_warning_unless_there_is_a_password(variable: str) -> None:
     warning = f"{variable} is empty, so a new cluster has NO AUTHENTICATION"
     assert warning in repr(parse([], {variable: ""}).notes)
     assert warning not in repr(parse([], {}).notes)

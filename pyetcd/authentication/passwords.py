@@ -30,15 +30,15 @@ Requester: TypeAlias = tuple[str, str]
 def hash_and_requester(stored: str | None, remote_address: str, user: str) -> tuple[str, Requester]:
     """Return the hash and requester for `Passwords.check`, given a client's `host:port`.
 
-    `stored` is None for an unknown user. All unknown users on a host count as one requester, or a
-    client could get extra turns in the queue by inventing names. Likewise, an IPv6 /64 counts as
-    one host, since one machine can own a /64.
+    A user without a hash is treated as unknown, so that a login does not reveal the name. All
+    unknown users on a host count as one requester, or a client could get extra turns in the queue
+    by inventing names. Likewise, an IPv6 /64 counts as one host, since one machine can own a /64.
     """
     host = remote_address.rpartition(":")[0].strip("[]")
     if ":" in host:
         address = ipaddress.IPv6Address(host.partition("%")[0])
         host = str(address.ipv4_mapped or address.packed[:8].hex())
-    return (HASH_OF_NOBODY, (host, "")) if stored is None else (stored, (host, user))
+    return (stored, (host, user)) if stored else (HASH_OF_NOBODY, (host, ""))
 
 
 class Passwords(Protocol):

@@ -75,10 +75,6 @@ AUTH_FAILED: Final = (
     INVALID_ARGUMENT,
     "etcdserver: authentication failed, invalid user ID or password",
 )
-USER_WITHOUT_PASSWORD: Final = (
-    UNKNOWN,
-    "auth: authentication failed, password was given for no password user",
-)
 # Returned by a member that has no signing key. Clients must log in through another member.
 ONLY_PUBLIC_KEY: Final = (UNKNOWN, "auth: token signing attempted with verify-only key")
 INVALID_TOKEN: Final = (UNAUTHENTICATED, "etcdserver: invalid auth token")

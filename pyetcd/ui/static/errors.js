@@ -9,8 +9,6 @@ const TEXTS = {
   [PERMISSION_DENIED]:
     "You do not have permission to do this. A user with the root role can grant it.",
   "etcdserver: authentication failed, invalid user ID or password": "Wrong name or password.",
-  "auth: authentication failed, password was given for no password user":
-    "This user has no password, and can log in only with a client certificate.",
   "etcdserver: authentication is not enabled": "Authentication is off: reload this page.",
   "etcdserver: user name already exists": "A user with this name already exists.",
   "etcdserver: role name already exists": "A role with this name already exists.",

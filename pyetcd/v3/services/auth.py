@@ -21,7 +21,6 @@ from pyetcd.v3.errors import (
     ROLE_NOT_FOUND,
     UNKNOWN,
     USER_NOT_FOUND,
-    USER_WITHOUT_PASSWORD,
     V3Error,
 )
 from pyetcd.v3.machine.commands import (
@@ -121,8 +120,6 @@ class AuthService(WaitingService):
         known = self._auth.password_hash(name)
         if not self._auth.enabled:
             raise V3Error(*AUTH_NOT_ENABLED)
-        if known is None and name in self._auth.users:
-            raise V3Error(*USER_WITHOUT_PASSWORD)
         stored, requester = hash_and_requester(known, call.remote_address, name)
         check = partial(self._passwords.check, request.password.encode(), stored, requester)
         if await until_or_cancel(check):

@@ -26,7 +26,7 @@ from typing import Any, Final, NamedTuple
 
 from pyetcd.scheduler import Scheduler, Work
 from pyetcd.server.requests.waiters import Result
-from pyetcd.v3.errors import UNKNOWN, V3Error
+from pyetcd.v3.errors import INVALID_TOKEN, UNKNOWN, V3Error
 from pyetcd.v3.messages import Message, Parts
 from pyetcd.v3.messages.lease import LeaseGrantRequest
 from pyetcd.v3.messages.parts import release_pins
@@ -44,6 +44,7 @@ from pyetcd.v3.messages.rpc import (
 )
 from pyetcd.v3.services.candidate_queue import CandidateQueue, CandidateQueues
 from pyetcd.v3.services.coroutines import ClientLeft, Resume, as_callback, until, until_or_cancel
+from pyetcd.v3.services.guard import Login
 from pyetcd.v3.services.kv import KVService
 from pyetcd.v3.services.lease import LeaseService
 from pyetcd.v3.store import KeyChange, RangeWatcher
@@ -123,20 +124,29 @@ class Contention:
             # Recheck the login instead of the token, which may expire during a long wait.
             login = guard.login_of(call)
             await self._wait_for_older_keys(queue, claim.create_revision, call)
-            guard.check_login(entry, login)
+            self._check_login(entry, login)
             has_won = await self._keep(key, claim, call)
             if call.is_closed:
                 raise ClientLeft
         except (ClientLeft, V3Error) as error:
             if claim.may_withdraw:
                 self._withdraw(key, claim.mod_revision, user)
-            if isinstance(error, V3Error):
+            if isinstance(error, V3Error) and error.args != INVALID_TOKEN:
                 raise V3Error(UNKNOWN, error.message) from None
             raise
         if not has_won:
             return None
         self._wins.append((self.kv.store.installs, claim.mod_revision))
         return Winner(key, claim.create_revision, lease, claim.header)
+
+    def _check_login(self, entry: TxnRequest, login: Login) -> None:
+        """Recheck a waiter. After INVALID_TOKEN, Go's client logs in and repeats the call."""
+        try:
+            self.kv.guard.check_login(entry, login)
+        except V3Error as error:
+            if login.is_stale(error):
+                raise V3Error(*INVALID_TOKEN) from None
+            raise
 
     async def _claim(
         self, queue: CandidateQueue, entry: TxnRequest, put: PutRequest, call: Call

@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Final
 
-from pyetcd.v3.errors import UNKNOWN, V3Error
+from pyetcd.v3.errors import UNAVAILABLE, UNKNOWN, V3Error
 from pyetcd.v3.messages import election as api
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest
 from pyetcd.v3.services.candidate_queue import CandidateQueue
@@ -91,7 +91,9 @@ class _Observer:
         try:
             self._kv.guard.check_login(self._oldest, self._login)
         except V3Error as error:
-            self._fail(V3Error(UNKNOWN, error.message))
+            # Clients reopen a stream after UNAVAILABLE, and log in again when they do.
+            code = UNAVAILABLE if self._login.is_stale(error) else UNKNOWN
+            self._fail(V3Error(code, error.message))
             return
         # While a snapshot is being restored, act as if the election has no leader. The watcher
         # created below fires once the restored keys are available.

@@ -12,8 +12,15 @@ from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Work
 from pyetcd.server.server import MemberServer
 from pyetcd.step_size import StepSize
-from pyetcd.v3.errors import INVALID_TOKEN, OLD_AUTH_REVISION, USER_NAME_EMPTY, V3Error, unavailable
-from pyetcd.v3.machine.permissions import ALL_KEYS, KeyRanges
+from pyetcd.v3.errors import (
+    INVALID_TOKEN,
+    OLD_AUTH_REVISION,
+    PERMISSION_REFUSED,
+    USER_NAME_EMPTY,
+    V3Error,
+    unavailable,
+)
+from pyetcd.v3.machine.permissions import ALL_KEYS, KeyRanges, Rule
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages import Message
 from pyetcd.v3.methods import BY_REQUEST
@@ -34,9 +41,12 @@ class Login(NamedTuple):
     # The auth revision at which the token was valid, or None for a client certificate
     revision: int | None
     password_hash: str | None
+    # Whether auth was disabled, in which case clients that have a password send no token
+    predates_auth: bool = False
 
-
-_ANONYMOUS: Final = Login("", None, None)
+    def is_stale(self, error: V3Error) -> bool:
+        """Return whether the client may get past `error` by logging in again."""
+        return self.predates_auth or error.args in (INVALID_TOKEN, OLD_AUTH_REVISION)
 
 
 class Guard:
@@ -111,9 +121,13 @@ class Guard:
             user, revision = self._identify(call)
             if row.touches is not Touches.NEITHER and not auth.accepts_token_of(user, revision):
                 raise V3Error(*OLD_AUTH_REVISION)
-            if not user:
-                raise V3Error(*USER_NAME_EMPTY)
-            auth.access_of(user).check(rule, request, self.state.store.leases)
+            self._check_user(user, rule, request)
+
+    def _check_user(self, user: str, rule: Rule, request: Message) -> None:
+        # Certificates and signed tokens outlive their users, and some rules admit every user.
+        if user not in self.auth.users:
+            raise V3Error(*(PERMISSION_REFUSED if user else USER_NAME_EMPTY))
+        self.auth.access_of(user).check(rule, request, self.state.store.leases)
 
     def login_of(self, call: Call) -> Login:
         """Return the login behind an admitted request, so that `check_login` can recheck it."""
@@ -121,19 +135,19 @@ class Guard:
             user, revision = self._identify(call)
             return Login(user, revision, self.auth.password_hash(user))
         # Fall back to the certificate, which also covers streams opened before auth was enabled.
-        return Login(call.common_name, None, None) if call.common_name else _ANONYMOUS
+        return Login(call.common_name, None, None, not self.auth.enabled)
 
     def check_login(self, request: Message, login: Login) -> None:
         """Raise V3Error if a stream's user has lost permission or changed their password."""
         auth = self.auth
         if auth.enabled:
-            user, revision, password_hash = login
-            if not user:
-                raise V3Error(*USER_NAME_EMPTY)
-            check_permission(self.state, user, request)
+            user, revision, password_hash, _ = login
+            rule = BY_REQUEST[type(request)].permission
+            assert not isinstance(rule, Unchecked), f"{type(request).__name__} has no rule"
+            self._check_user(user, rule, request)
             if revision is not None and not auth.accepts_token_of(user, revision):
-                # `accepts_token_of` rejects any login that predates a restored snapshot, even if
-                # the password is unchanged. Hashes are salted, so an equal hash rules out a change.
+                # `accepts_token_of` also rejects a login if a snapshot was restored or the same
+                # password was set again. Hashes are salted, so an equal hash rules out a change.
                 if not password_hash or password_hash != auth.password_hash(user):
                     raise V3Error(*INVALID_TOKEN)
 

@@ -26,6 +26,7 @@ from pyetcd.v3.messages.rpc import (
     WatchRequest,
     WatchResponse,
 )
+from pyetcd.v3.services.guard import Login
 from pyetcd.v3.services.service import Context, Service
 from pyetcd.v3.services.watch_delivery import Delivery, OneWatch
 from pyetcd.v3.services.watch_events import SharedResponses
@@ -76,11 +77,15 @@ class WatchStream:
         self.call = call
         self._watches: dict[int, OneWatch] = {}
         self._next_id = 0
+        # The login with which the latest watch was created
+        self._login: Login | None = None
         self._delivery = Delivery(service, service.responses, call)
         self._progress_timer: Timer | None = None
         # The last revision up to which all watches have received all events, cached so that
         # repeated progress requests do not each scan all watches. A new watch resets the cache.
         self._progress = 0
+        # The auth revision at which all watches were last rechecked for a progress request
+        self._auth_revision = service.guard.auth.revision_in_force
         # The last watch found to be behind, which is checked first next time
         self._behind: OneWatch | None = None
         # Whether a permission check is in progress. Later requests wait for it, so that responses
@@ -191,6 +196,7 @@ class WatchStream:
             self._progress = 0
             watch = OneWatch(self, self._delivery, watch_id, key, request)
             self._watches[watch_id] = watch
+            self._login = watch.login
             self.call.send(WatchResponse(self.service.header(), watch_id, created=True))
             watch.start()
             if request.progress_notify:
@@ -210,8 +216,20 @@ class WatchStream:
         self._is_admitting = False
         if error.code == UNAVAILABLE:
             self._fail(error)  # The client will retry, possibly on another member.
+        elif self._login is not None and self._login.is_stale(error):
+            self._ask_for_login(error)
         else:
             self._refuse(request, _reason(error))
+
+    def _ask_for_login(self, error: V3Error) -> None:
+        """Close the stream, so that the client logs in again and resumes all its watches.
+
+        A stream's token cannot be replaced, and Go's client never retries a cancelled watch.
+        """
+        for watch in self.watches():
+            watch.report_resumption_point()
+        if self._delivery.is_open:
+            self._fail(V3Error(UNAVAILABLE, error.message))
 
     def _free_id(self) -> int:
         while self._next_id in self._watches:
@@ -231,7 +249,10 @@ class WatchStream:
         self._delivery.forget(watch)
 
     def end_revoked(self, watch_id: int, error: V3Error) -> None:
-        """Cancel a watch whose user no longer has permission."""
+        """Cancel a watch whose user no longer has permission, unless only the login is stale."""
+        if self._watches[watch_id].login.is_stale(error):
+            self._ask_for_login(error)
+            return
         self._remove(watch_id)
         header = self.service.header()
         self.call.send(WatchResponse(header, watch_id, canceled=True, cancel_reason=_reason(error)))
@@ -255,6 +276,11 @@ class WatchStream:
         As in etcd, nothing is sent while any watch is behind, so the client has to ask again.
         Nothing is sent to a stalled client either.
         """
+        if self._auth_revision != self.service.guard.auth.revision_in_force:
+            self._auth_revision = self.service.guard.auth.revision_in_force
+            self._progress = 0
+            for watch in self._watches.values():
+                watch.recheck()
         if self._progress != self.service.store.revision:
             if self._behind is None or not self._behind.is_behind:
                 self._behind = next(
@@ -285,6 +311,7 @@ class WatchStream:
                 return
             watch = self._watches.get(watch_id)
             if watch is not None and watch.request.progress_notify:
+                watch.recheck()
                 if watch.is_idle and not watch.is_behind and self._delivery.has_room:
                     self.call.send(WatchResponse(self.service.header(), watch_id))
                 watch.is_idle = True

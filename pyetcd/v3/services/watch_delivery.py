@@ -19,7 +19,7 @@ from pyetcd.server.memory.readers import Pin, with_cleanup
 from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages import Encoded, Parts
-from pyetcd.v3.messages.rpc import WatchCreateRequest
+from pyetcd.v3.messages.rpc import WatchCreateRequest, WatchResponse
 from pyetcd.v3.services.pagination import whole_bytes
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.services.slow_readers import pin_events
@@ -216,11 +216,13 @@ class OneWatch:
         self._id = watch_id
         self.request = request
         self._guard = delivery.service.guard
-        self._login = self._guard.login_of(delivery.call)
+        self.login = self._guard.login_of(delivery.call)
         # The auth revision at which the user's permission was last verified
         self._auth_revision = self._guard.auth.revision_in_force
         self._events = Events(watch_id, request, delivery.service.config.max_request_bytes)
         first = request.start_revision or self._store.revision + 1
+        # The revision of the latest events sent, or the one before the watch's start
+        self._sent_revision = first - 1
         self._watcher = RangeWatcher(
             key,
             request.range_end,
@@ -288,6 +290,26 @@ class OneWatch:
             return False
         return not is_complete and not self.is_sending
 
+    def recheck(self) -> None:
+        """Suspend an idle watch that may have lost its permission, so that `catch_up` decides."""
+        if not self._store.is_behind(self._watcher) and not self._is_permitted():
+            self.continue_later()
+
+    def report_resumption_point(self) -> None:
+        """Before the stream closes, send a progress notification if the client needs one to resume.
+
+        That is only so after a compaction. A program that has not asked for one may not expect it.
+        """
+        if self._is_stopped:
+            return
+        store, delivery = self._store, self._delivery
+        store.suspend(self._watcher)  # This updates `next_revision`.
+        is_needed = self._sent_revision < store.compact_revision <= self.next_revision
+        if is_needed and delivery.is_open and delivery.has_room:
+            header = delivery.service.header()
+            header.revision = self.next_revision - 1
+            delivery.call.send(WatchResponse(header, self._id))
+
     def _is_ready(self) -> bool:
         """Return whether the watch can send more events now."""
         is_current = self._auth_revision == self._guard.auth.revision_in_force
@@ -305,14 +327,14 @@ class OneWatch:
     def _check_permission(self) -> V3Error | None:
         """Return the permission error if the user may no longer receive events, or else None."""
         try:
-            self._guard.check_login(self.request, self._login)
+            self._guard.check_login(self.request, self.login)
         except V3Error as error:
             return error
         return None
 
     def _on_caught_up(self, unconfirmed: EtcdError | None) -> None:
         refusal = self._check_permission() if unconfirmed is None else None
-        if self._is_stopped:
+        if self._is_stopped or not self._delivery.is_open:
             return
         if refusal is None:
             self.continue_later()
@@ -326,6 +348,7 @@ class OneWatch:
             if not changes:
                 return
         self.is_idle = False
+        self._sent_revision = revision
         self._store.event_count += len(changes)
         delivery = self._delivery
         if events.are_large(changes, whole_bytes(delivery.call)):

@@ -96,7 +96,7 @@ class World:
         self.ask("Lease.LeaseGrant", LeaseGrantRequest(100_000, LEASE))
         self.ask("KV.Put", PutRequest(KEY, b"secret", LEASE))
         self.ask("KV.Put", PutRequest(b"secret/later"))
-        for user in ("root", "nobody", "secret-user"):
+        for user in ("root", "nobody", "secret-user", "deleted"):
             self.ask("Auth.UserAdd", auth.AuthUserAddRequest(user, "pw"))
         self.ask("Auth.UserGrantRole", auth.AuthUserGrantRoleRequest("root", "root"))
         self.ask("Auth.AuthEnable", auth.AuthEnableRequest())
@@ -104,6 +104,8 @@ class World:
         change = auth.AuthUserChangePasswordRequest("root", "new")
         self.ask("Auth.UserChangePassword", change, token=self.stale_root)
         self.root, self.nobody = self.log_in("root", "new"), self.log_in("nobody", "pw")
+        self.deleted = self.log_in("deleted", "pw")
+        self.ask("Auth.UserDelete", auth.AuthUserDeleteRequest("deleted"), token=self.root)
         self.cluster.run(3)
         self.learner = Client(self.cluster, self.cluster.member(added.member.ID), jwt=jwt)
 
@@ -161,6 +163,13 @@ def test_caller_without_a_valid_token_can_only_call_public_methods(world, row, t
         assert outcome.has_error(error) == (row.permission is not PUBLIC)
         assert not outcome.shows_key
         assert not outcome.shows_user
+
+
+@every_row
+def test_deleted_user_can_only_call_public_methods(world, row):
+    for request in requests_for(row):
+        outcome = world.call(world.voter, row, request, world.deleted)
+        assert outcome.has_error(PERMISSION_REFUSED) == (row.permission is not PUBLIC)
 
 
 @every_row

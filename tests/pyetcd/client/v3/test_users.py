@@ -111,7 +111,7 @@ async def test_rejection_with_a_server_error_status_raises_refused() -> None:
             await client._gateway.call("maintenance/alarm", alarm | {"action": "DEACTIVATE"})
             etcd.enable_auth("secret")
         async with AsyncClient(etcd.url, username="ann", password="x") as client:
-            with pytest.raises(Refused, match="password was given for no password user"):
+            with pytest.raises(Refused, match="invalid user ID or password"):
                 await client.get("a")
 
 

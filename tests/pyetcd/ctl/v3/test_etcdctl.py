@@ -67,7 +67,7 @@ def test_password_for_a_passwordless_user_fails_authentication(
         assert run(["--endpoints", etcd.url, *line.split()]) == 0
     capfd.readouterr()
     assert run(["--endpoints", etcd.url, "--user=np:x", "get", "a"]) == 2
-    reason = "auth: authentication failed, password was given for no password user"
+    reason = "etcdserver: authentication failed, invalid user ID or password"
     assert capfd.readouterr().err == f"Error: {reason}\n"
 
 

@@ -14,9 +14,9 @@ from pyetcd.v3.errors import (
     OLD_AUTH_REVISION,
     PERMISSION_NOT_GIVEN,
     PERMISSION_REFUSED,
+    UNAVAILABLE,
     UNKNOWN,
     USER_NAME_EMPTY,
-    USER_WITHOUT_PASSWORD,
 )
 from pyetcd.v3.machine.commands import RevokeLease, RevokePermission
 from pyetcd.v3.messages.auth import Permission, Type, UserAddOptions
@@ -64,6 +64,8 @@ from tests.pyetcd.server.cluster import SimulatedCluster, propose
 from tests.pyetcd.v3.services.clients import Client, RecordedCall, cut_off
 from tests.pyetcd.v3.services.secured import REVOCATION, Secured, authenticate, secured
 
+DENIED = (UNKNOWN, PERMISSION_REFUSED[1])
+
 # ------------------------------------------------------------------------------ authentication
 
 
@@ -76,11 +78,11 @@ def test_only_the_correct_password_yields_a_token(caplog):
     assert "nobody" not in caplog.text
 
 
-def test_user_without_password_gets_no_token():
+def test_login_of_a_user_without_a_password_fails_like_that_of_an_unknown_user():
     world = secured()
     request = AuthUserAddRequest("eve", options=UserAddOptions(no_password=True))
     assert world.client.ask("Auth.UserAdd", request, token=world.root).header
-    assert authenticate(world.client, "eve", "") == USER_WITHOUT_PASSWORD
+    assert authenticate(world.client, "eve", "") == authenticate(world.client, "who") == AUTH_FAILED
 
 
 @pytest.mark.parametrize("has_issuer", [False, True])
@@ -475,17 +477,17 @@ def test_watch_is_cancelled_when_its_permission_is_revoked():
     assert message.cancel_reason == reason
 
 
-def test_watch_of_unknown_user_is_cancelled_when_auth_is_enabled():
+@pytest.mark.parametrize("common_name", ["", "not a user"])
+def test_watch_must_log_in_when_auth_is_enabled(common_name):
     world = secured()
     assert world.client.ask("Auth.AuthDisable", AuthDisableRequest(), token=world.root).header
-    call, requests = world.client.open("Watch.Watch")
+    call, requests = world.client.open("Watch.Watch", common_name)
     requests.on_message(watch(b"a"))
     call.take()
     assert world.client.ask("Auth.AuthEnable", AuthEnableRequest()).header
     root = authenticate(world.client, "root")
     assert world.client.ask("KV.Put", PutRequest(b"a"), token=root).header
-    (message,) = call.take()
-    assert "user name is empty" in message.cancel_reason
+    assert (call.messages, call.ended[0]) == ([], UNAVAILABLE)
 
 
 @pytest.mark.slow
@@ -619,14 +621,14 @@ def test_lock_needs_permission_for_its_keys():
 @pytest.mark.parametrize(
     ("name", "change", "error"),
     [
-        ("RoleRevokePermission", AuthRoleRevokePermissionRequest("r", b"l/", b"l0"), "denied"),
+        ("RoleRevokePermission", AuthRoleRevokePermissionRequest("r", b"l/", b"l0"), DENIED),
         (
             "RoleGrantPermission",
             AuthRoleGrantPermissionRequest("r", Permission(Type.READ, b"l/", b"l0")),
-            "denied",
+            DENIED,
         ),
-        ("UserDelete", AuthUserDeleteRequest("alice"), "denied"),
-        ("UserChangePassword", AuthUserChangePasswordRequest("alice", "new"), "invalid auth token"),
+        ("UserDelete", AuthUserDeleteRequest("alice"), DENIED),
+        ("UserChangePassword", AuthUserChangePasswordRequest("alice", "new"), INVALID_TOKEN),
         ("UserChangePassword", AuthUserChangePasswordRequest("bob", "new"), None),
     ],
 )
@@ -648,7 +650,7 @@ def test_waiter_needs_permission_when_it_acquires_the_lock(method, message, name
     if error is None:
         assert (waiting.ended, behind.ended) == ("OK", None)
     else:
-        assert (waiting.ended[0], waiting.ended[1].endswith(error)) == (UNKNOWN, True)
+        assert waiting.ended == error
         assert behind.ended == "OK"
 
 

@@ -5,17 +5,24 @@ from typing import Any
 import pytest
 
 from pyetcd.config import JwtConfig
-from pyetcd.v3.errors import INVALID_TOKEN, PERMISSION_REFUSED, V3Error
+from pyetcd.v3.errors import INVALID_TOKEN, PERMISSION_REFUSED, UNAVAILABLE, V3Error
 from pyetcd.v3.machine.users import V3Auth
 from pyetcd.v3.messages import auth_service as api
 from pyetcd.v3.messages.auth import Permission, Type, UserAddOptions
 from pyetcd.v3.messages.election import LeaderRequest
-from pyetcd.v3.messages.rpc import CompactionRequest, PutRequest, WatchCreateRequest, WatchRequest
+from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
+from pyetcd.v3.messages.rpc import (
+    CompactionRequest,
+    PutRequest,
+    WatchCreateRequest,
+    WatchProgressRequest,
+    WatchRequest,
+)
 from pyetcd.v3.services.guard import Guard, Login
 from pyetcd.v3.services.tokens import SimpleTokens
 from tests.pyetcd.server.applied import captured
 from tests.pyetcd.v3.services.clients import RecordedCall
-from tests.pyetcd.v3.services.secured import Secured, secured
+from tests.pyetcd.v3.services.secured import Secured, authenticate, secured
 
 NEW_PASSWORD = {"UserChangePassword": api.AuthUserChangePasswordRequest("alice", "new")}
 NEW_USER = {
@@ -23,6 +30,8 @@ NEW_USER = {
     "UserAdd": api.AuthUserAddRequest("alice", "new"),
     "UserGrantRole": api.AuthUserGrantRoleRequest("alice", "r"),
 }
+DELETION = {"UserDelete": NEW_USER["UserDelete"]}
+LOG_IN_AGAIN = (UNAVAILABLE, INVALID_TOKEN[1])
 UNRELATED = {"UserAdd": api.AuthUserAddRequest("bob", "pw")}
 
 
@@ -51,13 +60,62 @@ def put(world: Secured, key: bytes = b"a") -> None:
 
 
 @pytest.mark.parametrize("changes", [NEW_PASSWORD, NEW_USER])
-def test_watch_is_cancelled_after_a_password_change(world: Secured, changes):
+def test_watch_must_log_in_again_after_a_password_change(world: Secured, changes):
     call = watch(world, token=world.alice)
     change(world, changes)
     put(world)
+    assert (call.messages, call.ended) == ([], LOG_IN_AGAIN)
+
+
+def test_stale_watch_learns_where_to_resume_after_a_compaction(world: Secured):
+    call = watch(world, token=world.alice)
+    for _ in range(3):
+        put(world, b"other")
+    assert world.client.ask("KV.Compact", CompactionRequest(4), common_name="root").header
+    change(world, NEW_PASSWORD)
+    put(world)
+    (progress,) = call.take()
+    assert (progress.header.revision, progress.events, call.ended) == (4, [], LOG_IN_AGAIN)
+
+
+def test_new_watch_on_a_stream_with_a_stale_token_causes_one_new_login(world: Secured):
+    call, requests = world.client.open("Watch.Watch", token=world.alice)
+    requests.on_message(WatchRequest(WatchCreateRequest(b"a")))
+    change(world, NEW_PASSWORD)
+    requests.on_message(WatchRequest(WatchCreateRequest(b"a")))
+    world.cluster.run(0.1)
+    assert (len(call.messages), call.ended[0]) == (1, UNAVAILABLE)
+    # A client that cannot get a new token must not reconnect forever.
+    call, requests = world.client.open("Watch.Watch", token=world.alice)
+    requests.on_message(WatchRequest(WatchCreateRequest(b"a")))
+    world.cluster.run(0.1)
+    assert (call.take()[0].canceled, call.ended) == (True, None)
+    watch(world, token=authenticate(world.client, "alice", "new"))
+
+
+@pytest.mark.parametrize("is_requested", [False, True])
+def test_deleted_user_gets_no_progress_notification(is_requested):
+    world = secured(watch_progress_seconds=1)
+    call, requests = world.client.open("Watch.Watch", "alice")
+    requests.on_message(WatchRequest(WatchCreateRequest(b"a", progress_notify=not is_requested)))
+    call.take()
+    change(world, DELETION)
+    if is_requested:
+        requests.on_message(WatchRequest(progress_request=WatchProgressRequest()))
+    world.cluster.run(2.5)
     (response,) = call.take()
-    assert (response.events, response.canceled) == ([], True)
-    assert INVALID_TOKEN[1] in response.cancel_reason
+    assert PERMISSION_REFUSED[1] in response.cancel_reason
+
+
+def test_lock_waiter_must_log_in_when_auth_is_enabled(world: Secured):
+    change(world, {"AuthDisable": api.AuthDisableRequest()})
+    held = world.client.ask("Lock.Lock", LockRequest(b"l"))
+    waiting = world.client.begin("Lock.Lock", LockRequest(b"l"))
+    world.cluster.run(0.1)
+    change(world, {"AuthEnable": api.AuthEnableRequest()})
+    assert world.client.ask("Lock.Unlock", UnlockRequest(held.key), common_name="root").header
+    world.cluster.run(0.1)
+    assert waiting.ended == INVALID_TOKEN
 
 
 def test_observer_sees_no_leader_after_a_password_change(world: Secured):
@@ -67,7 +125,7 @@ def test_observer_sees_no_leader_after_a_password_change(world: Secured):
     world.cluster.run(0.1)
     change(world, NEW_PASSWORD)
     put(world, b"e/1")
-    assert (call.messages, call.ended[1]) == ([], INVALID_TOKEN[1])
+    assert (call.messages, call.ended) == ([], LOG_IN_AGAIN)
 
 
 def test_watch_with_a_certificate_survives_a_password_change(world: Secured):

@@ -86,7 +86,7 @@ class Keys:
         self._error_head = JSON_HEAD + cluster
         self.requests = KeyRequests()
         self._scheduler = server.scheduler
-        self._watches = Watches(self._store, self._format_head, self._refuse, self._scheduler)
+        self._watches = Watches(store, self._format_head, self._refuse, self._scheduler, guard)
 
     def get(self, request: Request) -> None:
         """Handle GET and HEAD: read a key or a directory, or start a watch."""

@@ -21,8 +21,10 @@ from pyetcd.http.outbox import FOREVER, MAX_BACKLOG_BYTES
 from pyetcd.http.response import TOO_MANY_REQUESTS
 from pyetcd.scheduler import Scheduler, Work
 from pyetcd.step_size import StepSize
+from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.long_answer import send_pieces
 from pyetcd.v2.api.parameters import Parameters
+from pyetcd.v2.api.watch_login import WatchLogin
 from pyetcd.v2.store import Event, PathWatcher, Store
 from pyetcd.v2.store.history import CAPACITY
 
@@ -47,12 +49,14 @@ class Watches:
         format_head: Callable[[int], bytes],
         refuse: Callable[[Request, EtcdError], None],
         scheduler: Scheduler,
+        guard: Guard,
     ) -> None:
         """Create the handler. `format_head` returns the response headers for a store index."""
         self.scheduler = scheduler
         self._store = store
         self._format_head = format_head
         self._refuse = refuse
+        self._guard = guard
         self.queue = WatcherQueue(scheduler)
         # The most recently encoded event and its chunk, cached for the next watcher to reuse
         self._framed_event: Event | None = None
@@ -68,10 +72,13 @@ class Watches:
             error(request, 429, TOO_MANY_REQUESTS)
             return
         watch = _Stream(self, request) if wanted.stream else _Poll(self, request)
+        on_event = watch.on_event
+        if header := request.header(b"authorization"):
+            on_event = WatchLogin(watch, request, header, self._guard, self.scheduler).on_event
         try:
             watcher = self._store.watch(
                 path,
-                watch.on_event,
+                on_event,
                 recursive=wanted.recursive,
                 stream=wanted.stream,
                 since_index=wanted.wait_index,
@@ -143,6 +150,10 @@ class _Poll:
         self._stream: StreamedResponse | None = None
         self._event: Event | None = None
         self.is_due = False
+
+    @property
+    def is_open(self) -> bool:
+        return self._request is not None
 
     def begin(self, head: bytes, watcher: PathWatcher) -> None:
         """Wait for an event, and send the headers alone if none arrives soon."""
@@ -231,6 +242,10 @@ class _Stream:
         self._long_size = 0
         # The part of `_long_size` that has been charged to the client's budget
         self._held_size = 0
+
+    @property
+    def is_open(self) -> bool:
+        return self._watcher is not None
 
     def begin(self, head: bytes, watcher: PathWatcher) -> None:
         self._watcher = watcher

@@ -1,0 +1,80 @@
+"""A watch lasts as long as its credentials are valid."""
+
+import pytest
+
+from pyetcd.v2.api import watch_login
+from pyetcd.v2.commands import CreateUser, DeleteUser, DisableAuth, Set, UpdateUser
+from tests.http import Wire
+from tests.pyetcd.v2.api.auth_world import EVERYTHING, AuthWorld, hash_of
+
+every_kind = pytest.mark.parametrize("query", ["wait=true", "wait=true&stream=true"])
+DELETION = DeleteUser("joe")
+SAME_AGAIN = (DELETION, CreateUser("joe", hash_of(b"pw-joe"), ("all",), False))
+
+
+def watching(query: str) -> tuple[AuthWorld, Wire]:
+    world = AuthWorld().with_role("all", *EVERYTHING).with_user("joe", "all").enabled()
+    wire = world.begin("GET", f"/v2/keys/a?{query}", who="joe")
+    world.settle()
+    return world, wire
+
+
+def write(world: AuthWorld, *values: str) -> None:
+    for value in values:
+        world.other(Set("/a", value, directory=False, ttl=None, refresh=False))
+
+
+@every_kind
+@pytest.mark.parametrize(
+    "changes",
+    [
+        [DELETION],
+        [DELETION, CreateUser("joe", hash_of(b"new"), ("all",), False)],
+        [UpdateUser("joe", hash_of(b"new"), (), ())],
+    ],
+)
+def test_watch_is_closed_without_an_event_once_its_password_is_invalid(query, changes):
+    world, wire = watching(query)
+    for command in changes:
+        world.other(command)
+    write(world, "secret", "secret")
+    world.settle()
+    assert wire.settle().response().body == b""
+    assert world.store.watcher_count == 0
+
+
+@every_kind
+@pytest.mark.parametrize("changes", [SAME_AGAIN, [DisableAuth(), DELETION]])
+def test_watch_misses_nothing_while_its_password_is_checked_again(query, changes):
+    world, wire = watching(query)
+    for command in changes:
+        world.other(command)
+    world.guard.sessions._sessions.clear()  # The fake hashes have no salt.
+    write(world, "one", "two")
+    world.settle()
+    write(world, "three")
+    world.settle()
+    sent = wire.settle().sent
+    values = [part.partition(b'"')[0] for part in sent.split(b'"node":{"key":"/a","value":"')[1:]]
+    assert values == ([b"one", b"two", b"three"] if "stream" in query else [b"one"])
+
+
+@every_kind
+def test_client_may_disconnect_during_the_check(query):
+    world, wire = watching(query)
+    world.with_user("other").guard.sessions._sessions.clear()
+    write(world, "one")
+    while world.soon:
+        world.soon.pop()()
+    assert world.passwords.jobs
+    wire.disconnect()
+    world.settle()
+    assert world.store.watcher_count == 0
+
+
+def test_stream_is_closed_instead_of_skipping_events(monkeypatch):
+    monkeypatch.setattr(watch_login, "CAPACITY", 2)
+    world, wire = watching("wait=true&stream=true")
+    write(world.with_user("other"), "one", "two", "three")
+    world.settle()
+    assert wire.settle().response().body.count(b"\n") == 2

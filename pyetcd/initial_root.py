@@ -25,14 +25,15 @@ from pyetcd.server.commands import Command
 from pyetcd.server.server import MemberServer
 from pyetcd.system.logs import NOTICE
 from pyetcd.v2 import commands as v2_commands
+from pyetcd.v2.shared_root import LOCKED as LOCKED
 from pyetcd.v2.users import GUEST, ROOT, V2Auth
 from pyetcd.v3.machine import commands as v3_commands
 from pyetcd.v3.machine.users import V3Auth
 
 log = logging.getLogger(__name__)
 
-# A well-formed bcrypt hash that no known password has. It is stored in logs, so it cannot change.
-LOCKED: Final = "$2a$10$" + "initial.root.password".ljust(53, ".")
+# The v3 auth revision after `locking_commands` and the first password
+_INITIAL_REVISION: Final = 5
 _SETTING_PASSWORD: Final = "it is setting the new cluster's root password"
 _POLL_SECONDS: Final = 0.05
 _RETRY_SECONDS: Final = 0.5
@@ -55,8 +56,9 @@ def locking_commands() -> tuple[Command, ...]:
 def has_only_initial_root(v2: V2Auth, v3: V3Auth) -> bool:
     """Return whether all users and roles are the ones that the cluster was created with."""
     names = [*v3.users, *v3.roles, *v2.users, *v2.roles]
-    # Hashes are salted, so the two are equal only if `InitialRoot` has copied one to the other.
-    return names == [ROOT, ROOT, ROOT, GUEST] and v2.password_hash(ROOT) == v3.password_hash(ROOT)
+    is_unchanged = v3.revision <= _INITIAL_REVISION
+    is_shared = v2.password_hash(ROOT) == v3.password_hash(ROOT)
+    return names == [ROOT, ROOT, ROOT, GUEST] and is_unchanged and is_shared
 
 
 class InitialRoot:

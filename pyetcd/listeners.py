@@ -9,6 +9,7 @@ from socket import socket
 from typing import Final, NamedTuple, cast
 
 from pyetcd import pages, ui
+from pyetcd.authentication.open_access import V3_IS_OPEN
 from pyetcd.authentication.passwords import Bcrypt
 from pyetcd.bootstrap.branch_start import BranchStart
 from pyetcd.bootstrap.remote import Get
@@ -33,6 +34,7 @@ from pyetcd.server.server import MemberServer
 from pyetcd.system import real_time as time
 from pyetcd.system.process import descriptor_limit
 from pyetcd.v2.api import V2Api
+from pyetcd.v2.shared_root import SharedRoot
 from pyetcd.v2.state import V2State
 from pyetcd.v3.api import V3Api
 from pyetcd.v3.machine.state import V3State
@@ -91,11 +93,19 @@ class Listeners:
         self._server = server
         self._announcing: asyncio.Task[None] | None = None
         self.passwords = passwords = Bcrypt(rounds=config.bcrypt_cost)
-        v2_api = V2Api(server, v2, passwords, v3.auth)
+        v2_api = V2Api(server, v2, passwords, v3.auth, lambda request: v3_api.is_root(request))
         v2_access = v2_api.open_access if config.enable_v2 else str
-        self._v3_api = v3_api = V3Api(server, v3, config, passwords, v2_access, wrap_methods)
+        self._v3_api = v3_api = V3Api(
+            server, v3, config, passwords, v2_access, wrap_methods, SharedRoot(v2.auth)
+        )
         health = HealthChecks(server, v3.alarm_names)
-        reporter = Reporter(server, v3.owned_alarms, member_metrics)
+
+        def open_api() -> str:
+            if v3.auth.enabled:
+                return v2_access()
+            return V3_IS_OPEN if config.enable_v2 and v2.auth.enabled else ""
+
+        reporter = Reporter(server, v3.owned_alarms, member_metrics, open_api=open_api)
         self._cluster_health = ClusterHealth(server, reporter, get_from_peer)
         self._restored_peers = RestoredPeers(server, get_from_peer)
         tolerance = partial(tolerance_metrics, server)

@@ -44,7 +44,6 @@ PAGES: Final = (
     Page("/members", "GET", "info.members", Ports.CLIENT | Ports.PEER),
     Page("/raft/probing", None, "info.probing", Ports.PEER),
     Page("/debug/vars", "GET", "info.variables", Ports.CLIENT),
-    Page("/config/local/log", "PUT", "info.set_log_level", Ports.CLIENT),
     Page("/ui/live", "GET", "live.open", Ports.CLIENT),
     Page("/ui/settings.js", "GET", "files.settings", Ports.CLIENT),
     Page("/ui/", "GET", "files.file", Ports.CLIENT),

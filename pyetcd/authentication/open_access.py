@@ -22,3 +22,8 @@ GUESTS_ARE_ADMITTED: Final = (
     " guest permits it; to prevent that, run: ETCDCTL_API=2 pyetcdctl --user root role revoke"
     " guest --path '/*' --readwrite"
 )
+# Shown after changing the password of the v3 API's root user
+V2_ROOT_IS_SEPARATE: Final = (
+    "the root user of the v2 API has a separate password, which has not changed; to change it, run:"
+    " ETCDCTL_API=2 pyetcdctl --user root user passwd root"
+)

@@ -4,22 +4,17 @@ Their paths and responses match etcd 2.3.8.
 """
 
 import json
-import logging
 import sys
 from datetime import UTC, datetime
 
 from pyetcd.bootstrap.remote import ROOT_PASSWORD_HEADER
 from pyetcd.errors import go_escapes
 from pyetcd.http import JSON_HEAD, TEXT_PLAIN, Request
-from pyetcd.http.json_body import BadBody, answer_message, read_field, to_text
 from pyetcd.parsers.redaction import redacted_command_line
 from pyetcd.server.cluster.cluster_version import cluster_version
 from pyetcd.server.server import MemberServer
-from pyetcd.system.logs import NOTICE, PACKAGES, LevelsError, parse_level
 from pyetcd.system.process import descriptor_limit
 from pyetcd.version import ETCD_VERSION
-
-log = logging.getLogger(__name__)
 
 
 class Pages:
@@ -79,20 +74,3 @@ class Pages:
                 for follower, progress in followers
             },
         }
-
-    def set_log_level(self, request: Request) -> None:
-        """Handle PUT `/config/local/log`, which sets the log level of all packages."""
-        try:
-            text = to_text(read_field(request.body, "Level", whole=False))
-        except BadBody:
-            answer_message(request, 400, "Invalid json body")
-            return
-        try:
-            level = parse_level(text)
-        except LevelsError:
-            answer_message(request, 400, f"Invalid log level {text}")
-            return
-        log.log(NOTICE, 'globalLogLevel set to "%s"', logging.getLevelName(level))
-        for name in PACKAGES:
-            logging.getLogger(name).setLevel(level)
-        request.respond(204)

@@ -84,6 +84,8 @@ class Report:
     backups_shortened_to: float = 0.0
     # Whether a lack of space prevents further backups
     are_backups_paused: bool = False
+    # If only one API requires a login, the text from `open_access.py` about the other one
+    open_api: str = ""
 
     @property
     def relays(self) -> dict[int, int]:
@@ -142,8 +144,16 @@ def _is_valid_item(name: str, item: object) -> bool:
 
 
 class Reporter:
-    def __init__(self, server: MemberServer, alarms: OwnedAlarms, metrics: Collect) -> None:
+    def __init__(
+        self,
+        server: MemberServer,
+        alarms: OwnedAlarms,
+        metrics: Collect,
+        *,
+        open_api: Callable[[], str] = str,
+    ) -> None:
         """Create a reporter that reads the certificate and backup status from `metrics`."""
+        self._open_api = open_api
         self._server = server
         self._alarms = alarms
         self._metrics = metrics
@@ -211,4 +221,5 @@ class Reporter:
             is_backup_missing=bool(backup("missing")),
             backups_shortened_to=backup("shortened_to_timestamp_seconds"),
             are_backups_paused=bool(backup("paused")),
+            open_api=self._open_api(),
         )

@@ -91,6 +91,7 @@ def judge(own: Report, members: Sequence[Observed]) -> Verdict:
     if "NOSPACE" not in newest.alarms:
         issues += _quota_issues(members)
     issues += _restore_issues(members)
+    issues += _open_api_issues(members)
     issues += _clock_issues(members)
     issues.sort(key=lambda issue: issue.severity != CRITICAL)
 
@@ -398,6 +399,17 @@ def _restore_issues(members: Sequence[Observed]) -> Iterator[Issue]:
             "List them with `pyetcdctl snapshot status`. Restore them if this cluster has lost"
             " its data; otherwise, move them away.",
         )
+
+
+def _open_api_issues(members: Sequence[Observed]) -> Iterator[Issue]:
+    names: dict[str, list[str]] = {}
+    for member in members:
+        if member.report and member.report.open_api:
+            names.setdefault(member.report.open_api, []).append(member.label)
+    for warning, labels in names.items():
+        problem, _, remedy = warning.partition("; ")
+        text = f"Only one API requires a login on {', '.join(labels)}: {problem}."
+        yield Issue(WARNING, "open_api", text, remedy[:1].upper() + remedy[1:])
 
 
 def _clock_issues(members: Sequence[Observed]) -> Iterator[Issue]:

@@ -170,8 +170,8 @@ class V2Auth:
 
     @property
     def admits_guests(self) -> bool:
-        """Whether unauthenticated clients may read and write all keys."""
-        return self.roles.get(GUEST) == Role(GUEST, _EVERYTHING)
+        """Whether unauthenticated clients may write all keys."""
+        return self.guest_access().allows(b"/", write=True, recursive=True)
 
     def guest_access(self) -> Access:
         guest = self.roles.get(GUEST)

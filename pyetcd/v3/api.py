@@ -6,17 +6,20 @@ from typing import Final
 
 from pyetcd.authentication.passwords import Passwords
 from pyetcd.config import Config
+from pyetcd.http import Request
 from pyetcd.monitoring.activity import Activity
 from pyetcd.server.server import MemberServer
 from pyetcd.system.real_time import perf_counter
 from pyetcd.v3.compaction import AutoCompaction
+from pyetcd.v3.errors import V3Error
 from pyetcd.v3.leader_clock import LeaderClock
 from pyetcd.v3.load import Load
 from pyetcd.v3.machine.compaction_times import CompactionTimes
 from pyetcd.v3.machine.requests import max_fields
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.metrics import v3_metrics
-from pyetcd.v3.services import methods
+from pyetcd.v3.services import create_tokens, methods
+from pyetcd.v3.services.auth import V2Root
 from pyetcd.v3.services.quota import Quota
 from pyetcd.v3.transport.call import Methods
 from pyetcd.v3.transport.gateway import Gateway
@@ -43,6 +46,7 @@ class V3Api:
         passwords: Passwords,
         v2_access: Callable[[], str] = str,
         wrap_methods: Callable[[Methods], Methods] = lambda methods: methods,
+        v2_root: V2Root | None = None,
     ) -> None:
         """Set up the API. Raises OSError if the `--auth-token` key cannot be read.
 
@@ -53,7 +57,11 @@ class V3Api:
         state.compaction_times = CompactionTimes(perf_counter, server.wall_clock)
         self._load = load = Load()
         self._call_later = server.call_later
-        served = methods(server, state, config, passwords, v2_access, load)
+        self._auth = state.auth
+        self._tokens = tokens = create_tokens(server, state, config)
+        served = methods(
+            server, state, config, passwords, v2_access, load, tokens=tokens, v2_root=v2_root
+        )
         served = wrap_methods(served)
         # As in etcd, add headroom so that a slightly oversized write fails with "request is too
         # large" rather than with a gRPC message size error.
@@ -82,6 +90,18 @@ class V3Api:
         self._compaction = AutoCompaction(server, state, config)
         self.clock = LeaderClock(server, state)
         server.applier.before_restore = partial(_make_room, server, state)
+
+    def is_root(self, request: Request) -> bool:
+        """Return whether a request outside this API has an administrator's token or certificate."""
+        auth, user = self._auth, request.common_name
+        if token := (request.header(b"authorization") or b"").decode(errors="replace"):
+            try:
+                user, revision = self._tokens.identify(token.removeprefix("Bearer "))
+            except V3Error:
+                return False
+            if not auth.accepts_token_of(user, revision):
+                return False
+        return auth.enabled and auth.access_of(user).is_root
 
     def activity(self) -> Activity:
         store = self._store

@@ -245,6 +245,7 @@ async def test_initial_root_alone_does_not_count_as_client_data(tmp_path: Path) 
         await serve(site)
         assert has_only_initial_root(v2_auth(machine), machine.state.auth)
         await apply(machine, v3_commands.ChangePassword("root", "other"))
+        await apply(machine, v2_commands.UpdateUser("root", "other", (), ()))
         assert not has_only_initial_root(v2_auth(machine), machine.state.auth)
         assert not has_only_initial_root(V2Auth(), V3State().auth)
 

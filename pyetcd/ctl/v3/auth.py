@@ -5,7 +5,8 @@ from typing import Final
 
 import click
 
-from pyetcd.authentication.open_access import V2_IS_OPEN
+from pyetcd.authentication.open_access import V2_IS_OPEN, V2_ROOT_IS_SEPARATE
+from pyetcd.client.endpoints import Credentials
 from pyetcd.client.errors import ClientError, Refused
 from pyetcd.client.request import EndpointRequest, json_object
 from pyetcd.client.v3.wire import prefix_end
@@ -133,7 +134,22 @@ def passwd(settings: Settings, name: str, interactive: bool) -> None:
     """Change a user's password."""
     password = _new_password(name, interactive)
     request = auth_service.AuthUserChangePasswordRequest(name, password)
-    with_cluster(settings, lambda cluster: _change(cluster, request, "Password updated"))
+
+    async def change(cluster: ClusterClient) -> None:
+        await _change(cluster, request, "Password updated")
+        if name == "root" and password and await _v2_rejects(cluster, Credentials(name, password)):
+            click.echo(f"Warning: {V2_ROOT_IS_SEPARATE}", err=True)
+
+    with_cluster(settings, change)
+
+
+async def _v2_rejects(cluster: ClusterClient, user: Credentials) -> bool:
+    """Return whether the v2 API rejects a password. This replaces the client's v3 token."""
+    cluster.endpoints.authorization = user.header()
+    try:
+        return (await cluster.endpoints.send(EndpointRequest("GET", "/v2/keys/_"))).status == 401
+    except ClientError:
+        return False
 
 
 def _new_password(name: str, interactive: bool) -> str:

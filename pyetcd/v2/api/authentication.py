@@ -3,7 +3,7 @@
 These rules follow etcd 2.3.8:
 - A request with a non-Basic Authorization header is rejected rather than treated as a guest.
 - `recursive` is ignored when checking a guest's permissions.
-- A watch is checked only when it starts, so it continues after its permission is revoked.
+- A watch continues after its permission is revoked. `watch_login.py` rechecks only its credentials.
 """
 
 import logging
@@ -13,7 +13,7 @@ from pyetcd.authentication.passwords import Passwords
 from pyetcd.http import Handler, Request
 from pyetcd.http.json_body import answer_message
 from pyetcd.v2.api.sessions import Rights, Sessions, Users
-from pyetcd.v2.users import Access, V2Auth
+from pyetcd.v2.users import ROOT, Access, V2Auth
 
 log = logging.getLogger(__name__)
 
@@ -36,6 +36,12 @@ class Guard:
     @property
     def checks_v3(self) -> bool:
         return self._administrators.users.enabled
+
+    @property
+    def shared_root_hash(self) -> str | None:
+        """The hash of root's password if both APIs share it; see `pyetcd/v2/shared_root.py`."""
+        stored = self.auth.password_hash(ROOT)
+        return stored if stored == self._administrators.users.password_hash(ROOT) else None
 
     def admits(
         self,
@@ -62,7 +68,7 @@ class Guard:
             recursive = False
         if access.allows(key, write=request.method not in _READING, recursive=recursive):
             return True
-        # Don't log the key, even at debug level: it may be secret, and anyone can change the level.
+        # Don't log the key, even at debug level, because it may be secret.
         log.debug("auth: access to a key refused")
         refuse(request)
         return False

@@ -1,7 +1,7 @@
 """The v2 API's routing table, which follows etcd 2.3.8."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Final
 
@@ -15,6 +15,7 @@ from pyetcd.server.server import MemberServer
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.backup import Backups
 from pyetcd.v2.api.keys import Keys
+from pyetcd.v2.api.log_level import set_log_level
 from pyetcd.v2.api.members import Members
 from pyetcd.v2.api.metrics import v2_metrics
 from pyetcd.v2.api.sessions import Rights, Users
@@ -34,8 +35,12 @@ class V2Api:
         state: V2State,
         passwords: Passwords,
         administrators: Users[Rights],
+        is_v3_root: Callable[[Request], bool] = lambda _: False,
     ) -> None:
-        """Create the routes. Requires a running event loop. See `Guard` for `administrators`."""
+        """Create the routes. Requires a running event loop. See `Guard` for `administrators`.
+
+        `is_v3_root` recognizes their tokens and certificates, which may also set the log level.
+        """
         guard = Guard(state.auth, passwords, administrators)
         self._auth = state.auth
         self._store = state.store
@@ -43,13 +48,19 @@ class V2Api:
         backups = Backups(server, state.store)
         EventTrimming(server, state.store).start()
         accounts = Accounts(server, guard)
-        # The routes that `pyetcdctl` needs for `cluster-health` and `snapshot save`, and the one
-        # that changes the password which may guard them
+
+        def put_log_level(request: Request) -> None:
+            if is_v3_root(request) or guard.admits_root(request, put_log_level):
+                set_log_level(request)
+
+        # The routes that `pyetcdctl` needs for `cluster-health` and `snapshot save`, the one that
+        # changes the password which may guard them, and the log level
         self.administration = _after_start(
             server,
             *_members_routes(Members(server), guard),
             Route(b"/v2/admin/snapshot", {b"GET": guard.root_only(backups.snapshot)}, b"GET"),
             Route(USERS + b"/root", {None: accounts.users}),
+            Route(b"/config/local/log", {b"PUT": put_log_level}, b"PUT"),
         )
         self.routes = [
             # The router tries prefixes in order, so put the frequently used key routes first.

@@ -6,12 +6,13 @@ log lines or errors.
 """
 
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
 from pyetcd.authentication.open_access import GUESTS_ARE_ADMITTED, V3_IS_OPEN
+from pyetcd.authentication.passwords import hash_and_requester
 from pyetcd.errors import go_json
 from pyetcd.http import JSON_HEAD, FormError, Handler, Request, method_not_allowed, read_form
 from pyetcd.http.json_body import BadBody, answer_message, fields_of, read_value, to_text, to_texts
@@ -35,7 +36,7 @@ from pyetcd.v2.commands import (
     UpdateUser,
 )
 from pyetcd.v2.store.listing import PIECE_BYTES
-from pyetcd.v2.users import AuthError, Role, User, Written
+from pyetcd.v2.users import ROOT, AuthError, Role, User, Written
 
 log = logging.getLogger(__name__)
 
@@ -139,10 +140,26 @@ class Accounts:
             message = "User JSON contains both roles and grant/revoke"
             self._answer_message(request, 400, message)
         elif wanted.password:
-            done = partial(self._propose_user, request, wanted)
-            self._guard.passwords.hash(wanted.password.encode(), done)
+            self._hash(request, wanted, partial(self._propose_user, request, wanted))
         else:
             self._propose_user(request, wanted, "")
+
+    def _hash(self, request: Request, wanted: "_UserBody", done: Callable[[str], None]) -> None:
+        """Hash a new password. Setting root's shared password again keeps it shared."""
+        passwords, password = self._guard.passwords, wanted.password.encode()
+        shared = self._guard.shared_root_hash if wanted.name == ROOT else None
+        if shared is None:
+            passwords.hash(password, done)
+            return
+        stored, requester = hash_and_requester(shared, request.remote_address, ROOT)
+
+        def on_checked(is_unchanged: bool) -> None:
+            if is_unchanged:
+                done(stored)
+            else:
+                passwords.hash(password, done)
+
+        passwords.check(password, stored, requester, on_checked)
 
     def _propose_user(self, request: Request, wanted: "_UserBody", password_hash: str) -> None:
         command: tuple[Any, ...]
@@ -210,6 +227,8 @@ class Accounts:
             # The command was not applied, so it is safe to propose it again.
             again = partial(self._propose, request, command, created_status, result.last_sweep)
             self._changes.retry(again)
+        elif _sets_the_same_hash(command, result):
+            self._answer(request, 200, self._auth.user(command[0]).document())
         elif isinstance(result, AuthError):
             self._refuse(request, result)
         elif isinstance(result, Written):
@@ -255,6 +274,12 @@ class Accounts:
 
     def _refuse(self, request: Request, error: AuthError) -> None:
         self._answer_message(request, error.status, str(error))
+
+
+def _sets_the_same_hash(command: tuple[Any, ...], result: Result) -> bool:
+    """Return whether a password was rejected only because `_hash` has reused its hash."""
+    sets_password = isinstance(command, CreateUser) and bool(command.password_hash)
+    return sets_password and isinstance(result, AuthError) and result.status == 400
 
 
 def _list_in_pieces(name: str, documents: Iterator[dict[str, object]]) -> Iterator[bytes]:

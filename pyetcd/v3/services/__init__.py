@@ -37,7 +37,7 @@ from pyetcd.server.server import MemberServer
 from pyetcd.v3.load import Load
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.methods import METHODS
-from pyetcd.v3.services.auth import AuthService
+from pyetcd.v3.services.auth import AuthService, V2Root
 from pyetcd.v3.services.browse import BrowseService
 from pyetcd.v3.services.checks import checked, checked_stream
 from pyetcd.v3.services.cluster import ClusterService
@@ -60,7 +60,7 @@ from pyetcd.v3.services.top import TopService
 from pyetcd.v3.services.watch import WatchService
 from pyetcd.v3.transport.call import Methods
 
-__all__ = ["methods"]
+__all__ = ["create_tokens", "methods"]
 
 
 def methods(
@@ -70,9 +70,12 @@ def methods(
     passwords: Passwords,
     v2_access: Callable[[], str] = str,
     load: Load | None = None,
+    *,
+    tokens: Tokens | None = None,
+    v2_root: V2Root | None = None,
 ) -> Methods:
     """Return all methods of the v3 API. See `V3Api` for `v2_access`."""
-    tokens = _tokens(server, state, config)
+    tokens = tokens or create_tokens(server, state, config)
     context = Context(server, state, config, tokens)
     kv = KVService(context)
     keep_alive = KeepAliveService(context)
@@ -86,7 +89,7 @@ def methods(
         "lease": lease,
         "lock": LockService(kv, lease),
         "election": ElectionService(kv, lease),
-        "auth": AuthService(context, tokens, passwords, v2_access),
+        "auth": AuthService(context, tokens, passwords, v2_access, v2_root),
         "cluster": ClusterService(context),
         "maintenance": MaintenanceService(context),
         "snapshot": SnapshotService(context),
@@ -111,7 +114,7 @@ def methods(
     return served
 
 
-def _tokens(server: MemberServer, state: V3State, config: Config) -> Tokens:
+def create_tokens(server: MemberServer, state: V3State, config: Config) -> Tokens:
     if config.jwt is not None:
         return JsonWebTokens(server, state.auth, config.jwt)
     return SimpleTokens(server, state.auth, config.token_seconds)

@@ -6,7 +6,7 @@ Passwords leave this module only as hashes, and never appear in log lines or err
 import logging
 from collections.abc import Callable, Mapping
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from pyetcd.authentication.passwords import VISIBLE_BYTES, Passwords, hash_and_requester
 from pyetcd.server.commands import Command
@@ -90,15 +90,31 @@ _NOTICES: Final[Mapping[type[Command], str]] = {
 }
 
 
+class V2Root(Protocol):
+    """The v2 API's root user, who may share the password of this API's root."""
+
+    @property
+    def password_hash(self) -> str | None: ...
+
+    def follow(self, old_hash: str, new_hash: str) -> Command | None:
+        """Return the command that repeats a change of root's password, if it is shared."""
+
+
 class AuthService(WaitingService):
     def __init__(
-        self, context: Context, tokens: Tokens, passwords: Passwords, v2_access: Callable[[], str]
+        self,
+        context: Context,
+        tokens: Tokens,
+        passwords: Passwords,
+        v2_access: Callable[[], str],
+        v2_root: V2Root | None,
     ) -> None:
         super().__init__(context)
         self._auth = self.state.auth
         self._tokens = tokens
         self._passwords = passwords
         self._v2_access = v2_access
+        self._v2_root = v2_root
         # Passwords are optional if users can log in with certificates or externally issued JWTs.
         self._needs_passwords = not self.config.client_tls.names_users and self.config.jwt is None
         self._changes = PermissionChanges(self.server)
@@ -154,8 +170,35 @@ class AuthService(WaitingService):
         self, request: api.AuthUserChangePasswordRequest, call: Call
     ) -> Message:
         """Replace a password. As in etcd, setting an empty one disables password login."""
-        password_hash = await self._hash(request, call) if request.password else ""
-        return await self._apply_change(request, call, ChangePassword(request.name, password_hash))
+        # Without auth, the sender may be anyone, and must not gain access to the v2 API.
+        v2_root = self._v2_root if request.name == ROOT and self._auth.enabled else None
+        if v2_root is not None:
+            await self.catch_up(request, call)
+        new_hash = await self._hash_again(request, call, v2_root) if request.password else ""
+        old_hash = self._auth.password_hash(request.name)
+        if v2_root is not None and old_hash is not None:
+            # Change v2 first. If the call then fails, repeating it completes the change.
+            if (command := v2_root.follow(old_hash, new_hash)) is not None:
+                await self.retrying(request, call, partial(self.server.propose, command))
+        return await self._apply_change(request, call, ChangePassword(request.name, new_hash))
+
+    async def _hash_again(
+        self, request: api.AuthUserChangePasswordRequest, call: Call, v2_root: V2Root | None
+    ) -> str:
+        """Hash a new password, but reuse a stored hash of the same password and cost.
+
+        With an unchanged hash, the user's streams stay open; see `Guard.check_login`. With the hash
+        of the v2 API's root, the two users share their password from now on.
+        """
+        new_hash = await self._hash(request, call)
+        v2_hash = None if v2_root is None else v2_root.password_hash
+        for known in dict.fromkeys((v2_hash, self._auth.password_hash(request.name))):
+            if known and known.rpartition("$")[0] == new_hash.rpartition("$")[0]:
+                stored, requester = hash_and_requester(known, call.remote_address, request.name)
+                check = partial(self._passwords.check, request.password.encode(), stored, requester)
+                if await self.wait(request, call, until(check)):
+                    return stored
+        return new_hash
 
     async def _hash(
         self, request: api.AuthUserAddRequest | api.AuthUserChangePasswordRequest, call: Call

@@ -1,7 +1,6 @@
 """The pages that belong to no version of the API, on both ports, as etcd 2.3.8 has them."""
 
 import json
-import logging
 
 import pytest
 
@@ -12,7 +11,6 @@ from pyetcd.monitoring.pages import Pages
 from pyetcd.pages import Ports, routes
 from pyetcd.server.cluster.membership import members_from_peer_json
 from pyetcd.server.serving import DISK_FULL, NO_LEADER
-from pyetcd.system import logs
 from raft import Status
 from raft.consensus.progress import ProgressState
 from raft.consensus.state import FollowerStatus
@@ -116,54 +114,6 @@ def test_health_is_false_if_the_read_times_out():
     assert wire.response().status == 503
     reason = "RANGE ERROR:etcdserver: request timed out"
     assert json.loads(wire.response().body)["reason"] == reason
-
-
-# ------------------------------------------------------------------------------------ log level
-
-
-@pytest.fixture
-def levels():
-    """Return a function that reads the levels of all packages, which are restored afterwards."""
-    loggers = [logging.getLogger(name) for name in logs.PACKAGES]
-    before = [logger.level for logger in loggers]
-    yield lambda: {logger.level for logger in loggers}
-    for logger, level in zip(loggers, before, strict=True):
-        logger.setLevel(level)
-
-
-def set_level(body: bytes) -> Response:
-    return begin(FakeServer(), "/config/local/log", "PUT", body).response()
-
-
-@pytest.mark.parametrize(
-    ("body", "level"),
-    [
-        (b'{"Level":"DEBUG"}', logging.DEBUG),
-        (b'{"level":"notice"}', logs.NOTICE),
-        (b'{"LEVEL":"E"} and more', logging.ERROR),
-    ],
-)
-def test_log_level_is_set_for_all_packages(levels, body, level):
-    assert set_level(body).status == 204
-    assert levels() == {level}
-
-
-@pytest.mark.parametrize(
-    ("body", "text"),
-    [
-        (b"INFO", "Invalid json body"),
-        (b'{"Level":4}', "Invalid json body"),
-        (b"{}", "Invalid log level "),
-        (b'{"Level":"LOUD"}', "Invalid log level LOUD"),
-        (b'{"Level":"INFO,store=DEBUG"}', "Invalid log level INFO,store=DEBUG"),
-        (b'{"Level":"x=INFO"}', "Invalid log level x=INFO"),
-    ],
-)
-def test_bad_log_level_is_refused_and_changes_nothing(levels, body, text):
-    before = levels()
-    response = set_level(body)
-    assert (response.status, json.loads(response.body)) == (400, {"message": text})
-    assert levels() == before
 
 
 # ------------------------------------------------------------------------------------ variables

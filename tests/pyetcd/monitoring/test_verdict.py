@@ -87,6 +87,7 @@ BACKUPS = {"backup_interval": 3600.0, "backup_time": NOW - 60, "changes_interval
         ("backup_space", {}, {"backups_shortened_to": NOW - 600}),
         ("backup_space", {}, {"are_backups_paused": True}),
         ("ambiguous_restore", {}, {"is_restore_ambiguous": True}),
+        ("open_api", {}, {"open_api": "anyone can write; run this"}),
         ("mixed_versions", {}, {"version": "1.3.0"}),
         ("disk_stalled", {}, {"stalled": [3], "disk_seconds": 3.0}),
         ("not_ready", {}, {"problem": "it is catching up"}),

@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from pyetcd.config import JwtConfig
+from pyetcd.sim.records.v2_rights import hash_of
 from pyetcd.v3.errors import (
     AUTH_FAILED,
     AUTH_NOT_ENABLED,
@@ -18,7 +19,7 @@ from pyetcd.v3.errors import (
     UNKNOWN,
     USER_NAME_EMPTY,
 )
-from pyetcd.v3.machine.commands import RevokeLease, RevokePermission
+from pyetcd.v3.machine.commands import ChangePassword, RevokeLease, RevokePermission
 from pyetcd.v3.messages.auth import Permission, Type, UserAddOptions
 from pyetcd.v3.messages.auth_service import (
     AuthDisableRequest,
@@ -127,8 +128,10 @@ def test_authentication_fails_without_auth_or_leader():
 def test_password_that_changes_during_its_check_is_refused():
     world = secured()
     call = world.client.begin("Auth.Authenticate", AuthenticateRequest("alice", "pw"))
-    request = AuthUserChangePasswordRequest("alice", "new")
-    world.client.begin("Auth.UserChangePassword", request, token=world.root)
+    change = ChangePassword("alice", hash_of("new"))
+    server = world.client.member.server
+    # The login waits for a read index, and then starts its check.
+    server.read_index(lambda _: server.propose(change, lambda _: None))
     world.cluster.run(0.1)
     assert call.ended == AUTH_FAILED
     assert authenticate(world.client, "alice", "new")

@@ -1,0 +1,134 @@
+"""What root's credentials open in both APIs of a running member."""
+
+import json
+import logging
+from base64 import b64encode
+from collections.abc import Callable
+from contextlib import closing
+from http.client import HTTPConnection
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from pyetcd.authentication.open_access import V2_ROOT_IS_SEPARATE
+from pyetcd.ctl.main import run
+from pyetcd.system.logs import PACKAGES
+from pyetcd.testing import Server
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def member(etcd_factory: Callable[..., Server], tmp_path: Path) -> Server:
+    """A member whose two root users were created together, with the password "old"."""
+    (tmp_path / "password").write_text("old")
+    return etcd_factory(f"--initial-root-password-file={tmp_path / 'password'}", "--bcrypt-cost=4")
+
+
+def send(server: Server, method: str, path: str, body: Any, who: str = "") -> tuple[int, bytes]:
+    """Send JSON. `who` is `USER:PASSWORD` or a token."""
+    header = f"Basic {b64encode(who.encode()).decode()}" if ":" in who else who
+    with closing(HTTPConnection(server.host, server.port, timeout=30)) as connection:
+        connection.request(method, path, json.dumps(body), {"Authorization": header})
+        response = connection.getresponse()
+        return response.status, response.read()
+
+
+def log_in(server: Server, password: str, name: str = "root") -> str:
+    _, body = send(server, "POST", "/v3/auth/authenticate", {"name": name, "password": password})
+    return str(json.loads(body).get("token", ""))
+
+
+def v3_change(server: Server, token: str, path: str, **fields: str) -> None:
+    assert send(server, "POST", f"/v3/auth/{path}", fields, token)[0] == 200
+
+
+def set_v3_password(server: Server, old: str, new: str) -> None:
+    v3_change(server, log_in(server, old), "user/changepw", name="root", password=new)
+
+
+def set_v2_password(server: Server, who: str, new: str) -> None:
+    body = {"user": "root", "password": new}
+    assert send(server, "PUT", "/v2/auth/users/root", body, who)[0] == 200
+
+
+def v2_passwords(server: Server) -> list[str]:
+    return [
+        password
+        for password in ("old", "new", "newer", "own", "")
+        if send(server, "GET", "/v2/keys/", None, f"root:{password}")[0] == 200
+    ]
+
+
+def test_one_change_of_roots_password_applies_to_both_apis(member: Server) -> None:
+    set_v3_password(member, "old", "new")
+    assert v2_passwords(member) == ["new"]
+    # Scripts for earlier releases repeat the change in the v2 API.
+    set_v2_password(member, "root:new", "new")
+    set_v3_password(member, "new", "newer")
+    assert v2_passwords(member) == ["newer"]
+    set_v3_password(member, "newer", "")
+    assert v2_passwords(member) == []
+
+
+def test_separate_v2_password_stays_until_both_are_the_same_again(
+    member: Server, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def passwd(old: str, new: str) -> str:
+        monkeypatch.setattr("pyetcd.ctl.v3.auth.read_line", lambda: new)
+        words = f"--endpoints {member.url} --user root:{old} user passwd root --interactive=false"
+        assert run(words.split()) == 0
+        return capsys.readouterr().err
+
+    set_v2_password(member, "root:old", "own")
+    assert V2_ROOT_IS_SEPARATE in passwd("old", "new")
+    assert v2_passwords(member) == ["own"]
+    assert passwd("new", "own") == passwd("own", "newer") == ""
+    assert v2_passwords(member) == ["newer"]
+
+
+def test_open_v3_api_cannot_change_the_v2_password_and_is_reported(member: Server) -> None:
+    def checks() -> list[str]:
+        issues = json.loads(send(member, "GET", "/health/cluster", None)[1])["issues"]
+        return [issue["check"] for issue in issues]
+
+    assert "open_api" not in checks()
+    v3_change(member, log_in(member, "old"), "disable")
+    assert "open_api" in checks()
+    v3_change(member, "", "user/changepw", name="root", password="new")
+    assert v2_passwords(member) == ["old"]
+    assert send(member, "DELETE", "/v2/auth/enable", None, "root:old")[0] == 200
+    assert "open_api" not in checks()
+    v3_change(member, "", "enable")
+    assert "open_api" in checks()
+
+
+def test_same_password_invalidates_tokens_but_keeps_watches_open(member: Server) -> None:
+    token = log_in(member, "old")
+    with closing(HTTPConnection(member.host, member.port, timeout=30)) as connection:
+        request = json.dumps({"create_request": {"key": "YQ=="}})
+        connection.request("POST", "/v3/watch", request, {"Authorization": token})
+        watch = connection.getresponse()
+        assert b"created" in watch.readline()
+        set_v3_password(member, "old", "old")
+        assert send(member, "POST", "/v3/kv/put", {"key": "YQ=="}, token)[0] == 401
+        assert send(member, "POST", "/v3/kv/put", {"key": "YQ=="}, log_in(member, "old"))[0] == 200
+        assert b"events" in watch.readline()
+
+
+def test_only_root_sets_the_log_level(member: Server, caplog: pytest.LogCaptureFixture) -> None:
+    def status(who: str) -> int:
+        return send(member, "PUT", "/config/local/log", {"Level": "INFO"}, who)[0]
+
+    for name in PACKAGES:
+        caplog.set_level(logging.INFO, name)  # This restores the levels after the test.
+    token = log_in(member, "old")
+    v3_change(member, token, "user/add", name="ann", password="pw")
+    for who in ("", "forged", "root:wrong", "ann:pw", log_in(member, "pw", "ann")):
+        assert status(who) == 401
+    assert status("root:old") == status(token) == status(f"Bearer {token}") == 204
+    v3_change(member, token, "disable")
+    assert (status(""), status("root:old")) == (401, 204)
+    assert send(member, "DELETE", "/v2/auth/enable", None, "root:old")[0] == 200
+    assert status("") == 204

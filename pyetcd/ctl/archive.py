@@ -18,6 +18,7 @@ import click
 
 from pyetcd.ctl.long_work import progress, text_of
 from pyetcd.ctl.v3.connection import bad_arguments
+from pyetcd.maintenance.access import with_access_salt
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Name, list_files
 from pyetcd.maintenance.archive.choice.best_copy import list_locations, read_best, read_same
@@ -58,6 +59,8 @@ class Found(NamedTuple):
     listed: Sequence[Branches] = ()
     # The flags that select the same data from `source` at any later time
     flags: tuple[str, ...] = ()
+    # The file name of the full backup in `listed` that the data is based on
+    file: str = ""
 
     @property
     def state(self) -> tuple[int, int, int]:
@@ -165,7 +168,8 @@ def read_source(
             keeps_history=goal.keeps_history,
             progress=reading,
         )
-        return _with_evidence(source, Found(source, data, digest_of(path), cluster_id, 0))
+        salt = with_access_salt(digest_of(path), data[2])
+        return _with_evidence(source, Found(source, data, salt, cluster_id, 0))
 
 
 def _with_evidence(source: Path | S3Url, found: Found) -> Found:
@@ -180,6 +184,7 @@ def _with_evidence(source: Path | S3Url, found: Found) -> Found:
             later_revisions=branches.revisions_after(*found.state),
             known_index=branches.highest_revisions(name.cluster_id).v2_index,
             listed=listed,
+            file=file,
         )
     except OSError as error:
         # Carry on, because a restore only needs the file itself.
@@ -259,6 +264,7 @@ def _read_locations(
         max(branches.highest_revisions(name.cluster_id).v2_index for branches in listed),
         listed,
         (*flags, "--from", name.file),
+        name.file,
     )
 
 

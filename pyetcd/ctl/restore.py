@@ -46,6 +46,9 @@ USUAL_FLAGS: Final = (
     " a cluster that replaces the original needs its --backup-dir to keep saving backups, but a"
     " staging copy must not share it"
 )
+NO_LATER_USERS: Final = (
+    "the source has no record of later changes to users and roles, so repeat any that you have made"
+)
 
 
 @click.command("restore", cls=GoCommand)
@@ -100,6 +103,7 @@ def restore(
     """
     from pyetcd.ctl.archive import later_revisions, parse_sources, read_source, require_quoted_time
     from pyetcd.maintenance.archive.replay import Goal
+    from pyetcd.maintenance.archive.undone import accounts_of, report_undone
     from pyetcd.maintenance.backup import check_targets, create_members, new_identities, skip_past
     from pyetcd.maintenance.errors import BackupError
 
@@ -146,6 +150,8 @@ def restore(
             if expected is not None:
                 outcome.require(expected)
             evidence = (known, found.state[2] + later) if found.listed or later or known else None
+            last, v2, v3 = found.data
+            accounts = accounts_of(v2.auth, v3.auth)
             with progress("restoring") as writing:
                 summary = create_members(
                     found.data, members, skipped, writing, found.cluster_id, option, evidence
@@ -158,7 +164,12 @@ def restore(
             f" {identity.cluster_id:x} in {target.data_dir}"
         )
     click.echo(f"{_describe(summary, found.source)}; {_start_advice(targets, urls_map)}")
-    click.echo("\n".join([USUAL_FLAGS, *summary.remarks]), err=True)
+    click.echo("\n".join([USUAL_FLAGS, *summary.remarks, *summary.access_remarks]), err=True)
+    restored = accounts_of(v2.auth, v3.auth)
+    if undone := report_undone(found.listed, found.file, last.index, accounts, restored):
+        click.echo(undone, err=True)
+    elif summary.users and not found.listed and step:
+        click.echo(NO_LATER_USERS, err=True)
     if name and expected is None and len(urls_map) > 1:
         flags = [*found.flags, "--same-as", str(outcome), "--initial-cluster", initial_cluster]
         flags += ["--initial-cluster-token", initial_cluster_token]

@@ -22,6 +22,7 @@ from pyetcd.bootstrap import Identity
 from pyetcd.bootstrap.data_dir import UNFINISHED
 from pyetcd.client.fetch import FetchError, fetch
 from pyetcd.config.flags import FLAGS
+from pyetcd.maintenance.access import secure_restored
 from pyetcd.maintenance.comparison import fingerprint, verify
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS, Target, create, require_empty
 from pyetcd.maintenance.errors import BackupError, NotServed
@@ -68,6 +69,8 @@ class Summary:
     v2_users: int
     # What the operator should know about the revision
     remarks: Sequence[str] = ()
+    # What the operator should know about logins
+    access_remarks: Sequence[str] = ()
 
 
 async def save(
@@ -199,6 +202,8 @@ def backup(
     identity = identities[old.name]
     ancestry = Ancestry(old.cluster_id, last.index, last.term, v3.store.revision)
     target = Target(old.name, backup_dir, backup_wal_dir)
+    if v3.auth.users:
+        v3.auth.invalidate_tokens(0)  # The copy can be started without a restore.
     _create(last, v2, v3, ancestry, [(target, identity)], progress)
     return identity
 
@@ -259,6 +264,7 @@ def create_members(
         # Answer watches in the same way, whether the data came from a directory or from a file.
         v3.store.deletions.forget_before(v3.store.compact_revision)
     summary = replace(summarize(v2, v3), revision=revision, remarks=remarks)
+    summary = replace(summary, access_remarks=secure_restored(v2, v3, skipped_revisions))
     _create(last, v2, v3, ancestry, members, progress)
     return summary
 

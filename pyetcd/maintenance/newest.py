@@ -71,6 +71,10 @@ def restore_newest(
     revision = restored.data[2].store.revision  # Read this before `create_members` bumps it.
     predecessor = restored.backup.name.cluster_id
     members, evidence = [(target, identity)], (0, revision + restored.later_revisions)
-    create_members(restored.data, members, skipped, predecessor=predecessor, evidence=evidence)
+    summary = create_members(
+        restored.data, members, skipped, predecessor=predecessor, evidence=evidence
+    )
     text = "restored the data as of %s, revision %d; any later writes are lost"
     log.log(NOTICE, text, show_with_offset(restored.time), revision)
+    for remark in summary.access_remarks:
+        log.log(NOTICE, "%s", remark)

@@ -12,6 +12,7 @@ from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
 import raft
+from pyetcd.maintenance.access import with_access_salt
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import (
     Backup,
@@ -85,8 +86,8 @@ class Restored(NamedTuple):
     @property
     def salt(self) -> str:
         """A fingerprint of the data, from which every machine derives the same new IDs."""
-        last = self.data[0]
-        return f"{self.backup.name.cluster_id:x}-{last.index}-{last.time}"
+        last, _, v3 = self.data
+        return with_access_salt(f"{self.backup.name.cluster_id:x}-{last.index}-{last.time}", v3)
 
     def describe(self) -> str:
         last, _, v3 = self.data

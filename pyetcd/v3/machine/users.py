@@ -38,6 +38,8 @@ ROOT: Final = "root"
 MAX_TOKENS: Final = 10_000
 # The maximum size of a new user's name. It is limited because every token holds a copy of the name.
 MAX_NAME_BYTES: Final = 4096
+# A restore raises the auth revision to a multiple of this, which sets earlier signed tokens apart.
+_REVISIONS_PER_RESTORE: Final = 1_000_000_000
 # The memory overhead of a user, role, role grant or permission, excluding its strings
 _ITEM_BYTES: Final = 300
 # The size limit on the `_ranges` cache, needed because a role's permissions are copied for each
@@ -113,6 +115,10 @@ class V3Auth:
         record password changes. Permission changes are ignored, as every request is checked anyway.
         """
         return revision >= self._valid_from.get(user, self._all_valid_from)
+
+    def predates_restore(self, revision: int) -> bool:
+        """Return whether a login at `revision` was made before `invalidate_tokens`."""
+        return revision < self.revision - self.revision % _REVISIONS_PER_RESTORE
 
     def access_of(self, user: str) -> Access:
         """Return the permissions of a user. Unknown users have none."""
@@ -294,6 +300,18 @@ class V3Auth:
     def renew_token(self, digest: bytes, now: int) -> None:
         if (token := self.tokens.pop(digest, None)) is not None:
             self.tokens[digest] = token._replace(expiration=now + token.ttl * NANOSECONDS)
+
+    def invalidate_tokens(self, skipped_revisions: int) -> None:
+        """Invalidate the tokens of a restored cluster's predecessors, including signed ones.
+
+        Skipping as many auth revisions as key revisions also passes those of earlier restores.
+        """
+        self.tokens.clear()
+        steps = max(1, skipped_revisions // _REVISIONS_PER_RESTORE)
+        first = (self.revision // _REVISIONS_PER_RESTORE + steps) * _REVISIONS_PER_RESTORE
+        self.revision = self._all_valid_from = first
+        self.revision_in_force = first if self.enabled else 0
+        self._valid_from.clear()
 
     def next_expiration(self) -> int | None:
         """Return the cluster time at which the oldest token expires, or None if there is none."""

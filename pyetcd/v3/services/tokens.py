@@ -131,7 +131,8 @@ class JsonWebTokens:
     def identify(self, token: str) -> Identity:
         claims = self._read_claims(token)
         if claims is not None and self._server.wall_clock() < claims.expiration * NANOSECONDS:
-            return claims.identity
+            if not self._auth.predates_restore(claims.identity.revision):
+                return claims.identity
         raise V3Error(*INVALID_TOKEN)
 
     def owner(self, token: str) -> str:

@@ -4,10 +4,14 @@ command.py       the command line of `pyetcd init`, and the next steps that it p
 machines.py      member names and addresses, as users type them
 layout.py        where the cluster's directory is, and what its files are called
 folders.py       the changes that the commands make, and what each folder contains
+clients.py       the lists of clients and proxies
 settings.py      the format of environment files, and the edits that people make in them
 overrides.py     each member's settings, from the shared ones and its own overrides
-credentials.py   the certificates and CA bundles in each folder
+credentials.py   the certificates, CA bundles and revocation lists in each folder
 authority.py     certificate authorities, and the certificates that they issue
+ledger.py        the record of all certificates, and of who has had them
+inventory.py     describes that record to the user
+revocation.py    the lists of revoked certificates
 rotation.py      the stages in which the authorities are replaced
 adoption.py      recognizes the files that release 1.4 has generated
 draft.py         collects changes to the folders, and knows which files have been edited

@@ -60,14 +60,15 @@ def record_files(draft: Draft, admin: Path, members: list[Path], clients: list[P
 
 
 def record_certificates(
-    draft: Draft, admin: Path, members: list[Path], clients: list[Path]
+    draft: Draft, admin: Path, members: list[Path], users: dict[Path, str]
 ) -> None:
     """Mark the certificates and keys as generated that `pyetcd init` has issued without a record.
 
-    That also happens if the administrator's folder is restored from an older backup.
+    That also happens if the administrator's folder is restored from an older backup. `users` has
+    the common name for each client's folder.
     """
     names = {folder / client_folder.CERTIFICATE: "root" for folder in (admin, *members)}
-    names |= {folder / client_folder.CERTIFICATE: folder.name for folder in clients}
+    names |= {folder / client_folder.CERTIFICATE: user for folder, user in users.items()}
     names |= {each / file: each.name for each in members for file in ("server.pem", "peer.pem")}
     for path, name in names.items():
         if draft.is_edited(path) and (pair := _load(draft, path)):

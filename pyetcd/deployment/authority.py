@@ -3,7 +3,7 @@
 import re
 import warnings
 from codecs import BOM_UTF8
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from datetime import UTC, datetime, timedelta
 from typing import Final, NamedTuple, Self, TypeAlias, TypeVar
 
@@ -116,6 +116,19 @@ class KeyPair(NamedTuple):
         hosts = _extension(self.certificate, x509.SubjectAlternativeName) or ()
         return lifetime == LIFETIME + _CLOCK_SKEW and len(hosts) <= 1
 
+    @property
+    def signs_lists(self) -> bool:
+        """Whether this CA may sign certificate revocation lists."""
+        usage = _extension(self.certificate, x509.KeyUsage)
+        return usage is None or usage.crl_sign
+
+    @property
+    def identifier(self) -> x509.AuthorityKeyIdentifier:
+        # Verifiers compare this with the CA's own identifier, which other tools derive differently.
+        if identifier := _extension(self.certificate, x509.SubjectKeyIdentifier):
+            return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
+        return x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
+
     def check_authority(self) -> None:
         """Raise ValueError unless certificates that this pair issues would be accepted."""
         constraints = _extension(self.certificate, x509.BasicConstraints)
@@ -159,12 +172,12 @@ class KeyPair(NamedTuple):
     def issue(
         self, name: str, usages: list[x509.ObjectIdentifier], machine: Machine | None = None
     ) -> "KeyPair":
-        """Return a new pair with the common name `name`, valid for the host of `machine`."""
+        """Return a new pair with the common name `name`, if any, for the host of `machine`."""
         key, now = _new_key(), datetime.now(UTC)
         # A certificate outlasts no CA above it, so that the members' expiry warnings cover those.
         period = now, min(now + LIFETIME, self.expiry)
         builder = _builder(_subject(name), key, self.certificate.subject, period, is_ca=False)
-        builder = builder.add_extension(self._identifier(), critical=False)
+        builder = builder.add_extension(self.identifier, critical=False)
         builder = builder.add_extension(x509.ExtendedKeyUsage(usages), critical=False)
         if machine is not None:
             names = x509.SubjectAlternativeName([_host_name(machine)])
@@ -182,21 +195,22 @@ class KeyPair(NamedTuple):
         accepted = (machine.host, f"*.{machine.host.partition('.')[2]}")
         return any(name.lower() in accepted for name in names.get_values_for_type(x509.DNSName))
 
-    def _identifier(self) -> x509.AuthorityKeyIdentifier:
-        # Verifiers compare this with the CA's own identifier, which other tools derive differently.
-        if identifier := _extension(self.certificate, x509.SubjectKeyIdentifier):
-            return x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(identifier)
-        return x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
-
 
 def parse_certificates(pem: bytes) -> Certificates:
     """Return the certificates in a PEM file. Raises ValueError if it has none, or a damaged one."""
     try:
-        # Some widely trusted roots have the serial number 0, which causes a warning.
-        with warnings.catch_warnings(action="ignore", category=CryptographyDeprecationWarning):
+        with _allowing_serial_zero():
             return x509.load_pem_x509_certificates(b"".join(read_blocks(pem)))
     except ValueError:
         raise ValueError("the file is not a valid certificate in PEM format") from None
+
+
+def first_certificate(pem: bytes | None) -> x509.Certificate | None:
+    """Return the first certificate in a PEM file, or None if the file is missing or damaged."""
+    try:
+        return parse_certificates(pem or b"")[0]
+    except ValueError:
+        return None
 
 
 def trusts(bundle_pem: bytes, chain_pem: bytes) -> bool:
@@ -206,6 +220,17 @@ def trusts(bundle_pem: bytes, chain_pem: bytes) -> bool:
     except ValueError:
         return False
     return any(_is_issued_by(certificate, issuer) for certificate in chain for issuer in bundle)
+
+
+def serial_of(certificate: x509.Certificate) -> int:
+    with _allowing_serial_zero():
+        return certificate.serial_number
+
+
+def issuer_id(certificate: x509.Certificate) -> bytes:
+    """Return the identifier of the key that has signed a certificate, or b"" if it has none."""
+    identifier = _extension(certificate, x509.AuthorityKeyIdentifier)
+    return (identifier and identifier.key_identifier) or b""
 
 
 def has_key(certificate: x509.Certificate, key: PrivateKey) -> bool:
@@ -227,6 +252,11 @@ def merged(bundle_pem: bytes, other_pem: bytes) -> bytes:
     if added.strip() in bundle_pem:
         return bundle_pem
     return bundle_pem.removesuffix(b"\n") + b"\n" + added
+
+
+def _allowing_serial_zero() -> AbstractContextManager[object]:
+    # Some widely trusted roots have the serial number 0, which causes a warning.
+    return warnings.catch_warnings(action="ignore", category=CryptographyDeprecationWarning)
 
 
 def _pem(certificate: x509.Certificate) -> bytes:
@@ -262,6 +292,8 @@ def _new_key() -> ec.EllipticCurvePrivateKey:
 
 
 def _subject(name: str) -> x509.Name:
+    if not name:  # A subject must not be empty.
+        return x509.Name([x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, "pyetcd proxy")])
     return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
 
 

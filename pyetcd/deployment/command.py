@@ -14,8 +14,8 @@ from pyetcd.client import client_folder
 from pyetcd.deployment import InitError
 from pyetcd.deployment.draft import locked
 from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.inventory import certificate_table, describe_gap
 from pyetcd.deployment.layout import (
-    CLIENT_LIST,
     DEFAULT_DIR,
     ENCLOSING,
     ROOT_PASSWORD,
@@ -39,10 +39,19 @@ usage: pyetcd init NAME=HOST... [--backup-dir LOCATION]
        give a member another address or machine
 
        pyetcd init remove NAME
-       take a member off the list
+       take a member off the list, and revoke its certificates
 
        pyetcd init client USER
        issue a certificate that logs in as USER
+
+       pyetcd init proxy NAME
+       issue a certificate that is no user, for a reverse proxy
+
+       pyetcd init list
+       show all certificates, and when they expire
+
+       pyetcd init revoke NAME
+       revoke all certificates of a client, a proxy, a member or `admin`
 
        pyetcd init renew
        replace the certificates of all members and clients
@@ -67,6 +76,9 @@ _TAKES: Final = {
     "move": "one NAME=HOST",
     "remove": "one member name",
     "client": "one user name",
+    "proxy": "one name",
+    "list": "no arguments",
+    "revoke": "one name",
     "renew": "no arguments",
     "rotate": "no arguments",
 }
@@ -151,7 +163,8 @@ def _run(arguments: Sequence[str]) -> None:
             cluster = prepare()
             output = "\n\n".join(["\n".join(change(cluster)), *cluster.notes])
         cluster.notes.clear()
-        cluster.save({command_line: output})
+        if change is not certificate_table:
+            cluster.save({command_line: output})
     print("\n\n".join([output, *cluster.notes]))
 
 
@@ -164,6 +177,12 @@ def _parse_change(command: str, words: list[str]) -> _Change | None:
             return partial(_remove, name=name)
         case "client", [user]:
             return partial(_add_client, user=user)
+        case "proxy", [name]:
+            return partial(_add_proxy, name=name)
+        case "list", []:
+            return certificate_table
+        case "revoke", [name]:
+            return partial(_revoke, name=name)
         case "renew", []:
             return _renew
         case "rotate", []:
@@ -214,14 +233,42 @@ def _move(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:
         return
     yield f"Changed the address of {machine.name} to {machine.host} in all folders."
     yield f"\nTo move the member, run `{_apply(cluster)}`. Then give the clients the new endpoints."
+    yield "That also revokes the certificates that it had at the old address."
+    yield from _after_loss(cluster, "the old machine")
 
 
 def _remove(cluster: ClusterFolder, name: str) -> Iterator[str]:
     cluster.remove_member(name)
     yield f"Took {name} off the member lists in all folders."
     yield from _fault_tolerance(cluster)
-    yield f"\nTo remove it from the cluster, run `{_apply(cluster)}`."
-    yield "A copy of its keys would still work. To rule that out, run `pyetcd init rotate` next."
+    yield f"\nTo remove it from the cluster and revoke its certificates, run `{_apply(cluster)}`."
+    yield from _after_loss(cluster, "its machine")
+
+
+def _revoke(cluster: ClusterFolder, name: str) -> Iterator[str]:
+    folder = cluster.find_folder(name)
+    count = len({record.serial for record in cluster.revoke(folder)})
+    yield f"Revoked {count} certificate{'s' * (count != 1)} of {folder.name}."
+    yield f"\nTo put that into effect, run `{_apply(cluster)}`, or install the members' folders."
+    if folder == cluster.admin:
+        yield f"\n{folder} has a new certificate. If the whole folder is lost, that is not enough,"
+        yield "because it holds the CA keys: run `pyetcd init rotate`, and change root's password."
+    elif folder.parent != cluster.path:
+        yield f"To give {folder.name} a new certificate, use `pyetcd init client` or `proxy` again."
+    else:
+        if folder in cluster.holders():
+            yield f"\n{folder.name} stays a member, and its machine gets new keys. If someone else"
+            yield f"controls that machine, run `pyetcd init remove {folder.name}` before you apply."
+        yield from _after_loss(cluster, "its machine")
+        return
+    yield from describe_gap(cluster)
+
+
+def _after_loss(cluster: ClusterFolder, machine: str) -> Iterator[str]:
+    yield f"\nThe disk of {machine} also has the data, root's password and all settings, including"
+    yield "any keys for S3. If someone else can read it, replace those keys, and run:"
+    yield f"\n  {_ctl(cluster)} user passwd root"
+    yield from describe_gap(cluster)
 
 
 def _rotate(cluster: ClusterFolder) -> Iterator[str]:
@@ -235,12 +282,21 @@ def _rotate(cluster: ClusterFolder) -> Iterator[str]:
     yield f"\nClients trust the old CA as well until they get the {client_folder.CA} of step 3."
 
 
-def _add_client(cluster: ClusterFolder, user: str) -> Iterator[str]:
-    folder, ctl = cluster.add_client(user), _ctl(cluster)
-    yield f"Wrote {folder}. Give the client its ca.pem, client.pem and client-key.pem."
+def _add_proxy(cluster: ClusterFolder, name: str) -> Iterator[str]:
+    yield from _describe_folder(cluster, cluster.add_client(name, is_proxy=True), "proxy")
+    yield "\nThe certificate is no user, so everyone behind the proxy must log in with a password."
+
+
+def _describe_folder(cluster: ClusterFolder, folder: Path, holder: str) -> Iterator[str]:
+    yield f"Wrote {folder}. Give the {holder} its ca.pem, client.pem and client-key.pem."
     if cluster.state.rotation == TRUSTING:
         yield f"The certificate is from the new CA, so it works once `{_apply(cluster)}` has run."
     yield f"\nEndpoints: {endpoints(cluster.machines)}"
+
+
+def _add_client(cluster: ClusterFolder, user: str) -> Iterator[str]:
+    ctl = _ctl(cluster)
+    yield from _describe_folder(cluster, cluster.add_client(user), "client")
     yield "etcdctl:   --cacert=ca.pem --cert=client.pem --key=client-key.pem"
     yield 'Python:    tls_context(ca_file="ca.pem", cert_file="client.pem",'
     yield '                       key_file="client-key.pem")'
@@ -259,13 +315,13 @@ def _add_client(cluster: ClusterFolder, user: str) -> Iterator[str]:
 def _renew(cluster: ClusterFolder) -> Iterator[str]:
     days = round(cluster.renew() / timedelta(days=1))
     yield f"Issued new certificates and keys, which expire in {days} days."
-    yield "This revokes nothing: the old ones, including a removed member's, work until they"
-    yield "expire. To lock someone out, use `pyetcd init rotate`."
+    yield "This revokes nothing: the old ones work until they expire. To lock someone out, use"
+    yield "`pyetcd init revoke`."
     yield f"\nTo install them, run `{_apply(cluster)}`. Members load them without a restart."
     yield "\nTo install them by hand instead:\n"
     yield from _install(cluster, cluster.machines, with_source=False)
     if clients := cluster.clients():
-        yield f"\nThen give the clients in {cluster.admin / CLIENT_LIST} their new files:\n"
+        yield "\nThen give the clients their new files:\n"
         yield from (f"  {_quote(folder)}" for folder in clients)
 
 

@@ -1,6 +1,6 @@
-"""Keeps the certificates and CA bundles in each folder current, and checks those of the user."""
+"""Keeps the PEM files in each folder current, and checks those that the user has supplied."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -10,14 +10,25 @@ from cryptography import x509
 
 from pyetcd.client import client_folder
 from pyetcd.deployment import InitError
-from pyetcd.deployment.authority import CLIENT, LIFETIME, SERVER, KeyPair, parse_certificates
+from pyetcd.deployment.authority import (
+    CLIENT,
+    LIFETIME,
+    SERVER,
+    KeyPair,
+    first_certificate,
+    parse_certificates,
+    serial_of,
+)
 from pyetcd.deployment.draft import Draft
-from pyetcd.deployment.layout import SHARED_SETTINGS, key_file
+from pyetcd.deployment.layout import CERTIFICATES, CRL, PEER_CRL, SHARED_SETTINGS, key_file
+from pyetcd.deployment.ledger import Ledger
 from pyetcd.deployment.machines import Machine
+from pyetcd.deployment.revocation import Entries, RevocationList
 from pyetcd.deployment.rotation import SWITCHING, Authority
 from pyetcd.deployment.settings import Variables
 
 _PEER_CHECKS: Final = ("ETCD_PEER_CERT_ALLOWED_CN", "ETCD_PEER_CERT_ALLOWED_HOSTNAME")
+_REMEDY: Final = "replace it and its key, or delete both to get new ones"
 
 
 class Credentials:
@@ -28,6 +39,12 @@ class Credentials:
         self.ca = Authority(draft, admin / client_folder.CA, "client")
         self.peer_ca = Authority(draft, admin / "peer-ca.pem", "peer")
         self.authorities = (self.ca, self.peer_ca)
+        self.ledger = Ledger(draft.state)
+        # By the names of their files
+        self.lists = {
+            name: RevocationList(draft, admin / name, authority)
+            for name, authority in ((CRL, self.ca), (PEER_CRL, self.peer_ca))
+        }
         self._renews = False
 
     @property
@@ -59,19 +76,78 @@ class Credentials:
                 f" {_PEER_CHECKS[0]} in {SHARED_SETTINGS}."
             )
 
-    def generate_client(self, folder: Path, user: str, *, is_operator: bool) -> None:
+    # --------------------------------------------------------------------------------- revocation
+
+    def admit_gap(self) -> None:
+        """Remember that the current CAs may have issued certificates that are not recorded."""
+        for authority in self.authorities:
+            self.ledger.admit_gap(authority.issuer().chain)
+        self.ledger.admit_gap(self.ca.issuer(for_client=True).chain)
+
+    def record_issued(self, holders: Mapping[Path, str]) -> None:
+        """Record the certificates in the holders' folders that were issued without a record."""
+        for folder, holder in holders.items():
+            for path, certificate in self._certificates_in(folder):
+                if not self._is_supplied(path) and not self.ledger.knows(certificate):
+                    self.ledger.add(holder, path.name, certificate)
+                    self.admit_gap()
+
+    def discard(self, folder: Path, holder: str) -> None:
+        """Record the certificates in a folder, and delete them and their keys."""
+        for path, certificate in self._certificates_in(folder):
+            self.ledger.add(holder, path.name, certificate)
+            if self._is_supplied(path):
+                self._draft.note(f"{path}, which you had supplied, is deleted with its key.")
+            for each in (path, key_file(path)):
+                self._draft.generate(each, None)
+
+    def update_lists(self, holders: Mapping[Path, str]) -> None:
+        """Revoke the withdrawn certificates, except supplied ones that a holder still needs."""
+        needed = {
+            serial_of(certificate): path
+            for folder in holders
+            for path, certificate in self._certificates_in(folder)
+            if self._is_supplied(path)
+        }
+        added: dict[str, Entries] = {name: {} for name in self.lists}
+        for record in self.ledger.records:
+            if record.withdrawn and record.number in needed:
+                self._draft.note(
+                    f"Warning: the {record.file} that {record.holder} had is not revoked, because"
+                    f" {needed[record.number]} is the same certificate; {_REMEDY}."
+                )
+            elif record.withdrawn:
+                moment = datetime.fromisoformat(record.withdrawn)
+                added[CERTIFICATES[record.file]][record.number] = moment
+        for name, each in self.lists.items():
+            each.extend(added[name], (folder / name for folder in holders))
+
+    def _certificates_in(self, folder: Path) -> Iterator[tuple[Path, x509.Certificate]]:
+        for name in CERTIFICATES:
+            if certificate := first_certificate(self._draft.read(folder / name)):
+                yield folder / name, certificate
+
+    def _is_supplied(self, path: Path) -> bool:
+        return self._draft.is_edited(path) or self._draft.is_edited(key_file(path))
+
+    # --------------------------------------------------------------------------------- generation
+
+    def generate_client(self, folder: Path, holder: str, user: str, *, is_operator: bool) -> None:
         """`is_operator` is for the administrator and the members, who use the old CA for longer."""
         issuer = self.ca.issuer(for_client=not is_operator)
         self._copy_bundle(folder, self.ca)
-        self._generate_pair(folder / client_folder.CERTIFICATE, self.ca, issuer, user, [CLIENT])
+        self._generate_pair(folder / client_folder.CERTIFICATE, holder, issuer, user, [CLIENT])
 
     def generate_member(self, folder: Path, machine: Machine) -> None:
         for name, ca, usages in (
             ("server.pem", self.ca, [SERVER]),
             ("peer.pem", self.peer_ca, [SERVER, CLIENT]),
         ):
-            self._generate_pair(folder / name, ca, ca.issuer(), machine.name, usages, machine)
+            path = folder / name
+            self._generate_pair(path, str(machine), ca.issuer(), machine.name, usages, machine)
         self._copy_bundle(folder, self.peer_ca)
+        for name, each in self.lists.items():
+            self._draft.generate(folder / name, self._draft.require(each.path))
 
     def _copy_bundle(self, folder: Path, ca: Authority) -> None:
         """Copy the trusted CAs to a folder. An edited copy is kept as long as it can work."""
@@ -92,7 +168,7 @@ class Credentials:
     def _generate_pair(
         self,
         path: Path,
-        ca: Authority,
+        holder: str,
         issuer: KeyPair,
         name: str,
         usages: list[x509.ObjectIdentifier],
@@ -100,12 +176,15 @@ class Credentials:
     ) -> None:
         """Issue a certificate unless a suitable one exists. One that the user supplied must fit."""
         draft, key = self._draft, key_file(path)
-        is_supplied = draft.is_edited(path) or draft.is_edited(key)
+        is_supplied, revoked = self._is_supplied(path), self.lists[CERTIFICATES[path.name]]
+        ca = revoked.authority
         try:
             pair = KeyPair.load(draft.read(path) or b"", draft.read(key) or b"")
             pair.check(usages, machine)
             if pair.certificate != parse_certificates(draft.require(path))[0]:
                 raise ValueError("the key's certificate is not the first in the file")
+            if serial_of(pair.certificate) in revoked.entries:
+                raise ValueError("the certificate has been revoked")
             if is_supplied and not pair.is_trusted_by(ca.trusted):
                 raise ValueError(f"no CA in {ca.bundle_file} has issued it")
         except ValueError as error:
@@ -116,6 +195,7 @@ class Credentials:
                 ) from None
         else:
             if is_supplied:
+                self.ledger.add(holder, path.name, pair.certificate)
                 self._keep(path, ca, pair, None if machine else name)
                 return
             if not pair.is_trusted_by(ca.trusted):
@@ -127,21 +207,21 @@ class Credentials:
             if issuer.has_issued(pair) and not self._renews:
                 return
         pair = issuer.issue(name, usages, machine)
+        self.ledger.add(holder, path.name, pair.certificate)
         draft.generate(key, pair.key_pem)
         draft.generate(path, pair.certificate_pem)
 
     def _keep(self, path: Path, ca: Authority, pair: KeyPair, user: str | None) -> None:
         """Say what follows from keeping a certificate that the user has supplied."""
-        remedy = "replace it and its key, or delete both to get new ones"
         if not pair.is_trusted_by(ca.lasting):
             problem = f"{path} has been edited, and is from the old CA"
             if self._draft.state.rotation == SWITCHING:
-                raise InitError(f"{problem}; {remedy}")
-            self._draft.note(f"{problem}; before you finish the rotation, {remedy}.")
+                raise InitError(f"{problem}; {_REMEDY}")
+            self._draft.note(f"{problem}; before you finish the rotation, {_REMEDY}.")
         elif self._renews:
             self._draft.note(
                 f"{path} is not renewed, because it has been edited. It expires on"
-                f" {pair.expiry:%F}; {remedy}."
+                f" {pair.expiry:%F}; {_REMEDY}."
             )
         if user not in (None, pair.name):
-            self._draft.note(f"{path} logs in as {pair.name!r} instead of {user!r}.")
+            self._draft.note(f"{path} logs in as {pair.name!r} instead of {user or 'nobody'!r}.")

@@ -21,6 +21,26 @@ STATE: Final = "state.json"
 
 
 @dataclass
+class Record:
+    """A certificate that someone has had; see ledger.py."""
+
+    holder: str
+    # Its name in the holder's folder
+    file: str
+    # In hexadecimal
+    serial: str
+    expiry: str
+    # The identifier of the CA's key, or "" if the certificate has none
+    issuer: str
+    # When it was taken from the holder, or ""
+    withdrawn: str = field(default="", compare=False)
+
+    @property
+    def number(self) -> int:
+        return int(self.serial, 16)
+
+
+@dataclass
 class State:
     """What the commands remember between runs. Nobody is meant to edit it."""
 
@@ -38,6 +58,10 @@ class State:
     has_served: bool = False
     # Whether only some of the members may have the restored data
     is_restoring: bool = False
+    # In the order in which they were issued or found
+    certificates: list[Record] = field(default_factory=list)
+    # Until which day each CA may have issued certificates that are not recorded, by its subject
+    gaps: dict[str, str] = field(default_factory=dict)
 
 
 class Draft:
@@ -124,6 +148,7 @@ class Draft:
         with suppress(TypeError, ValueError):
             state = State() if content is None else State(**json.loads(content))
             if [*map(type, vars(state).values())] == [*map(type, vars(State()).values())]:
+                state.certificates = [Record(**each) for each in vars(state)["certificates"]]
                 return state
         raise InitError(
             f"{self._state_file} is damaged, or from a newer pyetcd; restore it from your backup,"

@@ -17,8 +17,9 @@ from typing import Self
 
 from pyetcd.client import client_folder
 from pyetcd.deployment import InitError, adoption, settings
+from pyetcd.deployment.clients import ClientList
 from pyetcd.deployment.credentials import Credentials
-from pyetcd.deployment.draft import Draft
+from pyetcd.deployment.draft import Draft, Record
 from pyetcd.deployment.journal import Outputs
 from pyetcd.deployment.layout import (
     CERTIFIED_BY,
@@ -56,15 +57,19 @@ class ClusterFolder:
         self.state = self.draft.state
         self.notes = self.draft.notes
         self._settings = MemberSettings(self.draft, path)
-        self._credentials = Credentials(self.draft, self.admin)
-        self._client_names = self._read_client_names()
+        self.credentials = Credentials(self.draft, self.admin)
+        self._client_list = ClientList(self.draft, self.admin)
         members = self._member_folders()
         if not self.state.identity:
-            peer_ca = self._credentials.peer_ca.issuer()
+            peer_ca = self.credentials.peer_ca.issuer()
             self.state.identity = adoption.find_identity(self.draft, members, peer_ca)
             self.remember(self.machines)
             adoption.record_files(self.draft, self.admin, members, self.clients())
-        adoption.record_certificates(self.draft, self.admin, members, self.clients())
+        users = {folder: self._client_list.users[folder.name] for folder in self.clients()}
+        adoption.record_certificates(self.draft, self.admin, members, users)
+        if not self.state.certificates:
+            self.credentials.admit_gap()
+        self.credentials.record_issued(self.holders())
 
     @classmethod
     def create(cls, path: Path, machines: list[Machine], backup_dir: str) -> Self:
@@ -88,6 +93,7 @@ class ClusterFolder:
         draft.write(admin / CLIENT_LIST, b"")
         draft.write(admin / SHARED_SETTINGS, settings.render(shared))
         cluster = cls(path, draft)
+        cluster.state.gaps.clear()
         cluster.renew()
         return cluster
 
@@ -97,7 +103,13 @@ class ClusterFolder:
 
     def clients(self) -> list[Path]:
         """Return the folders of all clients except the administrator, even deleted ones."""
-        return [self.path / CLIENTS / name for name in sorted(self._client_names)]
+        return [self.path / CLIENTS / name for name in sorted(self._client_list.users)]
+
+    def holders(self) -> dict[Path, str]:
+        """Return who holds the certificates in each listed folder, as the ledger names them."""
+        members = {self.path / machine.name: str(machine) for machine in self.machines}
+        clients = {folder: f"{CLIENTS}/{folder.name}" for folder in self.clients()}
+        return {self.admin: ADMIN} | members | clients
 
     def folders(self) -> list[Path]:
         """Return the folders of all members, all clients and the administrator that still exist."""
@@ -141,7 +153,7 @@ class ClusterFolder:
         """Give a member another address, and return it with the previous one."""
         old = self._find(machine.name)
         self._set_machines([machine if each == old else each for each in self.machines])
-        self.generate([self.path / machine.name])
+        self.generate([self.path / machine.name] if old == machine else self._member_folders())
         old_url = re.compile(rf"//{re.escape(old.url_host)}(?![\w.-])")
         for name, text in self.variables(machine).items():
             if old != machine and old_url.search(text):
@@ -152,7 +164,7 @@ class ClusterFolder:
         return old
 
     def remove_member(self, name: str) -> None:
-        """Take a member off all lists, and delete the files that were generated for it."""
+        """Take a member off all lists, revoke its certificates, and delete its generated files."""
         machine, folder = self._find(name), self.path / name
         if len(self.machines) == 1:
             raise InitError(
@@ -160,29 +172,66 @@ class ClusterFolder:
             )
         self._settings.generate(machine)  # This moves any edits to the administrator's folder.
         self._set_machines([each for each in self.machines if each != machine])
-        for path in self.draft.files_in(folder):
-            if self.draft.is_edited(path):
-                self.draft.note(f"{path} is kept, because pyetcd init did not write it like this.")
-            else:
-                self.draft.generate(path, None)
+        self.credentials.discard(folder, str(machine))
+        self._delete(folder)
         self.generate()
 
-    def add_client(self, name: str) -> Path:
-        """Prepare and return a folder for a client that logs in as the user `name`."""
-        folder, path = self.path / CLIENTS / check_name(name), self.admin / CLIENT_LIST
+    def add_client(self, name: str, *, is_proxy: bool = False) -> Path:
+        """Prepare and return a folder for the user `name`, or for a proxy, which is no user."""
+        folder = self.path / CLIENTS / check_name(name)
         _require_unused(folder)
-        if name not in self._client_names:
-            self._client_names.add(name)
-            listed = settings.decode(self.draft.require(path), path)
-            self.draft.write(path, f"{listed}{name}\n".encode())
+        self._client_list.add(name, is_proxy=is_proxy)
         self.generate([folder])
         return folder
 
+    def find_folder(self, name: str) -> Path:
+        """Return the folder of a current or former holder, given its name or its relative path."""
+        known = {
+            *self.holders(),
+            *(self._folder_of(each.holder) for each in self.state.certificates),
+        }
+        for pattern in ("*", f"{CLIENTS}/*"):
+            paths = self.path.glob(f"{pattern}/{client_folder.CERTIFICATE}")
+            known |= {path.parent for path in paths}
+        found = sorted(
+            folder
+            for folder in known
+            if (folder == self.path / name if "/" in name else folder.name == name)
+        )
+        if len(found) > 1:
+            paths_text = " or ".join(f"{each.relative_to(self.path).as_posix()}/" for each in found)
+            raise InitError(f"the name {name!r} is ambiguous; specify {paths_text}")
+        if not found:
+            names = ", ".join(sorted({folder.name for folder in known}))
+            raise InitError(f"there is no client or member {name!r}; the names are {names}")
+        return found[0]
+
+    def revoke(self, folder: Path) -> list[Record]:
+        """Revoke and return all certificates that a folder has ever had.
+
+        The administrator and a current member get new ones, and a client is taken off its list.
+        """
+        credentials, is_client = self.credentials, folder.parent != self.path
+        holder = self.holders().get(folder, folder.relative_to(self.path).as_posix())
+        credentials.discard(folder, holder)
+        records = credentials.ledger.withdraw(lambda each: self._folder_of(each) == folder)
+        if not records:
+            raise InitError(
+                f"no certificate of {folder.name} is recorded, because an earlier release has"
+                f" issued it. If you have a copy, put it in {folder / client_folder.CERTIFICATE},"
+                " and run this again. Otherwise, only a CA rotation helps: pyetcd init rotate"
+            )
+        if is_client:
+            self._client_list.remove(folder.name)
+            self._delete(folder)
+        self.generate(self._member_folders())
+        return records
+
     def renew(self) -> timedelta:
         """Replace the certificates of all members and clients, and return their lifetime."""
-        with self._credentials.renewing():
+        with self.credentials.renewing():
             self.generate([*self.clients(), *self._member_folders()])
-        return self._credentials.lifetime
+        return self.credentials.lifetime
 
     def begin_rotation(self) -> None:
         """Trust the successors of both CAs, and give the clients certificates from them."""
@@ -191,7 +240,7 @@ class ClusterFolder:
                 "the CAs are already being rotated; run pyetcd apply, give the clients their new"
                 " folders, and then run pyetcd apply --finish-rotation"
             )
-        for authority in self._credentials.authorities:
+        for authority in self.credentials.authorities:
             authority.trust_successor()
         self.state.rotation = TRUSTING
         self.generate(self.clients())
@@ -202,8 +251,9 @@ class ClusterFolder:
             self.state.rotation = SWITCHING
         else:
             self.generate()  # This refuses edits that would keep an old CA in use.
-            for authority in self._credentials.authorities:
-                authority.drop_predecessor()
+            for authority in self.credentials.authorities:
+                if not (old := authority.drop_predecessor()).is_trusted_by(authority.trusted):
+                    self.credentials.ledger.forget(old)
             self.state.rotation = ""
         self.generate()
 
@@ -214,6 +264,16 @@ class ClusterFolder:
     def remember(self, machines: list[Machine]) -> None:
         """Record machines that may have the service, so that it is uninstalled when they leave."""
         self.state.machines = sorted({*self.state.machines, *map(str, machines)})
+
+    def _folder_of(self, holder: str) -> Path:
+        return self.path / holder.partition("=")[0]
+
+    def _delete(self, folder: Path) -> None:
+        for path in self.draft.files_in(folder):
+            if self.draft.is_edited(path):
+                self.draft.note(f"{path} is kept, because pyetcd init did not write it like this.")
+            else:
+                self.draft.generate(path, None)
 
     def _find(self, name: str) -> Machine:
         for machine in self.machines:
@@ -232,15 +292,16 @@ class ClusterFolder:
     def generate(self, required: Iterable[Path] = ()) -> None:
         """Bring all existing folders up to date, and create new ones and those in `required`."""
         self._settings.review()
-        self._credentials.review([*map(self.variables, self.machines)])
+        self.credentials.review([*map(self.variables, self.machines)])
         folders = {*self.folders(), *required}
+        self._update_revocations()
         for folder in (*self._member_folders(), *self.clients()):
             if not self.draft.was_generated(folder / client_folder.ENDPOINTS):
                 folders.add(folder)
         self._generate_client(self.admin, "root")
         for folder in self.clients():
             if folder in folders:
-                self._generate_client(folder, folder.name)
+                self._generate_client(folder, self._client_list.users[folder.name])
         for machine in self.machines:
             if self.path / machine.name in folders:
                 self._generate_member(machine)
@@ -249,11 +310,21 @@ class ClusterFolder:
                 if key.parent not in folders and self.draft.read(key):
                     self.draft.note(
                         f"{key.parent} is not updated, because {listing} does not list it. Its"
-                        " certificate works until it expires or the CAs are rotated."
+                        " certificate works until it expires or is revoked."
                     )
 
+    def _update_revocations(self) -> None:
+        credentials, holders = self.credentials, self.holders()
+        # This covers every way in which a member can leave a machine, also an edit of the list.
+        credentials.ledger.withdraw(lambda holder: "=" in holder and holder not in holders.values())
+        credentials.update_lists(holders)
+        # An earlier release did not set the variables, and a restart has to wait for a reason.
+        if any(each.entries for each in credentials.lists.values()):
+            self._settings.require(settings.CRL_VARIABLES, "reject revoked certificates")
+
     def _generate_client(self, folder: Path, user: str) -> None:
-        self._credentials.generate_client(folder, user, is_operator=folder not in self.clients())
+        holder, is_operator = self.holders()[folder], folder not in self.clients()
+        self.credentials.generate_client(folder, holder, user, is_operator=is_operator)
         # A member's own URL comes first, since commands such as `snapshot save` use only one.
         urls = endpoints(sorted(self.machines, key=lambda each: self.path / each.name != folder))
         advice = f"it applies only to that folder, and the members are now at {urls}"
@@ -262,7 +333,7 @@ class ClusterFolder:
     def _generate_member(self, machine: Machine) -> None:
         folder, identity = self.path / machine.name, self.identity(machine)
         self._generate_client(folder, "root")
-        self._credentials.generate_member(folder, machine)
+        self.credentials.generate_member(folder, machine)
         self._settings.generate(machine)
         path = folder / IDENTITY
         if self.draft.is_edited(path) and self.draft.read(path) != identity:
@@ -280,14 +351,6 @@ class ClusterFolder:
 
     def _member_folders(self) -> list[Path]:
         return [self.path / machine.name for machine in self.machines]
-
-    def _read_client_names(self) -> set[str]:
-        path = self.admin / CLIENT_LIST
-        lines = settings.decode(self.draft.require(path), path).split("\n")
-        try:
-            return {check_name(name) for line in lines for name in line.partition("#")[0].split()}
-        except InitError as error:
-            raise InitError(f"{path}: {error}") from None
 
 
 def _require_unused(folder: Path) -> None:

@@ -24,7 +24,8 @@ unit=/etc/systemd/system/pyetcd.service
 record=/etc/pyetcd/installed.sha256
 # The settings as they were generated, which shows whether they have been edited
 generated=/etc/pyetcd/generated.env
-member_files="ca.pem peer-ca.pem server.pem server-key.pem peer.pem peer-key.pem root-password"
+member_files="ca.pem peer-ca.pem server.pem server-key.pem peer.pem peer-key.pem root-password
+    crl.pem peer-crl.pem"
 client_files="pyetcdctl.endpoints ca.pem client.pem"
 changed=
 needs_restart=

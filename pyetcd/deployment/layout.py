@@ -16,6 +16,8 @@ _SEARCHED: Final = (*ENCLOSING, Path(DEFAULT_DIR))
 SHARED_SETTINGS: Final = "shared.env"
 ROOT_PASSWORD: Final = "root-password"
 CLIENT_LIST: Final = "clients.txt"
+# The clients whose certificates name no user. It exists only once there is one.
+PROXY_LIST: Final = "proxies.txt"
 # The folder in which NAME.env overrides the shared settings for one member
 OVERRIDES: Final = "members"
 
@@ -28,6 +30,11 @@ IDENTITY: Final = "member"
 CERTIFIED_BY: Final = ", certified by "
 UNIT: Final = "pyetcd.service"
 SCRIPT: Final = "install.sh"
+# The administrator's folder has the originals of these.
+CRL: Final = "crl.pem"
+PEER_CRL: Final = "peer-crl.pem"
+# The certificates, with the lists on which they are revoked. Other folders have only the first.
+CERTIFICATES: Final = {"client.pem": CRL, "server.pem": CRL, "peer.pem": PEER_CRL}
 
 
 def find_cluster(given: Path | None) -> Path:

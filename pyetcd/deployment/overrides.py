@@ -45,6 +45,24 @@ class MemberSettings:
         text = self._text(self._shared_file)
         self._draft.write(self._shared_file, settings.with_member_list(text, machines))
 
+    def require(self, variables: Variables, purpose: str) -> None:
+        """Share the variables that are not set yet, and name the members that have other values."""
+        shared = self._read(self._shared_file)
+        if missing := {name: text for name, text in variables.items() if name not in shared}:
+            text = self._text(self._shared_file)
+            self._draft.write(self._shared_file, settings.with_variables(text, missing))
+            self._draft.note(
+                f"Added {' and '.join(missing)} to {self._shared_file}. The members must be"
+                f" restarted once to {purpose}, which pyetcd apply does."
+            )
+        for machine in self.machines:
+            for name, text in variables.items():
+                if settings.value(self.variables(machine), name) != text:
+                    self._draft.note(
+                        f"Warning: {machine.name} does not {purpose}; set {name}={text} in"
+                        f" {self.source(machine, name)}."
+                    )
+
     def adopt(self, machine: Machine, edits: Variables, source: str | Path) -> None:
         """Keep edits of a member's settings by adding them to its overrides."""
         if not edits:

@@ -126,12 +126,14 @@ class Authority:
                 f" {self._key_file}. Copy them first if you still need them."
             )
 
-    def drop_predecessor(self) -> None:
-        """Replace the old CA with its successor."""
+    def drop_predecessor(self) -> KeyPair:
+        """Replace the old CA with its successor, and return it."""
+        old = self._load(self.bundle_file, self._key_file)
         self._draft.write(self.bundle_file, without(self.bundle, self._predecessors()))
         self._draft.write(self._key_file, self._draft.require(self._next_key_file))
         self._draft.write(self._next_key_file, None)
         self._draft.generate(self.next_file, None)
+        return old
 
     def _predecessors(self) -> Certificates:
         """Return the certificates of the old CA and its issuers, unless the successor has them."""

@@ -7,6 +7,7 @@ from typing import Final, TypeAlias
 
 from pyetcd.config.command_line import unquoted
 from pyetcd.deployment import InitError
+from pyetcd.deployment.layout import CRL, PEER_CRL
 from pyetcd.deployment.machines import (
     CLIENT_PORT,
     PEER_PORT,
@@ -23,6 +24,11 @@ MEMBER_LIST: Final = "ETCD_INITIAL_CLUSTER"
 TOKEN: Final = "ETCD_INITIAL_CLUSTER_TOKEN"
 BACKUP_DIR: Final = "ETCD_BACKUP_DIR"
 DEFAULT_BACKUP_DIR: Final = "/var/backups/pyetcd"
+# The settings with which members read the revocation lists
+CRL_VARIABLES: Final = {
+    "ETCD_CLIENT_CRL_FILE": f"/etc/pyetcd/{CRL}",
+    "ETCD_PEER_CRL_FILE": f"/etc/pyetcd/{PEER_CRL}",
+}
 
 # A comment, or a line together with those that a backslash joins to it
 _STATEMENT: Final = re.compile(r"(?:[^\S\n]*[#;].*|(?:[^\\\n]|\\[\s\S])*)(?:\n|\Z)")
@@ -54,6 +60,11 @@ def own_variables(machine: Machine) -> Variables:
 
 def shared_variables(machines: list[Machine], token: str, backup_dir: str) -> Variables:
     """Return the settings that all members of a new cluster have in common."""
+    return _original_variables(machines, token, backup_dir) | CRL_VARIABLES
+
+
+def _original_variables(machines: list[Machine], token: str, backup_dir: str) -> Variables:
+    """Return the shared settings as release 1.4 wrote them."""
     return {
         MEMBER_LIST: member_list(machines),
         TOKEN: token,
@@ -131,7 +142,7 @@ def edits(found: Variables, generated: Variables | None, wanted: Variables) -> V
     `generated` is the file before the edits, or None if release 1.4 wrote it, which kept no copy.
     """
     if generated is None:
-        generated = shared_variables([], wanted.get(TOKEN, ""), DEFAULT_BACKUP_DIR)
+        generated = _original_variables([], wanted.get(TOKEN, ""), DEFAULT_BACKUP_DIR)
         if found.get(BACKUP_DIR) != DEFAULT_BACKUP_DIR:
             generated[BACKUP_DIR] = wanted.get(BACKUP_DIR, "")
         for machine in parse_member_list(found, "the settings of a member"):

@@ -122,7 +122,7 @@ def check_only_the_new_member_joins(admin: Administrator) -> None:
     # The stranger has the vacant address, all settings and a client's key, but no member's key.
     admin.run(f"""\
 mkdir ../stranger
-cp ../node4/*ca.pem ../node4/server* ../node4/root-password ../stranger
+cp ../node4/*{{ca,crl}}.pem ../node4/server* ../node4/root-password ../stranger
 cp ../clients/app/client.pem ../stranger/peer.pem
 cp ../clients/app/client-key.pem ../stranger/peer-key.pem
 sed 's,/etc/pyetcd/,,; s,/var/lib/pyetcd/,,; /BACKUP/d' ../node4/pyetcd.env > ../stranger/env

@@ -12,6 +12,7 @@ steps.sh            those steps
 check_settings.py   validates settings, here and with the new program on each machine
 cluster.py          asks the members about the cluster, and sends them requests
 changes.py          compares what a machine has with what the folder wants
+revocation.py       holds back revocations that would cut off a working member
 plan.py             decides what to do and in which order, without any I/O
 rollout.py          carries out a plan, and undoes a step that fails
 monitor.py          waits until members are up, and until the quorum can do without one

@@ -7,7 +7,14 @@ from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH, Desired
 from pyetcd.deployment.apply.remote import Installed
 from pyetcd.deployment.draft import digest
-from pyetcd.deployment.layout import GENERATED_SETTINGS, ROOT_PASSWORD, SETTINGS, UNIT
+from pyetcd.deployment.layout import (
+    CRL,
+    GENERATED_SETTINGS,
+    PEER_CRL,
+    ROOT_PASSWORD,
+    SETTINGS,
+    UNIT,
+)
 from pyetcd.deployment.settings import MEMBER_LIST, Variables
 
 SETTINGS_PATH: Final = "/etc/pyetcd.env"
@@ -30,11 +37,12 @@ def describe(desired: Desired, installed: Installed) -> tuple[str, ...]:
     credentials = _changed_credentials(desired, installed)
     if names := [name for name in variables if name != MEMBER_LIST]:
         changes.append(f"change {', '.join(names)}")
-    endpoints = "pyetcdctl.endpoints"
+    endpoints, lists = "pyetcdctl.endpoints", {CRL, PEER_CRL}
     updates = [
         *["the member list"] * (MEMBER_LIST in variables or endpoints in credentials),
         *["the systemd unit"] * _has_new_unit(desired, installed),
-        *["the certificates"] * any(name.endswith(".pem") for name in credentials),
+        *["the certificates"] * any(name.endswith(".pem") for name in {*credentials} - lists),
+        *["the revocation lists"] * (not lists.isdisjoint(credentials)),
         *(name for name in credentials if not name.endswith(".pem") and name != endpoints),
     ]
     return (*changes, f"update {', '.join(updates)}") if updates else tuple(changes)

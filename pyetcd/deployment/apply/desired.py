@@ -13,9 +13,11 @@ from pyetcd.deployment.apply.check_settings import find_problem
 from pyetcd.deployment.draft import digest
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.layout import (
+    CRL,
     GENERATED_SETTINGS,
     IDENTITY,
     OVERRIDES,
+    PEER_CRL,
     SCRIPT,
     SETTINGS,
     SHARED_SETTINGS,
@@ -34,7 +36,7 @@ CREDENTIALS: Final = {
         name: (f"/etc/pyetcd/{name}",)
         for name in (
             *("peer-ca.pem", "server.pem", "server-key.pem", "peer.pem", "peer-key.pem"),
-            *("root-password", IDENTITY),
+            *(CRL, PEER_CRL, "root-password", IDENTITY),
         )
     },
     **{

@@ -67,6 +67,8 @@ class Survey(NamedTuple):
     view: View
     # Whether the cluster has ever been seen with a quorum
     has_served: bool = False
+    # The machines whose old peer certificates are left off the list in `desired` for now
+    unrevoked: tuple[Machine, ...] = ()
 
     @property
     def reachable(self) -> list[tuple[Desired, Installed]]:

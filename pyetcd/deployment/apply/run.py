@@ -3,7 +3,7 @@
 from collections.abc import Callable, Iterable
 
 from pyetcd.deployment import InitError
-from pyetcd.deployment.apply import changes
+from pyetcd.deployment.apply import changes, revocation
 from pyetcd.deployment.apply.cluster import View
 from pyetcd.deployment.apply.connections import Connections
 from pyetcd.deployment.apply.desired import Desired, read_desired
@@ -19,6 +19,7 @@ from pyetcd.deployment.apply.plan import (
 from pyetcd.deployment.apply.restore import Backup, restore
 from pyetcd.deployment.apply.rollout import Options, Rollout
 from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.machines import Machine
 from pyetcd.deployment.rotation import TRUSTING
 
 
@@ -42,6 +43,8 @@ class Run:
         self._say = say
         self._confirm = confirm
         self._shown: set[str] = set()
+        # The machines whose old peer certificates still work, as of the last survey
+        self._unrevoked: tuple[Machine, ...] = ()
 
     def apply(self) -> None:
         """Make the machines match the folder."""
@@ -73,7 +76,8 @@ class Run:
     def restore(self, backup: Backup) -> None:
         """Replace the cluster with one that has the data of a backup."""
         self._connections.require_all("no backup can be restored")
-        survey = self._survey()
+        # All members get their certificates while they are stopped, so no revocation has to wait.
+        survey = self._survey(postpones=False)
         stoppable = sum(each.service.is_running for each in survey.installed.values())
         if len({probe.member_id for probe in survey.view.probes}) > stoppable:
             raise InitError(
@@ -95,7 +99,7 @@ class Run:
 
     def uninstall(self) -> None:
         """Remove the service, the program and the keys from all machines."""
-        survey = self._survey()
+        survey = self._connections.survey(self._desired)
         steps = [
             Step(Action.UNINSTALL, machine)
             for machine, installed in survey.installed.items()
@@ -113,9 +117,12 @@ class Run:
         self._folder.advance_rotation()
         self._desired = read_desired(self._folder)
 
-    def _survey(self) -> Survey:
-        survey = self._connections.survey(self._desired)
+    def _survey(self, *, postpones: bool = True) -> Survey:
+        survey = revocation.reconcile(self._folder, self._connections.survey(self._desired))
         self._desired = survey.desired
+        if postpones:
+            survey = revocation.postpone(self._folder, survey)
+        self._unrevoked = survey.unrevoked
         if self._options.allow_downtime and find_distrust(survey):
             # No member could come up before the others have the new certificates too.
             return survey._replace(view=View())
@@ -129,12 +136,13 @@ class Run:
             self._connections.require_all("nothing was changed")
         return make_plan(survey, allow_downtime=self._options.allow_downtime)
 
-    def _converge(self, survey: Survey, warning: str = "") -> None:
+    def _converge(self, survey: Survey, warning: str = "", *, is_announced: bool = False) -> None:
         """Plan, ask and act, until all reachable machines match the folder."""
         steps = self._plan(survey)
         if steps and survey.has_data and not survey.view.is_serving:
             self._say("Without a reachable quorum, the members are changed all at once.")
-        self._propose(survey, steps, warning)
+        if not is_announced or any(step.action is not Action.UPDATE for step in steps):
+            self._propose(survey, steps, warning)
         if steps or self._connections.takes_over:
             self._connections.claim(survey)
         if not steps:
@@ -144,6 +152,10 @@ class Run:
         # Only a cluster with a quorum tells who its members are.
         if not survey.view.is_serving and result.view.is_serving and self._plan(result):
             self._converge(result)
+            return
+        if revocable := [each for each in survey.unrevoked if each not in result.unrevoked]:
+            self._say(f"\nRevoking the old peer certificate of {_names(revocable)}")
+            self._converge(result, is_announced=True)
             return
         for desired, installed in result.reachable:
             if installed.has_edited_settings or changes.describe(desired, installed):
@@ -160,6 +172,11 @@ class Run:
             self._show_once(changes.remarks(*found))
         if steps:
             self._say("\nPlan:\n" + "".join(f"  {step}\n" for step in steps))
+        if survey.unrevoked:
+            self._say(
+                f"The old peer certificate of {_names(survey.unrevoked)} is revoked last, once the"
+                " member has a new one or has left the cluster.\n"
+            )
         if warning:
             self._say(f"{warning}\n")
         if not steps and not warning:
@@ -183,6 +200,11 @@ class Run:
                     )
         folder.save()
         self._show_once(folder.notes)
+        if self._unrevoked:
+            self._say(
+                f"The old peer certificate of {_names(self._unrevoked)} still works, because the"
+                " cluster may need that member. If its machine is lost, use pyetcd init remove."
+            )
         connections.require_all("the folder was applied only to the other machines")
         self._say("All machines match the folder.")
         if folder.state.rotation:
@@ -199,3 +221,7 @@ class Run:
             if line not in self._shown:
                 self._shown.add(line)
                 self._say(line)
+
+
+def _names(machines: Iterable[Machine]) -> str:
+    return ", ".join(f"{machine.name} ({machine.host})" for machine in machines)

@@ -60,9 +60,10 @@ hold() {
 # status DATA_DIR
 status() {
     for file in member last-run outdated-process generated.env installed.sha256 \
-        ca.pem peer-ca.pem server.pem peer.pem; do
+        ca.pem peer-ca.pem server.pem peer.pem crl.pem peer-crl.pem; do
         report_file $file /etc/pyetcd/$file
     done
+    report_file client.pem /etc/pyetcd/client/client.pem
     report_file pyetcd.env $settings
     sha256sum $settings $unit /etc/pyetcd/* /etc/pyetcd/client/* 2>/dev/null | report digests
     report_file release $program/release

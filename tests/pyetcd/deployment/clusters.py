@@ -7,8 +7,10 @@ from contextlib import redirect_stderr, redirect_stdout, suppress
 from io import StringIO
 from pathlib import Path
 
+from pyetcd.certificates.checks import read_revoked
 from pyetcd.certificates.clients import verify_as_go_does
 from pyetcd.certificates.pem import load_verify_locations
+from pyetcd.deployment.authority import parse_certificates
 from pyetcd.deployment.command import main
 from pyetcd.deployment.folders import ClusterFolder
 
@@ -27,6 +29,7 @@ COMMANDS = (
     "move node2=10.0.0.22",
     "remove node3",
     "client web",
+    "revoke node2",
     "rotate",
 )
 _created: dict[Path, bytes] = {}
@@ -87,6 +90,13 @@ def contents(folder: Path = Path()) -> dict[Path, bytes]:
 def settings(name: str) -> dict[str, str]:
     lines = (CLUSTER / name / "pyetcd.env").read_text().splitlines()
     return dict(line.split("=", 1) for line in lines)
+
+
+def is_revoked(certificate: Path, folder: Path = NODE1) -> bool:
+    """Return whether a member with this folder would reject a certificate as revoked."""
+    crl = folder / ("peer-crl.pem" if certificate.name == "peer.pem" else "crl.pem")
+    serial = parse_certificates(certificate.read_bytes())[0].serial_number
+    return serial in read_revoked(crl.read_bytes())
 
 
 def append(path: Path, text: str) -> None:

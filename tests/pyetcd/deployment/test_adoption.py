@@ -23,7 +23,9 @@ from tests.pyetcd.deployment.clusters import (
     change,
     contents,
     init,
+    is_revoked,
     reach,
+    refusal,
     replace,
     run,
     settings,
@@ -68,12 +70,13 @@ def test_printed_commands_are_those_of_the_release(written: tuple[Path, str]) ->
     assert new == old
 
 
-def test_unedited_folders_get_only_the_new_script_and_unit() -> None:
+def test_unedited_folders_get_only_the_new_script_unit_and_lists() -> None:
     shutil.rmtree(APP)
     before = contents()
     assert change(ClusterFolder.generate) == ""
     changed = {path.name for path, text in contents().items() if before.get(path) != text}
-    assert changed == {"state.json", "generated.env", "install.sh", "pyetcd.service"}
+    lists = {"crl.pem", "peer-crl.pem"}
+    assert changed == {"state.json", "generated.env", "install.sh", "pyetcd.service", *lists}
 
 
 @pytest.mark.extended
@@ -114,6 +117,32 @@ def test_machine_with_the_original_settings_has_no_edits() -> None:
     replace(NODE1 / "pyetcd.env", "V2=false", "V2=true")
     change(ClusterFolder.generate)
     assert edits(installed, None, settings("node1")) == {}
+
+
+def test_first_revocation_turns_the_lists_on_and_admits_the_lost_serial_numbers() -> None:
+    lost = shutil.copytree(APP, Path("lost"))
+    assert "Only a CA rotation" in init("list")
+    init("renew")
+    assert "CRL" not in SHARED.read_text()
+    output = init("revoke", "app")
+    assert is_revoked(lost / "client.pem")
+    assert "must be restarted once" in output
+    assert "Only a CA rotation" in output
+    assert settings("node1")["ETCD_CLIENT_CRL_FILE"] == "/etc/pyetcd/crl.pem"
+    init("rotate")
+    change(ClusterFolder.advance_rotation)
+    assert "Only a CA rotation" in init("list")
+    change(ClusterFolder.advance_rotation)
+    assert "Only a CA rotation" not in init("list")
+
+
+def test_delivered_client_is_revoked_only_with_a_copy_of_its_certificate() -> None:
+    lost = APP.rename("lost")
+    assert "only a CA rotation helps" in refusal("revoke", "app")
+    APP.mkdir()
+    shutil.copy(lost / "client.pem", APP)
+    init("revoke", "app")
+    assert is_revoked(lost / "client.pem")
 
 
 @company.needs_openssl

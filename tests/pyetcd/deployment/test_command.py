@@ -2,6 +2,7 @@
 
 import logging
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -186,7 +187,7 @@ def test_renewal_replaces_exactly_the_issued_certificates_and_keys() -> None:
     before = contents()
     init("renew")
     changed = {path for path, content in contents().items() if before[path] != content}
-    issued = {path for path in before if path.suffix == ".pem" and "ca" not in path.name}
+    issued = {path for path in before if path.match("*.pem") and not re.search("ca|crl", path.name)}
     assert changed == {*issued, ADMIN / "state.json"}
 
 

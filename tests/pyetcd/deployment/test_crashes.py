@@ -58,7 +58,7 @@ def crashes(action: Callable[[], object], steps: int) -> bool:
 def outline() -> dict[Path, object]:
     """Return all files, without what is random."""
     return {
-        path: text.count(b"BEGIN") if path.suffix == ".pem" else len(text)
+        path: text.count(b"BEGIN") if path.suffix == ".pem" else text.count(b"\n")
         for path, text in contents().items()
     }
 

@@ -40,7 +40,8 @@ def test_edit_of_any_generated_file_is_kept_and_reported(command: str) -> None:
         append(path, "# my edit\n")
         _, output = run(*command.split())
         kept_in = OVERRIDES if path.name == "pyetcd.env" else path
-        assert "# my edit" in kept_in.read_text(), path
+        # Of a revocation list, only the entries count.
+        assert "# my edit" in kept_in.read_text() or path.match("*crl.pem"), path
         # Other commands leave a valid certificate alone, whether or not it has been edited.
         is_pair = path.suffix == ".pem" and not path.name.endswith("ca.pem")
         if command in ("renew", "rotate") or not is_pair:
@@ -49,7 +50,7 @@ def test_edit_of_any_generated_file_is_kept_and_reported(command: str) -> None:
 
 def test_renewal_keeps_and_reports_edited_files_until_they_are_deleted() -> None:
     create()
-    paths = [*APP.iterdir(), *NODE1.glob("*.pem")]
+    paths = [*APP.iterdir(), *{*NODE1.glob("*.pem")} - {*NODE1.glob("*crl.pem")}]
     paths += [NODE1 / name for name in ("install.sh", "pyetcd.service", "root-password")]
     for path in paths:
         append(path, "# my edit\n")

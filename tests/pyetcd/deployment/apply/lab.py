@@ -40,6 +40,7 @@ class State(NamedTuple):
     files: dict[str, bytes]
 
 
+CRLS = ("crl.pem", "peer-crl.pem")
 _deployed: dict[int, State] = {}
 
 
@@ -79,9 +80,10 @@ class Lab:
         monkeypatch.setattr(authority.KeyPair, "load", _load)
         monkeypatch.setattr(desired, "find_problem", lambda found: _find_problem(*found.items()))
 
-    def init(self, line: str) -> None:
-        with redirect_stdout(StringIO()):
+    def init(self, line: str) -> str:
+        with redirect_stdout(StringIO()) as output:
             assert command.main(line.split()) == 0
+        return output.getvalue()
 
     def deploy(self, size: int = 3) -> None:
         """Set up a running cluster of release 1.5, which node1 leads."""
@@ -176,9 +178,13 @@ class Lab:
                 settings.MEMBER_LIST
             }
             assert host.process.program == host.program
-            for name in ("ca.pem", "peer-ca.pem", "server.pem", "peer.pem"):
+            for name in ("ca.pem", "peer-ca.pem", "server.pem", "peer.pem", *CRLS):
                 assert host.files[ETC + name] == (folder / name).read_bytes()
         assert len(world.members) == len(listed)
+        # Nothing that another disk has ever had works.
+        for disk, port, certificate in world.delivered:
+            if not any(host.disk == disk for host in listed):
+                assert not any(host.process.admits(certificate, port) for host in listed)
         assert len({host.program for host in listed}) == 1
         for host in world.hosts.values():
             if host.has_ssh and not any(host is each for each in listed):
@@ -229,7 +235,9 @@ class Lab:
     def check_step(self, name: str, host: Host, step: str, arguments: tuple[str, ...], upload: Any):
         """Check the rules about the order of steps."""
         world, member = self.world, self.world.member_of(host)
-        if step == "prepare":
+        if step == "claim":  # A new plan begins.
+            self._stopped.clear()
+        elif step == "prepare":
             assert not self._stopped, "a member was stopped before all machines were prepared"
             self._validated[name] = json.loads(upload["settings.json"])
         elif step == "activate":
@@ -299,6 +307,10 @@ class _Remote:
                 host.prepare(upload)
             case "activate":
                 host.activate(*arguments, {Path(name).name: upload[name] for name in upload})
+                self._lab.world.delivered |= {
+                    (host.disk, port, upload[f"member/{port.lower()}.pem"])
+                    for port in ("CLIENT", "PEER")
+                }
             case "start" | "stop" | "revert":
                 getattr(host, step)(*arguments)
             case "confirm":

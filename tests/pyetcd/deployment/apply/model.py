@@ -4,6 +4,7 @@
 that `pyetcd apply` has done nothing unsafe.
 """
 
+import secrets
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import UTC, datetime
@@ -12,6 +13,7 @@ from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
+from pyetcd.certificates.checks import read_revoked
 from pyetcd.client import ClientError
 from pyetcd.client.v3.admin import Member
 from pyetcd.deployment import authority, settings
@@ -36,6 +38,11 @@ trusts = cache(authority.trusts)
 def is_accepted(bundle: bytes, certificate: bytes) -> bool:
     end = authority.parse_certificates(certificate)[0].not_valid_after_utc
     return trusts(bundle, certificate) and end > datetime.now(UTC)
+
+
+@cache
+def is_revoked(crl: bytes, certificate: bytes) -> bool:
+    return authority.parse_certificates(certificate)[0].serial_number in read_revoked(crl)
 
 
 class Program(NamedTuple):
@@ -78,17 +85,23 @@ class Process:
         return self.age >= START_SECONDS and not self.has(HANGING)
 
     def accepts(self, other: "Process") -> bool:
-        return is_accepted(self.loaded[ETC + "peer-ca.pem"], other.loaded[ETC + "peer.pem"])
+        return self.admits(other.loaded[ETC + "peer.pem"], "PEER")
+
+    def admits(self, certificate: bytes, port: str = "CLIENT") -> bool:
+        bundle = self.loaded[ETC + ("peer-ca.pem" if port == "PEER" else "ca.pem")]
+        crl = self.variables.get(f"ETCD_{port}_CRL_FILE")
+        return is_accepted(bundle, certificate) and not (
+            crl and is_revoked(self.loaded[crl], certificate)
+        )
 
     def talks_to(self, client: Mapping[str, bytes]) -> bool:
-        own = self.loaded
-        return is_accepted(own[ETC + "ca.pem"], client["client.pem"]) and is_accepted(
-            client["ca.pem"], own[ETC + "server.pem"]
-        )
+        server = self.loaded[ETC + "server.pem"]
+        return self.admits(client["client.pem"]) and is_accepted(client["ca.pem"], server)
 
 
 @dataclass
 class Host:
+    disk: str = field(default_factory=secrets.token_hex)
     files: dict[str, bytes] = field(default_factory=dict)
     last_run: str = ""
     outdated_process: str | None = None
@@ -225,6 +238,8 @@ class World:
     client: dict[str, bytes] | None = None
     # Lines that people have added to a machine's settings, by the member's name
     edits: list[tuple[str, str]] = field(default_factory=list)
+    # Each certificate that a disk has been given, with the port that accepts it
+    delivered: set[tuple[str, str, bytes]] = field(default_factory=set)
 
     def host(self, number: int) -> Host:
         return self.hosts[f"10.0.0.{number}"]
@@ -370,6 +385,7 @@ class World:
         processes = [
             each
             for host, process in self.running()
+            if not host.own_data or self.member_of(host)  # A removed member is about to exit.
             for each in (process, replace(process, loaded=host.files))
         ]
         if not all(one.accepts(other) for one, other in product(processes, processes)):

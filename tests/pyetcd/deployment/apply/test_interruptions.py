@@ -19,6 +19,7 @@ from tests.pyetcd.deployment.apply.model import (
     CRASHING,
     ETC,
     GENERATED,
+    Process,
     Program,
     read_client,
 )
@@ -115,6 +116,25 @@ def renew(lab: Lab) -> Task:
     return Task("", everywhere(lab, lambda process: process.invocation == "1"))
 
 
+def revoke(lab: Lab, names: str = "node1 admin") -> Task:
+    lab.deploy()
+    old = [
+        (lab.world.host(1).files[ETC + "peer.pem"], "PEER"),
+        (read_client(ADMIN)["client.pem"], "CLIENT"),
+    ]
+    for name in names.split():
+        lab.init(f"revoke {name}")
+
+    def is_done(process: Process) -> bool:
+        return process.invocation == "1" and not any(process.admits(*each) for each in old)
+
+    return Task("", everywhere(lab, is_done))
+
+
+def revoke_everyone(lab: Lab) -> Task:
+    return revoke(lab, "node1 node2 node3 admin")
+
+
 def begin_a_rotation(lab: Lab) -> Task:
     lab.deploy()
     lab.init("client app")
@@ -195,7 +215,7 @@ TASKS = [
     remove_the_leader,
     move,
     replace_at_the_same_address,
-    renew,
+    revoke,
     finish_a_rotation,
     restore_to_a_point_in_time,
     uninstall,
@@ -203,6 +223,8 @@ TASKS = [
 ]
 # CI runs these only without an interruption.
 VARIANTS = [
+    renew,
+    revoke_everyone,
     begin_a_rotation,
     restore_after_a_total_loss,
     replace_a_dead_machine,

@@ -1,0 +1,50 @@
+"""The lists in the administrator's folder that name the clients and the proxies."""
+
+import re
+from pathlib import Path
+
+from pyetcd.deployment import InitError, settings
+from pyetcd.deployment.draft import Draft
+from pyetcd.deployment.layout import CLIENT_LIST, PROXY_LIST
+from pyetcd.deployment.machines import check_name
+
+
+class ClientList:
+    """Both lists, which may have comments. Methods raise InitError or OSError."""
+
+    def __init__(self, draft: Draft, admin: Path) -> None:
+        self._draft = draft
+        self._clients, self._proxies = admin / CLIENT_LIST, admin / PROXY_LIST
+        draft.require(self._clients)
+        # The user that each certificate logs in as, by the name of its folder; "" for a proxy
+        self.users = {name: name for name in self._names(self._clients)}
+        self.users |= dict.fromkeys(self._names(self._proxies), "")
+
+    def add(self, name: str, *, is_proxy: bool) -> None:
+        user, path = ("", self._proxies) if is_proxy else (name, self._clients)
+        if name not in self.users:
+            self.users[name] = user
+            self._draft.write(path, f"{self._text(path)}{name}\n".encode())
+        elif self.users[name] != user:
+            raise InitError(
+                f"there is already a {'client' if is_proxy else 'proxy'} {name}; choose another"
+                " name, or revoke that one first"
+            )
+
+    def remove(self, name: str) -> None:
+        self.users.pop(name, None)
+        word = re.escape(name)
+        pattern = re.compile(rf"(#.*)|^{word}\n|(?<!\S){word}(?![^\s#])", re.MULTILINE)
+        for path in (self._clients, self._proxies):
+            if name in self._names(path):
+                self._draft.write(path, pattern.sub(r"\1", self._text(path)).encode())
+
+    def _names(self, path: Path) -> list[str]:
+        lines = self._text(path).split("\n")
+        try:
+            return [check_name(name) for line in lines for name in line.partition("#")[0].split()]
+        except InitError as error:
+            raise InitError(f"{path}: {error}") from None
+
+    def _text(self, path: Path) -> str:
+        return settings.decode(self._draft.read(path) or b"", path)

@@ -1,0 +1,90 @@
+"""A revocation reaches the machines as early as it can, but never cuts off a working member.
+
+test_interruptions.py checks that each task revokes what the disks that it leaves behind have had.
+"""
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from tests.pyetcd.deployment.apply.lab import Lab
+from tests.pyetcd.deployment.apply.model import ADMIN, ETC, read_client
+
+pytestmark = pytest.mark.slow
+
+
+def admitting(lab: Lab, certificate: bytes, port: str = "CLIENT") -> list[str]:
+    processes = [process for _, process in lab.world.running()]
+    return [each.variables["ETCD_NAME"] for each in processes if each.admits(certificate, port)]
+
+
+def test_a_working_member_without_ssh_keeps_its_peer_certificate_until_it_is_removed(
+    lab: Lab,
+) -> None:
+    lab.deploy()
+    host = lab.world.host(3)
+    root, peer = host.files[ETC + "client/client.pem"], host.files[ETC + "peer.pem"]
+    host.has_ssh = False
+    lab.init("revoke node3")
+    assert "of node3 (10.0.0.3) still works" in lab.fail().output
+    assert (admitting(lab, root), len(lab.world.quorum())) == (["node3"], 3)
+    lab.init("remove node3")
+    assert lab.apply().output.count("Plan:") == 1
+    assert admitting(lab, peer, "PEER") == []
+
+
+def test_a_member_that_is_down_is_locked_out_until_it_has_new_keys(lab: Lab) -> None:
+    lab.deploy()
+    peer = lab.world.host(3).files[ETC + "peer.pem"]
+    lab.power_off(3)
+    lab.init("revoke node3")
+    lab.fail()
+    assert admitting(lab, peer, "PEER") == []
+    lab.power_on(3)
+    lab.apply()
+    lab.check_converged()
+
+
+def test_an_invisible_member_that_the_quorum_may_need_is_not_locked_out(lab: Lab) -> None:
+    lab.deploy()
+    lab.world.host(2).is_visible = False
+    host = lab.world.host(3)
+    host.has_ssh = host.is_visible = False
+    lab.init("revoke node3")
+    assert "activate none node2" in lab.fail().events
+    assert len(lab.world.quorum()) == 3
+
+
+def test_a_move_that_fails_leaves_the_old_machine_a_member(lab: Lab) -> None:
+    lab.deploy()
+    lab.init("move node2=10.0.0.4")
+    lab.world.host(4).is_visible = False
+    assert "the member is up again" in lab.fail().output
+    lab.init("move node2=10.0.0.2")
+    lab.apply()
+    lab.check_converged()
+
+
+def test_an_outdated_copy_of_the_folder_revives_nothing(lab: Lab) -> None:
+    lab.deploy()
+    lab.init("client app")
+    outdated = lab.state()
+    lost = [read_client(each)["client.pem"] for each in (ADMIN, Path("cluster/clients/app"))]
+    for name in ("admin", "app"):
+        lab.init(f"revoke {name}")
+    lab.apply()
+    lab.load_folder(outdated)
+    assert "which now has those entries too" in lab.apply("--take-over").output
+    lab.check_converged()
+    assert [admitting(lab, certificate) for certificate in lost] == [[], []]
+    assert "Only a CA rotation" in lab.init("list")
+
+
+def test_certificates_that_only_a_machine_has_are_revoked_when_it_leaves(lab: Lab) -> None:
+    lab.deploy()
+    shutil.rmtree(ADMIN.parent / "node3")
+    (ADMIN / "state.json").unlink()
+    lab.init("remove node3")
+    lab.apply("--take-over")
+    lab.check_converged()

@@ -7,7 +7,7 @@ from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.draft import Draft
 from pyetcd.deployment.layout import GENERATED_SETTINGS, OVERRIDES, SETTINGS, SHARED_SETTINGS
 from pyetcd.deployment.machines import ADMIN, Machine
-from pyetcd.deployment.settings import MEMBER_LIST, Variables
+from pyetcd.deployment.settings import ADDRESS_MATCH, MEMBER_LIST, Variables
 
 
 class MemberSettings:
@@ -41,6 +41,14 @@ class MemberSettings:
         return path if name in self._read(path) else self._shared_file
 
     def set_machines(self, machines: list[Machine]) -> None:
+        for machine in {*machines} - {*self.machines}:
+            is_checked = settings.value(self._read(self._shared_file), ADDRESS_MATCH) == "true"
+            if is_checked and isinstance(machine.host, str):
+                self._draft.note(
+                    f"The members accept {machine.name} only from an address that {machine.host}"
+                    f" resolves to. If it connects from another one, delete {ADDRESS_MATCH} from"
+                    f" {self._shared_file}, and apply that first."
+                )
         self.machines = machines
         text = self._text(self._shared_file)
         self._draft.write(self._shared_file, settings.with_member_list(text, machines))

@@ -23,6 +23,7 @@ Variables: TypeAlias = dict[str, str]
 MEMBER_LIST: Final = "ETCD_INITIAL_CLUSTER"
 TOKEN: Final = "ETCD_INITIAL_CLUSTER_TOKEN"
 BACKUP_DIR: Final = "ETCD_BACKUP_DIR"
+ADDRESS_MATCH: Final = "ETCD_PEER_REQUIRE_ADDRESS_MATCH"
 DEFAULT_BACKUP_DIR: Final = "/var/backups/pyetcd"
 # The settings with which members read the revocation lists
 CRL_VARIABLES: Final = {
@@ -60,7 +61,12 @@ def own_variables(machine: Machine) -> Variables:
 
 def shared_variables(machines: list[Machine], token: str, backup_dir: str) -> Variables:
     """Return the settings that all members of a new cluster have in common."""
-    return _original_variables(machines, token, backup_dir) | CRL_VARIABLES
+    variables = _original_variables(machines, token, backup_dir) | CRL_VARIABLES
+    variables["ETCD_AUDIT_LOG"] = "true"
+    # A member with a DNS name may be behind NAT, so its source address is unknown.
+    if not any(isinstance(machine.host, str) for machine in machines):
+        variables[ADDRESS_MATCH] = "true"
+    return variables
 
 
 def _original_variables(machines: list[Machine], token: str, backup_dir: str) -> Variables:

@@ -15,6 +15,7 @@ import pyetcd.deployment
 from pyetcd.client import client_folder
 from pyetcd.config import parse
 from pyetcd.deployment.command import USAGE, main
+from tests.deploy import cis
 from tests.pyetcd.deployment.clusters import (
     ADMIN,
     APP,
@@ -66,6 +67,22 @@ def test_member_accepts_its_settings_without_warnings(name: str) -> None:
     }
     config = parse([], variables)
     assert [note.text for note in config.notes if note.level >= logging.WARNING] == []
+
+
+def test_new_cluster_meets_the_cis_benchmark_and_has_an_audit_log() -> None:
+    create()
+    assert cis.failed_checks(settings("node1")) == []
+    assert settings("node1")["ETCD_AUDIT_LOG"] == "true"
+
+
+def test_peer_addresses_are_checked_only_if_all_are_known() -> None:
+    create()
+    assert "ADDRESS_MATCH" not in str(settings("node1")) + init("add", "node4=db4")
+    shutil.rmtree(CLUSTER)
+    init("a=10.0.0.1", "b=fd00::2")
+    assert settings("a")["ETCD_PEER_REQUIRE_ADDRESS_MATCH"] == "true"
+    assert "ADDRESS_MATCH" not in init("add", "c=10.0.0.3")
+    assert "only from an address that db resolves to" in init("move", "c=db")
 
 
 def test_unit_in_deploy_matches_the_packaged_one() -> None:

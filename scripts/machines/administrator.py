@@ -3,16 +3,20 @@
 import os
 import shlex
 import shutil
+import ssl
 import subprocess
 import sys
 import time
 from collections.abc import Iterable, Iterator
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, suppress
+from http.client import HTTPSConnection
 from pathlib import Path
 from typing import Final
 
-from pyetcd.client import Client, ClientError
+from pyetcd.client import Client, ClientError, tls_context
 from pyetcd.deployment import settings
+from pyetcd.deployment.layout import CRL, PEER_CRL, key_file
+from pyetcd.deployment.machines import CLIENT_PORT
 from scripts.harness.releases import ROOT
 from scripts.machines.guests import PATIENCE_SECONDS, Guest
 from scripts.machines.image import PREBUILT, Wheels
@@ -170,6 +174,27 @@ class Administrator:
                 found = {entry.key for entry in client.get_prefix(f"{USER}/writes/").kvs}
             lost = [key for key in self.writer.acknowledged if key not in found]
             assert not lost, f"{name} has lost {lost}"
+
+    def check_lists(self) -> None:
+        """Check that every member's machine has the folder's revocation lists."""
+        for name, guest in self.members.items():
+            for file in (CRL, PEER_CRL):
+                found = guest.run(f"cat /etc/pyetcd/{file}")
+                assert found == (self.folder / file).read_text().strip(), f"{name}: old {file}"
+
+    def admitting(self, pair: Path, port: int = CLIENT_PORT) -> set[str]:
+        """Return the members that respond to someone with this certificate and its key."""
+        ca = self.folder / ("ca.pem" if port == CLIENT_PORT else "peer-ca.pem")
+        tls = tls_context(ca_file=str(ca), cert_file=str(pair), key_file=str(key_file(pair)))
+        names = set()
+        for name, guest in self.members.items():
+            connection = HTTPSConnection(guest.address, port, timeout=PATIENCE_SECONDS, context=tls)
+            # A timeout is no rejection, so it fails the check.
+            with closing(connection), suppress(ConnectionError, ssl.SSLError):
+                connection.request("GET", "/version")
+                connection.getresponse()
+                names.add(name)
+        return names
 
     def check_second_apply(self) -> None:
         before = [guest.run(_DESCRIBE) for guest in self.members.values()]

@@ -1,11 +1,14 @@
 """The routine tasks, each with the commands from the manual and the checks that only it needs."""
 
+import shutil
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Final
 
 from pyetcd.deployment.authority import parse_certificates
+from pyetcd.deployment.machines import CLIENT_PORT, PEER_PORT
 from scripts.harness.releases import extract
 from scripts.machines.administrator import SLOW_TIMING, Administrator
 from scripts.machines.image import OLD_COMMIT, OLD_PROGRAM
@@ -55,6 +58,7 @@ def _check(admin: Administrator) -> None:
     with admin.uncounted():
         admin.check_cluster()
         admin.check_secrets(admin.members.values())
+        admin.check_lists()
         admin.check_second_apply()
 
 
@@ -108,6 +112,45 @@ def renew(admin: Administrator) -> None:
     assert before.isdisjoint(_installed(admin, "server.pem")), "an old certificate remains"
 
 
+def revoke(admin: Administrator) -> None:
+    """Lock out a client, a member's old keys and the administrator's old certificate."""
+    with admin.uncounted():
+        admin.run("pyetcd init client laptop")
+    lost = _copy_folders(admin)
+    pairs = {
+        lost / name / "client.pem": CLIENT_PORT for name in ("clients/laptop", "admin", "node2")
+    }
+    pairs[lost / "node2" / "peer.pem"] = PEER_PORT
+    for pair, port in pairs.items():
+        assert admin.admitting(pair, port) == admin.members.keys(), f"{pair} never worked"
+    with _without_downtime(admin):
+        for name in ("laptop", "admin", "node2"):
+            admin.run(f"pyetcd init revoke {name}")
+        admin.apply()
+    with admin.uncounted():
+        admin.run("pyetcd init client laptop")
+    enrolled = admin.folder.parent / "clients" / "laptop" / "client.pem"
+    assert admin.admitting(enrolled) == admin.members.keys(), "a new certificate is rejected"
+    for pair, port in pairs.items():
+        assert not admin.admitting(pair, port), f"{pair} still works"
+
+
+def _copy_folders(admin: Administrator) -> Path:
+    copy = admin.directory / "lost"
+    shutil.rmtree(copy, ignore_errors=True)
+    return shutil.copytree(admin.folder.parent, copy, ignore=shutil.ignore_patterns("program"))
+
+
+@contextmanager
+def _retiring(admin: Administrator, name: str) -> Iterator[None]:
+    """Check that after a block, the keys that a member had before it open neither port."""
+    lost = _copy_folders(admin) / name
+    with _without_downtime(admin):
+        yield
+    for file, port in (("client.pem", CLIENT_PORT), ("peer.pem", PEER_PORT)):
+        assert not admin.admitting(lost / file, port), f"the old {file} of {name} still works"
+
+
 def rotate(admin: Administrator) -> None:
     before = _installed(admin, "ca.pem", "peer-ca.pem")
     with _without_downtime(admin):
@@ -132,21 +175,21 @@ def remove(admin: Administrator) -> None:
     if "node4" not in admin.members:
         with admin.uncounted():
             add(admin)
-    with _without_downtime(admin):
+    with _retiring(admin, "node1"):
         admin.run("pyetcd init remove node1")
         admin.apply()
 
 
 def move(admin: Administrator) -> None:
     spare = admin.spare()
-    with _without_downtime(admin):
+    with _retiring(admin, "node2"):
         admin.run(f"pyetcd init move node2={spare.address}")
         admin.apply()
 
 
 def replace(admin: Administrator) -> None:
     spare = admin.spare()
-    with _without_downtime(admin):
+    with _retiring(admin, "node3"):
         admin.members["node3"].power_off()
         admin.wait_for_quorum()
         admin.run(f"pyetcd init move node3={spare.address}")
@@ -228,6 +271,7 @@ TASKS: Final[dict[str, Callable[[Administrator], None]]] = {
     "setting": change_setting,
     "bad-setting": undo_bad_setting,
     "renew": renew,
+    "revoke": revoke,
     "rotate": rotate,
     "add": add,
     "remove": remove,

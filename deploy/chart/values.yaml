@@ -28,6 +28,10 @@ tls:
   issuerRef: {} # such as {kind: Issuer, name: etcd-ca}
   # If false, clients connect over http, and send their passwords in clear text.
   clients: true
+  # Requires a certificate from every client, whose common name is its user. This Secret has the
+  # clients' CA in ca.crt, and a certificate with the common name root in tls.crt and tls.key.
+  # etcdctl in the pods logs in with that, so root's password is no longer in their environment.
+  clientSecret: ""
   # The cluster's DNS suffix, for the names in the certificate.
   clusterDomain: cluster.local
 
@@ -48,6 +52,9 @@ serviceAccountName: ""
 # Other settings from docs/configuration.md, as strings: quote them, or use --set-string.
 env:
   ETCD_ENABLE_V2: "false"
+  ETCD_AUDIT_LOG: "true"
+  # Members require their peers' certificates anyway, but compliance scanners look for this.
+  ETCD_PEER_CLIENT_CERT_AUTH: "true"
 
 # Set this to false for a test cluster with fewer nodes than members.
 oneMemberPerNode: true

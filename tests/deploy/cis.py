@@ -1,4 +1,4 @@
-"""The checks in the etcd section of the CIS Kubernetes Benchmark, applied to a member's variables."""
+"""The etcd section of the CIS Kubernetes Benchmark, applied to a member's variables."""
 
 from collections.abc import Mapping
 

@@ -16,6 +16,7 @@ import yaml
 
 from pyetcd.config import Config, parse
 from scripts.kubernetes.kubelet import expand
+from tests.deploy import cis
 
 ROOT = Path(__file__).parents[2]
 HELM = shutil.which("helm", path=ROOT / "build" / "helm" / "bin") or shutil.which("helm")
@@ -76,10 +77,26 @@ def test_defaults_require_tls_and_a_password() -> None:
     config = config_of(render())
     assert config.root_password is not None
     assert not config.enable_v2
+    assert variables_of(render())["ETCD_AUDIT_LOG"] == "true"
     assert config.listen_client_urls == ("https://0.0.0.0:2379",)
     assert config.listen_peer_urls == ("https://0.0.0.0:2380",)
     assert config.peer_tls.trusted_ca_file == "/etc/pyetcd/tls/ca.crt"
     assert config.peer_tls.allowed_hosts == {"etcd-0.etcd.store.svc"}
+
+
+def test_client_certificates_meet_the_cis_benchmark_and_replace_the_password() -> None:
+    objects = render("--set=tls.clientSecret=users")
+    assert cis.failed_checks(variables_of(render())) == ["2.2", "2.7"]
+    assert cis.failed_checks(variables_of(objects)) == []
+    assert config_of(objects).client_tls.trusted_ca_file == "/etc/pyetcd/clients/ca.crt"
+    for name in ("StatefulSet/etcd", "Job/etcd-scaling"):
+        pod = pod_of(objects[name])
+        (container,) = pod["containers"]
+        assert "secretKeyRef" not in json.dumps(container)
+        assert {"name": "ETCDCTL_KEY", "value": "/etc/pyetcd/clients/tls.key"} in container["env"]
+        assert {"name": "clients", "mountPath": "/etc/pyetcd/clients"} in container["volumeMounts"]
+        secrets = {volume["name"]: volume["secret"]["secretName"] for volume in pod["volumes"]}
+        assert secrets["clients"] == "users"
 
 
 @pytest.mark.parametrize("name", ["StatefulSet/etcd", "Job/etcd-scaling"])
@@ -223,6 +240,7 @@ def test_names_that_look_like_other_types_stay_strings() -> None:
         ("storage.size=10", "size"),
         ("tls.clients=no", "clients"),
         ("tls.secret=own,tls.issuerRef.name=ca", "set only one"),
+        ("tls.clientSecret=users,tls.clients=false", "set tls.clients=true"),
         ("tls.issuerRef.kind=Issuer", "set tls.issuerRef.name"),
         ("topologySpreadConstraints[0].topologyKey=zone", "maxSkew"),
         ("podAnnotations.scrape=true", "scrape"),

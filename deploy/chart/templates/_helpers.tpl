@@ -48,7 +48,12 @@ securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
 
 {{/* The variables with which etcdctl logs in as root. */}}
 {{- define "pyetcd.login" -}}
+{{- if .Values.tls.clientSecret -}}
+- {name: ETCDCTL_CERT, value: /etc/pyetcd/clients/tls.crt}
+- {name: ETCDCTL_KEY, value: /etc/pyetcd/clients/tls.key}
+{{- else -}}
 - name: ROOT_PASSWORD
   valueFrom: {secretKeyRef: {name: {{ include "pyetcd.rootSecret" . | quote }}, key: password}}
 - {name: ETCDCTL_USER, value: "root:$(ROOT_PASSWORD)"}
+{{- end }}
 {{- end }}

@@ -11,6 +11,9 @@
 {{- if and .Values.tls.issuerRef (not .Values.tls.issuerRef.name) }}
   {{- fail "tls.issuerRef requires the issuer's name; set tls.issuerRef.name" }}
 {{- end }}
+{{- if and .Values.tls.clientSecret (not .Values.tls.clients) }}
+  {{- fail "tls.clientSecret has no effect without TLS; set tls.clients=true" }}
+{{- end }}
 {{- if and .Values.backup.secret (not .Values.backup.url) }}
   {{- fail "backup.secret has no effect on its own; set backup.url=s3://BUCKET/PREFIX" }}
 {{- end }}
@@ -22,8 +25,8 @@
 {{- end }}
 
 {{- /* A Secret that does not exist yet is accepted, because pods wait for it. */}}
-{{- range $value, $keys := dict "tls.secret" (list "tls.crt" "tls.key" "ca.crt") "rootPasswordSecret" (list "password") }}
-  {{- $name := eq $value "tls.secret" | ternary $.Values.tls.secret $.Values.rootPasswordSecret }}
+{{- range $value, $name := dict "tls.secret" .Values.tls.secret "tls.clientSecret" .Values.tls.clientSecret "rootPasswordSecret" .Values.rootPasswordSecret }}
+  {{- $keys := hasPrefix "tls." $value | ternary (list "tls.crt" "tls.key" "ca.crt") (list "password") }}
   {{- with and $name (lookup "v1" "Secret" $.Release.Namespace $name) }}
     {{- $data := .data | default dict }}
     {{- range $keys }}

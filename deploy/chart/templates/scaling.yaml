@@ -58,10 +58,17 @@ spec:
             - {name: REPLICAS, value: {{ quote .Values.replicas }}}
             {{- include "pyetcd.login" . | nindent 12 }}
           resources: {requests: {cpu: 100m}, limits: {memory: 256Mi}}
-          volumeMounts: [{name: tls, mountPath: /etc/pyetcd/tls}]
+          volumeMounts:
+            - {name: tls, mountPath: /etc/pyetcd/tls}
+            {{- if .Values.tls.clientSecret }}
+            - {name: clients, mountPath: /etc/pyetcd/clients}
+            {{- end }}
       volumes:
         - name: tls
           secret:
             secretName: {{ include "pyetcd.tlsSecret" . | quote }}
             items: [{key: ca.crt, path: ca.crt}]
             optional: true
+        {{- with .Values.tls.clientSecret }}
+        - {name: clients, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+        {{- end }}

@@ -32,6 +32,12 @@
     "ETCDCTL_CACERT" "/etc/pyetcd/tls/ca.crt"
   ) }}
 {{- end }}
+{{- if .Values.tls.clientSecret }}
+  {{- $settings = merge $settings (dict
+    "ETCD_TRUSTED_CA_FILE" "/etc/pyetcd/clients/ca.crt"
+    "ETCD_CLIENT_CERT_AUTH" "true"
+  ) }}
+{{- end }}
 {{- /* Kubernetes expands $(NAME) in variables, and reads $$ as one dollar sign. */}}
 {{- with .Values.backup.url }}
   {{- $_ := set $settings "ETCD_BACKUP_DIR" (replace "$" "$$" .) }}
@@ -107,9 +113,15 @@ spec:
             - {name: data, mountPath: /var/lib/pyetcd}
             - {name: tls, mountPath: /etc/pyetcd/tls}
             - {name: root, mountPath: /etc/pyetcd/root}
+            {{- if .Values.tls.clientSecret }}
+            - {name: clients, mountPath: /etc/pyetcd/clients}
+            {{- end }}
       volumes:
         - {name: tls, secret: {secretName: {{ include "pyetcd.tlsSecret" . | quote }}, defaultMode: 0440}}
         - {name: root, secret: {secretName: {{ include "pyetcd.rootSecret" . | quote }}, defaultMode: 0440}}
+        {{- with .Values.tls.clientSecret }}
+        - {name: clients, secret: {secretName: {{ quote . }}, defaultMode: 0440}}
+        {{- end }}
   volumeClaimTemplates:
     - metadata: {name: data}
       spec:

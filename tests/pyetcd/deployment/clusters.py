@@ -7,12 +7,12 @@ from contextlib import redirect_stderr, redirect_stdout, suppress
 from io import StringIO
 from pathlib import Path
 
-from pyetcd.certificates.checks import read_revoked
 from pyetcd.certificates.clients import verify_as_go_does
 from pyetcd.certificates.pem import load_verify_locations
 from pyetcd.deployment.authority import parse_certificates
 from pyetcd.deployment.command import main
 from pyetcd.deployment.folders import ClusterFolder
+from pyetcd.deployment.revocation import read_entries
 
 MEMBERS = ("node1=10.0.0.1", "node2=db2.example.com", "node3=fd00::3")
 HOSTS = dict(member.split("=") for member in MEMBERS)
@@ -96,7 +96,7 @@ def is_revoked(certificate: Path, folder: Path = NODE1) -> bool:
     """Return whether a member with this folder would reject a certificate as revoked."""
     crl = folder / ("peer-crl.pem" if certificate.name == "peer.pem" else "crl.pem")
     serial = parse_certificates(certificate.read_bytes())[0].serial_number
-    return serial in read_revoked(crl.read_bytes())
+    return serial in read_entries(crl.read_bytes())
 
 
 def append(path: Path, text: str) -> None:

@@ -13,7 +13,6 @@ from itertools import product
 from pathlib import Path
 from typing import NamedTuple
 
-from pyetcd.certificates.checks import read_revoked
 from pyetcd.client import ClientError
 from pyetcd.client.v3.admin import Member
 from pyetcd.deployment import authority, settings
@@ -21,6 +20,7 @@ from pyetcd.deployment.apply.cluster import Probe, View
 from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH
 from pyetcd.deployment.apply.remote import Installed, Service, StepFailed
 from pyetcd.deployment.draft import digest
+from pyetcd.deployment.revocation import read_entries
 
 ETC = "/etc/pyetcd/"
 SETTINGS = "/etc/pyetcd.env"
@@ -42,7 +42,7 @@ def is_accepted(bundle: bytes, certificate: bytes) -> bool:
 
 @cache
 def is_revoked(crl: bytes, certificate: bytes) -> bool:
-    return authority.parse_certificates(certificate)[0].serial_number in read_revoked(crl)
+    return authority.parse_certificates(certificate)[0].serial_number in read_entries(crl)
 
 
 class Program(NamedTuple):

@@ -163,6 +163,59 @@ def test_directory_bucket_gets_no_md5_header() -> None:
 
 @pytest.mark.slow
 @needs_s3
+def test_member_backs_up_to_a_bucket_that_demands_encryption(
+    bucket: Location, link: BadLink, caplog: pytest.LogCaptureFixture
+) -> None:
+    link.rejects = "PUT (?!.*x-amz-server-side-encryption: AES256)", 403, "AccessDenied"
+    with pytest.raises(OSError, match="AccessDenied"):
+        write_file(bucket.upload("a", 1, 0), [b"x"])
+    flags = "--backup-s3-encryption=AES256", "--backup-changes-interval=100ms"
+    with Server(f"--backup-dir={bucket}", *flags) as server:
+        wait_until_shipped(server)
+        server.client.put("secret", "v")
+        wait_until_shipped(server)
+        assert metric(server, "failures_total") == 0
+    assert read_archive(bucket).data[2].store.key_count == 1
+    assert "did not confirm" not in caplog.text
+
+
+@pytest.mark.slow
+@needs_s3
+@pytest.mark.parametrize("confirmed", ["aws:kms", None])
+def test_single_and_multipart_uploads_request_the_kms_key(
+    confirmed: str | None, caplog: pytest.LogCaptureFixture
+) -> None:
+    backups = parse(["--backup-dir=s3://bucket", "--backup-s3-kms-key=alias/etcd"], {}).backups
+    bucket = open_location(backups.directory, encryption=backups.encryption)
+    bucket._client = client = Mock()
+    creations = client.put_object, client.create_multipart_upload
+    for operation in (*creations, client.upload_part):
+        operation.return_value = {"ServerSideEncryption": confirmed, "UploadId": "1", "ETag": "e"}
+    for size in (1, 6 << 20):
+        write_file(bucket.upload("a", size, 0), [bytes(size)])
+    wanted = {"ServerSideEncryption": "aws:kms", "SSEKMSKeyId": "alias/etcd"}
+    for operation in creations:
+        assert wanted.items() <= operation.call_args.kwargs.items()
+    # S3 rejects these headers on the parts.
+    assert wanted.keys().isdisjoint(client.upload_part.call_args.kwargs)
+    assert caplog.text.count("did not confirm aws:kms encryption") == (0 if confirmed else 1)
+
+
+@pytest.mark.parametrize(
+    ("flags", "error"),
+    [
+        ("--backup-dir=/b --backup-s3-kms-key=k", "cannot encrypt the directory /b"),
+        ("--backup-dir=s3://b --backup-s3-kms-key=k --backup-s3-encryption=AES256", "no KMS key"),
+    ],
+)
+def test_encryption_that_cannot_work_is_refused(flags: str, error: str) -> None:
+    pytest.importorskip("boto3")
+    with pytest.raises(ConfigError, match=error):
+        parse(flags.split(), {})
+
+
+@pytest.mark.slow
+@needs_s3
 def test_credentials_file_can_be_rotated_repeatedly_without_errors(
     bucket: Location, link: BadLink, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -15,7 +15,7 @@ from typing import Final
 
 # Maps the module paths of earlier releases to the modules that now hold their contents.
 MOVED: Final = {
-    "certificate_checks": "certificates.checks",
+    "certificate_checks": "certificates.checks certificates.connections",
     "certificate_expiry": "certificates.expiry",
     "discovery_service": "discovery.options discovery.registry discovery.service",
     "go_duration": "parsers.go_duration",
@@ -29,7 +29,7 @@ MOVED: Final = {
     "self_signed": "certificates.self_signed",
     "socket_options": "system.socket_options",
     "steps": "scheduler",
-    "tls": "certificates.tls certificates.clients certificates.files",
+    "tls": "certificates.tls certificates.contexts certificates.clients certificates.files",
     "urls": "parsers.urls",
     "bootstrap.http_errors": "client.reasons",
     "bootstrap.waiting": "bootstrap.startup_ports",

@@ -24,7 +24,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final, NoReturn, Protocol, TypeVar
 
 from pyetcd.bootstrap import BootstrapError, ClusterFull, Use, used_as
-from pyetcd.certificates.tls import TlsError
+from pyetcd.certificates.contexts import TlsError
 from pyetcd.config import Config, ConfigError, Note, ShowAndExit, parse
 from pyetcd.http import ListenError, bind
 from pyetcd.member import Environment, RunningMember

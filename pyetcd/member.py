@@ -169,7 +169,7 @@ class RunningMember:
                     refusal.text, refusal.sender
                 ),
                 on_other_cluster=self._on_other_cluster,
-                network=environment.peer_network or PeerNetwork(),
+                network=environment.peer_network or PeerNetwork(certificates.peers),
             )
             self._node = environment.create_node(
                 _core_config(config, identity.member_id),
@@ -285,8 +285,10 @@ class RunningMember:
 
                 convert_old_files(storage)
         with ExitStack() as opened:
+            directory = None if config.is_in_memory else config.member_dir
             certificates = _Certificates(
-                clients=Certificates(config.client_tls), peers=Certificates(config.peer_tls)
+                clients=Certificates(config.client_tls, directory),
+                peers=Certificates(config.peer_tls, directory),
             )
             check_keys(config)
             local = replace(config, listen_peer_urls=()) if environment.peer_network else config

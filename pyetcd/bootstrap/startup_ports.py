@@ -52,7 +52,7 @@ class WaitingPorts:
         self._urls = config.listen_peer_urls
         self._ports = ports
         self._members_head = JSON_HEAD + (ROOT_PASSWORD_HEADER if config.root_password else b"")
-        self._network = network or PeerNetwork()
+        self._network = network or PeerNetwork(peers)
         self._certificates = clients, peers
         self._tasks: set[asyncio.Task[None]] = set()
         routes = [

@@ -128,14 +128,10 @@ def verify_as_go_does(context: ssl.SSLContext) -> None:
     context.hostname_checks_common_name = False
 
 
-def accept_weak(context: ssl.SSLContext) -> None:
-    """Accept certificates with short keys and outdated hashes, as etcd does.
-
-    Old clusters have weak certificates on every member and client. These can only be replaced one
-    at a time, so the remaining ones must keep working in the meantime.
-    """
+def set_security_level(context: ssl.SSLContext, level: int) -> None:
+    """Set OpenSSL's security level. 0 accepts weak certificates, and 1 refuses them as Go does."""
     ciphers = ":".join(cipher["name"] for cipher in context.get_ciphers())
-    context.set_ciphers(f"{ciphers}:@SECLEVEL=0")
+    context.set_ciphers(f"{ciphers}:@SECLEVEL={level}")
 
 
 def context_for(url: str) -> ssl.SSLContext | bool:

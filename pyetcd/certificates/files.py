@@ -120,8 +120,7 @@ class TlsFiles(NamedTuple):
 
     @property
     def crl_flag(self) -> str:
-        """The flag for `crl_file`, without its prefix."""
-        return "crl-file" if self.prefix else "client-crl-file"
+        return f"--{self.port}-crl-file"
 
     def named(self) -> list[tuple[str, str]]:
         """Return a (flag, path) pair for each configured file."""
@@ -132,9 +131,13 @@ class TlsFiles(NamedTuple):
             ("trusted-ca-file", self.trusted_ca_file),
             ("client-cert-file", self.client_cert_file),
             ("client-key-file", self.client_key_file),
-            (self.crl_flag, self.crl_file),
         )
-        return [(f"--{self.prefix}{name}", path) for name, path in pairs if path]
+        flags = [(f"--{self.prefix}{name}", path) for name, path in pairs]
+        return [(flag, path) for flag, path in (*flags, (self.crl_flag, self.crl_file)) if path]
+
+    def authorities(self) -> list[tuple[str, str]]:
+        """Like `named`, but only the files with trusted CAs."""
+        return [pair for pair in self.named() if pair[0].endswith("ca-file")]
 
     def with_certificates(self) -> list[tuple[str, str]]:
         """Like `named`, but without keys and revocation lists."""

@@ -5,13 +5,17 @@ That breaks when `cat` joins files that lack a trailing newline, or when a file 
 an editor, a Windows shell or a container's environment variable.
 """
 
+import base64
 import os
 import re
 import ssl
 import sys
-from collections.abc import Iterator
-from contextlib import contextmanager
-from typing import Any, Final, TypeAlias
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+if TYPE_CHECKING:
+    from cryptography import x509
 
 Path: TypeAlias = str | os.PathLike[str]
 
@@ -35,6 +39,32 @@ def read_pem(path: Path) -> bytes:
     """Return a file's normalized PEM blocks, or its raw content if it has none. Raises OSError."""
     content = read_file(path)
     return b"".join(read_blocks(content)) or content
+
+
+def read_certificates(path: Path) -> list[bytes]:
+    """Return the certificates in a PEM file in DER format, or none if it cannot be read."""
+    try:
+        return [
+            base64.b64decode(block.split(b"-----")[2])
+            for block in read_blocks(read_file(path))
+            if block.startswith((_BEGIN + b"CERTIFICATE-", _BEGIN + b"X509 CERTIFICATE-"))
+        ]
+    except (OSError, ValueError):
+        return []
+
+
+def parse_certificates(encoded: Iterable[bytes]) -> list["x509.Certificate"]:
+    """Parse certificates in DER format, skipping malformed ones, which OpenSSL may still accept."""
+    # Imported lazily, because it is slow to load and only members with TLS need it.
+    from cryptography import x509
+
+    parsed = []
+    for certificate in encoded:
+        with suppress(ValueError, x509.InvalidVersion):
+            loaded = x509.load_der_x509_certificate(certificate)
+            _ = loaded.subject, loaded.issuer  # Names are only parsed on first use.
+            parsed.append(loaded)
+    return parsed
 
 
 def load_cert_chain(

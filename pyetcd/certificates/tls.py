@@ -1,29 +1,33 @@
 """Builds TLS contexts from the configured certificate files, and reloads files that change.
 
 `Certificates` has one context for incoming and one for outgoing connections. New connections use
-changed files within a second, and established connections are unaffected. If the changed files are
-unusable, the old contexts stay in use and the reason is logged.
+changed files within a second, and a second later, open connections are closed if their certificate
+is no longer valid. If the changed files are unusable, the old ones stay in use and the reason is
+logged.
 """
 
 import asyncio
 import logging
-import os
 import ssl
 from datetime import UTC, datetime
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
-from pyetcd.certificates.checks import CheckedContext, Checks, common_name_in, read_revoked
-from pyetcd.certificates.clients import (
-    EncryptedKey,
-    accept_weak,
-    refuse_passphrase,
-    verify_as_go_does,
-)
+from pyetcd.certificates.authorities import Authorities
+from pyetcd.certificates.checks import Checks, common_name_in
+from pyetcd.certificates.connections import CheckedContext, Connections
+from pyetcd.certificates.contexts import TlsError, set_up_client, set_up_server
 from pyetcd.certificates.expiry import Expiry, read_expiry
 from pyetcd.certificates.files import FileState, TlsFiles, file_state
-from pyetcd.certificates.pem import load_cert_chain, load_verify_locations, read_pem
+from pyetcd.certificates.pem import (
+    parse_certificates,
+    read_certificates,
+    read_pem,
+)
+from pyetcd.certificates.revocation import Revocations
 from pyetcd.certificates.self_signed import create_if_needed
+from pyetcd.certificates.weakness import REFUSED, Weakness, describe, weaknesses_of
 
 log = logging.getLogger(__name__)
 
@@ -33,17 +37,6 @@ REMIND_SECONDS: Final = 86400.0
 
 # The DER-encoded OID of the subject alternative name extension
 _ALTERNATIVE_NAMES: Final = bytes.fromhex("0603551d11")
-
-# OpenSSL's reasons for refusing a weak certificate.
-_WEAKNESSES: Final = {
-    "EE_KEY_TOO_SMALL": "its key is too short",
-    "CA_KEY_TOO_SMALL": "its CA's key is too short",
-    "CA_MD_TOO_WEAK": "it is signed with an outdated hash, such as SHA-1",
-}
-
-
-class TlsError(Exception):
-    """The certificates are unusable. The one-line message names the flag and the reason."""
 
 
 def common_name(transport: asyncio.BaseTransport) -> str:
@@ -81,14 +74,32 @@ class Certificates:
 
     Invariants:
     1. `server` is None if no server certificate is configured.
-    2. A context is replaced only if all files are valid and consistent with each other.
+    2. A context is replaced only if the certificates and keys are valid and match each other.
+    3. The CRL is loaded independently of them, so that neither can hold up the other.
     """
 
-    def __init__(self, files: TlsFiles) -> None:
-        """Load the files. Raises TlsError if they are unusable, OSError if self-signing fails."""
+    def __init__(self, files: TlsFiles, directory: Path | None = None) -> None:
+        """Load the files. Raises TlsError if they are unusable, OSError if self-signing fails.
+
+        The revoked certificates are saved in `directory`, once that exists.
+        """
         if files.self_signed is not None:
             create_if_needed(files.self_signed, Path(files.cert_file), Path(files.key_file))
         self._files = files
+        self.port = files.port
+        self.address_check = files.address_check
+        self.connections = Connections()
+        self.connections.checks = Checks(files.allowed_names, files.allowed_hosts)
+        self._needs_recheck = False
+        # The weaknesses that remote certificates may have, because our own have them too
+        self._tolerated: frozenset[Weakness] = frozenset()
+        # The names of the trusted CAs, and of those that have issued our certificates
+        self._issuers: set[str] = set()
+        self.revocations: Revocations | None = None
+        if files.crl_file:
+            saved = directory and directory / f"revoked-{files.port}s.json"
+            self.revocations = Revocations(files.crl_flag, files.crl_file, saved)
+        self._crl_state: FileState = None
         self._timer: asyncio.TimerHandle | None = None
         # The last reload error, kept to avoid logging it repeatedly
         self._logged_error = ""
@@ -104,6 +115,7 @@ class Certificates:
         # system's CAs would take a third of a member's startup time.
         if files.named():
             self._load()
+            self._load_revocations()
 
     def client(self, protocol: str = "") -> ssl.SSLContext:
         """Return the context for a new outgoing connection, optionally offering an ALPN protocol.
@@ -113,7 +125,7 @@ class Certificates:
         clients as the user with that name.
         """
         if protocol not in self._clients:
-            context = _client_context(self._files)
+            context = self._client_context(self._tolerated)
             if protocol:
                 _refuse_common_name(self._files)
                 context.set_alpn_protocols([protocol])
@@ -126,13 +138,33 @@ class Certificates:
             loop = asyncio.get_running_loop()
             self._reminded_at = loop.time()
             self._schedule(loop)
+        if self.revocations is not None:
+            self.revocations.save()
 
     def stop(self) -> None:
+        if self.revocations is not None:
+            self.revocations.stop()
         if self._timer is not None:
             self._timer.cancel()
             self._timer = None
 
     def renew(self) -> None:
+        """Load the files that have changed."""
+        issuers = self._issuers
+        self._renew_contexts()
+        revocations = self.revocations
+        if revocations is not None and (
+            revocations.is_unreadable
+            or self._issuers != issuers
+            or file_state(self._files.crl_file) != self._crl_state
+        ):
+            self._load_revocations()
+            if not revocations.is_unreadable:
+                revocations.save()
+                count = len(revocations.serials)
+                log.info("loaded the CRL %s; revoked certificates: %d", self._files.crl_file, count)
+
+    def _renew_contexts(self) -> None:
         state = _state_of(self._files)
         if state == self._state:
             return
@@ -149,16 +181,46 @@ class Certificates:
         users = "members" if self._files.prefix else "clients"
         log.info("loaded the new certificates for %s: %s", users, self._files)
 
+    def _load_revocations(self) -> None:
+        """Read the CRL, if any. Raises TlsError if it is unusable and there is no earlier one."""
+        if self.revocations is None:
+            return
+        files = self._files
+        self._crl_state = file_state(files.crl_file)
+        try:
+            self.revocations.load(self._issuers)
+        except ValueError as error:
+            raise TlsError(f"{files.crl_flag} {files.crl_file}: {error}") from None
+        if self.revocations.serials != self.connections.checks.revoked:
+            self._change_checks(revoked=self.revocations.serials)
+
+    def _change_checks(self, **changes: Any) -> None:
+        self.connections.checks = self.connections.checks._replace(**changes)
+        self._needs_recheck = True
+
     def _load(self) -> None:
         """Replace both contexts, or raise TlsError and replace neither."""
-        client = _client_context(self._files)
+        files = self._files
+        encoded = {path: read_certificates(path) for _, path in files.with_certificates()}
+        parsed = {path: parse_certificates(content) for path, content in encoded.items()}
+        weaknesses = {path: weaknesses_of(content) for path, content in parsed.items()}
+        tolerated = REFUSED.intersection(chain(*weaknesses.values()))
+        client = self._client_context(tolerated)
         if self.server is not None:
-            self.server.newest = _server_context(self._files)
-        self._clients = {"": client}
-        for flag, path in self._files.named():
-            weakness = weakness_of(path)
-            if weakness:
-                log.warning("%s %s: the certificate is weak: %s; replace it", flag, path, weakness)
+            self.server.newest = self._server_context(tolerated)
+        self._clients, self._tolerated = {"": client}, tolerated
+        self._issuers = {
+            name.rfc4514_string()
+            for certificate in chain(*parsed.values())
+            for name in (certificate.subject, certificate.issuer)
+        }
+        if bundles := [encoded[path] for _, path in files.authorities()]:
+            # OpenSSL reads more formats than we do, but does not list certificates that are no CAs.
+            trusted = chain(client.get_ca_certs(binary_form=True), *bundles)
+            self._change_checks(authorities=Authorities(trusted))
+        for flag, path in files.with_certificates():
+            if weaknesses[path]:
+                _warn_of_weakness(flag, path, weaknesses[path])
         if self.server is not None and not has_alternative_names(self._files.cert_file):
             log.warning(
                 "--%scert-file %s: clients refuse this certificate, because it names no host;"
@@ -168,6 +230,15 @@ class Certificates:
             )
         self._read_expiries()
         self._remind()
+
+    def _server_context(self, tolerated: frozenset[Weakness]) -> ssl.SSLContext:
+        context = CheckedContext(ssl.PROTOCOL_TLS_SERVER, self.connections, self.port)
+        return set_up_server(context, self._files, tolerated)
+
+    def _client_context(self, tolerated: frozenset[Weakness]) -> ssl.SSLContext:
+        # As in etcd, the checks on names and revocation also apply to outgoing connections.
+        context = CheckedContext(ssl.PROTOCOL_TLS_CLIENT, self.connections)
+        return set_up_client(context, self._files, tolerated)
 
     def _read_expiries(self) -> None:
         self.expiries = {}
@@ -193,25 +264,26 @@ class Certificates:
 
     def _on_timer(self, loop: asyncio.AbstractEventLoop) -> None:
         self._schedule(loop)
+        # Recheck an interval after the change, once the files have been read again. A CA file that
+        # is being written may briefly lack a CA, which should not cost any connections.
+        is_due, self._needs_recheck = self._needs_recheck, False
         self.renew()
+        self.connections.open.prune()
+        if is_due:
+            self.connections.recheck()
         if loop.time() - self._reminded_at >= REMIND_SECONDS:
             self._reminded_at = loop.time()
             self._remind()
 
 
-def weakness_of(path: str) -> str:
-    """Return why OpenSSL's default settings would reject a certificate as too weak.
-
-    Returns "" if the certificate is acceptable, or if the file has none (a key file, for example).
-    """
-    try:
-        # Loading always fails for lack of a key, but OpenSSL reports a weak certificate first.
-        load_cert_chain(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), path, path)
-    except ssl.SSLError as error:
-        return _WEAKNESSES.get(error.reason or "", "")
-    except OSError:
-        pass  # The caller reports unreadable files.
-    return ""
+def _warn_of_weakness(flag: str, path: str, weaknesses: frozenset[Weakness]) -> None:
+    advice = "replace it"
+    if weaknesses & REFUSED:
+        advice = (
+            "until it is replaced, this port accepts equally weak certificates; set"
+            " --allow-weak-certificates while you replace them all"
+        )
+    log.warning("%s %s: the certificate is weak: %s; %s", flag, path, describe(weaknesses), advice)
 
 
 def _refuse_common_name(files: TlsFiles) -> None:
@@ -239,111 +311,4 @@ def has_alternative_names(path: str) -> bool:
 
 
 def _state_of(files: TlsFiles) -> list[FileState]:
-    return [file_state(path) for _, path in files.named()]
-
-
-def _read_checks(files: TlsFiles) -> Checks:
-    """Build the checks for remote certificates. Raises TlsError if the CRL is unusable."""
-    revoked: frozenset[int] = frozenset()
-    if files.crl_file:
-        flag = f"--{files.prefix}{files.crl_flag}"
-        try:
-            revoked = read_revoked(_read(flag, files.crl_file))
-        except ValueError:
-            raise TlsError(
-                f"{flag} {files.crl_file}: not a certificate revocation list (CRL) in PEM or DER"
-                " format; create one with openssl ca -gencrl"
-            ) from None
-    return Checks(files.allowed_names, files.allowed_hosts, revoked)
-
-
-def _server_context(files: TlsFiles) -> ssl.SSLContext:
-    context = CheckedContext(ssl.PROTOCOL_TLS_SERVER, _read_checks(files), files.port)
-    _load(context, files, ssl.Purpose.CLIENT_AUTH)
-    _load_pair(context, files.prefix, files.cert_file, files.key_file)
-    if not files.prefix:
-        # The server picks the first of these protocols that the client offers. As in etcd, HTTP/2
-        # comes first by default, because a client that offers both may be a proxy forwarding gRPC.
-        protocols = ["h2", "http/1.1"]
-        context.set_alpn_protocols(protocols[::-1] if files.prefers_http1 else protocols)
-    if files.demands_client_certificates:
-        context.verify_mode = ssl.CERT_REQUIRED
-        # Disable session tickets. Resuming a session skips certificate verification and issues a
-        # new ticket, so a client could otherwise avoid verification forever.
-        context.options |= ssl.OP_NO_TICKET
-        context.num_tickets = 0
-    return context
-
-
-def _client_context(files: TlsFiles) -> ssl.SSLContext:
-    # As in etcd, the checks on names and revocation also apply to outgoing connections.
-    context = CheckedContext(ssl.PROTOCOL_TLS_CLIENT, _read_checks(files))
-    _load(context, files, ssl.Purpose.SERVER_AUTH)
-    if files.client_cert_file:
-        prefix = f"{files.prefix}client-"
-        _load_pair(context, prefix, files.client_cert_file, files.client_key_file)
-    elif not files.is_empty:
-        _load_pair(context, files.prefix, files.cert_file, files.key_file)
-    if files.self_signed is not None or files.skips_verification:
-        # If our certificate is self-signed, assume that our peers also use unverifiable ones.
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    return context
-
-
-def _load(context: ssl.SSLContext, files: TlsFiles, purpose: ssl.Purpose) -> None:
-    context.minimum_version = files.protocol.lowest
-    context.maximum_version = files.protocol.highest
-    if files.protocol.ciphers:
-        context.set_ciphers(files.protocol.ciphers)
-    if files.named():
-        accept_weak(context)
-    verify_as_go_does(context)
-    authorities = [pair for pair in files.named() if pair[0].endswith("ca-file")]
-    for flag, path in authorities:
-        _read(flag, path)
-        try:
-            load_verify_locations(context, path)
-        except OSError as error:
-            raise TlsError(f"{flag} {path}: no certificates in it ({_reason(error)})") from None
-    if not authorities:
-        context.load_default_certs(purpose)
-
-
-def _load_pair(context: ssl.SSLContext, prefix: str, cert_file: str, key_file: str) -> None:
-    cert_flag, key_flag = f"--{prefix}cert-file", f"--{prefix}key-file"
-    _read(cert_flag, cert_file)
-    _read(key_flag, key_file)
-    try:
-        load_cert_chain(context, cert_file, key_file, refuse_passphrase)
-    except EncryptedKey:
-        raise TlsError(
-            f"{key_flag} {key_file}: the key has a passphrase, which is not supported; use a key"
-            " without one that only this user can read"
-        ) from None
-    except ssl.SSLError as error:
-        if error.reason == "KEY_VALUES_MISMATCH":
-            raise TlsError(
-                f"{key_flag} {key_file}: private key does not match public key"
-                f" in {cert_flag} {cert_file}"
-            ) from None
-        raise TlsError(
-            f"{cert_flag} {cert_file}, {key_flag} {key_file}:"
-            f" not a certificate and its private key in PEM ({_reason(error)})"
-        ) from None
-    except OSError as error:
-        raise TlsError(f"{cert_flag} {cert_file}: {_reason(error)}") from None
-
-
-def _read(flag: str, path: str) -> bytes:
-    """Read a file, or raise a TlsError that includes the path, which OpenSSL's errors omit."""
-    try:
-        return Path(path).read_bytes()
-    except OSError as error:
-        raise TlsError(f"{flag}: open {path}: {_reason(error)}") from None
-
-
-def _reason(error: OSError) -> str:
-    if isinstance(error, ssl.SSLError):
-        return (error.reason or "unreadable").lower().replace("_", " ")
-    return os.strerror(error.errno).lower() if error.errno else str(error)
+    return [file_state(path) for flag, path in files.named() if flag != files.crl_flag]

@@ -3,7 +3,12 @@
 import os
 import ssl
 
-from pyetcd.certificates.clients import EncryptedKey, accept_weak, client_context, refuse_passphrase
+from pyetcd.certificates.clients import (
+    EncryptedKey,
+    client_context,
+    refuse_passphrase,
+    set_security_level,
+)
 from pyetcd.client.errors import BadSetting
 
 
@@ -39,7 +44,8 @@ def tls_context(
         context.verify_flags |= ssl.VerifyFlags.VERIFY_CRL_CHECK_LEAF
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     if ca_file or cert_file:
-        accept_weak(context)
+        # A member whose own certificate is weak keeps working, so its clients must too.
+        set_security_level(context, 0)
     if cert_file:
         try:
             context.load_cert_chain(

@@ -16,9 +16,13 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final, cast
 
-from pyetcd.certificates.checks import remote_address
+from pyetcd.certificates.connections import remote_address
+from pyetcd.certificates.files import AddressCheck
+from pyetcd.certificates.peer_addresses import PeerAddresses
+from pyetcd.certificates.tls import Certificates
 from raft.transport.addresses import address_text
 from raft.transport.network import BACKLOG, Tcp
+from raft.transport.open_tls import report_open
 
 log = logging.getLogger(__name__)
 
@@ -47,11 +51,16 @@ class TlsPort:
         backlog: int,
         handshake_seconds: float,
         shutdown_seconds: float,
+        addresses: PeerAddresses | None = None,
     ) -> None:
-        """Start listening. `connect` is the protocol factory for accepted connections."""
+        """Start listening. `connect` is the protocol factory for accepted connections.
+
+        If `addresses` is given, it checks each connection's address against its certificate.
+        """
         self._bound = bound
         self._connect = connect
         self._ssl = ssl
+        self._addresses = addresses
         self._requires_tls = requires_tls
         self._seconds = handshake_seconds, shutdown_seconds
         self._handshakes: set[asyncio.Task[None]] = set()
@@ -71,6 +80,8 @@ class TlsPort:
             self._bound.close()
         for task in self._handshakes:
             task.cancel()
+        if self._addresses is not None:
+            self._addresses.stop()
 
     async def wait_closed(self) -> None:
         """Wait until all connections that were still in their handshake have been closed."""
@@ -113,8 +124,9 @@ class TlsPort:
                 # client cannot delay others.
                 async with self._slots:
                     await asyncio.sleep(0)
-            await self._loop.connect_accepted_socket(
-                self._connect,
+            is_held = self._addresses is not None and self._addresses.is_enforced
+            transport, _ = await self._loop.connect_accepted_socket(
+                _Held if is_held else self._connect,
                 accepted,
                 ssl=self._ssl if has_tls else None,
                 ssl_handshake_timeout=handshake_seconds if has_tls else None,
@@ -124,10 +136,31 @@ class TlsPort:
             # This includes invalid certificates and handshake timeouts.
             log.debug("a TLS handshake failed: %s", error)
             accepted.close()
+            return
+        report_open(transport)
+        if self._addresses is not None:
+            self._addresses.check(transport, partial(self._release, transport) if is_held else None)
+
+    def _release(self, transport: asyncio.Transport) -> None:
+        protocol = self._connect()
+        transport.set_protocol(protocol)
+        protocol.connection_made(transport)
+        if not transport.is_closing():
+            transport.resume_reading()
+
+
+class _Held(asyncio.Protocol):
+    """Reads nothing from a connection whose address has yet to be checked."""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        cast(asyncio.Transport, transport).pause_reading()
 
 
 class PeerNetwork(Tcp):
-    """A member's peer network, which logs the address of each connection that TLS rejects."""
+    """A member's peer network, which checks and logs the addresses of incoming TLS connections."""
+
+    def __init__(self, certificates: Certificates) -> None:
+        self._certificates = certificates
 
     async def serve(
         self,
@@ -141,6 +174,10 @@ class PeerNetwork(Tcp):
             return await super().serve(
                 bound, make_protocol, tls=None, handshake_seconds=handshake_seconds
             )
+        check, connections = self._certificates.address_check, self._certificates.connections
+        addresses = None
+        if check is not AddressCheck.SKIP:
+            addresses = PeerAddresses(connections, is_enforced=check is AddressCheck.REQUIRE)
         port = TlsPort(
             bound,
             make_protocol,
@@ -149,6 +186,7 @@ class PeerNetwork(Tcp):
             backlog=BACKLOG,
             handshake_seconds=handshake_seconds,
             shutdown_seconds=handshake_seconds,
+            addresses=addresses,
         )
         return cast(asyncio.Server, port)
 

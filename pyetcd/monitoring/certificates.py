@@ -1,4 +1,4 @@
-"""The certificate expiry metric, which lets a monitoring system warn ahead of time."""
+"""The metrics about certificates: when they expire, and which ones are revoked."""
 
 from collections.abc import Iterator
 
@@ -15,3 +15,17 @@ def certificate_metrics(*ports: Certificates) -> Iterator[Metric]:
         ("file",),
         [((path,), expiry.at.timestamp()) for path, expiry in sorted(expiries.items())],
     )
+    lists = [(port.port, port.revocations) for port in ports if port.revocations is not None]
+    if lists:
+        yield gauges(
+            "pyetcd_crl_revoked_certificates",
+            "The number of revoked certificates. The checksum should be the same on all members.",
+            ("port", "checksum"),
+            [((port, revoked.checksum), len(revoked.serials)) for port, revoked in lists],
+        )
+        yield gauges(
+            "pyetcd_crl_file_unusable",
+            "Whether the CRL file is unreadable or outdated, so that an earlier one still applies.",
+            ("port",),
+            [((port,), int(bool(revoked.problem))) for port, revoked in lists],
+        )

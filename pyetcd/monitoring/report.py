@@ -72,6 +72,11 @@ class Report:
     # The certificate file that expires first
     certificate: str = ""
     certificate_expiry: float = 0.0
+    # A summary of each port's revoked certificates; "" from release 1.4 and earlier
+    client_crl: str = ""
+    peer_crl: str = ""
+    # The ports ("client" or "peer") whose CRL file is unreadable or outdated
+    unusable_crls: list[str] = field(default_factory=list)
     # An interval of 0 means that this kind of backup is disabled.
     backup_interval: float = 0.0
     backup_time: float = 0.0
@@ -140,7 +145,7 @@ def _is_valid(value: object, kind: type) -> bool:
 def _is_valid_item(name: str, item: object) -> bool:
     if name == "relayed":
         return isinstance(item, list) and [_is_valid(part, int) for part in item] == [True, True]
-    return _is_valid(item, str if name in ("alarms", "alarm_owners") else int)
+    return _is_valid(item, str if name in ("alarms", "alarm_owners", "unusable_crls") else int)
 
 
 class Reporter:
@@ -173,6 +178,12 @@ class Reporter:
 
         expiries = rows.get("pyetcd_certificate_expiry_timestamp_seconds", [])
         (certificate,), expiry = min(expiries, key=lambda row: row[1], default=(("",), 0))
+        crls = {
+            port: f"{count:.0f} revoked (checksum {checksum})"
+            for (port, checksum), count in rows.get("pyetcd_crl_revoked_certificates", [])
+            if count
+        }
+        unusable_crls = rows.get("pyetcd_crl_file_unusable", [])
         disk_seconds = server.node.disk_durations.write_seconds
         reasons = server.reasons(REPORT)
         problems = [reason for reason in reasons if reason in (FAILED, NOT_READY, BEHIND)]
@@ -212,6 +223,9 @@ class Reporter:
             waits_for_votes=True,
             certificate=certificate,
             certificate_expiry=float(expiry),
+            client_crl=crls.get("client", "none revoked"),
+            peer_crl=crls.get("peer", "none revoked"),
+            unusable_crls=[port for (port,), is_unusable in unusable_crls if is_unusable],
             backup_interval=backup("interval_seconds"),
             backup_time=backup("last_success_timestamp_seconds"),
             changes_interval=backup("changes_interval_seconds"),

@@ -92,6 +92,7 @@ def judge(own: Report, members: Sequence[Observed]) -> Verdict:
         issues += _quota_issues(members)
     issues += _restore_issues(members)
     issues += _open_api_issues(members)
+    issues += _crl_issues(members)
     issues += _clock_issues(members)
     issues.sort(key=lambda issue: issue.severity != CRITICAL)
 
@@ -410,6 +411,27 @@ def _open_api_issues(members: Sequence[Observed]) -> Iterator[Issue]:
         problem, _, remedy = warning.partition("; ")
         text = f"Only one API requires a login on {', '.join(labels)}: {problem}."
         yield Issue(WARNING, "open_api", text, remedy[:1].upper() + remedy[1:])
+
+
+def _crl_issues(members: Sequence[Observed]) -> Iterator[Issue]:
+    reports = [(member.label, member.report) for member in members if member.report]
+    for port in ("client", "peer"):
+        names: dict[str, list[str]] = {}
+        for name, report in reports:
+            if summary := report.client_crl if port == "client" else report.peer_crl:
+                names.setdefault(summary, []).append(name)
+            if port in report.unusable_crls:
+                text = (
+                    f"The --{port}-crl-file of {name} is unreadable or outdated, so an earlier list"
+                    " still applies."
+                )
+                remedy = "Install the current CRL; the member's log gives the reason."
+                yield Issue(WARNING, "crl_unusable", text, remedy, name)
+        if len(names) > 1:
+            listed = "; ".join(f"{crl} on {', '.join(labels)}" for crl, labels in names.items())
+            text = f"The members have different {port} CRLs: {listed}."
+            remedy = f"Run `pyetcd apply`, or give every member the same --{port}-crl-file."
+            yield Issue(WARNING, "crl_mismatch", text, remedy)
 
 
 def _clock_issues(members: Sequence[Observed]) -> Iterator[Issue]:

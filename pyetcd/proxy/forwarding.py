@@ -14,10 +14,11 @@ import re
 from collections.abc import AsyncIterator, Coroutine, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import aiohttp
 from aiohttp import ClientHandlerType, ClientRequest, ClientResponse
+from aiohttp.connector import Connection
 from yarl import URL
 
 from pyetcd.certificates.clients import context_for
@@ -26,6 +27,7 @@ from pyetcd.http import SAFE_METHODS, Request
 from pyetcd.http.response import BODYLESS
 from pyetcd.parsers.urls import with_plain_zone
 from pyetcd.step_size import StepSize
+from raft.transport.open_tls import report_open
 
 # Hop-by-hop headers, as defined by RFC 9110 7.6.1 and etcd 2.3.8.
 HOP_HEADERS: Final = frozenset(
@@ -89,6 +91,16 @@ class TimeLimits:
     read_seconds: float
 
 
+class _TrackingConnector(aiohttp.TCPConnector):
+    """Lets a connection be closed when the server's certificate is no longer valid."""
+
+    async def connect(self, *args: Any, **options: Any) -> Connection:
+        connection = await super().connect(*args, **options)
+        if connection.transport is not None:
+            report_open(connection.transport)
+        return connection
+
+
 class Relay:
     """An HTTP client that never retries, and that owns the tasks of in-flight requests."""
 
@@ -102,7 +114,7 @@ class Relay:
             connector=(
                 aiohttp.UnixConnector(unix_socket, limit=0)
                 if unix_socket
-                else aiohttp.TCPConnector(limit=0)
+                else _TrackingConnector(limit=0)
             ),
             timeout=aiohttp.ClientTimeout(
                 total=None,

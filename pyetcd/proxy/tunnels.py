@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import closing
 from typing import Final, TypeAlias
 
-from pyetcd.certificates.tls import TlsError
+from pyetcd.certificates.contexts import TlsError
 from pyetcd.proxy.endpoints import Endpoint, Endpoints
 from pyetcd.step_size import StepSize
 from pyetcd.system.socket_options import detect_lost_peer

@@ -140,6 +140,8 @@ class Run:
             await self.transport.start([self._settings.address])
             self.node.read_index(self._ask_for_check)
             self._states.start()
+            if self._settings.certificates is not None:
+                self._settings.certificates.start()
         except BaseException:
             self.snapshots.stop()
             await self.node.stop()
@@ -167,6 +169,8 @@ class Run:
         self._end_calls("the server was stopped")
 
     async def close(self) -> None:
+        if self._settings.certificates is not None:
+            self._settings.certificates.stop()
         await self.transport.stop()
         self.snapshots.stop()
         await self.node.stop()

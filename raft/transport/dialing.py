@@ -16,7 +16,9 @@ from contextvars import ContextVar
 from functools import partial
 from itertools import chain, zip_longest
 from ssl import SSLContext
-from typing import Any, Final, TypeAlias, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar, cast
+
+from raft.transport.open_tls import report_open
 
 log = logging.getLogger(__name__)
 
@@ -32,7 +34,7 @@ P = TypeVar("P", bound=asyncio.Protocol)
 T = TypeVar("T")
 Attempt: TypeAlias = Callable[[], Coroutine[None, None, T]]
 
-# The DNS lookups in progress, by host name.
+# The DNS lookups in progress, by host name, or by address for reverse lookups.
 _lookups: Final[dict[str, Future[list[Any]]]] = {}
 
 
@@ -126,6 +128,7 @@ async def start_tls(
         secure = await loop.start_tls(transport, protocol, tls, server_hostname=name)
         if secure is None:
             raise ConnectionResetError
+    report_open(secure)
     protocol.connection_made(secure)
 
 
@@ -138,6 +141,7 @@ async def open_stream(
     if tls is not None:
         async with _tls_handshake(writer.transport, host) as name:
             await writer.start_tls(tls, server_hostname=name)
+        report_open(cast(asyncio.Transport, writer.transport))
     return reader, writer
 
 
@@ -190,7 +194,7 @@ async def _connect(
     connect: Callable[[str], Coroutine[None, None, T]], discard: Callable[[T], object], host: str
 ) -> T:
     begin_step("DNS lookup")
-    addresses = await _look_up(host)
+    addresses = await look_up(host)
     begin_step("TCP connection")
     return await race([partial(connect, address) for address in addresses], discard, overlap=True)
 
@@ -208,7 +212,7 @@ async def _tls_handshake(transport: asyncio.WriteTransport, host: str) -> AsyncI
         raise
 
 
-async def _look_up(host: str) -> list[str]:
+async def look_up(host: str) -> list[str]:
     """Return the IP addresses of a host, alternating between IPv6 and IPv4.
 
     A name with a trailing dot is also tried without it, because /etc/hosts omits the dot.
@@ -217,12 +221,13 @@ async def _look_up(host: str) -> list[str]:
         with suppress(OSError):
             socket.inet_pton(family, host.partition("%")[0])
             return [host]
+    resolve = partial(socket.getaddrinfo, host, None, type=socket.SOCK_STREAM)
     try:
-        found = await asyncio.wrap_future(_start_lookup(host))
+        found = await asyncio.wrap_future(_start_lookup(host, resolve))
     except socket.gaierror:
         if not host.endswith("."):
             raise
-        return await _look_up(host[:-1])
+        return await look_up(host[:-1])
     by_family: dict[int, list[str]] = {}
     for family, _, _, _, (address, _, *flow_and_zone) in found:
         zone = f"%{flow_and_zone[1]}" if flow_and_zone and flow_and_zone[1] else ""
@@ -232,7 +237,14 @@ async def _look_up(host: str) -> list[str]:
     ]
 
 
-def _start_lookup(host: str) -> Future[list[Any]]:
+async def look_up_names(address: str) -> list[str]:
+    """Return the host names of an IP address, through a reverse lookup. Raises OSError."""
+    resolve = partial(socket.gethostbyaddr, address)
+    name, aliases, _ = await asyncio.wrap_future(_start_lookup(address, resolve))
+    return [name, *aliases]
+
+
+def _start_lookup(host: str, resolve: Callable[[], Sequence[Any]]) -> Future[list[Any]]:
     """Return a future for the host's DNS lookup, starting one unless it is already in progress.
 
     Each name gets its own thread because a lookup cannot be cancelled: in the event loop's small
@@ -241,10 +253,10 @@ def _start_lookup(host: str) -> Future[list[Any]]:
     new: Future[list[Any]] = Future()
     new.set_running_or_notify_cancel()  # stops one caller from cancelling a shared lookup
 
-    def look_up() -> None:
+    def run() -> None:
         try:
             try:
-                found = socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+                found = resolve()
             finally:
                 del _lookups[host]
         except Exception as error:
@@ -255,7 +267,7 @@ def _start_lookup(host: str) -> Future[list[Any]]:
     lookup = _lookups.setdefault(host, new)
     if lookup is new:
         try:
-            threading.Thread(target=look_up, name="raft-dns", daemon=True).start()
+            threading.Thread(target=run, name="raft-dns", daemon=True).start()
         except RuntimeError as error:
             del _lookups[host]
             new.set_exception(OSError(f"cannot look up {host}: {error}"))

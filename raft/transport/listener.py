@@ -21,6 +21,7 @@ from raft.transport.handshake import (
     Refusal,
     accept_version,
 )
+from raft.transport.open_tls import report_open
 from raft.transport.settings import Local
 from raft.transport.snapshot_server import SnapshotServer
 from raft.transport.stream import PeerStream
@@ -186,6 +187,7 @@ class _FirstBytes(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast(asyncio.Transport, transport)
+        report_open(self._transport)
         _add_stranger(self._listener.silent, self)
         self._timer = asyncio.get_running_loop().call_later(
             self._listener.handshake_seconds, transport.close

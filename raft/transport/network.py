@@ -11,6 +11,7 @@ from typing import Final, Protocol, TypeVar
 
 from raft.transport.addresses import bind_tcp, bind_unix, is_path
 from raft.transport.dialing import open_protocol
+from raft.transport.open_tls import report_open
 
 # The listen backlog, which is large because all members dial at once when a cluster starts.
 BACKLOG: Final = 1024
@@ -83,7 +84,8 @@ class Tcp:
     ) -> P:
         if not is_path(host):
             return await open_protocol(make_protocol, host, port, tls)
-        _, protocol = await asyncio.get_running_loop().create_unix_connection(
+        transport, protocol = await asyncio.get_running_loop().create_unix_connection(
             make_protocol, host, ssl=tls, server_hostname=HOST_OF_SOCKETS if tls else None
         )
+        report_open(transport)
         return protocol

@@ -1,9 +1,11 @@
 """A cluster in which clients and members need certificates."""
 
 import http.client
+import json
 import socket
 import ssl
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from urllib.parse import urlsplit
 
@@ -12,6 +14,7 @@ import pytest
 from scripts.harness.processes import OTHER_SERVER, Cluster, request, wait_for
 from tests.cluster.membership import add
 from tests.cluster.tls import Files, secure, secured
+from tests.pyetcd.certificates.helpers import crl, install
 
 pytestmark = [
     pytest.mark.slow,
@@ -75,6 +78,47 @@ def test_replaced_certificate_needs_no_restart(cluster: Cluster, files: Files) -
     cluster.start()
     assert member.put("after", "1").status == 201
     cluster.wait_agreed()
+
+
+def test_revocation_closes_a_watch_and_survives_a_restart_with_a_broken_crl(
+    tmp_path: Path, files: Files
+) -> None:
+    lost = files.ca.issue("lost")
+    cluster = secured(tmp_path, files, size=2)
+    first, second = cluster.members
+    lists = {member.name: tmp_path / f"{member.name}.crl" for member in cluster.members}
+    for member in cluster.members:
+        install(lists[member.name], crl())
+        member.flags += [f"--client-crl-file={lists[member.name]}", "--peer-require-address-match"]
+
+    def wait_for_checks(*expected: str) -> None:
+        def checks() -> tuple[str, ...]:
+            page = request(f"{first.client_url}/health/cluster", tls=first.tls)
+            names = (issue["check"] for issue in json.loads(page.body)["issues"])
+            return tuple(name for name in names if name.startswith(("crl", "member_down", "no_")))
+
+        wait_for(lambda: checks() == expected, 20, f"the checks {expected}")
+
+    with cluster:
+        address = urlsplit(second.client_url).netloc
+        with closing(
+            http.client.HTTPSConnection(address, timeout=20, context=files.context(lost))
+        ) as watch:
+            watch.request("GET", "/v2/keys/secret?wait=true")
+            response = watch.getresponse()
+            install(lists[second.name], crl(lost[0]))
+            with pytest.raises((http.client.IncompleteRead, ConnectionError, ssl.SSLError)):
+                response.read()
+        wait_for_checks("crl_mismatch")
+        install(lists[first.name], crl(lost[0]))
+        second.kill()
+        install(lists[second.name], crl(lost[0])[:100])
+        cluster.start()
+        with pytest.raises((ssl.SSLError, ConnectionError)):
+            request(f"{second.client_url}/version", tls=files.context(lost))
+        wait_for_checks("crl_unusable")
+        install(lists[second.name], crl(lost[0]))
+        wait_for_checks()
 
 
 def test_member_joins_over_tls(cluster: Cluster, files: Files) -> None:

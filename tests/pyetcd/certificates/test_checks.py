@@ -5,13 +5,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from pyetcd.certificates.checks import (
-    REPEAT_SECONDS,
-    CheckedContext,
-    Checks,
-    common_name_in,
-    is_valid_for,
-)
+from pyetcd.certificates.checks import common_name_in, is_valid_for
+from pyetcd.certificates.connections import REPEAT_SECONDS, CheckedContext, Connections
 
 CERTIFICATE = {
     "subjectAltName": (
@@ -44,6 +39,7 @@ def test_last_common_name_is_used() -> None:
         ("y.x.sub.example", False),
         ("sub.example", False),
         ("10.0.0.1", True),
+        ("::ffff:10.0.0.1", True),
         ("10.0.0.2", False),
         ("2001:db8::1", True),
         ("[2001:db8::1]", True),
@@ -56,10 +52,10 @@ def test_host_is_compared_with_alternative_names(host: str, expected: bool) -> N
 def test_repeated_rejection_is_logged_once_per_interval(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    context = CheckedContext(ssl.PROTOCOL_TLS_SERVER, Checks(), "client")
+    context = CheckedContext(ssl.PROTOCOL_TLS_SERVER, Connections(), "client")
     error = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, "bad certificate")
     clock = SimpleNamespace()
-    monkeypatch.setattr("pyetcd.certificates.checks.time", clock)
+    monkeypatch.setattr("pyetcd.certificates.connections.time", clock)
     counts = []
     for now in (0, REPEAT_SECONDS - 1, REPEAT_SECONDS + 1):
         clock.monotonic = lambda now=now: now

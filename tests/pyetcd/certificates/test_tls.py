@@ -13,17 +13,17 @@ from pathlib import Path
 
 import pytest
 import trustme
-from cryptography import x509
-from cryptography.hazmat.primitives import hashes, serialization
-from cryptography.hazmat.primitives.asymmetric import ec
+from cryptography.hazmat.primitives import serialization
 
 from pyetcd.certificates.clients import system_context
+from pyetcd.certificates.contexts import TlsError
 from pyetcd.certificates.files import CIPHERS, SelfSigned, TlsFiles, TlsProtocol
 from pyetcd.certificates.self_signed import create_if_needed
-from pyetcd.certificates.tls import RENEW_SECONDS, Certificates, TlsError
+from pyetcd.certificates.tls import RENEW_SECONDS, Certificates
 from pyetcd.client.v2 import tls_context
 from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.testing.certificates import Authority
+from tests.pyetcd.certificates.helpers import handshake, server_of
 from tests.virtual_time import virtual
 
 
@@ -32,35 +32,8 @@ def ca(tmp_path: Path) -> Authority:
     return Authority(tmp_path)
 
 
-def handshake(server: ssl.SSLContext, client: ssl.SSLContext) -> dict[str, object]:
-    """Perform a handshake in memory; return the server's certificate. Raises SSLError."""
-    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
-    ends = [
-        client.wrap_bio(to_client, to_server, server_hostname="127.0.0.1"),
-        server.wrap_bio(to_server, to_client, server_side=True),
-    ]
-    for _ in range(4):
-        for end in ends:
-            try:
-                end.do_handshake()
-            except ssl.SSLWantReadError:
-                pass
-    # What the server thinks of the client's certificate comes after the client is done (TLS 1.3).
-    for end in ends:
-        try:
-            end.read(1)
-        except ssl.SSLWantReadError:
-            pass
-    return dict(ends[0].getpeercert() or {})
-
-
 def serial(server: ssl.SSLContext, client: ssl.SSLContext) -> object:
     return handshake(server, client)["serialNumber"]
-
-
-def server_of(certificates: Certificates) -> ssl.SSLContext:
-    assert certificates.server is not None
-    return certificates.server
 
 
 def test_members_with_certificates_from_one_ca_connect(ca: Authority) -> None:
@@ -175,38 +148,6 @@ def test_members_check_each_others_host_names(ca: Authority) -> None:
     for server, client in ((right, wrong), (wrong, right)):
         with pytest.raises(ssl.SSLError, match="it matches none of the allowed host names"):
             handshake(server_of(server), client.client())
-
-
-@pytest.mark.parametrize("encoding", [serialization.Encoding.PEM, serialization.Encoding.DER])
-def test_revoked_certificate_is_refused(
-    ca: Authority, tmp_path: Path, encoding: serialization.Encoding
-) -> None:
-    pair, crl = ca.issue("client"), tmp_path / "crl"
-    serial_number = x509.load_pem_x509_certificate(Path(pair[0]).read_bytes()).serial_number
-    crl.write_bytes(revocations(serial_number + 1).public_bytes(encoding))
-    files = TlsFiles(*ca.issue("member"), trusted_ca_file=ca.path, crl_file=str(crl))
-    certificates = Certificates(files)
-    client = tls_context(ca_file=ca.path, cert_file=pair[0], key_file=pair[1])
-    assert handshake(server_of(certificates), client)
-    content = revocations(serial_number, 1).public_bytes(encoding)
-    if encoding is serialization.Encoding.PEM:
-        # Each authority has a list of its own.
-        content = revocations(2).public_bytes(encoding) + content
-    crl.write_bytes(content)
-    certificates.renew()
-    with pytest.raises(ssl.SSLError, match=f"certificate {serial_number:x} is revoked"):
-        handshake(server_of(certificates), client)
-
-
-def revocations(*serial_numbers: int) -> x509.CertificateRevocationList:
-    """Return a list of revoked certificates."""
-    now = datetime.datetime.now(datetime.UTC)
-    name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "ca")])
-    builder = x509.CertificateRevocationListBuilder(name, now, now)
-    for number in serial_numbers:
-        revoked = x509.RevokedCertificateBuilder(number, now).build()
-        builder = builder.add_revoked_certificate(revoked)
-    return builder.sign(ec.generate_private_key(ec.SECP256R1()), hashes.SHA256())
 
 
 @pytest.mark.slow

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.certificates.files import TlsFiles
+from pyetcd.certificates.tls import Certificates
 from pyetcd.http.tls_port import PeerNetwork
 from pyetcd.testing.certificates import Authority
 from raft.transport.addresses import close_ports
@@ -27,7 +29,7 @@ def context(tmp_path: Path) -> ssl.SSLContext:
 
 def test_closed_peer_port_can_be_bound_again_at_once(run: Run, context: ssl.SSLContext) -> None:
     async def scenario() -> None:
-        network = PeerNetwork()
+        network = PeerNetwork(Certificates(TlsFiles()))
         bound = network.bind("127.0.0.1", 0)
         address = bound.getsockname()
         server = await network.serve(bound, asyncio.Protocol, tls=context, handshake_seconds=5)
@@ -55,7 +57,7 @@ def test_simultaneous_handshakes_are_spread_over_loop_iterations(
 
     async def scenario() -> None:
         nonlocal iteration
-        network, tasks = PeerNetwork(), len(asyncio.all_tasks())
+        network, tasks = PeerNetwork(Certificates(TlsFiles())), len(asyncio.all_tasks())
         bound = network.bind("127.0.0.1", 0)
         server = await network.serve(bound, asyncio.Protocol, tls=context, handshake_seconds=30)
         with ExitStack() as stack:

@@ -89,6 +89,7 @@ BACKUPS = {"backup_interval": 3600.0, "backup_time": NOW - 60, "changes_interval
         ("ambiguous_restore", {}, {"is_restore_ambiguous": True}),
         ("open_api", {}, {"open_api": "anyone can write; run this"}),
         ("mixed_versions", {}, {"version": "1.3.0"}),
+        ("crl_unusable", {}, {"unusable_crls": ["peer"]}),
         ("disk_stalled", {}, {"stalled": [3], "disk_seconds": 3.0}),
         ("not_ready", {}, {"problem": "it is catching up"}),
         ("disconnected", {}, {"responsive": [1, 3]}),
@@ -112,6 +113,21 @@ def test_each_check_has_its_own_cause(check, fine, wrong):
 def test_quota_warning_names_the_member_and_its_limiting_setting(fields, setting):
     (issue,) = verdict(members(quota_bytes=100, data_bytes=90, **fields)).issues
     assert (issue.member, issue.remedy) == ("m3", f"Delete keys, or raise {setting} on m3.")
+
+
+@pytest.mark.parametrize("port", ["client", "peer"])
+def test_different_crls_are_reported_unless_a_release_reports_none(port):
+    observed = members()
+
+    def texts(*summaries: str) -> list[str]:
+        for member, summary in zip(observed, summaries, strict=True):
+            setattr(member.report, f"{port}_crl", summary)
+        return [issue.text for issue in verdict(observed).issues]
+
+    assert texts("one", "two", "one") == [
+        f"The members have different {port} CRLs: one on m1, m3; two on m2."
+    ]
+    assert texts("one", "one", "one") == texts("one", "", "one") == []
 
 
 def test_quota_warning_names_every_member_that_is_nearly_full():

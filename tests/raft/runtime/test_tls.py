@@ -10,6 +10,7 @@ from raft import TLS, InvalidRequest, ProposalDropped, Server
 from scripts.harness.processes import free_port
 from tests.raft.runtime.applications import Counter
 from tests.raft.runtime.certificates import issue
+from tests.raft.transport.members import until
 
 
 def make(server_id: int, urls: dict[int, str], tls: TLS, directory: Path) -> Server[int]:
@@ -34,6 +35,7 @@ async def test_servers_need_certificates_from_the_same_ca(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("raft.runtime.tls.RECHECK_SECONDS", 0.05)
     authority = trustme.CA()
     urls = {server_id: f"https://127.0.0.1:{free_port()}" for server_id in (1, 2, 3)}
     tls = {server_id: issue(authority, tmp_path / f"tls{server_id}") for server_id in (1, 2)}
@@ -48,6 +50,11 @@ async def test_servers_need_certificates_from_the_same_ca(
             shutil.copy(new, old)
         monkeypatch.chdir("/")
         assert await stranger.propose(b"1") == 6
+        # Open connections do not outlast their CA.
+        monkeypatch.chdir(tmp_path)
+        trustme.CA().cert_pem.write_to_path(tls[3].authority)
+        await until(lambda: not stranger.leader)
+        assert await one.propose(b"1") == 7
 
 
 def test_unusable_certificates_are_refused(tmp_path: Path) -> None:

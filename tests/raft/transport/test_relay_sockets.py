@@ -8,38 +8,19 @@ from pathlib import Path
 import pytest
 
 from raft.messages import Envelope, Propose
-from raft.transport import Tcp
 from raft.transport.tunnel import Via, dial_through
 from tests.raft.transport.conftest import Run
+from tests.raft.transport.firewall import connect_around_firewall
 from tests.raft.transport.members import QUICK, Member, cluster, heartbeat, hello, install, until
 from tests.raft.transport.tls_contexts import KEY_AND_CERTIFICATE, contexts
 
 TUNING = replace(QUICK, tick_seconds=0.01, silent_ticks=100)
 
 
-class Firewall(Tcp):
-    """Refuses the connections to one member."""
-
-    def __init__(self, blocked: Member) -> None:
-        self._blocked = blocked
-
-    async def connect(self, make_protocol, host, port, *, tls):
-        if port == self._blocked.port:
-            raise ConnectionRefusedError
-        return await super().connect(make_protocol, host, port, tls=tls)
-
-
 def secure(tmp_path: Path) -> dict[str, ssl.SSLContext]:
     pem = tmp_path / "member.pem"
     pem.write_text(KEY_AND_CERTIFICATE)
     return dict(zip(("server_tls", "client_tls"), contexts(pem, trust=True), strict=True))
-
-
-def connect_around_firewall(a: Member, b: Member, c: Member) -> None:
-    a.transport._local.network = Firewall(c)
-    a.add(b, c)
-    b.add(a, c)
-    c.add(a, b)
 
 
 @pytest.mark.slow

@@ -18,7 +18,7 @@ from cryptography.hazmat.primitives.serialization import (
     PublicFormat,
 )
 
-from pyetcd.certificates.tls import TlsError
+from pyetcd.certificates.contexts import TlsError
 from pyetcd.config import JwtConfig
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.errors import INVALID_TOKEN, ONLY_PUBLIC_KEY, V3Error

@@ -1,0 +1,188 @@
+"""Reads a port's certificate revocation lists (CRLs), and remembers what they have revoked.
+
+As in etcd, a CRL applies to all CAs, its signature is not checked, and it stays in effect after it
+expires. Unlike in etcd, a revocation outlasts a file that is missing, incomplete or older than its
+predecessor. A member saves its revocations in its data directory, so this also holds at startup.
+"""
+
+import hashlib
+import json
+import logging
+import os
+import threading
+from collections.abc import Collection, Iterable
+from pathlib import Path
+from typing import Final, NamedTuple
+
+from pyetcd.certificates.pem import read_blocks
+
+log = logging.getLogger(__name__)
+
+# How long a stopping member waits for a slow disk to save the revocations
+_STOP_SECONDS: Final = 1.0
+
+
+class Source(NamedTuple):
+    """Identifies the CRL that has revoked a certificate."""
+
+    # The CA's distinguished name
+    issuer: str
+    # The list's date as a Unix time, and its CRL number or 0. A newer list has a greater pair.
+    version: tuple[int, int]
+
+
+class Revocations:
+    """The revoked certificates of one port.
+
+    Invariant: a certificate stays revoked until its CA issues a newer list without it, or until the
+    file has no list from that CA and the member does not use that CA.
+    """
+
+    def __init__(self, flag: str, path: str, saved: Path | None = None) -> None:
+        """Read the file `saved`, if it exists. Call `load` to read the CRL file at `path`."""
+        self._label = f"{flag} {path}"
+        self._path = path
+        self._saved = saved
+        self._saving: threading.Thread | None = None
+        self._save_lock = threading.Lock()
+        # The source of each revoked serial number, or None if no list has ever been read
+        self._sources = _read_saved(saved) if saved is not None else None
+        self.serials: frozenset[int] = frozenset()
+        # Identifies `serials`, so that members can compare them
+        self.checksum = ""
+        # Why the revocations in effect are not those of the file, or "" if they are
+        self.problem = ""
+        self.is_unreadable = False
+        self._adopt(self._sources)
+
+    def load(self, known_issuers: Collection[str]) -> None:
+        """Read the file. Raises ValueError if it is unusable and no earlier list is known.
+
+        `known_issuers` has the names of the CAs that the port uses.
+        """
+        try:
+            listed, versions = _read_lists(self._path)
+        except ValueError as error:
+            if self._sources is None:
+                raise
+            self.is_unreadable = True
+            self._report(f"{error}. Until then, the previous list stays in effect")
+            return
+        self.is_unreadable = False
+        kept, lifted = {}, []
+        for serial, source in (self._sources or {}).items():
+            if serial in listed:
+                if listed[serial].issuer == source.issuer:
+                    listed[serial] = max(listed[serial], source)
+            elif _is_lifted(source, versions, known_issuers):
+                lifted.append(serial)
+            else:
+                kept[serial] = source
+        self._adopt(listed | kept)
+        if lifted:
+            log.warning("%s: no longer revokes %s", self._label, _describe(lifted))
+        self._report(
+            f"the file is outdated or incomplete, so this member still rejects {_describe(kept)};"
+            " install the current CRL, or issue a newer one"
+            if kept
+            else ""
+        )
+
+    def save(self) -> None:
+        """Start saving the revocations in a thread, because the disk may hang."""
+        if self._saved is not None:
+            self._saving = threading.Thread(
+                target=self._write, args=(self._saved,), name="save-crl", daemon=True
+            )
+            self._saving.start()
+
+    def stop(self) -> None:
+        if self._saving is not None:
+            self._saving.join(_STOP_SECONDS)
+
+    def _adopt(self, sources: dict[int, Source] | None) -> None:
+        self._sources, self.serials = sources, frozenset(sources or ())
+        self.checksum = hashlib.sha256(str(sorted(self.serials)).encode()).hexdigest()[:12]
+
+    def _report(self, problem: str) -> None:
+        if problem and problem != self.problem:
+            log.warning("%s: %s", self._label, problem)
+        self.problem = problem
+
+    def _write(self, path: Path) -> None:
+        with self._save_lock:
+            lists: dict[Source, list[str]] = {}
+            for serial, source in (self._sources or {}).items():
+                lists.setdefault(source, []).append(f"{serial:x}")
+            content = [{**source._asdict(), "serials": each} for source, each in lists.items()]
+            unfinished = path.with_suffix(".new")
+            try:
+                with unfinished.open("w") as file:
+                    json.dump(content, file)
+                    file.flush()
+                    os.fsync(file.fileno())
+                unfinished.replace(path)
+            except FileNotFoundError:
+                pass  # The member has no data yet. It saves again once it starts serving.
+            except OSError as error:
+                log.warning("%s: cannot save a copy in %s: %s", self._label, path, error.strerror)
+
+
+def _is_lifted(
+    source: Source, versions: dict[str, tuple[int, int]], known_issuers: Collection[str]
+) -> bool:
+    """Return whether a revocation that the file lacks was removed on purpose."""
+    if source.issuer in versions:
+        return versions[source.issuer] > source.version
+    return source.issuer not in known_issuers
+
+
+def _read_lists(path: str) -> tuple[dict[int, Source], dict[str, tuple[int, int]]]:
+    """Return the source of each revoked serial number, and the newest version from each CA.
+
+    The file has one or more CRLs in PEM, or a single CRL in DER. Raises ValueError otherwise.
+    """
+    # Imported lazily, because it is slow to load and few servers use a CRL.
+    from cryptography import x509
+
+    try:
+        content = Path(path).read_bytes()
+    except OSError as error:
+        raise ValueError(f"{str(error.strerror).lower()}; provide a readable CRL") from None
+    blocks = [block for block in read_blocks(content) if b"-----BEGIN X509 CRL" in block]
+    listed: dict[int, Source] = {}
+    versions: dict[str, tuple[int, int]] = {}
+    try:
+        for crl in [*map(x509.load_pem_x509_crl, blocks)] or [x509.load_der_x509_crl(content)]:
+            values = [extension.value for extension in crl.extensions]
+            numbers = [value.crl_number for value in values if isinstance(value, x509.CRLNumber)]
+            version = int(crl.last_update_utc.timestamp()), max(numbers, default=0)
+            source = Source(crl.issuer.rfc4514_string(), version)
+            versions[source.issuer] = max(version, versions.get(source.issuer, version))
+            listed |= {revoked.serial_number: source for revoked in crl}
+    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension):
+        raise ValueError(
+            "not a certificate revocation list (CRL) in PEM or DER format; create one with openssl"
+            " ca -gencrl"
+        ) from None
+    return listed, versions
+
+
+def _read_saved(path: Path) -> dict[int, Source] | None:
+    try:
+        sources: dict[int, Source] = {}
+        for entry in json.loads(path.read_bytes()):
+            date, number = map(int, entry["version"])
+            source = Source(str(entry["issuer"]), (date, number))
+            sources |= {int(serial, 16): source for serial in entry["serials"]}
+    except FileNotFoundError:
+        return None
+    except (OSError, ValueError, TypeError, KeyError) as error:
+        log.warning("ignoring the saved revocations in %s: %s", path, error)
+        return None
+    return sources
+
+
+def _describe(serials: Iterable[int]) -> str:
+    first, *others = sorted(serials)
+    return f"certificate {first:x}" + (f" and {len(others)} more" if others else "")

@@ -1,0 +1,42 @@
+"""Keeps track of open TLS connections, so that they can be closed when trust is withdrawn.
+
+A TLS context sees the handshakes of its connections, but cannot close them, because it never learns
+of their transports. Code that opens a long-lived connection therefore calls `report_open`.
+"""
+
+import asyncio
+import ssl
+from typing import Final
+
+# How many closed connections may accumulate while few are open
+_SPARE: Final = 16
+
+
+class TrackedTls(ssl.SSLObject):
+    """The base for the `sslobject_class` of a context that tracks its connections."""
+
+    def on_open(self, transport: asyncio.Transport) -> None:
+        """Handle a completed handshake. May be called repeatedly for one connection."""
+        raise NotImplementedError
+
+
+def report_open(transport: asyncio.Transport) -> None:
+    """Pass a connection to its TLS context. Does nothing unless that context tracks connections."""
+    tls = None if transport.is_closing() else transport.get_extra_info("ssl_object")
+    if isinstance(tls, TrackedTls):
+        tls.on_open(transport)
+
+
+class OpenTransports(set[asyncio.Transport]):
+    """A set of transports that forgets closed ones, because each of them holds large buffers."""
+
+    _limit = _SPARE
+
+    def add(self, transport: asyncio.Transport) -> None:
+        if len(self) >= self._limit:
+            self.prune()
+        super().add(transport)
+
+    def prune(self) -> None:
+        self.difference_update([transport for transport in self if transport.is_closing()])
+        self._limit = 2 * len(self) + _SPARE

@@ -1,0 +1,138 @@
+"""Which certificates are rejected as the CRL file changes, breaks or goes back in time."""
+
+import ssl
+from pathlib import Path
+
+import pytest
+from cryptography.hazmat.primitives.serialization import Encoding
+
+from pyetcd.certificates.contexts import TlsError
+from pyetcd.certificates.files import TlsFiles
+from pyetcd.certificates.tls import Certificates
+from pyetcd.client.v2 import tls_context
+from pyetcd.testing.certificates import Authority
+from tests.pyetcd.certificates.helpers import crl, handshake, install, read_certificate, server_of
+
+
+class Port:
+    """A port whose CRL revokes the certificate `lost`, but not `good`."""
+
+    def __init__(self, directory: Path) -> None:
+        self.ca = Authority(directory)
+        self.issuer = read_certificate(self.ca.path).subject
+        self.pairs = {name: self.ca.issue(name) for name in ("lost", "good")}
+        self.lost, self.good = (pair[0] for pair in self.pairs.values())
+        self.path = directory / "crl"
+        self.current = crl(self.lost, day=5, number=5, issuer=self.issuer)
+        self.path.write_bytes(self.current)
+        self.files = TlsFiles(
+            *self.ca.issue("member"), trusted_ca_file=self.ca.path, crl_file=str(self.path)
+        )
+        self.certificates = Certificates(self.files, directory)
+
+    def restart(self) -> None:
+        self.certificates.revocations.save()
+        self.certificates.revocations._saving.join()
+        self.certificates = Certificates(self.files, self.path.parent)
+
+    def change(self, content: bytes | None) -> None:
+        if content is None:
+            self.path.unlink()
+        else:
+            install(self.path, content)
+        self.certificates.renew()
+
+    def rejected(self) -> set[str]:
+        names = set()
+        for name, (cert, key) in self.pairs.items():
+            client = tls_context(ca_file=self.ca.path, cert_file=cert, key_file=key)
+            try:
+                handshake(server_of(self.certificates), client)
+            except ssl.SSLError as error:
+                if f"{read_certificate(cert).serial_number:x} is revoked" not in str(error):
+                    raise
+                names.add(name)
+        return names
+
+
+@pytest.fixture
+def port(tmp_path: Path) -> Port:
+    return Port(tmp_path)
+
+
+def test_lists_in_der_and_several_lists_in_pem_apply_although_expired(port: Port) -> None:
+    assert port.rejected() == {"lost"}
+    port.change(crl(port.good, day=6, issuer=port.issuer, encoding=Encoding.DER))
+    assert port.rejected() == {"good"}
+    port.change(crl() + crl(port.lost) + crl(port.good, day=7, issuer=port.issuer))
+    assert port.rejected() == {"lost", "good"}
+
+
+@pytest.mark.parametrize("fault", ["missing", "empty", "cut", "cut between lists", "older"])
+def test_faulty_file_neither_locks_out_nor_lets_in_even_after_a_restart(
+    port: Port, fault: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    contents = {
+        "missing": None,
+        "empty": b"",
+        "cut": port.current[:-40],
+        "cut between lists": crl(day=9),
+        "older": crl(day=5, number=4, issuer=port.issuer),
+    }
+    port.change(contents[fault])
+    port.certificates.renew()
+    assert caplog.text.count(f"--client-crl-file {port.path}: ") == 1
+    for _ in range(2):
+        assert port.rejected() == {"lost"}
+        assert port.certificates.revocations.problem
+        port.restart()
+    port.change(crl(port.lost, port.good, day=6, issuer=port.issuer))
+    assert port.rejected() == {"lost", "good"}
+    assert not port.certificates.revocations.problem
+
+
+def test_older_list_can_still_add_revocations(port: Port) -> None:
+    port.change(crl(port.good, day=1, issuer=port.issuer))
+    assert port.rejected() == {"lost", "good"}
+
+
+def test_newer_list_lifts_a_revocation_with_a_warning(
+    port: Port, caplog: pytest.LogCaptureFixture
+) -> None:
+    port.change(crl(day=5, number=6, issuer=port.issuer))
+    assert (
+        f"no longer revokes certificate {read_certificate(port.lost).serial_number:x}"
+        in caplog.text
+    )
+    port.restart()
+    assert port.rejected() == set()
+
+
+def test_revocations_are_forgotten_together_with_their_ca(port: Port, tmp_path: Path) -> None:
+    port.change(crl())
+    assert port.certificates.revocations.problem
+    Authority(tmp_path).issue("member")
+    port.certificates.renew()
+    assert not port.certificates.revocations.problem
+    assert not port.certificates.revocations.serials
+
+
+@pytest.mark.parametrize("saved", [None, b"[{}]"])
+def test_port_does_not_start_without_knowing_what_is_revoked(
+    port: Port, saved: bytes | None
+) -> None:
+    port.path.write_bytes(port.current[:-40])
+    if saved:
+        (port.path.parent / "revoked-clients.json").write_bytes(saved)
+    with pytest.raises(TlsError, match=f"--client-crl-file {port.path}: not a certificate revo"):
+        Certificates(port.files, port.path.parent)
+
+
+def test_crl_and_certificate_do_not_hold_each_other_up(port: Port) -> None:
+    before = port.certificates.client()
+    port.ca.issue("member")
+    port.change(b"")
+    assert port.certificates.client() is not before
+    install(port.files.key_file, b"")
+    port.change(crl(port.lost, port.good, day=6, issuer=port.issuer))
+    assert port.rejected() == {"lost", "good"}

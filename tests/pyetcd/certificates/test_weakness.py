@@ -1,0 +1,88 @@
+"""Certificates with an outdated hash or a short key."""
+
+import ssl
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from pyetcd.certificates.tls import Certificates
+from pyetcd.config import parse
+from tests.pyetcd.certificates.helpers import handshake, server_of
+
+pytestmark = [pytest.mark.slow, pytest.mark.every_build]
+
+KINDS = {
+    "strong": ("rsa:2048", "sha256"),
+    "rsa1024": ("rsa:1024", "sha256"),
+    "rsa512": ("rsa:512", "sha256"),
+    "sha1": ("rsa:1024", "sha1"),
+    "md5": ("rsa:1024", "md5"),
+}
+
+
+@pytest.fixture(scope="module")
+def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """One certificate of each kind, from a root that has signed itself with SHA-1."""
+    directory = tmp_path_factory.mktemp("weak")
+    commands = ["-newkey rsa:2048 -sha1 -subj /CN=ca -keyout ca.key -out ca.pem"]
+    commands += [
+        f"-newkey {key} -{digest} -subj /CN={name} -keyout {name}.key -out {name}.pem"
+        " -CA ca.pem -CAkey ca.key -addext subjectAltName=IP:127.0.0.1"
+        for name, (key, digest) in KINDS.items()
+    ]
+    for command in commands:
+        words = f"openssl req -x509 -nodes -days 365 {command}".split()
+        subprocess.run(words, cwd=directory, check=True, capture_output=True)
+    return directory
+
+
+def member(folder: Path, name: str, *flags: str) -> Certificates:
+    files = f"--peer-cert-file={folder}/{name}.pem", f"--peer-key-file={folder}/{name}.key"
+    config = parse([*files, f"--peer-trusted-ca-file={folder}/ca.pem", *flags], {})
+    # TLS 1.3 cannot sign with a key of 512 bits.
+    protocol = config.peer_tls.protocol._replace(highest=ssl.TLSVersion.TLSv1_2)
+    return Certificates(config.peer_tls._replace(protocol=protocol))
+
+
+def connects(server: Certificates, client: Certificates) -> bool:
+    try:
+        return bool(handshake(server_of(server), client.client()))
+    except ssl.SSLError:
+        return False
+
+
+@pytest.mark.parametrize(
+    ("own", "flags", "accepted"),
+    [
+        ("strong", [], "strong rsa1024"),
+        ("rsa1024", [], "strong rsa1024"),
+        ("sha1", [], "strong rsa1024 sha1"),
+        ("md5", [], "strong rsa1024 md5"),
+        ("rsa512", [], "strong rsa1024 rsa512"),
+        ("strong", ["--allow-weak-certificates"], " ".join(KINDS)),
+        ("sha1", ["--allow-weak-certificates"], " ".join(KINDS)),
+    ],
+)
+def test_member_accepts_only_the_weaknesses_of_its_own_certificate_in_both_directions(
+    folder: Path, own: str, flags: list[str], accepted: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    checking = member(folder, own, *flags)
+    assert ("the certificate is weak" in caplog.text) == (own != "strong")
+    others = {name: member(folder, name, "--allow-weak-certificates") for name in KINDS}
+    assert [name for name in KINDS if connects(checking, others[name])] == accepted.split()
+    assert [name for name in KINDS if connects(others[name], checking)] == accepted.split()
+    assert ("too weak" in caplog.text) == (not flags)
+
+
+def test_replacing_the_weak_certificate_ends_the_tolerance(folder: Path) -> None:
+    def use(name: str) -> None:
+        for suffix in ("pem", "key"):
+            (folder / f"own.{suffix}").write_bytes((folder / f"{name}.{suffix}").read_bytes())
+
+    use("sha1")
+    checking, weak = member(folder, "own"), member(folder, "sha1")
+    assert connects(checking, weak)
+    use("strong")
+    checking.renew()
+    assert not connects(checking, weak)

@@ -17,6 +17,7 @@ import pyetcd.system.installation  # noqa: F401 (checks it)
 from pyetcd.config import Config, ConfigError, parse
 from pyetcd.config.flags import LOG_FLAGS
 from pyetcd.member import RunningMember
+from pyetcd.system.log_outputs import JOURNAL, STREAMS
 
 log = logging.getLogger(__name__)
 
@@ -27,11 +28,15 @@ def _with_absolute_paths(config: Config) -> Config:
     backups, wal_dir = config.backups, config.dedicated_wal_dir
     if backups is not None and isinstance(backups.directory, Path):
         backups = backups._replace(directory=backups.directory.absolute())
+    audit = config.audit
+    if audit is not None and audit.output not in (*STREAMS, JOURNAL):
+        audit = audit._replace(output=str(Path(audit.output).absolute()))
     return replace(
         config,
         data_dir=data_dir,
         dedicated_wal_dir=wal_dir and wal_dir.absolute(),
         backups=backups,
+        audit=audit,
         client_tls=config.client_tls.with_absolute_paths(),
         peer_tls=config.peer_tls.with_absolute_paths(),
     )

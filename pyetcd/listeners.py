@@ -9,6 +9,7 @@ from socket import socket
 from typing import Final, NamedTuple, cast
 
 from pyetcd import pages, ui
+from pyetcd.audit.log import AuditLog
 from pyetcd.authentication.open_access import V3_IS_OPEN
 from pyetcd.authentication.passwords import Bcrypt
 from pyetcd.bootstrap.branch_start import BranchStart
@@ -87,16 +88,25 @@ class Listeners:
         wrap_methods: Callable[[Methods], Methods],
         get_from_peer: Get,
         branch_start: BranchStart,
+        audit: AuditLog,
     ) -> None:
         """Set up the APIs and routes. Raises OSError if the `--auth-token` key cannot be read."""
         self._config = config
         self._server = server
         self._announcing: asyncio.Task[None] | None = None
         self.passwords = passwords = Bcrypt(rounds=config.bcrypt_cost)
-        v2_api = V2Api(server, v2, passwords, v3.auth, lambda request: v3_api.is_root(request))
+        v2_api = V2Api(
+            server,
+            v2,
+            passwords,
+            v3.auth,
+            lambda request: v3_api.is_root(request),
+            lambda request: v3_api.sender_of(request),
+            audit,
+        )
         v2_access = v2_api.open_access if config.enable_v2 else str
         self._v3_api = v3_api = V3Api(
-            server, v3, config, passwords, v2_access, wrap_methods, SharedRoot(v2.auth)
+            server, v3, config, passwords, v2_access, wrap_methods, SharedRoot(v2.auth), audit
         )
         health = HealthChecks(server, v3.alarm_names)
 

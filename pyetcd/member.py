@@ -16,6 +16,8 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 import raft
 from pyetcd import bootstrap
+from pyetcd.audit.applied import MEMBER_COMMANDS, member_targets, record_applied
+from pyetcd.audit.log import AuditLog
 from pyetcd.bootstrap import (
     FIRST_TIME,
     Identity,
@@ -220,6 +222,8 @@ class RunningMember:
         self._full_disks = FullDisks(self.server, network.get)
         self.server.check_full_disks = self._full_disks.check
         self._branch = branch = BranchStart(self.server, _auto_restore(config), network.get)
+        self._audit = AuditLog(config.audit, own.name)
+        record_applied(self.server, self._audit, "Cluster", MEMBER_COMMANDS, member_targets)
         self._listeners = Listeners(
             config,
             self.server,
@@ -229,6 +233,7 @@ class RunningMember:
             environment.wrap_methods,
             network.get,
             branch,
+            self._audit,
         )
         root = InitialRoot(self.server, v2.auth, v3.auth, self._listeners.passwords, is_new=is_new)
         self.server.before_ready = lambda done: branch.finish(lambda: root.unlock(done))
@@ -351,6 +356,7 @@ class RunningMember:
 
     async def _run(self, ports: BoundPorts) -> None:
         try:
+            self._audit.start()
             # Starting the node applies the log entries that are known to be committed.
             self._node.start()
             await self._check()
@@ -421,6 +427,7 @@ class RunningMember:
             ("cause",),
             [((cause,), count) for cause, count in sorted(refusals.items())],
         )
+        yield from self._audit.metrics()
         if self._backups is not None:
             yield from self._backups.metrics()
         if self._succession is not None:
@@ -510,6 +517,7 @@ class RunningMember:
         self._full_disks.stop()
         await self._transport.stop()
         await self._node.stop()
+        await self._audit.close()
 
 
 Member: Final = RunningMember

@@ -47,6 +47,11 @@ def common_name(transport: asyncio.BaseTransport) -> str:
     return common_name_in(transport.get_extra_info("peercert") or {})
 
 
+def certificate_serial(transport: asyncio.BaseTransport) -> str:
+    """Return the serial number of a client's verified certificate in hexadecimal, or ""."""
+    return str((transport.get_extra_info("peercert") or {}).get("serialNumber", ""))
+
+
 class _NewestContext(ssl.SSLContext):
     """A server context that delegates each new connection to the most recently loaded context.
 

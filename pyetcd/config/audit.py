@@ -5,10 +5,11 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from pyetcd.config.command_line import ConfigError, Settings
-from pyetcd.config.logging import output_named
+from pyetcd.config.logging import output_named, read_log_outputs
 from pyetcd.config.security import IN_MEMORY
+from pyetcd.system.log_outputs import STREAMS
 
-# Log files are rotated at whole MiB, and the audit log has up to sixteen of them.
+# Log files are rotated at whole MiB, and the audit log needs three for each of its five classes.
 MIN_BYTES: Final = 16 << 20
 
 
@@ -28,10 +29,16 @@ def read_audit(settings: Settings, data_dir: Path) -> AuditConfig | None:
     max_bytes = settings.number("audit-log-max-bytes")
     if max_bytes < MIN_BYTES:
         raise ConfigError(f"--audit-log-max-bytes {max_bytes} is too small; set at least 16MiB")
-    default = "stderr" if str(data_dir) == IN_MEMORY else str(data_dir / "audit")
+    default = "stdout" if str(data_dir) == IN_MEMORY else str(data_dir / "audit")
+    output = output_named(settings.text("audit-log-output")) or default
+    if output in STREAMS and output in read_log_outputs(settings):
+        settings.warn(
+            f"the audit log shares {output} with the ordinary log, which blocks the member if"
+            " nothing reads it; set --audit-log-output to a directory or to the other stream"
+        )
     reads = _prefixes(settings, "audit-key-prefixes")
     return AuditConfig(
-        output_named(settings.text("audit-log-output")) or default,
+        output,
         max_bytes,
         read_prefixes=reads,
         write_prefixes=reads + _prefixes(settings, "audit-write-prefixes"),

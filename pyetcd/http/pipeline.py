@@ -11,7 +11,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, NamedTuple, TypeAlias
 
-from pyetcd.certificates.tls import common_name
+from pyetcd.certificates.tls import certificate_serial, common_name
 from pyetcd.http.budget import DEFAULT_BUDGET_BYTES, LARGE_BYTES, Account, ConnectionBudget
 from pyetcd.http.departures import Departures
 from pyetcd.http.flushes import Flushes
@@ -117,6 +117,10 @@ class Pipeline:
     @property
     def remote_address(self) -> str:
         return "" if self.transport is None else peer_address(self.transport)
+
+    @property
+    def certificate_serial(self) -> str:
+        return "" if self.transport is None else certificate_serial(self.transport)
 
     @property
     def common_name(self) -> str:

@@ -36,6 +36,9 @@ class RequestConnection(Protocol):
     def remote_address(self) -> str: ...
 
     @property
+    def certificate_serial(self) -> str: ...
+
+    @property
     def common_name(self) -> str: ...
 
     @property
@@ -68,6 +71,20 @@ class RequestConnection(Protocol):
         on_disconnect: Callable[[], object] | None,
     ) -> StreamedResponse:
         """Start a response whose body is streamed later."""
+
+
+class Observer(Protocol):
+    """Follows a request for the audit log."""
+
+    def on_change(
+        self, request: "Request", change: object, again: Callable[["Request"], None]
+    ) -> bool:
+        """Implement `Request.is_recorded`."""
+
+    def on_response(self, request: "Request", status: int) -> None: ...
+
+    def on_revoked(self, request: "Request", user: str) -> None:
+        """Record that a stream is closed because the login of its user is no longer valid."""
 
 
 class Request:
@@ -111,6 +128,9 @@ class Request:
         # Set this along with `on_disconnect` if the handler is not waiting for an event. A client
         # that has half-closed then still gets the response, and a graceful shutdown waits for it.
         self.is_finite = False
+        self.observer: Observer | None = None
+        # Whether the audit log records this request even if it is permitted
+        self.is_audited = False
         self.answered = False
         # An encoded response that is queued behind those of earlier requests
         self.answer: bytes | None = None
@@ -140,6 +160,11 @@ class Request:
         return self._connection.remote_address
 
     @property
+    def certificate_serial(self) -> str:
+        """The serial number of the connection's client certificate, or "" if there is none."""
+        return self._connection.certificate_serial
+
+    @property
     def common_name(self) -> str:
         """The common name in the client's verified certificate, or "" if there is none."""
         for name, _ in self.headers:
@@ -165,6 +190,14 @@ class Request:
             if key == name:
                 return value
         return None
+
+    def is_recorded(self, change: object, again: Callable[["Request"], None]) -> bool:
+        """Tell the audit log of a permitted change, and return whether it may run now.
+
+        `change` is the command, or else this request. False means that `again` will be called
+        shortly, and must check the permission again.
+        """
+        return self.observer is None or self.observer.on_change(self, change, again)
 
     def crash(self, error: BaseException) -> None:
         """Report a bug that prevents a response, and drop the connection."""
@@ -192,6 +225,8 @@ class Request:
         assert not self.answered, f"{self.method!r} {self.target!r} answered twice"
         self.answered = True
         self.on_disconnect = None
+        if self.observer is not None:
+            self.observer.on_response(self, status)
         self._connection.respond(self, status, head, body, is_chunked=False)
 
     def respond_in_chunks(self, status: int, head: bytes, framed: bytes) -> None:
@@ -215,6 +250,8 @@ class Request:
         assert status not in BODYLESS, f"status {status} has no body to stream"
         self.answered = True
         self.on_disconnect = None
+        if self.observer is not None:
+            self.observer.on_response(self, status)
 
     def add_head(self, lines: bytes) -> None:
         """Add whole header lines to the response, ahead of the handler's own."""

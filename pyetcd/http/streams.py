@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 
 from mypy_extensions import mypyc_attr
 
-from pyetcd.certificates.tls import common_name
+from pyetcd.certificates.tls import certificate_serial, common_name
 from pyetcd.framing.frames import (
     DATA,
     DEFAULT_WINDOW,
@@ -96,6 +96,10 @@ class Http2Stream(Outbox):
     @property
     def remote_address(self) -> str:
         return peer_address(self.streams.transport)
+
+    @property
+    def certificate_serial(self) -> str:
+        return certificate_serial(self.streams.transport)
 
     @property
     def common_name(self) -> str:

@@ -138,6 +138,17 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} deletes backups early for lack of disk space; pyetcdctl health shows the restorable period"
+      - alert: AuditLogFailing
+        expr: pyetcd_audit_output_failing > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log; its log gives the reason"
+      - alert: AuditRecordsDropped
+        expr: increase(pyetcd_audit_dropped_records_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has dropped audit records of the class {{ $labels.class }}"
       - alert: MemberReplaced
         # Not increase(), which would count a restart that lowers the counter.
         expr: max by (job) (pyetcd_server_replaced_members_total - min_over_time(pyetcd_server_replaced_members_total[1h])) > 0

@@ -91,6 +91,10 @@ class Report:
     are_backups_paused: bool = False
     # If only one API requires a login, the text from `open_access.py` about the other one
     open_api: str = ""
+    is_audit_failing: bool = False
+    # How many audit records were dropped since the start, and when the last one was
+    audit_drops: int = 0
+    audit_drop_time: float = 0.0
 
     @property
     def relays(self) -> dict[int, int]:
@@ -173,8 +177,11 @@ class Reporter:
             if isinstance(metric, Metric)
         }
 
+        def total(name: str) -> float:
+            return float(sum(value for _, value in rows.get(f"pyetcd_{name}", [])))
+
         def backup(name: str) -> float:
-            return float(sum(value for _, value in rows.get(f"pyetcd_backup_{name}", [])))
+            return total(f"backup_{name}")
 
         expiries = rows.get("pyetcd_certificate_expiry_timestamp_seconds", [])
         (certificate,), expiry = min(expiries, key=lambda row: row[1], default=(("",), 0))
@@ -236,4 +243,7 @@ class Reporter:
             backups_shortened_to=backup("shortened_to_timestamp_seconds"),
             are_backups_paused=bool(backup("paused")),
             open_api=self._open_api(),
+            is_audit_failing=bool(total("audit_output_failing")),
+            audit_drops=int(total("audit_dropped_records_total")),
+            audit_drop_time=total("audit_last_drop_timestamp_seconds"),
         )

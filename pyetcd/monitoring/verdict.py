@@ -26,6 +26,8 @@ _FIRST_BACKUP_SECONDS: Final = 600
 _MEMORY_SHARE: Final = 0.7
 _SLOW_DISK_SECONDS: Final = 0.1
 _SKEW_SECONDS: Final = 1.0
+# How long a dropped audit record causes a warning
+_AUDIT_DROP_SECONDS: Final = 60
 
 _ALARM_REMEDIES: Final = {
     "NOSPACE": "Delete keys, or raise --quota-backend-bytes or the available memory, whichever the"
@@ -86,6 +88,7 @@ def judge(own: Report, members: Sequence[Observed]) -> Verdict:
                 found += _replication_issues(member, quorum, labels)
         if member.report is not None:
             found += [*_resource_issues(name, member.report), *_backup_issues(name, member.report)]
+            found += _audit_issues(name, member.report)
         issues += [issue._replace(member=name) for issue in found]
     issues += _relay_issues(quorum.links, members, labels)
     if "NOSPACE" not in newest.alarms:
@@ -388,6 +391,19 @@ def _backup_issues(name: str, report: Report) -> Iterator[Issue]:
         yield Issue(WARNING, "backup_space", text, remedy)
 
 
+def _audit_issues(name: str, report: Report) -> Iterator[Issue]:
+    dropped = f"has dropped {report.audit_drops} audit records since it started"
+    if report.is_audit_failing:
+        text = (
+            f"{name} cannot write its audit log{f', and {dropped}' if report.audit_drops else ''}."
+        )
+        remedy = "Check --audit-log-output and its disk; the member's log gives the reason."
+        yield Issue(WARNING, "audit_log", text, remedy)
+    elif report.audit_drops and report.now - report.audit_drop_time < _AUDIT_DROP_SECONDS:
+        remedy = "Look for a flood of requests in the audit log, or give it a faster output."
+        yield Issue(WARNING, "audit_log", f"{name} {dropped}.", remedy)
+
+
 def _restore_issues(members: Sequence[Observed]) -> Iterator[Issue]:
     if names := [
         member.label for member in members if member.report and member.report.is_restore_ambiguous
@@ -473,6 +489,8 @@ def _facts(reports: Sequence[Report], tolerance: int) -> Iterator[tuple[str, str
         yield "Last backup", "none yet" if times else "not scheduled"
     if left := [report.certificate_expiry - report.now for report in reports if report.certificate]:
         yield "Certificate", _expiry(min(left))
+    if drops := sum(report.audit_drops for report in reports):
+        yield "Audit log", f"{drops} records dropped"
 
 
 def _usage(used: int, limit: int) -> str:

@@ -211,6 +211,8 @@ class Applier:
         self.on_slow_apply: Callable[[Command, Proposal | None, float], None] = lambda *_: None
         self.before_apply: Callable[[], object] = lambda: None
         self.before_restore: Callable[[], object] = lambda: None
+        # The callbacks for some classes of commands, which receive a command, its user and result
+        self.on_command: dict[type[Command], Callable[[Command, str, Result], None]] = {}
         # How long the last removal of expired keys took
         self.expiry_seconds = 0.0
         # Apply latency by command class and success, sampled from the last command of each batch
@@ -256,7 +258,7 @@ class Applier:
         hundreds of large deletions that commit together would stall the member.
         """
         self.before_apply()
-        waiters = self.waiters
+        waiters, on_command = self.waiters, self.on_command
         # A sole member skips the digest, as it has no peers to compare with. `apply_config` never
         # skips it, because every cluster briefly has a single member during bootstrap, and skipping
         # then would leave the first block of entries unchecked.
@@ -304,6 +306,8 @@ class Applier:
                 if seconds > self.slow_seconds:
                     self.on_slow_apply(command, waiter, seconds)
                 began = now
+                if timed in on_command:
+                    on_command[timed](command, user, result)
                 if waiter is not None:
                     waiter.answer(result)
                 if state is not None and not is_alone:
@@ -345,6 +349,8 @@ class Applier:
         except MembershipError as refusal:
             log.info("membership change in entry %d rejected: %s", entry.index, refusal)
             result = refusal.with_traceback(None)
+        if (callback := self.on_command.get(type(request.command))) is not None:
+            callback(request.command, "", result)
         waiter = self.waiters.pop(request.request_id, None)
         if waiter is not None:
             waiter.answer(result)

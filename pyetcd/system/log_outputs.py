@@ -74,9 +74,17 @@ class LogFile:
             self._begin_file_if_due(len(data))
         except OSError:
             pass  # Keep the old file for now; the next write retries opening a new one.
-        self._size += len(data)
-        self._file.write(data)
+        self._size += self._file.write(data)
         return len(text)
+
+    def append(self, data: bytes) -> None:
+        """Write all of `data` to the current file, or raise OSError and write none of it."""
+        self._begin_file_if_due(len(data))
+        written = self._file.write(data)
+        if written < len(data):
+            self._file.truncate(self._file.tell() - written)
+            raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
+        self._size += written
 
     def flush(self) -> None:
         """Do nothing, because writes are unbuffered."""
@@ -160,7 +168,11 @@ class JournalHandler(LineHandler):
             raise OSError(error.errno, error.strerror, path) from None
 
     def write(self, line: str, level: int) -> None:
-        text = line.partition(" | ")[2].rstrip("\n").encode(errors="backslashreplace")
+        self.send(line.partition(" | ")[2], level)
+
+    def send(self, message: str, level: int) -> None:
+        """Send one message. Raises OSError."""
+        text = message.rstrip("\n").encode(errors="backslashreplace")
         if len(text) > _MAX_JOURNAL_BYTES:
             text = b"%b... (%d bytes)" % (text[:_MAX_JOURNAL_BYTES], len(text))
         priority = next((candidate for candidate, lowest in _PRIORITIES if level >= lowest), 7)

@@ -4,12 +4,15 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
+from pyetcd.audit.applied import record_applied
+from pyetcd.audit.log import AuditLog
 from pyetcd.authentication.passwords import Passwords
 from pyetcd.config import Config
 from pyetcd.http import Request
 from pyetcd.monitoring.activity import Activity
 from pyetcd.server.server import MemberServer
 from pyetcd.system.real_time import perf_counter
+from pyetcd.v3.audit_targets import APPLIED, targets_of
 from pyetcd.v3.compaction import AutoCompaction
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.leader_clock import LeaderClock
@@ -47,6 +50,7 @@ class V3Api:
         v2_access: Callable[[], str] = str,
         wrap_methods: Callable[[Methods], Methods] = lambda methods: methods,
         v2_root: V2Root | None = None,
+        audit: AuditLog | None = None,
     ) -> None:
         """Set up the API. Raises OSError if the `--auth-token` key cannot be read.
 
@@ -60,8 +64,18 @@ class V3Api:
         self._auth = state.auth
         self._tokens = tokens = create_tokens(server, state, config)
         served = methods(
-            server, state, config, passwords, v2_access, load, tokens=tokens, v2_root=v2_root
+            server,
+            state,
+            config,
+            passwords,
+            v2_access,
+            load,
+            tokens=tokens,
+            v2_root=v2_root,
+            audit=audit,
         )
+        if audit is not None:
+            record_applied(server, audit, "v3", APPLIED, targets_of)
         served = wrap_methods(served)
         # As in etcd, add headroom so that a slightly oversized write fails with "request is too
         # large" rather than with a gRPC message size error.
@@ -102,6 +116,11 @@ class V3Api:
             if not auth.accepts_token_of(user, revision):
                 return False
         return auth.enabled and auth.access_of(user).is_root
+
+    def sender_of(self, request: Request) -> str:
+        """Return the user whose token or certificate such a request has, or "" if there is none."""
+        token = (request.header(b"authorization") or b"").decode(errors="replace")
+        return self._tokens.owner(token.removeprefix("Bearer ")) if token else request.common_name
 
     def activity(self) -> Activity:
         store = self._store

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import Any, NamedTuple
 
+from pyetcd.audit.classes import Audit
 from pyetcd.v3.machine.permissions import Rule
 from pyetcd.v3.messages import Message, Method
 from pyetcd.v3.messages.services import SERVICES
@@ -96,6 +97,8 @@ class Row(NamedTuple):
     effect: Effect | Callable[[Any], bool]
     served: Served
     lifetime: Lifetime
+    # What the audit log records. A request that `effect` finds to be read-only counts as KEYS.
+    audit: Audit
 
     @property
     def method(self) -> Method:

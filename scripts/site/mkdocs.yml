@@ -72,6 +72,7 @@ nav:
       - containers.md
       - tls.md
       - users.md
+      - audit.md
       - members.md
       - upgrades.md
       - backups.md

@@ -82,6 +82,11 @@ def test_each_code_block_prints_the_documented_output(reader: Reader, page: str)
 
 
 @pytest.mark.slow
+def test_audit_page_prints_the_documented_record(reader: Reader) -> None:
+    reader.read((ROOT / "docs" / "audit.md").read_text())
+
+
+@pytest.mark.slow
 def test_commands_of_every_page_are_covered_by_a_test() -> None:
     tests = "\n".join(path.read_text() for path in (ROOT / "tests").rglob("*.py"))
     for path in (ROOT / "docs").glob("*.md"):

@@ -9,6 +9,7 @@ These rules follow etcd 2.3.8:
 import logging
 from typing import Final
 
+from pyetcd.audit.log import AuditLog
 from pyetcd.authentication.passwords import Passwords
 from pyetcd.http import Handler, Request
 from pyetcd.http.json_body import answer_message
@@ -21,15 +22,22 @@ _READING: Final = frozenset((b"GET", b"HEAD"))
 
 
 class Guard:
-    def __init__(self, auth: V2Auth, passwords: Passwords, administrators: Users[Rights]) -> None:
+    def __init__(
+        self,
+        auth: V2Auth,
+        passwords: Passwords,
+        administrators: Users[Rights],
+        audit: AuditLog | None = None,
+    ) -> None:
         """Create a guard. `administrators` are the users of the v3 API.
 
         While v3 auth is enabled, requests that require root are checked against the v3 users only.
         """
         self.auth = auth
         self.passwords = passwords
-        self.sessions = Sessions(auth, passwords)
-        self._administrators = Sessions(administrators, passwords)
+        audit = audit or AuditLog()
+        self.sessions = Sessions(auth, passwords, audit)
+        self._administrators = Sessions(administrators, passwords, audit)
         self._guest_access = auth.guest_access()
         self._guest_revision = auth.revision
 
@@ -42,6 +50,13 @@ class Guard:
         """The hash of root's password if both APIs share it; see `pyetcd/v2/shared_root.py`."""
         stored = self.auth.password_hash(ROOT)
         return stored if stored == self._administrators.users.password_hash(ROOT) else None
+
+    def user_of(self, request: Request) -> str:
+        """Return the user whose password the request was found to carry, or "" if there is none."""
+        header = request.header(b"authorization")
+        if not header:
+            return ""
+        return self.sessions.user_of(header) or self._administrators.user_of(header)
 
     def admits(
         self,
@@ -96,10 +111,10 @@ class Guard:
         return access.is_root
 
     def root_only(self, handler: Handler) -> Handler:
-        """Wrap a handler so that it serves only senders with the root role."""
+        """Wrap a handler so that it serves only root, after telling the audit log."""
 
         def handle(request: Request) -> None:
-            if self.admits_root(request, handle):
+            if self.admits_root(request, handle) and request.is_recorded(request, handle):
                 handler(request)
 
         return handle

@@ -170,9 +170,11 @@ class Keys:
         self, request: Request, command: Command, wanted: Parameters, last_sweep: int = 0
     ) -> None:
         """Propose a command if permitted. On a retry, `last_sweep` is the original deadline."""
-        if self._auth.enabled:
+        if self._auth.enabled or request.is_audited:
             again = partial(self._write, command=command, wanted=wanted, last_sweep=last_sweep)
-            if not self._is_permitted(request, wanted, again):
+            if self._auth.enabled and not self._is_permitted(request, wanted, again):
+                return
+            if not request.is_recorded(command, again):
                 return
         if not last_sweep:
             self.requests.writes[request.method] += 1

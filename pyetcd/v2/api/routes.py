@@ -3,8 +3,12 @@
 import asyncio
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Final
+from typing import Final, NamedTuple, TypeAlias
 
+from pyetcd.audit.applied import record_applied
+from pyetcd.audit.classes import Audit
+from pyetcd.audit.http import HttpAudit
+from pyetcd.audit.log import AuditLog
 from pyetcd.authentication.open_access import GUESTS_ARE_ADMITTED, V2_IS_OPEN
 from pyetcd.authentication.passwords import Passwords
 from pyetcd.errors import EtcdError, RaftInternal
@@ -12,6 +16,7 @@ from pyetcd.http import JSON_HEAD, Handler, Request, Route
 from pyetcd.monitoring.activity import Activity
 from pyetcd.monitoring.metric import Metric
 from pyetcd.server.server import MemberServer
+from pyetcd.v2.api.audit import APPLIED, V2Describer, command_targets
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.backup import Backups
 from pyetcd.v2.api.keys import Keys
@@ -27,6 +32,17 @@ from pyetcd.v2.trimming import EventTrimming
 _KEYS_ALLOW: Final = b"HEAD,GET,PUT,POST,DELETE"
 _MEMBERS_ALLOW: Final = b"GET,POST,DELETE,PUT"
 
+ADMIN, KEYS, DENIALS = Audit.ADMIN, Audit.KEYS, Audit.DENIALS
+_Handlers: TypeAlias = dict[bytes | None, tuple[Handler, Audit]]
+
+
+class _Row(NamedTuple):
+    """A `Route` in which each handler has an audit class."""
+
+    pattern: bytes
+    handlers: _Handlers
+    allow: bytes = b""
+
 
 class V2Api:
     def __init__(
@@ -36,12 +52,19 @@ class V2Api:
         passwords: Passwords,
         administrators: Users[Rights],
         is_v3_root: Callable[[Request], bool] = lambda _: False,
+        v3_sender_of: Callable[[Request], str] = lambda _: "",
+        audit: AuditLog | None = None,
     ) -> None:
         """Create the routes. Requires a running event loop. See `Guard` for `administrators`.
 
         `is_v3_root` recognizes their tokens and certificates, which may also set the log level.
+        `v3_sender_of` names their owner for the audit log.
         """
-        guard = Guard(state.auth, passwords, administrators)
+        audit = audit or AuditLog()
+        guard = Guard(state.auth, passwords, administrators, audit)
+        record_applied(server, audit, "v2", APPLIED, command_targets)
+        describer = V2Describer(lambda request: guard.user_of(request) or v3_sender_of(request))
+        audited = partial(_audited, HttpAudit(audit, describer))
         self._auth = state.auth
         self._store = state.store
         self._keys = Keys(server, state.store, guard)
@@ -50,24 +73,27 @@ class V2Api:
         accounts = Accounts(server, guard)
 
         def put_log_level(request: Request) -> None:
-            if is_v3_root(request) or guard.admits_root(request, put_log_level):
+            is_root = is_v3_root(request) or guard.admits_root(request, put_log_level)
+            if is_root and request.is_recorded(request, put_log_level):
                 set_log_level(request)
 
         # The routes that `pyetcdctl` needs for `cluster-health` and `snapshot save`, the one that
         # changes the password which may guard them, and the log level
-        self.administration = _after_start(
-            server,
+        snapshot = guard.root_only(backups.snapshot)
+        administration = audited(
             *_members_routes(Members(server), guard),
-            Route(b"/v2/admin/snapshot", {b"GET": guard.root_only(backups.snapshot)}, b"GET"),
-            Route(USERS + b"/root", {None: accounts.users}),
-            Route(b"/config/local/log", {b"PUT": put_log_level}, b"PUT"),
+            _Row(b"/v2/admin/snapshot", {b"GET": (snapshot, ADMIN)}, b"GET"),
+            _Row(USERS + b"/root", {None: (accounts.users, ADMIN)}),
+            _Row(b"/config/local/log", {b"PUT": (put_log_level, ADMIN)}, b"PUT"),
         )
+        self.administration = _after_start(server, *administration)
+        statistics = Statistics(server, state.store, asyncio.get_running_loop().time)
         self.routes = [
             # The router tries prefixes in order, so put the frequently used key routes first.
-            *_after_start(server, *_keys_routes(self._keys)),
+            *_after_start(server, *audited(*_keys_routes(self._keys))),
             *self.administration,
-            *_after_start(server, *_users_routes(accounts)),
-            *_statistics_routes(Statistics(server, state.store, asyncio.get_running_loop().time)),
+            *_after_start(server, *audited(*_users_routes(accounts))),
+            *audited(*_statistics_routes(statistics)),
         ]
 
     def open_access(self) -> str:
@@ -83,6 +109,13 @@ class V2Api:
 
     def metrics(self) -> Iterator[Metric]:
         return v2_metrics(self._store, self._keys.requests)
+
+
+def _audited(audit: HttpAudit, *rows: _Row) -> list[Route]:
+    return [
+        Route(path, {verb: audit.observed(path, *row) for verb, row in handlers.items()}, allow)
+        for path, handlers, allow in rows
+    ]
 
 
 def _after_start(server: MemberServer, *routes: Route) -> list[Route]:
@@ -118,42 +151,42 @@ def _go_on(handler: Handler, request: Request, refused: EtcdError | None) -> Non
         request.crash(bug)
 
 
-def _keys_routes(keys: Keys) -> list[Route]:
-    handlers: dict[bytes | None, Handler] = {
-        b"GET": keys.get,
-        b"HEAD": keys.get,
-        b"PUT": keys.put,
-        b"POST": keys.post,
-        b"DELETE": keys.delete,
+def _keys_routes(keys: Keys) -> list[_Row]:
+    handlers: _Handlers = {
+        b"GET": (keys.get, KEYS),
+        b"HEAD": (keys.get, KEYS),
+        b"PUT": (keys.put, KEYS),
+        b"POST": (keys.post, KEYS),
+        b"DELETE": (keys.delete, KEYS),
     }
-    return [Route(path, handlers, _KEYS_ALLOW) for path in (b"/v2/keys/", b"/v2/keys")]
+    return [_Row(path, handlers, _KEYS_ALLOW) for path in (b"/v2/keys/", b"/v2/keys")]
 
 
-def _members_routes(members: Members, guard: Guard) -> list[Route]:
-    handlers: dict[bytes | None, Handler] = {
-        b"GET": members.get,
-        b"POST": guard.root_only(members.post),
-        b"DELETE": guard.root_only(members.delete),
-        b"PUT": guard.root_only(members.put),
+def _members_routes(members: Members, guard: Guard) -> list[_Row]:
+    handlers: _Handlers = {
+        b"GET": (members.get, DENIALS),
+        b"POST": (guard.root_only(members.post), ADMIN),
+        b"DELETE": (guard.root_only(members.delete), ADMIN),
+        b"PUT": (guard.root_only(members.put), ADMIN),
     }
-    return [Route(path, handlers, _MEMBERS_ALLOW) for path in (b"/v2/members/", b"/v2/members")]
+    return [_Row(path, handlers, _MEMBERS_ALLOW) for path in (b"/v2/members/", b"/v2/members")]
 
 
-def _users_routes(accounts: Accounts) -> list[Route]:
+def _users_routes(accounts: Accounts) -> list[_Row]:
     return [
-        Route(b"/v2/auth/enable", {None: accounts.enable}),
-        Route(USERS, {None: accounts.users}),
-        Route(USERS + b"/", {None: accounts.users}),
-        Route(ROLES, {None: accounts.roles}),
-        Route(ROLES + b"/", {None: accounts.roles}),
+        _Row(b"/v2/auth/enable", {None: (accounts.enable, ADMIN)}),
+        _Row(USERS, {None: (accounts.users, ADMIN)}),
+        _Row(USERS + b"/", {None: (accounts.users, ADMIN)}),
+        _Row(ROLES, {None: (accounts.roles, ADMIN)}),
+        _Row(ROLES + b"/", {None: (accounts.roles, ADMIN)}),
     ]
 
 
-def _statistics_routes(statistics: Statistics) -> list[Route]:
-    machines = statistics.machines
+def _statistics_routes(statistics: Statistics) -> list[_Row]:
+    machines = statistics.machines, DENIALS
     return [
-        Route(b"/v2/machines", {b"GET": machines, b"HEAD": machines}, b"GET,HEAD"),
-        Route(b"/v2/stats/self", {b"GET": statistics.of_member}, b"GET"),
-        Route(b"/v2/stats/leader", {b"GET": statistics.of_leader}, b"GET"),
-        Route(b"/v2/stats/store", {b"GET": statistics.of_store}, b"GET"),
+        _Row(b"/v2/machines", {b"GET": machines, b"HEAD": machines}, b"GET,HEAD"),
+        _Row(b"/v2/stats/self", {b"GET": (statistics.of_member, DENIALS)}, b"GET"),
+        _Row(b"/v2/stats/leader", {b"GET": (statistics.of_leader, DENIALS)}, b"GET"),
+        _Row(b"/v2/stats/store", {b"GET": (statistics.of_store, DENIALS)}, b"GET"),
     ]

@@ -14,6 +14,8 @@ from functools import partial
 from hashlib import blake2b
 from typing import Final, Generic, Protocol, TypeVar
 
+from pyetcd.audit.log import AuditLog, Sender
+from pyetcd.audit.notices import INCORRECT_PASSWORD, UNKNOWN_USER, V2_LOGIN
 from pyetcd.authentication.passwords import Passwords, hash_and_requester
 from pyetcd.http import Handler, Request
 
@@ -62,7 +64,8 @@ class Sessions(Generic[A_co]):
       2. Every check has at least one request waiting for it.
     """
 
-    def __init__(self, users: Users[A_co], passwords: Passwords) -> None:
+    def __init__(self, users: Users[A_co], passwords: Passwords, audit: AuditLog) -> None:
+        self._audit = audit
         self.users = users
         self._passwords = passwords
         self._mac = blake2b(key=secrets.token_bytes(32), digest_size=32)
@@ -80,9 +83,7 @@ class Sessions(Generic[A_co]):
         once the password has been checked.
         """
         users = self.users
-        mac = self._mac.copy()
-        mac.update(header)
-        digest = mac.digest()
+        digest = self._digest(header)
         session = self._sessions.get(digest)
         if session is not None:
             if session.revision == users.revision:
@@ -93,6 +94,16 @@ class Sessions(Generic[A_co]):
             del self._sessions[digest]
         self._verify(request, header, digest, again, refuse)
         return None
+
+    def user_of(self, header: bytes) -> str:
+        """Return the user who has logged in with this Authorization header, or "" if none has."""
+        session = self._sessions.get(self._digest(header)) if self.users.enabled else None
+        return "" if session is None else session.name
+
+    def _digest(self, header: bytes) -> bytes:
+        mac = self._mac.copy()
+        mac.update(header)
+        return mac.digest()
 
     def _verify(
         self, request: Request, header: bytes, digest: bytes, again: Handler, refuse: Handler
@@ -130,14 +141,17 @@ class Sessions(Generic[A_co]):
             if len(self._sessions) >= MAX_SESSIONS:
                 del self._sessions[next(iter(self._sessions))]
             self._sessions[key[0]] = _Session(name, key[1])
-        elif self.users.password_hash(name) is not None:
-            log.warning("auth: incorrect password for user %r", name)
-        else:
-            # Omit the name, which may be a password that was typed in the wrong field.
-            log.debug("auth: no such user")
+        self._record(next(iter(check.waiting)), name, is_right=is_right)
         for request, (again, refuse) in check.waiting.items():
             request.on_disconnect = None
             (again if is_right else refuse)(request)
+
+    def _record(self, request: Request, name: str, *, is_right: bool) -> None:
+        error = "" if is_right else INCORRECT_PASSWORD
+        if not is_right and self.users.password_hash(name) is None:
+            name, error = "", UNKNOWN_USER
+        sender = Sender(name, request.certificate_serial, request.remote_address)
+        self._audit.login(V2_LOGIN, sender, error)
 
 
 class _Session(Generic[A_co]):

@@ -6,7 +6,7 @@ log lines or errors.
 """
 
 import logging
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
@@ -20,7 +20,6 @@ from pyetcd.server.memory.budget import OverBudget
 from pyetcd.server.permission_changes import PermissionChanges
 from pyetcd.server.requests.waiters import PermissionsChanged, Result
 from pyetcd.server.server import MemberServer
-from pyetcd.system.logs import NOTICE
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.long_answer import answer_in_pieces
 from pyetcd.v2.commands import (
@@ -45,17 +44,6 @@ ROLES: Final = b"/v2/auth/roles"
 
 _ALLOW: Final = (b"GET", b"PUT", b"DELETE")
 _ALLOW_ON_LISTS: Final = (b"GET",)
-
-_NOTICES: Final[Mapping[type[tuple[Any, ...]], str]] = {
-    CreateUser: "auth: wrote user %r",
-    UpdateUser: "auth: updated user %r",
-    DeleteUser: "auth: deleted user %r",
-    CreateRole: "auth: created new role %r",
-    UpdateRole: "auth: updated role %r",
-    DeleteRole: "auth: deleted role %r",
-    EnableAuth: "auth: enabled auth",
-    DisableAuth: "auth: disabled auth",
-}
 
 
 class Accounts:
@@ -216,7 +204,7 @@ class Accounts:
         again = partial(
             self._propose, command=command, created_status=created_status, last_sweep=last_sweep
         )
-        if self._guard.admits_root(request, again):
+        if self._guard.admits_root(request, again) and request.is_recorded(command, again):
             done = partial(self._answer_change, request, command, created_status)
             self._changes.propose(command, done, last_sweep, request)
 
@@ -232,11 +220,9 @@ class Accounts:
         elif isinstance(result, AuthError):
             self._refuse(request, result)
         elif isinstance(result, Written):
-            log.log(NOTICE, _NOTICES[type(command)], *command[:1])
             status = created_status if result.created else 200
             self._answer(request, status, result.subject.document())
         elif result is None:
-            log.log(NOTICE, _NOTICES[type(command)], *command[:1])
             if isinstance(command, EnableAuth):
                 self._warn_of_open_access()
             request.respond(200, self._head)

@@ -5,6 +5,7 @@ from typing import Protocol
 from pyetcd.http import Request
 from pyetcd.scheduler import Scheduler
 from pyetcd.v2.api.authentication import Guard
+from pyetcd.v2.api.sessions import read_credential
 from pyetcd.v2.store import Event
 from pyetcd.v2.store.history import CAPACITY
 
@@ -56,7 +57,7 @@ class WatchLogin:
     def _check(self, request: Request) -> None:
         watch, guard = self._watch, self._guard
         if guard.auth.enabled and watch.is_open:
-            if guard.sessions.access(request, self._header, self._check, self._close) is None:
+            if guard.sessions.access(request, self._header, self._check, self._refuse) is None:
                 return
         self._revision = guard.auth.revision_in_force
         held, self._held = self._held, []
@@ -65,6 +66,11 @@ class WatchLogin:
                 watch.on_event(event)
         if len(held) == CAPACITY:
             self._close(request)  # Later events may have been dropped, so the client must resume.
+
+    def _refuse(self, request: Request) -> None:
+        if request.observer is not None and (credential := read_credential(self._header)):
+            request.observer.on_revoked(request, credential[0])
+        self._close(request)
 
     def _close(self, _: Request) -> None:
         if self._watch.is_open:

@@ -14,6 +14,7 @@
     waiting.py          helpers that let coroutine methods wait, recheck permissions and retry
     coroutines.py       runs coroutine methods
     guard.py            checks permissions; `tokens.py` and `signatures.py` identify the user
+    audit.py            tells the audit log about calls
     quota.py            raises and clears the NOSPACE alarm
     pagination.py       splits large responses
     contention.py       waits for a lock or an election
@@ -31,12 +32,14 @@ open. The other methods are coroutines that return their response.
 from collections.abc import Callable
 from inspect import iscoroutinefunction
 
+from pyetcd.audit.log import AuditLog
 from pyetcd.authentication.passwords import Passwords
 from pyetcd.config import Config
 from pyetcd.server.server import MemberServer
 from pyetcd.v3.load import Load
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.methods import METHODS
+from pyetcd.v3.services.audit import V3Audit
 from pyetcd.v3.services.auth import AuthService, V2Root
 from pyetcd.v3.services.browse import BrowseService
 from pyetcd.v3.services.checks import checked, checked_stream
@@ -73,10 +76,12 @@ def methods(
     *,
     tokens: Tokens | None = None,
     v2_root: V2Root | None = None,
+    audit: AuditLog | None = None,
 ) -> Methods:
     """Return all methods of the v3 API. See `V3Api` for `v2_access`."""
     tokens = tokens or create_tokens(server, state, config)
     context = Context(server, state, config, tokens)
+    auditor = V3Audit(audit or AuditLog(), context.guard)
     kv = KVService(context)
     keep_alive = KeepAliveService(context)
     lease = LeaseService(context, keep_alive)
@@ -110,7 +115,7 @@ def methods(
         else:
             if iscoroutinefunction(function):
                 function = as_callback(function, kv.answer)
-            served[name] = checked(context, row, function)
+            served[name] = checked(context, row, auditor.audited(row, function))
     return served
 
 

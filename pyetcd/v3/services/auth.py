@@ -12,7 +12,6 @@ from pyetcd.authentication.passwords import VISIBLE_BYTES, Passwords, hash_and_r
 from pyetcd.server.commands import Command
 from pyetcd.server.permission_changes import PermissionChanges
 from pyetcd.server.requests.waiters import Done
-from pyetcd.system.logs import NOTICE
 from pyetcd.v3.errors import (
     AUTH_FAILED,
     AUTH_NOT_ENABLED,
@@ -73,21 +72,6 @@ COMMANDS: Final[Mapping[type[Message], Callable[[Any], Command]]] = {
         request.role, request.key, request.range_end
     ),
 }
-# The log format for each command, filled in with the command's leading fields. A permission's key
-# range is not logged, because key names may be secret.
-_NOTICES: Final[Mapping[type[Command], str]] = {
-    EnableAuth: "auth: enabled auth",
-    DisableAuth: "auth: disabled auth",
-    AddUser: "auth: added user %r",
-    DeleteUser: "auth: deleted user %r",
-    ChangePassword: "auth: changed the password of user %r",
-    GrantRole: "auth: granted user %r the role %r",
-    RevokeRole: "auth: revoked from user %r the role %r",
-    AddRole: "auth: added role %r",
-    DeleteRole: "auth: deleted role %r",
-    GrantPermission: "auth: granted a permission to role %r",
-    RevokePermission: "auth: revoked a permission from role %r",
-}
 
 
 class V2Root(Protocol):
@@ -140,8 +124,6 @@ class AuthService(WaitingService):
         check = partial(self._passwords.check, request.password.encode(), stored, requester)
         if await until_or_cancel(check):
             return stored
-        if name in self._auth.users:
-            log.warning("auth: incorrect password for user %r from %s", name, call.remote_address)
         raise V3Error(*AUTH_FAILED)
 
     def _issue_token(self, name: str, checked_hash: str, done: Done, _last_sweep: int) -> None:
@@ -211,8 +193,6 @@ class AuthService(WaitingService):
     async def _apply_change(self, request: Message, call: Call, command: Any) -> Message:
         propose = partial(self._changes.propose, command, client=call)
         await self.retrying(request, call, propose, self._changes.retry)
-        notice = _NOTICES[type(command)]
-        log.log(NOTICE, notice, *command[: notice.count("%r")])
         if isinstance(command, EnableAuth):
             if open_access := self._v2_access():
                 log.warning("auth: %s", open_access)

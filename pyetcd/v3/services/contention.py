@@ -124,7 +124,7 @@ class Contention:
             # Recheck the login instead of the token, which may expire during a long wait.
             login = guard.login_of(call)
             await self._wait_for_older_keys(queue, claim.create_revision, call)
-            self._check_login(entry, login)
+            self._check_login(entry, login, call)
             has_won = await self._keep(key, claim, call)
             if call.is_closed:
                 raise ClientLeft
@@ -139,11 +139,12 @@ class Contention:
         self._wins.append((self.kv.store.installs, claim.mod_revision))
         return Winner(key, claim.create_revision, lease, claim.header)
 
-    def _check_login(self, entry: TxnRequest, login: Login) -> None:
+    def _check_login(self, entry: TxnRequest, login: Login, call: Call) -> None:
         """Recheck a waiter. After INVALID_TOKEN, Go's client logs in and repeats the call."""
         try:
             self.kv.guard.check_login(entry, login)
         except V3Error as error:
+            self.kv.guard.record_denial(entry, call, error, login.user)
             if login.is_stale(error):
                 raise V3Error(*INVALID_TOKEN) from None
             raise

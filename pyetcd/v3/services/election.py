@@ -91,6 +91,7 @@ class _Observer:
         try:
             self._kv.guard.check_login(self._oldest, self._login)
         except V3Error as error:
+            self._kv.guard.record_denial(self._oldest, self._call, error, self._login.user)
             # Clients reopen a stream after UNAVAILABLE, and log in again when they do.
             code = UNAVAILABLE if self._login.is_stale(error) else UNKNOWN
             self._fail(V3Error(code, error.message))

@@ -6,8 +6,9 @@ applies all acknowledged changes and checks again.
 
 from collections.abc import Callable
 from functools import partial
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple, Protocol, TypeVar
 
+from pyetcd.audit.log import Sender
 from pyetcd.errors import EtcdError
 from pyetcd.scheduler import Work
 from pyetcd.server.server import MemberServer
@@ -49,6 +50,16 @@ class Login(NamedTuple):
         return self.predates_auth or error.args in (INVALID_TOKEN, OLD_AUTH_REVISION)
 
 
+class Auditor(Protocol):
+    """Records events in the audit log; see `audit.py`."""
+
+    def sender_of(self, call: Call) -> Sender: ...
+
+    def on_denied(self, request: Message, call: Call, sender: Sender, error: V3Error) -> None: ...
+
+    def on_watch(self, request: Message, call: Call) -> None: ...
+
+
 class Guard:
     def __init__(
         self, server: MemberServer, state: V3State, tokens: Tokens, token_seconds: int
@@ -61,6 +72,8 @@ class Guard:
         self._renewal_seconds = max(1, token_seconds // 3)
         self._streams: set[Call] = set()
         self._is_scheduled = False
+        # None while the audit log is off
+        self.auditor: Auditor | None = None
 
     def guarded(self, method: UnaryMethod) -> UnaryMethod:
         """Wrap a method so that it fails if the sender lacks permission."""
@@ -82,9 +95,12 @@ class Guard:
         Otherwise, catch up and check again. If the request is still rejected, call `fail`.
         """
         try:
-            self.check(request, call)
+            self._check(request, call)
         except V3Error:
-            self._server.read_index(partial(self.admit_now, request, call, method, fail))
+            # Identify the sender now, because it may disconnect during the wait.
+            sender = None if self.auditor is None else self.auditor.sender_of(call)
+            again = partial(self.admit_now, request, call, method, fail, sender=sender)
+            self._server.read_index(again)
         else:
             method(request, call)
 
@@ -95,6 +111,7 @@ class Guard:
         method: Callable[[R, Call], None],
         fail: Callable[[V3Error], None],
         unconfirmed: EtcdError | None = None,
+        sender: Sender | None = None,
     ) -> None:
         """Like `admit`, but check only once, because the caller has just caught up.
 
@@ -105,13 +122,40 @@ class Guard:
             fail(unavailable(unconfirmed))
             return
         try:
-            self.check(request, call)
+            self.check(request, call, sender)
             method(request, call)
         except V3Error as error:
             fail(error)
 
-    def check(self, request: Message, call: Call) -> None:
-        """Raise V3Error if the sender lacks permission for the request."""
+    def check(self, request: Message, call: Call, sender: Sender | None = None) -> None:
+        """Record a denial and raise V3Error if the sender lacks permission for the request."""
+        try:
+            self._check(request, call)
+        except V3Error as error:
+            self.record_denial(request, call, error, sender=sender)
+            raise
+
+    def permits(self, request: Message, call: Call) -> bool:
+        try:
+            self._check(request, call)
+        except V3Error:
+            return False
+        return True
+
+    def record_denial(
+        self,
+        request: Message,
+        call: Call,
+        error: V3Error,
+        user: str = "",
+        sender: Sender | None = None,
+    ) -> None:
+        """Tell the audit log of a denial. Pass `user` for a stream, whose token may be gone."""
+        if self.auditor is not None:
+            sender = sender or self.auditor.sender_of(call)
+            self.auditor.on_denied(request, call, sender._replace(user=user or sender.user), error)
+
+    def _check(self, request: Message, call: Call) -> None:
         auth = self.auth
         if auth.enabled:
             row = BY_REQUEST[type(request)]

@@ -80,7 +80,9 @@ class WaitingService(Service):
         # start, so fail if the user has since lost access to any of those keys.
         is_filtered = BY_REQUEST[type(request)].permission is any_user
         if is_filtered and not self.guard.readable(call).contain_all(readable):
-            raise V3Error(*PERMISSION_REFUSED)
+            denial = V3Error(*PERMISSION_REFUSED)
+            self.guard.record_denial(request, call, denial)
+            raise denial
 
     async def apply(
         self, request: Message, call: Call, command: Command, growth: int = 0
@@ -118,6 +120,8 @@ class WaitingService(Service):
         while isinstance(result := await until(attempt), PermissionsChanged):
             last_sweep = result.last_sweep
             await self.wait(request, call, until(queue))
+        if isinstance(result, V3Error) and result.args == PERMISSION_REFUSED:
+            self.guard.record_denial(request, call, result)
         return self.accepted(result)
 
     def accepted(self, result: Result) -> Result:

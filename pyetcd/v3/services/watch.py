@@ -196,6 +196,8 @@ class WatchStream:
             self._progress = 0
             watch = OneWatch(self, self._delivery, watch_id, key, request)
             self._watches[watch_id] = watch
+            if (auditor := self.service.guard.auditor) is not None:
+                auditor.on_watch(request, call)
             self._login = watch.login
             self.call.send(WatchResponse(self.service.header(), watch_id, created=True))
             watch.start()
@@ -250,7 +252,9 @@ class WatchStream:
 
     def end_revoked(self, watch_id: int, error: V3Error) -> None:
         """Cancel a watch whose user no longer has permission, unless only the login is stale."""
-        if self._watches[watch_id].login.is_stale(error):
+        watch = self._watches[watch_id]
+        self.service.guard.record_denial(watch.request, self.call, error, watch.login.user)
+        if watch.login.is_stale(error):
             self._ask_for_login(error)
             return
         self._remove(watch_id)

@@ -30,6 +30,14 @@ class Call(Client, Recipient, Protocol):
         """The memory account of the client's connection."""
 
     @property
+    def method_name(self) -> str:
+        """The method that the client called, such as "KV.Range"."""
+
+    @property
+    def certificate_serial(self) -> str:
+        """The serial number of the connection's client certificate, or "" if there is none."""
+
+    @property
     def common_name(self) -> str:
         """The common name of the client's verified certificate, or "" if there is none."""
 

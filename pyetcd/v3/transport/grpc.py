@@ -177,6 +177,10 @@ class GrpcCall(Http2Stream):
         # The request of a unary call, kept until the call finishes
         self._request: object = None
 
+    @property
+    def method_name(self) -> str:
+        return ""  # The call is for an unknown method.
+
     def metadata(self, name: str) -> str:
         return self.headers.get(name.encode(), b"").decode("utf-8", "replace")
 
@@ -362,6 +366,10 @@ class UnaryCall(GrpcCall):
         self._pieces_bytes = 0
         self._is_running = False
 
+    @property
+    def method_name(self) -> str:
+        return self._route.method.name
+
     def on_data(self, data: bytes) -> None:
         self._received.append(data)
         self._received_bytes += len(data)
@@ -460,6 +468,10 @@ class StreamCall(GrpcCall):
             self.limit_time()
         except V3Error as error:
             _stop(self, error)
+
+    @property
+    def method_name(self) -> str:
+        return self._route.method.name
 
     def finish(self, trailers: tuple[Field, ...]) -> None:
         # Break the reference cycle with the receiver.

@@ -62,6 +62,14 @@ class HttpCall:
         return self._request.remote_address
 
     @property
+    def method_name(self) -> str:
+        return self._method.name
+
+    @property
+    def certificate_serial(self) -> str:
+        return self._request.certificate_serial
+
+    @property
     def common_name(self) -> str:
         return self._request.common_name
 

@@ -93,6 +93,8 @@ CAUSES: dict[str, dict[str, str]] = {
         f"pyetcd_backup_changes_interval_seconds{{{OF}}}": "3x60",
     },
     "BackupSpaceLow": {f"pyetcd_backup_shortened_to_timestamp_seconds{{{OF}}}": "1000x60"},
+    "AuditLogFailing": {f"pyetcd_audit_output_failing{{{OF}}}": "1x60"},
+    "AuditRecordsDropped": {f'pyetcd_audit_dropped_records_total{{{OF},class="keys"}}': "0+1x60"},
     "MemberReplaced": {f"pyetcd_server_replaced_members_total{{{OF}}}": "0x10 1x50"},
     "InitialClusterIncomplete": {f"pyetcd_server_unlisted_members{{{OF}}}": "2x60"},
     "CertificateExpiresSoon": {

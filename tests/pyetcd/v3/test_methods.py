@@ -5,7 +5,6 @@ keys and one of whose users have "secret" in their names.
 """
 
 from base64 import b64encode
-from enum import IntEnum
 from typing import Any
 
 import pytest
@@ -30,35 +29,10 @@ from pyetcd.v3.messages.rpc import PutRequest, RangeRequest, RangeResponse
 from pyetcd.v3.methods import METHODS, PUBLIC
 from pyetcd.v3.row import Json, Lifetime, Row, Served, Touches, by_name, by_request
 from tests.pyetcd.server.cluster import SimulatedCluster
+from tests.pyetcd.v3.filled import KEY, LEASE, filled
 from tests.pyetcd.v3.services.clients import Client, RecordedCall
 
-LEASE = 7
-# It is also a candidate for the lock and the election "secret".
-KEY = b"secret/%x" % LEASE
-# Fields by name, so that a request gets past validation and aims at the secrets
-BYTES = {"key": KEY, "range_end": b"t", "name": b"secret", "text": b"sec"}
-NUMBERS = {"ID": LEASE, "lease": LEASE, "TTL": 1000, "revision": 2, "start_revision": 2}
-
 every_row = pytest.mark.parametrize("row", METHODS.values(), ids=METHODS)
-
-
-def filled(kind: Any, *, flags: bool, depth: int = 0) -> Any:
-    """Return a message of any class. `flags` sets every boolean, and every enum to 1."""
-    message = kind()
-    for name, declared in message.fields().items():
-        item = declared[0] if isinstance(declared, list) else declared
-        value: object
-        if isinstance(item, range):
-            value = NUMBERS.get(name)
-        elif issubclass(item, Message):
-            value = filled(item, flags=flags, depth=depth + 1) if depth < 2 else None
-        elif issubclass(item, bool | IntEnum):
-            value = item(1) if flags else None
-        else:
-            value = {bytes: BYTES.get(name), str: "secret-user"}.get(item)
-        if value is not None:
-            setattr(message, name, [value] if isinstance(declared, list) else value)
-    return message
 
 
 def requests_for(row: Row) -> list[Any]:

@@ -5,6 +5,9 @@ import json
 from collections.abc import Callable
 from typing import Any
 
+from pyetcd.audit.classes import Audit
+from pyetcd.audit.http import HttpAudit
+from pyetcd.audit.log import AuditLog
 from pyetcd.authentication.passwords import Requester
 from pyetcd.errors import RaftInternal
 from pyetcd.http import Request, Route, Router
@@ -13,6 +16,7 @@ from pyetcd.server.commands import Command, encode
 from pyetcd.server.memory.budget import StateBudget
 from pyetcd.server.requests.proposals import ReadDone
 from pyetcd.server.requests.waiters import Client, Done
+from pyetcd.v2.api.audit import V2Describer
 from pyetcd.v2.api.authentication import Guard
 from pyetcd.v2.api.keys import Keys
 from pyetcd.v2.api.users import ROLES, USERS, Accounts
@@ -81,12 +85,14 @@ class AuthWorld:
             b"POST": keys.post,
             b"DELETE": keys.delete,
         }
+        audit = HttpAudit(AuditLog(), V2Describer(self.guard.user_of))
+        users = audit.observed(USERS, accounts.users, Audit.ADMIN)
         pages = {
             b"/v2/keys": on_keys,
             b"/v2/keys/": on_keys,
             b"/v2/auth/enable": {None: accounts.enable},
-            USERS: {None: accounts.users},
-            USERS + b"/": {None: accounts.users},
+            USERS: {None: users},
+            USERS + b"/": {None: users},
             ROLES: {None: accounts.roles},
             ROLES + b"/": {None: accounts.roles},
             b"/v2/members": {b"POST": self.guard.root_only(self._members)},

@@ -1,0 +1,76 @@
+"""The destinations of audit records. Only the writer thread uses them, because they can block."""
+
+import logging
+import os
+from pathlib import Path
+from typing import Final, Protocol
+
+from pyetcd.audit.classes import Audit
+from pyetcd.config.audit import AuditConfig
+from pyetcd.system.log_outputs import JOURNAL, STREAMS, JournalHandler, LogFile, Rotation
+from pyetcd.system.logs import NOTICE
+
+# How many files share the space of one class, if that is large enough
+_FILES: Final = 4
+# The journal limits the rate of warnings and of debug messages separately from the other levels.
+_LEVELS: Final = {Audit.DENIALS: logging.WARNING, Audit.KEYS: logging.DEBUG}
+
+
+class Output(Protocol):
+    def write(self, lines: list[str]) -> int:
+        """Write the first lines, at least one, and return their number. Raises OSError."""
+
+    def close(self) -> None: ...
+
+
+def open_output(config: AuditConfig, kind: Audit) -> Output:
+    """Open the output for one class of records. Raises OSError."""
+    if config.output == JOURNAL:
+        return _Journal(_LEVELS.get(kind, NOTICE))
+    if config.output in STREAMS:
+        return _Stream(1 if config.output == "stdout" else 2)
+    return _File(Path(config.output) / f"{kind.value}.log", config.max_bytes // len(Audit) >> 20)
+
+
+class _File:
+    def __init__(self, path: Path, mebibytes: int) -> None:
+        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        size = max(1, mebibytes // _FILES)
+        self._file = LogFile(path, Rotation(maxsize=size, maxbackups=mebibytes // size - 1))
+
+    def write(self, lines: list[str]) -> int:
+        self._file.append("".join(lines).encode())
+        return len(lines)
+
+    def close(self) -> None:
+        self._file.close()
+
+
+class _Stream:
+    """Bypasses `sys.stdout`, whose lock a blocked write would hold while the process exits."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptor = descriptor
+
+    def write(self, lines: list[str]) -> int:
+        # A single line is short enough for a pipe to keep it apart from other writers' lines.
+        data = lines[0].encode()
+        while data:
+            data = data[os.write(self._descriptor, data) :]
+        return 1
+
+    def close(self) -> None:
+        """Leave the stream open, because it belongs to the process."""
+
+
+class _Journal:
+    def __init__(self, level: int) -> None:
+        self._level = level
+        self._journal = JournalHandler()
+
+    def write(self, lines: list[str]) -> int:
+        self._journal.send(lines[0], self._level)
+        return 1
+
+    def close(self) -> None:
+        self._journal.close()

@@ -18,6 +18,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(900)]
 [EDIT, APPLY], [UPGRADE], [RESTORE] = (
     block.text.splitlines() for block in blocks((ROOT / "docs" / "maintenance.md").read_text())
 )
+ERASE, [DELETE_DATA, PRUNE] = (
+    block.text.splitlines() for block in blocks((ROOT / "docs" / "security.md").read_text())
+)
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 INIT = "pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3"
 RELEASE_1_4 = "546e0eb5"
@@ -166,6 +169,40 @@ def test_certificates_and_authorities_are_replaced_without_a_restart(
     with admin.writing():
         admin.on("10.0.0.2", "systemctl restart pyetcd")
         admin.run(HEALTHY)
+
+
+def test_lost_credentials_are_locked_out_without_a_restart(deployed: Administrator) -> None:
+    admin, before = deployed, everywhere(deployed, PROCESS)
+    admin.run("pyetcd init client root\ncp -r .. ../../lost")
+    lost = [(f"{name}/client", "ca", 2379) for name in ("clients/root", "admin", "node2")]
+    probes = [
+        f"curl --silent --fail --cacert {ca}.pem --cert ../../lost/{pair}.pem"
+        f" --key ../../lost/{pair}-key.pem https://{host}:{port}/members"
+        for pair, ca, port in [*lost, ("node2/peer", "peer-ca", 2380)]
+        for host in HOSTS
+    ]
+    # The peer port accepts that certificate only from its own machine.
+    probes[-3:] = [f"ssh 10.0.0.2 'cd {admin.directory}; {probe}'" for probe in probes[-3:]]
+    admin.run("\n".join(probes))
+    admin.run("for name in root admin node2; do pyetcd init revoke $name; done")
+    admin.run("pyetcd init client root")
+    with admin.writing("../clients/root"):
+        admin.run("pyetcd apply")
+    for probe in probes:
+        admin.fail(probe)
+    assert everywhere(admin, PROCESS) == before
+    admin.run(HEALTHY)
+
+
+def test_secret_is_erased_from_the_data_and_the_backups(deployed: Administrator) -> None:
+    admin, search = deployed, "grep -rl hunter2 /var/lib/pyetcd /var/backups/pyetcd"
+    admin.run("pyetcdctl put color red\npyetcdctl put app/token hunter2")
+    everywhere(admin, search)
+    admin.run("\n".join(ERASE))
+    everywhere(admin, DELETE_DATA)
+    for host in HOSTS:
+        admin.on(host, f"while {search}; do {PRUNE} || true; sleep 20; done")
+    assert admin.run("pyetcdctl get --print-value-only color") == "red\n"
 
 
 def test_backups_are_restored(deployed: Administrator, machines: Machines) -> None:

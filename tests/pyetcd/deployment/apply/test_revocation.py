@@ -88,3 +88,19 @@ def test_certificates_that_only_a_machine_has_are_revoked_when_it_leaves(lab: La
     lab.init("remove node3")
     lab.apply("--take-over")
     lab.check_converged()
+
+
+def test_a_peer_certificate_that_a_revert_may_bring_back_is_not_revoked_yet(lab: Lab) -> None:
+    def interrupt(moment: str) -> None:
+        if moment == "after activate none node1":
+            raise KeyboardInterrupt
+
+    lab.deploy()
+    lab.init("revoke node1")
+    lab.observer = interrupt
+    assert lab.run("--yes").status == 130
+    lab.observer = lambda _: None
+    lab.world.host(1).is_visible = False
+    assert "revert restart node1" in lab.fail().events
+    lab.wait()
+    assert len(lab.world.quorum()) == 3

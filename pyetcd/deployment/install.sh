@@ -18,6 +18,8 @@ umask 022
 folder=$(dirname "$0")
 program=/opt/pyetcd
 releases=/opt/pyetcd-releases
+# The unit's working directory
+home=/var/lib/pyetcd
 settings=/etc/pyetcd.env
 unit=/etc/systemd/system/pyetcd.service
 # The checksums of the files that this script has installed
@@ -49,12 +51,20 @@ has_own_settings() {
         cmp -s $settings $generated || cmp -s $settings $generated.new
 }
 
+# directory NAME FILE: prints the absolute path of the directory that ETCD_NAME sets, if any.
+directory() {
+    value=$(setting "$1" "$2")
+    case $value in
+    '' | memory: | *://*) ;;
+    /*) realpath -ms "$value" ;;
+    *) realpath -ms "$home/$value" ;;
+    esac
+}
+
 # Prints the directories in which the member writes, apart from the one that systemd provides.
 directories() {
-    setting BACKUP_DIR "$effective" | sed -n '\,^/,p'
-    for variable in DATA_DIR WAL_DIR; do
-        setting $variable "$effective" | sed -n '\,^/var/lib/pyetcd/,d; \,^/,p'
-    done
+    directory BACKUP_DIR "$effective"
+    for variable in DATA_DIR WAL_DIR; do directory $variable "$effective"; done | sed "\,^$home/,d"
 }
 
 # ---------------------------------------------------------------------------------------- checks
@@ -65,6 +75,41 @@ check_member() {
         [ ! -e $path ] || cmp -s "$folder/member" /etc/pyetcd/member ||
             fail "$path belongs to a different member or cluster; to replace that member, stop it," \
                 "and move $settings, /etc/pyetcd, $unit, its data directory and its backups away"
+    done
+}
+
+# is_disposable PATH: whether the path is in a directory that this script or `pyetcd apply` moves
+# or deletes, which `disposable` then names.
+is_disposable() {
+    [ "$1" ] || return 1
+    resolved=$(realpath -m "$1")
+    for disposable in $program $program.new $releases $home-apply; do
+        case $1/ in "$disposable"/*) return 0 ;; esac
+        case $resolved/ in "$(realpath "${disposable%/*}")/${disposable##*/}"/*) return 0 ;; esac
+    done
+    return 1
+}
+
+# Refuses to go on while data or backups are in such a directory, even if they are no longer used.
+check_stored_data() {
+    for variable in DATA_DIR WAL_DIR BACKUP_DIR; do
+        [ -e $settings ] && path=$(directory $variable $settings) && [ -e "$path" ] || continue
+        ! is_disposable "$path" ||
+            fail "$path, the ETCD_$variable in $settings, would be deleted with $disposable; stop" \
+                "the member, move that directory elsewhere, and change the setting"
+    done
+    path=$(find $program $program.new $releases -user pyetcd -print -quit 2>/dev/null || true)
+    [ -z "$path" ] ||
+        fail "$path would be deleted with the program, but belongs to the user pyetcd, so it may" \
+            "hold data or backups; move it elsewhere, or make root its owner if it can be deleted"
+}
+
+check_directories() {
+    for variable in DATA_DIR WAL_DIR BACKUP_DIR; do
+        path=$(directory $variable "$effective")
+        ! is_disposable "$path" ||
+            fail "ETCD_$variable is $path, which would be deleted with $disposable; choose another" \
+                "directory, and move any existing files there while the member is stopped"
     done
 }
 
@@ -96,7 +141,7 @@ check_address() {
 
 provide_user() {
     id pyetcd >/dev/null 2>&1 ||
-        useradd --system --user-group --home-dir /var/lib/pyetcd --shell /usr/sbin/nologin pyetcd
+        useradd --system --user-group --home-dir $home --shell /usr/sbin/nologin pyetcd
     directories | while read -r path; do
         [ -e "$path" ] || install -d -o pyetcd -g pyetcd -m 700 "$path"
         runuser -u pyetcd -- test -w "$path" ||
@@ -320,8 +365,25 @@ link_pyetcdctl() {
     [ -e $bin/pyetcdctl ] || ln -sf $program/bin/pyetcdctl $bin/
 }
 
+keep_edited() {
+    mv --backup=numbered "$1" "$1.edited"
+    echo "kept the edited $1 as $1.edited"
+}
+
 uninstall() {
-    [ ! -e $unit ] || systemctl disable --quiet --now pyetcd
+    if [ -e $unit ]; then
+        systemctl disable --quiet --now pyetcd
+    else
+        # A service keeps running after its unit has been deleted.
+        rm -f /etc/systemd/system/*.wants/pyetcd.service
+        case $(systemctl show --property=ActiveState --value pyetcd) in
+        inactive | failed) ;;
+        *) systemctl stop pyetcd ;;
+        esac
+    fi
+    is_own pyetcd.service $unit || keep_edited $unit
+    # `pyetcd apply` passes no settings, because it keeps their edits in the administrator's folder.
+    [ ! -e "$folder/pyetcd.env" ] || has_own_settings || keep_edited $settings
     for link in /usr/local/bin/pyetcdctl /usr/bin/pyetcdctl; do
         [ "$(readlink $link)" != $program/bin/pyetcdctl ] || rm $link
     done
@@ -353,6 +415,7 @@ esac
 [ "$(id -u)" = 0 ] || fail "run this script as root, for example with sudo"
 command -v systemctl >/dev/null || fail "this machine has no systemd"
 check_member
+check_stored_data
 if [ "$mode" = --uninstall ]; then
     uninstall
     exit
@@ -361,6 +424,7 @@ fi
 name=$(setting NAME "$folder/pyetcd.env")
 effective=$(has_own_settings && echo "$folder/pyetcd.env" || echo $settings)
 check_files
+check_directories
 check_address
 if [ $# != 0 ]; then
     [ -e "$1" ] || fail "$1: no such file or directory"

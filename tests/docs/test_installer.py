@@ -1,6 +1,7 @@
 """The rules of install.sh and of the steps of `pyetcd apply`, on a machine without a member."""
 
 import itertools
+import re
 import zipfile
 from collections.abc import Iterator
 from io import BytesIO
@@ -33,6 +34,8 @@ while [ $pid -gt 1 ]; do
 done
 kill -KILL $login
 """
+# Makes the next login use the killer
+KILLING_PROFILE = "rm .profile; echo {commands} > /run/left; PATH=/run/killer:$PATH\n"
 
 
 class Installer:
@@ -111,6 +114,9 @@ def test_script_overwrites_only_its_own_files(installer: Installer) -> None:
 def test_each_release_is_built_once_unless_it_breaks(installer: Installer) -> None:
     assert "compiling" in installer.install("--prepare first.tar")
     installer.run("test ! -e /opt/pyetcd; test ! -e /etc/pyetcd.env")
+    *_, build, dependencies = installer.run("cat /var/log/installers.txt").splitlines()
+    assert build.startswith("PYETCD_COMPILE=1 ")
+    assert re.search(r"--constraint \S+/constraints.txt pyetcd-server$", dependencies)
     assert "compiling" not in installer.install("first.tar")
     assert "systemctl restart pyetcd" in installer.install("second.tar")
     assert installer.version() == "second"
@@ -212,16 +218,71 @@ def test_script_and_apply_agree_on_the_release_and_the_files(
         assert pip.endswith(f"--no-index --find-links {source} pyetcd-server[s3]")
 
 
-@pytest.mark.extended
-def test_uninstall_keeps_data_backups_and_the_files_of_others(installer: Installer) -> None:
+def test_uninstall_keeps_data_backups_edits_and_the_files_of_others(installer: Installer) -> None:
+    installer.configure("ETCD_BACKUP_DIR=backups")
     installer.install("first.tar")
-    kept = ["/etc/pyetcd/theirs", "/var/backups/pyetcd/backup", "/var/lib/pyetcd/data"]
-    installer.run(f"touch {' '.join(kept)}")
+    kept = ["/etc/pyetcd/theirs", "/var/lib/pyetcd/backups/backup", "/var/lib/pyetcd/data"]
+    installer.run(f"touch {' '.join(kept)}; echo '# mine' | tee -a {UNIT} /etc/pyetcd.env")
+    kept = sorted([*kept, f"{UNIT}.edited", "/etc/pyetcd.env.edited"])
     for _ in range(2):
         installer.install("--uninstall")
     found = installer.run("find /etc /opt /usr/local/bin /var/backups /var/lib/pyetcd ! -type d")
     assert sorted(path for path in found.splitlines() if "pyetcd" in path) == kept
     assert installer.run("systemctl show --property=MainPID --value pyetcd") == "0\n"
+
+
+def test_data_and_backups_are_never_moved_or_deleted_with_the_program(
+    installer: Installer, remote: Remote
+) -> None:
+    installer.configure("ETCD_WAL_DIR=/var/link/wal")
+    installer.run("ln -s /opt/pyetcd-releases /var/link")
+    assert "deleted with /opt/pyetcd-releases" in installer.refusal("first.tar")
+    installer.configure("ETCD_WAL_DIR=")
+    installer.install("--no-start first.tar")
+    # Only the machine's settings name the directory, and then nothing does.
+    installer.run("""\
+install -d -o pyetcd /opt/pyetcd/backups
+echo ETCD_BACKUP_DIR=/opt/pyetcd/backups | tee -a /etc/pyetcd.env /etc/pyetcd/generated.env""")
+    assert "the ETCD_BACKUP_DIR in /etc/pyetcd.env" in installer.refusal("second.tar")
+    installer.run("sed -i s,/opt/pyetcd/backups,/var/lib/pyetcd-apply, /etc/pyetcd.env")
+    assert "belongs to the user pyetcd" in installer.refusal("--uninstall")
+    installer.run("mv /opt/pyetcd/backups /var/lib/pyetcd-apply")
+    with pytest.raises(StepFailed):
+        remote.service()
+    installer.run("mv /var/lib/pyetcd-apply /var/kept")
+    installer.install("--uninstall")
+
+
+def test_killed_steps_are_completed_even_if_the_unit_was_deleted(
+    installer: Installer, remote: Remote
+) -> None:
+    """One test covers these steps, because installing takes most of the time."""
+    installer.install("first.tar")
+    installer.install("--prepare second.tar")
+    before = remote.status("")
+    installer.folder.renew()
+    upload = in_folder("member", installer.configure("ETCD_MAX_BACKUPS=5").files)
+    (installer.home / "killer").write_text(KILLER)
+    data = "/etc/pyetcd/data"
+    installer.run(f"rm {UNIT}; mkdir -p {data}/member /run/killer; install killer /run/killer/mv")
+    for step, version in (("activate", "second"), ("revert", "first")):
+        installer.run(f"echo before {step} > {data}/member/log")
+        # The fourth `mv` comes when the step has replaced some of the files.
+        (installer.home / ".profile").write_text(KILLING_PROFILE.format(commands=3))
+        with pytest.raises(StepFailed):
+            remote.run(step, "restart", upload=upload)
+        remote.run(step, "restart", upload=upload)
+        found = remote.status("")
+        assert (found.version, found.is_outdated, found.service.has_exited) == (
+            version,
+            False,
+            False,
+        )
+    assert contents(found) == contents(before)
+    installer.run(f"rm {UNIT}")
+    remote.run("set_aside", data, "")
+    assert not remote.service().is_running
+    assert installer.run(f"cat {data}/set-aside/*/member/log") == "before revert\n"
 
 
 def test_upload_that_is_cut_off_between_two_files_is_refused(
@@ -230,14 +291,15 @@ def test_upload_that_is_cut_off_between_two_files_is_refused(
     upload = BytesIO()
     pack({"member/install.sh": b"touch /run/ran"}, upload)
     remote.run("uninstall", upload=upload)
-    installer.run("rm /run/ran")
+    # Uploads include keys, so no step may leave them behind.
+    installer.run("rm /run/ran; test ! -e /var/lib/pyetcd-apply")
     # The input ends after the script's line, the file's header and its only block.
     (installer.home / ".profile").write_text(
         "rm .profile; { read -r line; echo $line; head -c 1024; } > /run/cut; exec < /run/cut\n"
     )
     with pytest.raises(StepFailed):
         remote.run("uninstall", upload=upload)
-    installer.run("test ! -e /run/ran")
+    installer.run("test ! -e /run/ran; test ! -e /var/lib/pyetcd-apply")
 
 
 @pytest.mark.extended
@@ -262,8 +324,7 @@ for name in cp install ln mv rm systemctl tar; do install killer /run/killer/$na
     def run(step: str, commands: int | None = None) -> bool:
         """Return whether the step has finished within this number of commands."""
         if commands is not None:
-            profile = f"rm .profile; echo {commands} > /run/left; PATH=/run/killer:$PATH\n"
-            (installer.home / ".profile").write_text(profile)
+            (installer.home / ".profile").write_text(KILLING_PROFILE.format(commands=commands))
         try:
             remote.run(step, "restart", upload=in_folder("member", desired.files))
         except StepFailed:

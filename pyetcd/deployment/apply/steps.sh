@@ -29,6 +29,13 @@ report_file() { [ ! -e "$2" ] || report "$1" < "$2"; }
 
 property() { systemctl show --property="$1" --value pyetcd; }
 
+# A service keeps running after its unit has been deleted, but systemd refuses to stop one that has
+# neither a unit nor a process.
+stop_process() {
+    [ -e $unit ] || case $(property ActiveState) in inactive | failed) return 0 ;; esac
+    systemctl stop pyetcd
+}
+
 # stage SOURCE TARGET: writes TARGET.new, which can then replace the target atomically.
 stage() {
     cp -p --remove-destination "$1" "$2.new"
@@ -105,10 +112,11 @@ activate() {
     unpack
     if [ ! -e $previous ]; then
         { readlink $program || echo $releases/original; } > /etc/pyetcd/previous-program
-        for path in $settings $unit $unit.d/backups.conf /etc/pyetcd/*; do
+        for path in $settings $unit $unit.d/backups.conf /etc/pyetcd/* /etc/pyetcd/client/*; do
             case $path in
             *.new | */previous* | */last-run | */outdated-process | */installed.sha256) ;;
-            *) [ ! -e "$path" ] || echo "${path#/}" ;;
+            # Any other directory may hold data, which must never be reverted.
+            *) [ ! -f "$path" ] || echo "${path#/}" ;;
             esac
         done | tar -c -f $previous.new -C / -T -
         sync $previous.new /etc/pyetcd/previous-program
@@ -116,7 +124,7 @@ activate() {
     fi
     # A lost connection must not leave the member stopped, so nothing is written to it until the end.
     trap '' HUP PIPE
-    [ "$1" = none ] || [ ! -e $unit ] || systemctl stop pyetcd
+    [ "$1" = none ] || stop_process
     sh $work/member/install.sh --no-start $releases/prepared > $work/output 2>&1 ||
         fail "$(tail -n 5 $work/output)"
     [ "$1" != restart ] || start
@@ -130,7 +138,14 @@ start() {
 }
 
 # Stops the member, also beyond a reboot.
-stop() { [ ! -e $unit ] || systemctl disable --quiet --now pyetcd; }
+stop() {
+    if [ -e $unit ]; then
+        systemctl disable --quiet --now pyetcd
+    else
+        rm -f /etc/systemd/system/*.wants/pyetcd.service
+        stop_process
+    fi
+}
 
 # Accepts the change. Of the programs, only this one and the one before it stay.
 confirm() {
@@ -147,17 +162,17 @@ confirm() {
 revert() {
     [ -e $previous ] || return 0
     trap '' HUP PIPE
-    if ! tar -t -f $previous | grep -qx "${unit#/}"; then
+    if ! tar -t -f $previous | grep -qx "${settings#/}"; then
         stop # This machine had no member.
         return
     fi
     mkdir $work
     tar -x -p -f $previous -C $work
-    [ "$1" = none ] || systemctl stop pyetcd
+    [ "$1" = none ] || stop_process
     (cd $work; find etc -type f) > $work/files
     while read -r path; do stage "$work/$path" "/$path"; done < $work/files
     # The settings precede their copy, as in install.sh.
-    [ ! -e $work$settings ] || mv $settings.new $settings
+    mv $settings.new $settings
     while read -r path; do [ ! -e "/$path.new" ] || mv "/$path.new" "/$path"; done < $work/files
     before=$(cat /etc/pyetcd/previous-program)
     if [ -d "$before" ] && { [ -L $program ] || [ ! -e $program ]; }; then
@@ -179,11 +194,16 @@ uninstall() {
 
 # send_backups DIRECTORY NAME: prints an archive in which the directory is backups/NAME.
 send_backups() {
-    [ ! -d "$1" ] || tar -c --exclude=./lost+found --transform "s,^\.,backups/$2,S" -C "$1" .
+    [ -d "$1" ] || return 0
+    # The status 1 means that files have changed meanwhile, as they do while the member is running.
+    tar -c --exclude=./lost+found --warning=no-file-changed --warning=no-file-removed \
+        --transform "s,^\.,backups/$2,S" -C "$1" . || [ $? = 1 ]
 }
 
-# restore VARIABLE=VALUE... -- ARGUMENT...: prints an archive of new data directories for all members.
-restore() {
+# try_restore VARIABLE=VALUE... -- ARGUMENT...: creates data directories in the working directory.
+try_restore() {
+    # If memory runs out, the kernel should kill the restore instead of a running member.
+    echo 1000 2>/dev/null > /proc/self/oom_score_adj || true
     while [ "$1" != -- ]; do export "${1?}"; shift; done
     shift
     unpack
@@ -191,6 +211,11 @@ restore() {
     [ ! -d backups ] || set -- "$@" backups/*
     HOME=/var/lib/pyetcd $releases/prepared/bin/pyetcdctl snapshot restore "$@" > output 2> notes ||
         fail "$(cat notes)"
+}
+
+# Like try_restore, but prints an archive of the data directories.
+restore() {
+    try_restore "$@"
     # This leaves out the advice on how to start the members by hand, and a flag that is implied.
     sed -n 's/; start the member.*//p' output >&2
     sed '/^add your usual flags/d; s/=N --mark-compacted/=N/' notes >&2
@@ -240,6 +265,9 @@ if [ "$step" != hold ]; then
     flock -n 9 || { echo "waiting for a step of an interrupted run to finish" >&2; flock 9; }
     [ "$(cat $lock 2>/dev/null)" = "$run" ] ||
         fail "the connection that locked this machine was lost, or the machine has rebooted"
+    ! grep -Eqs "^ *ETCD_[A-Z]+_DIR *=.*/${work##*/}([/\"' ]|\$)" $settings ||
+        fail "$settings has a directory in $work, which pyetcd apply deletes; stop the member," \
+            "move that directory elsewhere, and change the setting"
     rm -rf $work
     # An interrupted step may have replaced the settings, but not yet their copy.
     ! cmp -s $settings $generated.new || mv $generated.new $generated

@@ -12,7 +12,7 @@ authority.py     certificate authorities, and the certificates that they issue
 ledger.py        the record of all certificates, and of who has had them
 inventory.py     describes that record to the user
 revocation.py    the lists of revoked certificates
-rotation.py      the stages in which the authorities are replaced
+rotation.py      the stages in which the CAs are replaced
 adoption.py      recognizes the files that release 1.4 has generated
 draft.py         collects changes to the folders, and knows which files have been edited
 journal.py       writes those changes, and completes them after a crash

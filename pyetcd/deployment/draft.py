@@ -72,6 +72,9 @@ class Draft:
         self._root = root
         self._state_file = root / ADMIN / STATE
         self._changes: journal.Changes = {}
+        # What was on the disk when each file was first read, and when it was changed in the draft
+        self._first_read: journal.Changes = {}
+        self._replaced: journal.Changes = {}
         self.state = self._read_state()
         # What the user should know, such as the edits that were kept; a dict for its order
         self.notes: dict[str, None] = {}
@@ -81,7 +84,11 @@ class Draft:
 
     def read(self, path: Path) -> bytes | None:
         """Return a file's content, or None if it does not exist."""
-        return self._changes[path] if path in self._changes else journal.read(path)
+        if path in self._changes:
+            return self._changes[path]
+        content = journal.read(path)
+        self._first_read.setdefault(path, content)
+        return content
 
     def require(self, path: Path) -> bytes:
         """Return a file's content. Raises InitError if it does not exist."""
@@ -102,13 +109,14 @@ class Draft:
 
     def write(self, path: Path, content: bytes | None) -> None:
         """Replace a file, or delete it if `content` is None."""
-        if self.read(path) != content:
+        if (current := self.read(path)) != content:
+            self._replaced.setdefault(path, current)
             self._changes[path] = content
             if content is not None and path.is_symlink():
                 self.note(f"{path} is no longer a link to {path.readlink()}, which is unchanged.")
 
     def generate(self, path: Path, content: bytes | None) -> None:
-        """Like `write`, and remember that this content is no edit."""
+        """Like `write`, and remember the content, so that the file does not count as edited."""
         self.write(path, content)
         if content is None:
             self.state.digests.pop(self._key(path), None)
@@ -134,11 +142,21 @@ class Draft:
         content = self.read(path)
         return content is not None and digest(content) != self.state.digests.get(self._key(path))
 
+    def check_current(self) -> None:
+        """Raise InitError if someone has changed a file since it was first read."""
+        _require_contents(self._first_read)
+
     def save(self, outputs: journal.Outputs | None = None) -> None:
-        """Write all changes. If that is interrupted, `locked` completes it."""
+        """Write all changes. If that is interrupted, `locked` completes it.
+
+        Raises InitError instead of overwriting a file that someone has changed meanwhile.
+        """
+        _require_contents(self._replaced)
         self.write(self._state_file, f"{json.dumps(asdict(self.state), indent=1)}\n".encode())
         journal.commit(self._root, self._changes, outputs or {})
+        self._first_read |= self._changes
         self._changes.clear()
+        self._replaced.clear()
 
     def _key(self, path: Path) -> str:
         return path.relative_to(self._root).as_posix()
@@ -154,6 +172,12 @@ class Draft:
             f"{self._state_file} is damaged, or from a newer pyetcd; restore it from your backup,"
             " or upgrade pyetcd on this machine"
         )
+
+
+def _require_contents(expected: journal.Changes) -> None:
+    for path, content in expected.items():
+        if journal.read(path) != content:
+            raise InitError(f"{path} was edited while this command was running; run it again")
 
 
 def digest(content: bytes) -> str:

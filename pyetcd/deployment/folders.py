@@ -257,9 +257,9 @@ class ClusterFolder:
             self.state.rotation = ""
         self.generate()
 
-    def adopt(self, machine: Machine, edits: Variables, source: str | Path) -> None:
-        """Keep edits of a member's settings by adding them to its overrides."""
-        self._settings.adopt(machine, edits, source)
+    def adopt(self, machine: Machine, edits: Variables, content: bytes, source: str) -> None:
+        """Add the edits and comments of a member's settings, `content`, to its overrides."""
+        self._settings.adopt(machine, edits, content, source)
 
     def remember(self, machines: list[Machine]) -> None:
         """Record machines that may have the service, so that it is uninstalled when they leave."""

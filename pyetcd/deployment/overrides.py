@@ -71,11 +71,16 @@ class MemberSettings:
                         f" {self.source(machine, name)}."
                     )
 
-    def adopt(self, machine: Machine, edits: Variables, source: str | Path) -> None:
-        """Keep edits of a member's settings by adding them to its overrides."""
+    def adopt(self, machine: Machine, edits: Variables, content: bytes, source: str | Path) -> None:
+        """Add the edits and comments of a member's settings, `content`, to its overrides."""
+        path = self._overrides_file(machine)
+        known = settings.comments(self._text(self._shared_file) + self._text(path))
+        comments = settings.comments(settings.decode(content, source))
+        if added := "".join(f"{line}\n" for line in comments if line not in known):
+            self._draft.write(path, (self._text(path) + added).encode())
+            self._draft.note(f"The comments in {source} are kept in {path}.")
         if not edits:
             return
-        path = self._overrides_file(machine)
         earlier = self._read(path)
         self._draft.write(path, settings.with_variables(self._text(path), edits))
         self._draft.note(f"The edits of {', '.join(edits)} in {source} are kept in {path}.")
@@ -122,14 +127,8 @@ class MemberSettings:
                 f"{MEMBER_LIST} has been edited in {path}, but all members share that list; undo"
                 f" the edit, and use pyetcd init add, move or remove, or edit {self._shared_file}"
             )
-        overrides = self._overrides_file(machine)
-        text = self._text(overrides)
-        known = settings.comments(self._text(self._shared_file) + text)
-        if added := [line for line in settings.comments(self._text(path)) if line not in known]:
-            self._draft.write(overrides, (text + "".join(f"{line}\n" for line in added)).encode())
-            self._draft.note(f"The comments in {path} are kept in {overrides}.")
-        edits = settings.edits(found, generated, wanted)
-        self.adopt(machine, edits, path)
+        edits = settings.edits(found, generated, wanted, path)
+        self.adopt(machine, edits, self._draft.require(path), path)
         if generated is None:
             # Without the copy, a line that was deleted here looks like one that was added there.
             before = wanted | edits | {MEMBER_LIST: self._first_list}

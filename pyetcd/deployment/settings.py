@@ -142,7 +142,9 @@ def differences(old: Variables, new: Variables) -> list[str]:
     return [name for name in old | new if old.get(name, "") != new.get(name, "")]
 
 
-def edits(found: Variables, generated: Variables | None, wanted: Variables) -> Variables:
+def edits(
+    found: Variables, generated: Variables | None, wanted: Variables, source: str | Path
+) -> Variables:
     """Return what someone has changed in a file, and `wanted` lacks. A deletion has the value "".
 
     `generated` is the file before the edits, or None if release 1.4 wrote it, which kept no copy.
@@ -151,7 +153,7 @@ def edits(found: Variables, generated: Variables | None, wanted: Variables) -> V
         generated = _original_variables([], wanted.get(TOKEN, ""), DEFAULT_BACKUP_DIR)
         if found.get(BACKUP_DIR) != DEFAULT_BACKUP_DIR:
             generated[BACKUP_DIR] = wanted.get(BACKUP_DIR, "")
-        for machine in parse_member_list(found, "the settings of a member"):
+        for machine in parse_member_list(found, source):
             if machine.name == value(wanted, "ETCD_NAME"):
                 generated |= own_variables(machine)
     missing = differences(wanted, found)

@@ -29,8 +29,7 @@ def describe(desired: Desired, installed: Installed) -> tuple[str, ...]:
                 f"{desired.machine.name} has no working pyetcd, and the folder has none to install;"
                 " pass --source with a clone of pyetcd, its source archive or a directory of wheels"
             )
-        replaced = f" in place of {installed.version}" if installed.version else ""
-        changes.append(f"install {desired.program_name}{replaced}")
+        changes.append(_describe_build(desired, installed))
     if SETTINGS not in installed.files:
         return (*changes, "set up the service")
     variables = changed_variables(desired, installed)
@@ -73,7 +72,8 @@ def edits(installed: Installed, wanted: Variables, source: str) -> Variables:
         return {}
     copy = installed.files.get(GENERATED_SETTINGS)
     generated = None if copy is None else settings.parse(copy, source)
-    return settings.edits(settings.parse(installed.files[SETTINGS], source), generated, wanted)
+    found = settings.parse(installed.files[SETTINGS], source)
+    return settings.edits(found, generated, wanted, source)
 
 
 def remarks(desired: Desired, installed: Installed) -> Iterator[str]:
@@ -90,6 +90,17 @@ def remarks(desired: Desired, installed: Installed) -> Iterator[str]:
         )
     if settings.TOKEN in changed_variables(desired, installed):
         yield f"A new {settings.TOKEN} neither creates another cluster nor changes this one."
+
+
+def _describe_build(desired: Desired, installed: Installed) -> str:
+    name, release = desired.program_name, installed.text("release")
+    if not installed.version:
+        return f"install {name}"
+    if desired.release == f"{release}-s3":
+        return f"rebuild {name} with S3 support"
+    if release == f"{desired.release}-s3":
+        return f"rebuild {name} without S3 support"
+    return f"replace the current build of {installed.version} with {name}"
 
 
 def _changed_credentials(desired: Desired, installed: Installed) -> list[str]:

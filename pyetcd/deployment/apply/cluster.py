@@ -51,10 +51,14 @@ class View(NamedTuple):
         return bool(self.ready)
 
     @property
+    def best_informed(self) -> Probe:
+        """The leader of a serving cluster, or a ready follower if the leader has not responded."""
+        return max(self.ready, key=lambda probe: probe.member_id == probe.leader)
+
+    @property
     def members(self) -> tuple[Member, ...]:
         """The current members, which are known only while the cluster is serving."""
-        ready = sorted(self.ready, key=lambda probe: probe.member_id != probe.leader)
-        return ready[0].members if ready else ()
+        return self.best_informed.members if self.is_serving else ()
 
     @property
     def voters(self) -> list[Member]:
@@ -76,7 +80,7 @@ class View(NamedTuple):
         return probe is not None and probe.is_ready
 
     def is_leader(self, member: Member | None) -> bool:
-        return member is not None and any(probe.leader == member.id for probe in self.ready)
+        return member is not None and self.is_serving and member.id == self.best_informed.leader
 
 
 class Cluster:
@@ -96,10 +100,9 @@ class Cluster:
         """Return how many members can fail, taking into account their disks and their links."""
 
         async def ask() -> int:
-            leaders = sorted(view.ready, key=lambda probe: probe.member_id != probe.leader)
-            async with self._connect(leaders[0].url) as endpoints:
-                answer = await endpoints.send(EndpointRequest("GET", "/health/cluster"))
-            return int(json.loads(answer.body)["failure_tolerance"])
+            async with self._connect(view.best_informed.url) as endpoints:
+                response = await endpoints.send(EndpointRequest("GET", "/health/cluster"))
+            return int(json.loads(response.body)["failure_tolerance"])
 
         try:
             return asyncio.run(ask())
@@ -163,8 +166,9 @@ class Cluster:
 
     @asynccontextmanager
     async def _connect(self, url: str) -> AsyncIterator[Endpoints]:
+        tls = self._tls() if url.startswith("https:") else None
         endpoints = Endpoints(
-            url, tls=self._tls(), timeout_seconds=_TIMEOUT_SECONDS, connect_seconds=_CONNECT_SECONDS
+            url, tls=tls, timeout_seconds=_TIMEOUT_SECONDS, connect_seconds=_CONNECT_SECONDS
         )
         try:
             yield endpoints

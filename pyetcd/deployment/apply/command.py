@@ -10,7 +10,7 @@ from typing import Final
 
 from pyetcd.deployment import InitError
 from pyetcd.deployment.apply.connections import Connections
-from pyetcd.deployment.apply.desired import check_folder, choose_program, read_desired
+from pyetcd.deployment.apply.desired import check_folder, choose_program, is_s3, read_desired
 from pyetcd.deployment.apply.remote import StepFailed
 from pyetcd.deployment.apply.restore import Backup
 from pyetcd.deployment.apply.rollout import Options
@@ -133,7 +133,7 @@ def _seconds(text: str) -> int:
 def _backup(flags: argparse.Namespace) -> Backup:
     locations = [os.path.expanduser(location) for location in flags.restore]
     for location in locations:
-        if not location.startswith("s3://") and not os.path.exists(location):
+        if not is_s3(location) and not os.path.exists(location):
             raise InitError(f"cannot restore {location!r}: no such file or directory")
     passed = [f"--from={flags.start}"] if flags.start else []
     if flags.bump_revision is not None:

@@ -3,17 +3,21 @@
 import secrets
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Self
+from typing import Final, Self
 
 from pyetcd.deployment import InitError
 from pyetcd.deployment.apply.changes import SETTINGS_PATH, edits
 from pyetcd.deployment.apply.cluster import Cluster
-from pyetcd.deployment.apply.desired import Desired, read_desired
+from pyetcd.deployment.apply.desired import UNIT_PATH, Desired, read_desired
+from pyetcd.deployment.apply.monitor import Monitor
 from pyetcd.deployment.apply.plan import Survey
 from pyetcd.deployment.apply.remote import Installed, Remote, StepFailed
 from pyetcd.deployment.folders import ClusterFolder
-from pyetcd.deployment.layout import IDENTITY
+from pyetcd.deployment.layout import IDENTITY, SETTINGS
 from pyetcd.deployment.machines import CLIENT_PORT, Machine, parse_machines
+
+# How long members that have had a quorum get to elect a leader, before they count as having none
+_ELECTION_SECONDS: Final = 15.0
 
 
 class Connections:
@@ -57,7 +61,8 @@ class Connections:
             installed = self._inspect(desired)
         urls = [each.client_url for each in desired]
         self.cluster = Cluster(folder.admin, urls + [each.url(CLIENT_PORT) for each in self.former])
-        view = self.cluster.view()
+        is_active = any(each.service.is_active for each in installed.values())
+        view = Monitor(self.cluster, _ELECTION_SECONDS * is_active, self._say).await_quorum()
         return Survey(desired, self.former, installed, view, folder.state.has_served)
 
     def claim(self, survey: Survey) -> None:
@@ -103,7 +108,7 @@ class Connections:
             raise InitError(f"{machine.host} is another member's machine; each needs its own")
 
     def _inspect(self, desired: list[Desired]) -> dict[Machine, Installed]:
-        data_dirs = {each.machine: each.value("ETCD_DATA_DIR") for each in desired}
+        data_dirs = {each.machine: each.data_dir for each in desired}
         remotes = [*dict.fromkeys(self.remotes.values())]
         with ThreadPoolExecutor() as threads:
             statuses = threads.map(
@@ -113,17 +118,12 @@ class Connections:
         found = {}
         for machine, remote in self.remotes.items():
             installed = by_remote[remote]
-            identity = installed.files.get(IDENTITY)
-            if identity == self._folder.identity(machine) or (
-                identity is None and machine not in self.former
-            ):
-                self._check_current(machine, installed)
-                found[machine] = installed
-            elif machine not in self.former:
-                raise InitError(
-                    f"{machine.host} has another member ({installed.text(IDENTITY)}); give"
-                    f" {machine.name} another machine, or remove that member first"
-                )
+            if installed.files.get(IDENTITY) != self._folder.identity(machine):
+                if machine in self.former:
+                    continue
+                _require_unused(machine, installed)
+            self._check_current(machine, installed)
+            found[machine] = installed
         return found
 
     def _check_current(self, machine: Machine, installed: Installed) -> None:
@@ -143,10 +143,26 @@ class Connections:
         has_edits = False
         for machine in self._folder.machines:
             for each, installed in found.items():
-                source = f"{SETTINGS_PATH} on {each.host}"
-                if each.name == machine.name and (
-                    variables := edits(installed, self._folder.variables(machine), source)
-                ):
-                    self._folder.adopt(machine, variables, source)
-                    has_edits = True
+                if each.name == machine.name and installed.has_edited_settings:
+                    source = f"{SETTINGS_PATH} on {each.host}"
+                    variables = edits(installed, self._folder.variables(machine), source)
+                    content = installed.files.get(SETTINGS, b"")
+                    self._folder.adopt(machine, variables, content, source)
+                    has_edits |= bool(variables)
         return has_edits
+
+
+def _require_unused(machine: Machine, installed: Installed) -> None:
+    """Raise InitError if a machine has a member that this folder has not installed."""
+    if IDENTITY in installed.files:
+        raise InitError(
+            f"{machine.host} has another member ({installed.text(IDENTITY)}); give"
+            f" {machine.name} another machine, or remove that member first"
+        )
+    signs = [path for path in (SETTINGS_PATH, UNIT_PATH) if path in installed.digests]
+    signs += ["a running service"] * installed.service.is_running
+    if signs:
+        raise InitError(
+            f"{machine.host} has another installation of pyetcd ({', '.join(signs)}); give"
+            f" {machine.name} another machine, or stop that service and move its files away"
+        )

@@ -1,5 +1,6 @@
 """What the administrator's folder wants on each machine: files, settings and the program."""
 
+import posixpath
 import subprocess
 import tarfile
 import zipfile
@@ -29,6 +30,8 @@ from pyetcd.deployment.settings import Variables
 # The folder, in the administrator's, that holds a source archive or wheels
 PROGRAM: Final = "program"
 UNIT_PATH: Final = f"/etc/systemd/system/{UNIT}"
+# The unit's working directory, from which a member resolves relative paths
+_HOME: Final = "/var/lib/pyetcd"
 # Where install.sh puts the files that need no restart, by their names in a member's folder
 CREDENTIALS: Final = {
     "ca.pem": ("/etc/pyetcd/ca.pem", "/etc/pyetcd/client/ca.pem"),
@@ -62,17 +65,38 @@ class Desired(NamedTuple):
         return settings.value(self.variables, name)
 
     @property
+    def data_dir(self) -> str:
+        return _absolute(self.value("ETCD_DATA_DIR") or f"{self.value('ETCD_NAME')}.etcd")
+
+    @property
+    def wal_dir(self) -> str:
+        """An absolute path, or "" if the WAL is in the data directory."""
+        return _absolute(self.value("ETCD_WAL_DIR"))
+
+    @property
+    def backup_location(self) -> str:
+        """An absolute path, an S3 URL, or "" if the member saves no backups."""
+        location = self.value(settings.BACKUP_DIR)
+        return location if is_s3(location) else _absolute(location)
+
+    @property
     def program_name(self) -> str:
         """The name of pyetcd's own archive or wheel."""
         return max(self.program, key=lambda name: Path(name).match(_OWN_WHEEL))
 
     @property
     def client_url(self) -> str:
-        return self.value("ETCD_ADVERTISE_CLIENT_URLS").split(",")[0]
+        """The first URL with TLS, if there is one, since the administrator has a certificate."""
+        urls = self.value("ETCD_ADVERTISE_CLIENT_URLS").split(",")
+        return max(urls, key=lambda url: url.startswith("https:"))
 
     @property
     def environment(self) -> dict[str, str]:
         return {name: self.value(name) for name in self.variables}
+
+
+def is_s3(location: str) -> bool:
+    return location.startswith("s3://")
 
 
 def read_desired(folder: ClusterFolder) -> list[Desired]:
@@ -86,7 +110,7 @@ def read_desired(folder: ClusterFolder) -> list[Desired]:
     for machine in folder.machines:
         own, variables = folder.path / machine.name, folder.variables(machine)
         contents = {name: draft.require(own / name) for name in _MEMBER_FILES}
-        has_s3 = release and settings.value(variables, settings.BACKUP_DIR).startswith("s3://")
+        has_s3 = release and is_s3(settings.value(variables, settings.BACKUP_DIR))
         result.append(
             Desired(machine, contents, program, variables, release + "-s3" * bool(has_s3))
         )
@@ -135,6 +159,10 @@ def choose_program(folder: ClusterFolder, source: Path) -> None:
             folder.draft.write(path, None)
 
 
+def _absolute(path: str) -> str:
+    return path and posixpath.normpath(posixpath.join(_HOME, path))
+
+
 def _archive(clone: Path, folder: ClusterFolder) -> dict[str, bytes]:
     def git(*arguments: str) -> bytes:
         done = subprocess.run(["git", "-C", clone, *arguments], capture_output=True)
@@ -158,7 +186,7 @@ def _check_program(program: dict[str, bytes], source: Path) -> None:
     else:
         is_valid = len(program) == 1 and _is_source_archive(*next(iter(program.items())))
     if not is_valid:
-        raise InitError(f"{source} does not hold pyetcd; pass --source with {_SOURCES}")
+        raise InitError(f"cannot find pyetcd in {source}; pass --source with {_SOURCES}")
 
 
 def _is_source_archive(name: str, content: bytes) -> bool:

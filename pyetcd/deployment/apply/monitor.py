@@ -53,6 +53,14 @@ class Monitor:
                 said = now
             time.sleep(_POLL_SECONDS)
 
+    def await_quorum(self) -> View:
+        """Return the cluster's state once it serves, or when the time is up."""
+        view = View()
+        for view in self.views(self._timeout_seconds, "a quorum"):
+            if view.is_serving:
+                break
+        return view
+
     def wait(
         self,
         machines: list[Machine],
@@ -83,7 +91,8 @@ class Monitor:
         """Return whether a member is up, and has loaded its desired certificate."""
         if not is_up(desired, view):
             return False
-        if desired.value("ETCD_CERT_FILE") != "/etc/pyetcd/server.pem":
+        has_tls = desired.client_url.startswith("https:")
+        if not has_tls or desired.value("ETCD_CERT_FILE") != "/etc/pyetcd/server.pem":
             return True
         expected = parse_certificates(desired.files["server.pem"])[0].public_bytes(Encoding.DER)
         return self.cluster.certificate(desired.client_url) == expected

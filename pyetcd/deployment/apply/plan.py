@@ -38,6 +38,8 @@ class Step(NamedTuple):
     changes: tuple[str, ...] = ()
     # Whether the program is replaced
     builds: bool = False
+    # Replaces the action's usual description, if the changes do not explain the action
+    explanation: str = ""
 
     @property
     def installs(self) -> bool:
@@ -49,10 +51,7 @@ class Step(NamedTuple):
         return self.installs and self.action not in (Action.UPDATE, Action.REGISTER)
 
     def __str__(self) -> str:
-        only_waits = self.action is Action.UPDATE and not self.changes
-        parts = (
-            ["check that the member is up"] if only_waits else [*self.changes, self.action.value]
-        )
+        parts = [*self.changes, self.explanation or self.action.value]
         return f"{self.machine.name} ({self.machine.host}): {'; '.join(parts)}"
 
 
@@ -140,6 +139,16 @@ def is_vacated(machine: Machine, view: View) -> bool:
     return view.is_serving and not has_member(machine, view)
 
 
+def is_abandoned(machine: Machine, survey: Survey) -> bool:
+    """Return whether a former machine is known not to have its member under any address."""
+    view, listed = survey.view, [desired.machine for desired in survey.desired]
+    homes = [*listed, *(each for each in survey.former if has_member(each, view))]
+    # Only the locks on both addresses prove that they belong to different machines.
+    return is_vacated(machine, view) and all(
+        each in survey.installed for each in homes if each.name == machine.name
+    )
+
+
 def is_up(desired: Desired, view: View) -> bool:
     """Return whether a member serves at its desired address, and is not behind."""
     member = view.member(desired.machine)
@@ -192,15 +201,25 @@ def _step(
         )
         return step._replace(action=Action.REGISTER if is_there and not restarts else Action.MOVE)
     if not installed.service.is_running:
-        return step
+        is_new = not installed.has_data
+        return step if is_new else step._replace(explanation="start the member, which is down")
     # A running member only warns about an old member list, which is not worth an outage.
     is_free = restarts_are_free if view.is_serving else not installed.service.is_active
     if restarts or (is_free and changes.changed_variables(desired, installed)):
-        return step._replace(action=Action.RESTART if is_up(desired, view) else Action.START)
+        action = Action.RESTART if is_up(desired, view) else Action.START
+        return step._replace(action=action, explanation=_explain_restart(installed, action))
     is_unfinished = installed.is_unconfirmed or not installed.service.is_enabled
     if step.changes or is_unfinished or not is_up(desired, view):
-        return step._replace(action=Action.UPDATE)
+        explanation = "" if step.changes else "check that the member is up"
+        return step._replace(action=Action.UPDATE, explanation=explanation)
     return None
+
+
+def _explain_restart(installed: Installed, action: Action) -> str:
+    text = Action.RESTART.value + (", which is not serving" if action is Action.START else "")
+    if installed.is_outdated:
+        text += ", because its settings or program may have changed since it started"
+    return text
 
 
 def _removals(survey: Survey) -> Iterator[Step]:
@@ -230,7 +249,7 @@ def _uninstalls(survey: Survey, steps: list[Step]) -> Iterator[Step]:
     leaving = (Action.REMOVE, Action.REMOVE_DOWN, Action.MOVE, Action.REGISTER)
     names = {step.machine.name for step in steps if step.action in leaving}
     for machine in survey.former:
-        is_free = is_vacated(machine, survey.view) or machine.name in names
+        is_free = is_abandoned(machine, survey) or machine.name in names
         if machine in survey.installed and is_free:
             yield Step(Action.UNINSTALL, machine)
 

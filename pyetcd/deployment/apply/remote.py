@@ -28,6 +28,22 @@ _HEARTBEAT_SECONDS: Final = 20
 _REPORT: Final = re.compile(rb"pyetcd-report (\S+) (\S*)")
 # A machine's output must not control the administrator's terminal.
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
+# What each step does, for error messages
+_ACTIVITIES: Final = {
+    "claim": "recording this run",
+    "prepare": "preparing the program and the settings",
+    "activate": "installing the changes",
+    "start": "starting the member",
+    "stop": "stopping the member",
+    "confirm": "confirming the changes",
+    "revert": "reverting the changes",
+    "uninstall": "uninstalling pyetcd",
+    "send_backups": "fetching the backups",
+    "try_restore": "testing the backup",
+    "restore": "restoring the backup",
+    "set_aside": "moving the earlier data aside",
+    "place": "installing the restored data",
+}
 
 
 class StepFailed(InitError):
@@ -176,7 +192,8 @@ class Remote:
             self._read(errors)
         if process.returncode:
             reason = f" ({login})" if login else ""
-            raise StepFailed(f"the step {step} failed on {self.machine.host}{reason}")
+            activity = _ACTIVITIES.get(step, "checking the member")
+            raise StepFailed(f"{activity} failed on {self.machine.host}{reason}")
         return reports
 
     def _read(self, output: IO[bytes]) -> dict[str, bytes]:

@@ -6,8 +6,9 @@ from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, NamedTuple
 
+from pyetcd.config.security import IN_MEMORY
 from pyetcd.deployment import InitError, settings
-from pyetcd.deployment.apply.desired import Desired
+from pyetcd.deployment.apply.desired import Desired, is_s3
 from pyetcd.deployment.apply.plan import Step
 from pyetcd.deployment.apply.remote import StepFailed, pack
 from pyetcd.deployment.apply.rollout import Rollout
@@ -24,15 +25,37 @@ class Backup(NamedTuple):
     description: str
 
 
-def restore(rollout: Rollout, folder: ClusterFolder, steps: list[Step], backup: Backup) -> None:
-    """Stop all members, restore the backup, and start them. Raises InitError."""
-    survey, say = rollout.survey, rollout.say
-    if not backup.locations and not any(each.value(settings.BACKUP_DIR) for each in survey.desired):
+def check_restore(members: list[Desired], backup: Backup) -> None:
+    """Raise InitError if the members' settings rule out this restore."""
+    if not backup.locations and not any(each.backup_location for each in members):
         raise InitError(
             f"the members have no {settings.BACKUP_DIR}; pass the backup's location to --restore"
         )
+    urls = [*filter(is_s3, backup.locations)]
+    if urls and not is_s3(_restorer(members).backup_location):
+        raise InitError(
+            f"cannot restore {urls[0]}, because a machine has S3 support only if its"
+            f" {settings.BACKUP_DIR} is in S3; set that, or download the backups and pass their"
+            " directory to --restore"
+        )
+    for desired in members:
+        if desired.value("ETCD_DATA_DIR") == IN_MEMORY:
+            raise InitError(
+                f"cannot restore {desired.machine.name}, because its ETCD_DATA_DIR is {IN_MEMORY};"
+                " set it to a directory"
+            )
+
+
+def restore(rollout: Rollout, folder: ClusterFolder, steps: list[Step], backup: Backup) -> None:
+    """Stop all members, restore the backup, and start them. Raises InitError."""
+    survey, say = rollout.survey, rollout.say
     rollout.prepare(steps)
-    # The members stop first, so that the backups include their last writes.
+    if any(installed.service.is_running for installed in survey.installed.values()):
+        try:
+            _create_data_directories(rollout, backup, None)
+        except (StepFailed, OSError) as error:
+            raise InitError(f"cannot restore: {error}; no member was stopped") from None
+    # Only once the members have stopped do the backups include their last writes.
     for machine in survey.installed:
         say(f"Stopping {machine.name}")
         rollout.remotes[machine].run("stop")
@@ -41,7 +64,8 @@ def restore(rollout: Rollout, folder: ClusterFolder, steps: list[Step], backup: 
             _create_data_directories(rollout, backup, data_directories)
         except (StepFailed, OSError) as error:
             for machine, installed in survey.installed.items():
-                if installed.service.is_enabled and not folder.state.is_restoring:
+                was_in_use = installed.service.is_enabled or installed.service.is_running
+                if was_in_use and not folder.state.is_restoring:
                     with suppress(StepFailed):
                         rollout.remotes[machine].run("start")
             raise InitError(f"cannot restore: {error}; this run has not changed any data") from None
@@ -52,9 +76,8 @@ def restore(rollout: Rollout, folder: ClusterFolder, steps: list[Step], backup: 
             machine = desired.machine
             say(f"Giving {machine.name} the restored data")
             rollout.install(machine, "stop")
-            directories = map(desired.value, ("ETCD_DATA_DIR", "ETCD_WAL_DIR"))
             rollout.remotes[machine].run(
-                "place", machine.name, *directories, upload=data_directories
+                "place", machine.name, desired.data_dir, desired.wal_dir, upload=data_directories
             )
     for machine in survey.former:
         if machine in survey.installed:
@@ -67,14 +90,19 @@ def restore(rollout: Rollout, folder: ClusterFolder, steps: list[Step], backup: 
     rollout.await_cluster(machines, machines)
 
 
-def _create_data_directories(rollout: Rollout, backup: Backup, output: IO[bytes]) -> None:
-    """Restore on the first machine, which has the members' release and their access to S3."""
-    first = rollout.survey.desired[0]
+def _restorer(members: list[Desired]) -> Desired:
+    """Return the member whose machine restores the backup: the first with access to S3, if any."""
+    return max(members, key=lambda each: is_s3(each.backup_location))
+
+
+def _create_data_directories(rollout: Rollout, backup: Backup, output: IO[bytes] | None) -> None:
+    """Write an archive of the restored data directories. Without `output`, only try to."""
+    first = _restorer(rollout.survey.desired)
     with TemporaryFile() as backups:
         urls = _gather(rollout, backup, backups)
-        rollout.say(f"Restoring on {first.machine.name}")
+        rollout.say(f"{'Restoring' if output else 'Testing the backup'} on {first.machine.name}")
         rollout.remotes[first.machine].run(
-            "restore",
+            "restore" if output else "try_restore",
             *(f"{name}={text}" for name, text in first.environment.items() if _is_for_s3(name)),
             "--",
             *_cluster_flags(first),
@@ -88,19 +116,17 @@ def _create_data_directories(rollout: Rollout, backup: Backup, output: IO[bytes]
 def _gather(rollout: Rollout, backup: Backup, archive: IO[bytes]) -> list[str]:
     """Append all directories and files with backups to `archive`, and return the S3 URLs."""
     pack({}, archive)
-    urls = {location for location in backup.locations if location.startswith("s3://")}
+    urls = {*filter(is_s3, backup.locations)}
     for number, location in enumerate(backup.locations, 1):
         if location not in urls:
             _append(Path(location).resolve(), f"backups/{number}-", archive)
     if not backup.locations:
-        own = {
-            each.machine.name: each.value(settings.BACKUP_DIR) for each in rollout.survey.desired
-        }
-        shared = rollout.survey.desired[0].value(settings.BACKUP_DIR)
+        own = {each.machine.name: each.backup_location for each in rollout.survey.desired}
+        shared = rollout.survey.desired[0].backup_location
         # A former machine may have the only backups, for example before a move to new machines.
         for machine in rollout.survey.installed:
             location = own.get(machine.name, shared)
-            if location.startswith("s3://"):
+            if is_s3(location):
                 urls.add(location)
             elif location:
                 rollout.say(f"Fetching the backups in {location} from {machine.host}")

@@ -4,7 +4,7 @@ import json
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from importlib.resources import files
-from typing import Final, NamedTuple
+from typing import Final, NamedTuple, NoReturn
 
 from pyetcd.deployment import InitError
 from pyetcd.deployment.apply import membership
@@ -146,25 +146,42 @@ class Rollout:
 
     def _start_cluster(self, steps: list[Step]) -> None:
         """Change all machines before waiting, because no member can regain a quorum alone."""
+        started: list[Machine] = []
         for number, step in enumerate(steps, 1):
+            machine = step.machine
             self.say(f"[{number}/{len(steps)}] {step}")
-            is_running = self.survey.installed[step.machine].service.is_running
-            # The members that were started before may have restored the quorum.
-            if step.starts and is_running and self._cluster.view().is_serving:
-                self._require_spare(step.machine)
-            self._install(step)
+            stops = step.starts and self.survey.installed[machine].service.is_running
+            # The quorum may be back, for example thanks to the members that were started before.
+            if stops and not self._allow_downtime and self._cluster.view().is_serving:
+                if started and (failure := self._try_cluster(started, started)):
+                    self._give_up(failure, started)
+                started.clear()
+                self._require_spare(machine)
+            if self._is_starting(step):
+                started.append(machine)
+            try:
+                self._install(step)
+            except StepFailed as error:
+                self._give_up(Failure(machine, f"could not be changed, because {error}"), started)
         # A new cluster forms only once all of its members are running.
         if self.survey.unreachable and not self.survey.has_data:
             return
-        started = [step.machine for step in steps if self._is_starting(step)]
         if failure := self._try_cluster([step.machine for step in steps], started):
-            report = self._report(failure)
-            exited = [each for each in started if self.remotes[each].service().has_exited]
-            for machine in exited:
-                self.remotes[machine].run("revert", "restart")
-            if names := ", ".join(machine.name for machine in exited):
-                report += f"The changes on {names} were reverted.\n"
-            raise InitError(report + _ADVICE)
+            self._give_up(failure, started)
+
+    def _give_up(self, failure: Failure, started: list[Machine]) -> NoReturn:
+        """Revert the started members that have failed. The others may only lack a quorum."""
+        report, view = self._report(failure), self._cluster.view()
+        can_revert = view.is_serving and not is_needed(failure.machine, view)
+        for machine in started:
+            remote = self.remotes[machine]
+            try:
+                if (can_revert and machine == failure.machine) or remote.service().has_exited:
+                    remote.run("revert", "restart")
+                    report += f"The change on {machine.name} was reverted.\n"
+            except StepFailed as error:
+                report += f"The change on {machine.name} could not be reverted, because {error}.\n"
+        raise InitError(report + _ADVICE)
 
     def _try_cluster(self, machines: list[Machine], started: list[Machine]) -> Failure | None:
         up = []
@@ -188,8 +205,7 @@ class Rollout:
         machine, desired = step.machine, self._desired[step.machine]
         if self.survey.installed[machine].has_data:
             # It is the data of a member that was removed, which would refuse to start.
-            directories = map(desired.value, ("ETCD_DATA_DIR", "ETCD_WAL_DIR"))
-            self.remotes[machine].run("set_aside", *directories)
+            self.remotes[machine].run("set_aside", desired.data_dir, desired.wal_dir)
         membership.add(self._monitor, machine)
         self._activate(step)
 

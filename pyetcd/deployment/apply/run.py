@@ -6,17 +6,17 @@ from pyetcd.deployment import InitError
 from pyetcd.deployment.apply import changes, revocation
 from pyetcd.deployment.apply.cluster import View
 from pyetcd.deployment.apply.connections import Connections
-from pyetcd.deployment.apply.desired import Desired, read_desired
+from pyetcd.deployment.apply.desired import Desired, check_folder, read_desired
 from pyetcd.deployment.apply.plan import (
     Action,
     Step,
     Survey,
     find_distrust,
     installation,
-    is_vacated,
+    is_abandoned,
     make_plan,
 )
-from pyetcd.deployment.apply.restore import Backup, restore
+from pyetcd.deployment.apply.restore import Backup, check_restore, restore
 from pyetcd.deployment.apply.rollout import Options, Rollout
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.machines import Machine
@@ -48,8 +48,9 @@ class Run:
 
     def apply(self) -> None:
         """Make the machines match the folder."""
-        self._converge(self._survey())
-        self._finish()
+        survey = self._survey()
+        self._converge(survey)
+        self._finish(survey)
 
     def finish_rotation(self) -> None:
         """Give the members certificates from the new CAs, and then drop the old ones."""
@@ -78,6 +79,7 @@ class Run:
         self._connections.require_all("no backup can be restored")
         # All members get their certificates while they are stopped, so no revocation has to wait.
         survey = self._survey(postpones=False)
+        check_restore(survey.desired, backup)
         stoppable = sum(each.service.is_running for each in survey.installed.values())
         if len({probe.member_id for probe in survey.view.probes}) > stoppable:
             raise InitError(
@@ -95,7 +97,7 @@ class Run:
         self._propose(survey, [*steps, *former], warning)
         self._connections.claim(survey)
         restore(self._rollout(survey), self._folder, steps, backup)
-        self._finish()
+        self._finish(survey)
 
     def uninstall(self) -> None:
         """Remove the service, the program and the keys from all machines."""
@@ -116,9 +118,11 @@ class Run:
     def _advance_rotation(self) -> None:
         self._folder.advance_rotation()
         self._desired = read_desired(self._folder)
+        check_folder(self._folder, self._desired)
 
     def _survey(self, *, postpones: bool = True) -> Survey:
         survey = revocation.reconcile(self._folder, self._connections.survey(self._desired))
+        self._folder.draft.check_current()
         self._desired = survey.desired
         if postpones:
             survey = revocation.postpone(self._folder, survey)
@@ -163,6 +167,11 @@ class Run:
                     f"{desired.machine.name} does not match the folder, probably because someone"
                     " has just edited its files; run this again"
                 )
+            if installed.is_outdated:
+                raise InitError(
+                    f"{desired.machine.name} has not been restarted since its settings or program"
+                    " were changed; run this again"
+                )
 
     def _propose(self, survey: Survey, steps: list[Step], warning: str = "") -> None:
         """Show a plan, and return if the user accepts it."""
@@ -182,15 +191,16 @@ class Run:
         if not steps and not warning:
             self._say(f"There is nothing to change{' elsewhere' if survey.unreachable else ''}.")
         self._confirm(bool(steps or warning))
+        folder.draft.check_current()
         folder.remember([desired.machine for desired, _ in survey.reachable])
         folder.state.has_served |= survey.view.is_serving
 
-    def _finish(self) -> None:
+    def _finish(self, survey: Survey) -> None:
         folder, connections = self._folder, self._connections
         view = connections.cluster.view()
         folder.state.has_served |= view.is_serving
         for machine in connections.former:
-            if is_vacated(machine, view):
+            if is_abandoned(machine, survey._replace(view=view)):
                 folder.state.machines.remove(str(machine))
                 if machine in connections.unreachable:
                     self._say(
@@ -205,6 +215,7 @@ class Run:
                 f"The old peer certificate of {_names(self._unrevoked)} still works, because the"
                 " cluster may need that member. If its machine is lost, use pyetcd init remove."
             )
+        folder.draft.check_current()
         connections.require_all("the folder was applied only to the other machines")
         self._say("All machines match the folder.")
         if folder.state.rotation:

@@ -118,7 +118,7 @@ def test_machine_with_the_original_settings_has_no_edits() -> None:
     installed = parse((NODE1 / "pyetcd.env").read_bytes(), "machine")
     replace(NODE1 / "pyetcd.env", "V2=false", "V2=true")
     change(ClusterFolder.generate)
-    assert edits(installed, None, settings("node1")) == {}
+    assert edits(installed, None, settings("node1"), "file") == {}
 
 
 def test_first_revocation_turns_the_lists_on_and_admits_the_lost_serial_numbers() -> None:

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from pyetcd.deployment import InitError
 from pyetcd.deployment.folders import ClusterFolder
 from tests.pyetcd.deployment.clusters import (
     ADMIN,
@@ -158,6 +159,17 @@ def test_conflicting_edits_of_one_variable_are_both_kept() -> None:
     append(NODE1 / "pyetcd.env", "A=2\n")
     assert f"earlier values of A in {OVERRIDES} are now comments" in init("renew")
     assert OVERRIDES.read_text() == "# A=1\nA=2\n"
+
+
+def test_edit_that_is_made_before_a_command_saves_is_not_overwritten() -> None:
+    create()
+    folder = ClusterFolder(CLUSTER)
+    folder.remove_member("node2")
+    append(SHARED, "A=1\n")
+    before = contents()
+    with pytest.raises(InitError, match=f"{SHARED} was edited while this command was running"):
+        folder.save()
+    assert contents() == before
 
 
 def test_same_edit_of_both_settings_files_is_kept() -> None:

@@ -52,6 +52,8 @@ class Lab:
         self.observer: Callable[[str], None] = lambda _: None
         # By the machine's identity, the ID of the run that has locked it
         self.locks: dict[int, str] = {}
+        # The arguments of the last restore
+        self.restore_arguments: tuple[str, ...] = ()
         self._idle: list[object] = []
         self._begin_run([])
 
@@ -248,8 +250,10 @@ class Lab:
                     assert not was_leader, "the leader was not restarted last"
                 is_moving = host.process.peer_url not in member.peer_urls
                 self._stopped.append((host, member.id == world.leader and not is_moving))
-        elif step in ("send_backups", "restore"):
-            assert not world.running(), "the backups may lack the last writes"
+        elif step == "restore":
+            upload.seek(0)
+            assert not world.running()
+            assert b"incomplete" not in upload.read(), "the backups may lack the last writes"
         elif step == "set_aside":
             assert member not in world.members.values(), "a current member loses its data"
 
@@ -294,7 +298,7 @@ class _Remote:
     def _connect(self, step: str) -> Host:
         assert self._holds
         if not self._host.has_ssh:
-            raise StepFailed(f"the step {step} failed on {self.machine.host}")
+            raise StepFailed(f"{step} failed on {self.machine.host}")
         return self._host
 
     def _perform(
@@ -321,15 +325,21 @@ class _Remote:
             case "set_aside":
                 host.move_data_aside(arguments[0])
             case "send_backups":
+                assert arguments[0].startswith("/")
                 download.write(b"a backup" * host.has_backups)
-            case "restore":
+                download.write(b"incomplete" * bool(self._lab.world.running()))
+            case "try_restore" | "restore":
                 upload.seek(0)
-                if b"a backup" not in upload.read():
-                    raise StepFailed("the step restore failed")
+                if b"a backup" not in upload.read() and "s3://bucket" not in arguments:
+                    raise StepFailed(f"{step} failed")
+                if step == "try_restore":
+                    return
+                self._lab.restore_arguments = arguments
                 flags = dict(flag.split("=", 1) for flag in arguments if "=" in flag)
                 json_data = json.dumps(self._lab.world.new_cluster(flags["--initial-cluster"]))
                 download.write(json_data.encode())
             case "place":
+                assert all(path.startswith("/") for path in arguments[1:] if path)
                 upload.seek(0)
                 host.move_data_aside(arguments[1])
                 host.data[arguments[1]] = Data(*json.loads(upload.read())[arguments[0]])

@@ -45,6 +45,12 @@ def is_revoked(crl: bytes, certificate: bytes) -> bool:
     return authority.parse_certificates(certificate)[0].serial_number in read_entries(crl)
 
 
+def data_dir_of(variables: Mapping[str, str]) -> str:
+    """Return the data directory of a member that runs in the unit's working directory."""
+    path = variables.get("ETCD_DATA_DIR") or f"{variables.get('ETCD_NAME')}.etcd"
+    return path if path.startswith("/") else f"/var/lib/pyetcd/{path}"
+
+
 class Program(NamedTuple):
     release: str = ""
     # "unbuildable" fails to build or rejects the settings, and "crashing" exits.
@@ -130,7 +136,7 @@ class Host:
     @property
     def own_data(self) -> Data | None:
         variables = self.process.variables if self.process else self.variables
-        return self.data.get(variables.get("ETCD_DATA_DIR", ""))
+        return self.data.get(data_dir_of(variables))
 
     def service(self) -> Service:
         if self.process is None:
@@ -178,7 +184,7 @@ class Host:
             if name.startswith("program/"):
                 program = Program(digest(content)[:12], name.split("-")[1])
         if program.version in ("", "unbuildable"):
-            raise StepFailed("the step prepare failed")
+            raise StepFailed("preparing the program failed")
         self.prepared = program
 
     def activate(self, action: str, folder: Mapping[str, bytes]) -> None:
@@ -202,10 +208,11 @@ class Host:
     def revert(self, action: str) -> None:
         if self.previous is None:
             return
-        if UNIT_PATH not in self.previous[0]:
+        if SETTINGS not in self.previous[0]:
             self.stop()
             return
-        (self.files, self.program), self.previous = self.previous, None
+        (files, self.program), self.previous = self.previous, None
+        self.files = self.files | files
         if action == "restart":
             self.process = None
             self.start()
@@ -395,7 +402,7 @@ class World:
                 yield "a client cannot connect"
 
     def _find_cluster(self, host: Host, process: Process) -> None:
-        members, data_dir = self.members, process.variables["ETCD_DATA_DIR"]
+        members, data_dir = self.members, data_dir_of(process.variables)
         entries = [member for member in members.values() if process.peer_url in member.peer_urls]
         if entries:
             # The member replaces its previous ID, if that is no longer in use.
@@ -418,7 +425,7 @@ class World:
             if len(empty) == listed.count("=") and not any(each.has_backups for each, _ in empty):
                 data = self.new_cluster(listed)
                 for each, variables in empty:
-                    each.data[variables["ETCD_DATA_DIR"]] = data[variables["ETCD_NAME"]]
+                    each.data[data_dir_of(variables)] = data[variables["ETCD_NAME"]]
 
     def _members_with(self, host: Host) -> dict[int, Member]:
         assert host.own_data is not None

@@ -121,9 +121,9 @@ def test_bad_input_is_rejected_before_any_machine_is_contacted(lab: Lab) -> None
         "--source=": "--source is empty",
         "--source missing": "cannot use missing",
         "--source two": "several wheels of pyetcd",
-        "--source damaged": "does not hold pyetcd",
-        "--source notes.txt": "does not hold pyetcd",
-        "--source other.tar.gz": "does not hold pyetcd",
+        "--source damaged": "cannot find pyetcd in",
+        "--source notes.txt": "cannot find pyetcd in",
+        "--source other.tar.gz": "cannot find pyetcd in",
     }.items():
         output = lab.refuse(flags)
         assert output.startswith("pyetcd: ")
@@ -138,7 +138,7 @@ def test_bad_input_is_rejected_before_any_machine_is_contacted(lab: Lab) -> None
         ("shared.env", "ETCD_SNAPSHOT_COUNT=many", "invalid settings for node1"),
         ("shared.env", "ETCD_SNAPSHOT_CONT=1", "ETCD_SNAPSHOT_CONT"),
         ("members/node1.env", "no assignment", "line 1: expected NAME=VALUE"),
-        ("program/notes.txt", "no archive", "does not hold pyetcd"),
+        ("program/notes.txt", "no archive", "cannot find pyetcd in"),
         ("../node1/install.sh", "exit", "install.sh has been edited"),
     ],
 )

@@ -160,7 +160,11 @@ def finish_a_rotation(lab: Lab) -> Task:
 def restore_to_a_point_in_time(lab: Lab) -> Task:
     lab.deploy()
     old = lab.world.host(1).own_data
-    return Task("--restore --at @1700000000", lambda: old in lab.world.host(1).set_aside)
+
+    def is_done() -> bool:
+        return old in lab.world.host(1).set_aside and "--at=@1700000000.0" in lab.restore_arguments
+
+    return Task("--restore --at @1700000000", is_done)
 
 
 def restore_after_a_total_loss(lab: Lab) -> Task:

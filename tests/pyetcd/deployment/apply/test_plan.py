@@ -201,6 +201,14 @@ def test_members_of_different_clusters_are_left_alone() -> None:
         make_plan(survey._replace(view=View((first._replace(cluster_id=2), *others))))
 
 
+def test_a_machine_is_not_uninstalled_while_its_member_may_be_at_another_of_its_addresses() -> None:
+    situation = Situation("a b cx", "a b d").hide("d")
+    (origin,), current = machines("c"), situation.current[2]
+    situation.installed[origin] = situation.installed.pop(current)
+    steps = make_plan(situation.survey._replace(former=[origin, current]))
+    assert [step.machine.name for step in steps] == ["b", "a"]
+
+
 def test_a_registered_newcomer_is_only_started_and_a_removal_waits_for_it() -> None:
     situation = Situation("a b c", "a b d")
     situation.members.append(Member(4, "", ("https://d.test:2380",), (), True))
@@ -230,9 +238,24 @@ def test_a_step_says_what_it_changes() -> None:
     situation.files |= {"pyetcd.service": b"new", "peer.pem": b"new"}
     assert situation.lines()[:2] == [
         "d (d.test): install pyetcd.tar.gz; set up the service; add the member to the cluster",
-        "b (b.test): install pyetcd.tar.gz in place of 1.5; change ETCD_SNAPSHOT_COUNT; update the"
-        " member list, the systemd unit, the certificates; restart the member",
+        "b (b.test): replace the current build of 1.5 with pyetcd.tar.gz; change"
+        " ETCD_SNAPSHOT_COUNT; update the member list, the systemd unit, the certificates; restart"
+        " the member",
     ]
+
+
+def test_a_step_says_why_if_its_changes_do_not() -> None:
+    situation = Situation().stop("c")
+    files = situation.installed[situation.current[1]].files
+    assert situation.change("b", files={**files, "outdated-process": b"1"}).lines() == [
+        "c (c.test): start the member, which is down",
+        "b (b.test): restart the member, because its settings or program may have changed since it"
+        " started",
+    ]
+    assert Situation().stop("b c").set().lines()[-1].endswith("member, which is not serving")
+    situation = Situation()
+    situation.release = "1-s3"
+    assert "rebuild pyetcd.tar.gz with S3 support" in situation.lines()[0]
 
 
 @pytest.mark.parametrize(

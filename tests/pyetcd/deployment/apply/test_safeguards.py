@@ -11,11 +11,22 @@ from typing import Any
 import pytest
 
 from pyetcd.deployment import authority
+from pyetcd.deployment.apply import command
 from pyetcd.deployment.apply.cluster import View
 from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH
+from pyetcd.deployment.apply.remote import StepFailed
 from pyetcd.deployment.authority import KeyPair
 from tests.pyetcd.deployment.apply.lab import Lab, members, source
-from tests.pyetcd.deployment.apply.model import ADMIN, CRASHING, HANGING, Program, World
+from tests.pyetcd.deployment.apply.model import (
+    ADMIN,
+    CRASHING,
+    GENERATED,
+    HANGING,
+    SETTINGS,
+    Host,
+    Program,
+    World,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -128,6 +139,16 @@ def test_a_failure_of_the_first_start_shows_the_journal(lab: Lab) -> None:
     recovers(lab, source("1.5"))
 
 
+def test_a_member_that_was_not_restarted_is_reported(lab: Lab) -> None:
+    lab.deploy()
+    lab.set(SETTING)
+    host = lab.world.host(2)
+    when(lab, "after confirm node2", lambda: setattr(host, "outdated_process", str(host.starts)))
+    assert "node2 has not been restarted" in lab.fail().output
+    lab.observer = lambda _: None
+    assert restarted(recovers(lab)) == ["node2"]
+
+
 # ----------------------------------------------------------------------------------- the quorum
 
 
@@ -234,6 +255,24 @@ def test_a_member_moves_only_if_its_old_process_can_be_stopped(lab: Lab) -> None
     assert "10.0.0.2 may still have the service and keys of node2" in lab.apply().output
 
 
+def test_a_member_is_not_uninstalled_through_its_previous_address(lab: Lab) -> None:
+    def interrupt() -> None:
+        raise KeyboardInterrupt
+
+    lab.deploy()
+    host = lab.world.hosts["10.0.0.4"] = lab.world.host(2)
+    lab.init("move node2=10.0.0.4")
+    when(lab, "after confirm node2", interrupt)
+    lab.run("--yes")
+    lab.observer = lambda _: None
+    lab.world.hosts["10.0.0.4"] = Host(has_ssh=False)
+    assert "cannot reach node2 (10.0.0.4)" in lab.fail().output
+    assert lab.world.is_ready(host)
+    assert "node2=10.0.0.2" in (ADMIN / "state.json").read_text()
+    lab.world.hosts["10.0.0.4"] = host
+    recovers(lab)
+
+
 def test_a_single_member_follows_its_machine_to_a_new_address(lab: Lab) -> None:
     lab.deploy(1)
     host = lab.world.hosts["10.0.0.4"] = lab.world.host(1)
@@ -255,6 +294,47 @@ def test_the_members_of_a_cluster_without_a_quorum_start_together(lab: Lab) -> N
     lab.set(SETTING)
     lab.init("add node4=10.0.0.4")
     assert restarted(recovers(lab)) == ["node2", "node3", "node4", "node1", "node4"]
+
+
+def test_an_election_is_not_mistaken_for_an_outage(lab: Lab) -> None:
+    lab.deploy()
+    lab.set(SETTING)
+    for _, process in lab.world.running():
+        process.connected_seconds = 0
+    result = lab.apply()
+    assert "Without a reachable quorum" not in result.output
+    assert restarted(result.events) == ["node2", "node3", "node1"]
+
+
+@pytest.mark.parametrize("setting", [CRASHING, HANGING])
+def test_a_failure_is_reverted_if_the_quorum_returns_during_the_run(lab: Lab, setting: str) -> None:
+    lab.deploy()
+    for number in (2, 3):
+        lab.world.host(number).stop()
+    lab.wait()
+    lab.set(setting, "members/node2.env")
+    lab.set(SETTING)
+    when(lab, "after activate restart node3", lab.wait)
+    result = lab.fail("--timeout 20s")
+    assert "the journal of node2" in result.output
+    assert "The change on node2 was reverted" in result.output
+    lab.wait()
+    assert len(lab.world.quorum()) == 3
+
+
+def test_a_failed_installation_is_reverted_without_a_quorum(lab: Lab) -> None:
+    def fail() -> None:
+        lab.world.host(2).process = None
+        raise StepFailed("the disk is full")
+
+    lab.deploy()
+    for number in (2, 3):
+        lab.world.host(number).stop()
+    lab.wait()
+    lab.set(SETTING)
+    when(lab, "after activate restart node2", fail)
+    assert "the journal of node2" in lab.fail().output
+    assert not lab.world.host(2).process.has(SETTING)
 
 
 def test_members_behind_a_firewall_are_not_mistaken_for_an_outage(lab: Lab) -> None:
@@ -314,6 +394,29 @@ def test_a_member_is_not_restarted_once_it_has_helped_to_regain_the_quorum(lab: 
     assert "node1 is left running, because the quorum needs it" in lab.fail().output
     lab.power_on(3)
     recovers(lab)
+
+
+@pytest.mark.parametrize("data_dir", ["", "data"])
+def test_a_restore_finds_directories_as_the_member_does(lab: Lab, data_dir: str) -> None:
+    lab.deploy(1)
+    old = lab.world.host(1).own_data
+    lab.set(f"ETCD_DATA_DIR={data_dir}\nETCD_WAL_DIR=wal\nETCD_BACKUP_DIR=old", "members/node1.env")
+    recovers(lab, "--restore")
+    assert lab.world.host(1).own_data != old
+
+
+def test_a_restore_that_cannot_work_stops_no_member(lab: Lab) -> None:
+    lab.deploy()
+    Path("copy").write_text("something else")
+    result = lab.fail("--restore copy")
+    assert "no member was stopped" in result.output
+    assert "stop node1" not in result.events
+    assert "has S3 support only if" in lab.refuse("--restore s3://bucket")
+    lab.set("ETCD_DATA_DIR=memory:", "members/node3.env")
+    assert "cannot restore node3" in lab.refuse("--restore")
+    (ADMIN / "members/node3.env").unlink()
+    lab.set("ETCD_BACKUP_DIR=s3://bucket", "members/node2.env")
+    assert "restore node2" in lab.apply("--restore s3://bucket").events
 
 
 def test_only_a_restore_continues_an_interrupted_restore(lab: Lab) -> None:
@@ -467,6 +570,47 @@ def test_two_members_cannot_share_a_machine(lab: Lab) -> None:
     assert "10.0.0.2 is another member's machine" in lab.refuse(source("1.5"))
     lab.erase(2)
     recovers(lab, source("1.5"))
+
+
+@pytest.mark.parametrize("path", [SETTINGS, UNIT_PATH])
+def test_another_installation_is_neither_adopted_nor_replaced(lab: Lab, path: str) -> None:
+    lab.init(members(1))
+    lab.world.host(1).files = {path: b"ETCD_INITIAL_CLUSTER=node1=https://10.0.0.1:2380\n"}
+    assert f"10.0.0.1 has another installation of pyetcd ({path})" in lab.refuse(source("1.5"))
+    lab.erase(1)
+    recovers(lab, source("1.5"))
+
+
+@pytest.mark.parametrize("file", ["shared.env", "members/node1.env", "../node1/pyetcd.env"])
+@pytest.mark.parametrize("moment", ["at the prompt", "after confirm node1"])
+def test_an_edit_of_the_folder_during_the_run_is_neither_lost_nor_overlooked(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch, file: str, moment: str
+) -> None:
+    lab.deploy()
+    lab.set(SETTING)
+    with monkeypatch.context() as patch:
+        patch.setattr(command, "_confirm", lambda *_: lab.observer("at the prompt"))
+        when(lab, moment, lambda: lab.set("ETCD_MAX_WALS=7", file))
+        result = lab.fail()
+    assert "was edited while this command was running" in result.output
+    assert moment != "at the prompt" or not result.events
+    lab.observer = lambda _: None
+    recovers(lab)
+    assert lab.world.host(1).process.has("ETCD_MAX_WALS=7")
+
+
+def test_a_comment_on_a_machine_moves_to_the_folder(lab: Lab) -> None:
+    lab.deploy()
+    lab.edit(2, "# Ask Ann before changing this")
+    assert "The comments in /etc/pyetcd.env on 10.0.0.2 are kept" in lab.apply().output
+    lab.check_converged()
+
+
+def test_an_invalid_member_list_is_reported_with_its_machine(lab: Lab) -> None:
+    lab.deploy(1)
+    del lab.world.host(1).files[GENERATED]
+    lab.edit(1, "ETCD_INITIAL_CLUSTER=nonsense")
+    assert "/etc/pyetcd.env on 10.0.0.1: invalid member" in lab.refuse()
 
 
 @pytest.mark.parametrize("moment", ["before claim node2", "before prepare node2"])

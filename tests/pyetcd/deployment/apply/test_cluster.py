@@ -1,0 +1,42 @@
+"""What `pyetcd apply` concludes from a member's responses."""
+
+import json
+from collections.abc import Iterator
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
+from threading import Thread
+
+import pytest
+
+from pyetcd.deployment.apply.cluster import Cluster
+
+pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
+
+
+class LaggingMember(BaseHTTPRequestHandler):
+    """A member without TLS that is alive and knows its leader, but has not caught up."""
+
+    def do_GET(self) -> None:
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        body = json.dumps({"header": {"member_id": "1", "cluster_id": "3"}, "leader": "2"})
+        self.send_response(503 if self.path == "/readyz" else 200)
+        self.send_header("Content-Type", "application/json")
+        self.send_header("Content-Length", str(len(body)))
+        self.end_headers()
+        self.wfile.write(body.encode())
+
+    def do_POST(self) -> None:
+        self.do_GET()
+
+
+@pytest.fixture
+def url() -> Iterator[str]:
+    with ThreadingHTTPServer(("127.0.0.1", 0), LaggingMember) as server:
+        Thread(target=server.serve_forever, args=(0.01,)).start()
+        yield f"http://127.0.0.1:{server.server_port}"
+        server.shutdown()
+
+
+def test_a_member_that_is_alive_but_behind_is_not_ready(url: str, tmp_path: Path) -> None:
+    [probe] = Cluster(tmp_path, [url]).view().probes
+    assert (probe.member_id, probe.leader, probe.is_ready) == (1, 2, False)

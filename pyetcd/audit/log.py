@@ -17,7 +17,7 @@ from pyetcd.config.audit import AuditConfig
 from pyetcd.monitoring.metric import Metric, counters, gauge
 from pyetcd.system import real_time as time
 from pyetcd.system.logs import NOTICE
-from pyetcd.system.throttled_log import ThrottledLog
+from pyetcd.system.throttled_log import INTERVAL_SECONDS
 
 log = logging.getLogger(__name__)
 
@@ -62,7 +62,9 @@ class AuditLog:
         if config is not None:
             self._queues = Queues(partial(open_output, config), self._describe_drops)
         self._timer: asyncio.TimerHandle | None = None
-        self._warnings = ThrottledLog(log, time.monotonic)
+        # The number of drops in the last warning, and the earliest time for the next one
+        self._logged_drops = 0
+        self._next_warning = 0.0
         self._problem = ""
         self._dropped = 0
         self._last_drop = 0.0
@@ -127,7 +129,9 @@ class AuditLog:
             log.log(NOTICE, "the audit log is being written again")
         if dropped > self._dropped:
             self._last_drop = time.time()
-            self._warnings.warning("the audit log has dropped %d records since the start", dropped)
+        if dropped > self._logged_drops and time.monotonic() >= self._next_warning:
+            self._logged_drops, self._next_warning = dropped, time.monotonic() + INTERVAL_SECONDS
+            log.warning("the audit log has dropped %d records since the start", dropped)
         self._problem, self._dropped = problem, dropped
 
     def metrics(self) -> Iterator[Metric]:

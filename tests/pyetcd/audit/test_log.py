@@ -48,6 +48,7 @@ def disk(monkeypatch: pytest.MonkeyPatch) -> Disk:
     disk = Disk()
     monkeypatch.setattr(audit_log, "open_output", lambda *_: disk)
     monkeypatch.setattr(audit_log, "_CHECK_SECONDS", 0.005)
+    monkeypatch.setattr(audit_log, "INTERVAL_SECONDS", 0.05)
     for name in ("RETRY_SECONDS", "BLOCKED_SECONDS"):
         monkeypatch.setattr(queues, name, 0.01)
     monkeypatch.setattr(queues, "QUEUE_BYTES", 10_000)
@@ -135,7 +136,10 @@ def test_bad_output_keeps_admin_records_and_counts_drops(disk: Disk, caplog, fau
             assert change(audit).start(pytest.fail)
             await until(lambda: "has dropped" in caplog.text and "cannot write" in caplog.text)
             assert metric(audit, "output_failing") == {(): True}
+            audit.deny("Test.Flood", Sender(), [{}], "denied")
             dropped = metric(audit, "dropped_records_total")
+            # The total is logged even if the last drop closely follows a warning.
+            await until(lambda: f"dropped {sum(dropped.values())} records" in caplog.text)
             assert dropped["admin",] == 0 < dropped["denials",]
 
             disk.is_full = False
@@ -144,7 +148,7 @@ def test_bad_output_keeps_admin_records_and_counts_drops(disk: Disk, caplog, fau
             records = [json.loads(line) for line in disk.lines]
             methods = [record["method"] for record in records]
             assert methods.count("Test.Change") == 2
-            assert methods.count("Test.Flood") == 200 - dropped["denials",]
+            assert methods.count("Test.Flood") == 201 - dropped["denials",]
             assert records[methods.index("Audit.Drop")]["target"]["records"] == dropped["denials",]
 
     asyncio.run(run())

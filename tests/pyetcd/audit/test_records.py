@@ -9,8 +9,10 @@ import pytest
 from pyetcd.audit.applied import MEMBER_COMMANDS
 from pyetcd.audit.classes import Audit
 from pyetcd.client import Client, ClientError
+from pyetcd.errors import RaftInternal
 from pyetcd.pages import PAGES
 from pyetcd.server.commands import DECLARED
+from pyetcd.server.permission_changes import PermissionChanges
 from pyetcd.v2.api import audit as v2_audit
 from pyetcd.v3 import audit_targets
 from pyetcd.v3.messages import auth_service as auth
@@ -111,6 +113,17 @@ def test_change_is_recorded_when_started_applied_and_finished(tmp_path: Path, ca
     maintenance = member.records(**{"class": "maintenance"})
     assert {record["method"] for record in maintenance} == {"History.Revert", "v3.Revert"}
     assert not member.records(**{"class": "keys"})
+
+
+def test_outcome_of_a_change_that_times_out_is_unknown(tmp_path: Path, monkeypatch) -> None:
+    def time_out(_: object, command: object, done: Any, *args: object, **options: object) -> None:
+        done(RaftInternal("etcdserver: request timed out"))
+
+    monkeypatch.setattr(PermissionChanges, "propose", time_out)
+    with audited(tmp_path) as member:
+        member.call("Auth.RoleAdd", auth.AuthRoleAddRequest("app"))
+        member.http("PUT", "/v2/auth/roles/app", {"role": "app"})
+    assert summary(member.records(), "outcome") == [("started",), ("unknown",)] * 2
 
 
 def test_logins_name_only_users_that_exist(tmp_path: Path, caplog) -> None:

@@ -1,14 +1,18 @@
 """What the audit log records about the requests of both APIs."""
 
+import asyncio
 import json
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from pyetcd.audit.applied import MEMBER_COMMANDS
 from pyetcd.audit.classes import Audit
+from pyetcd.audit.log import AuditLog
 from pyetcd.client import Client, ClientError
+from pyetcd.config import parse
 from pyetcd.errors import RaftInternal
 from pyetcd.pages import PAGES
 from pyetcd.server.commands import DECLARED
@@ -24,6 +28,7 @@ from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
 from pyetcd.v3.messages.maintenance import AlarmRequest
 from pyetcd.v3.methods import METHODS, PUBLIC
 from pyetcd.v3.row import Effect, Touches
+from pyetcd.v3.services.audit import V3Audit
 from tests.pyetcd.audit.audited import PASSWORD, audited, basic
 from tests.pyetcd.v3.filled import KEY, LEASE, filled
 
@@ -36,6 +41,16 @@ def test_every_method_that_changes_keys_or_settings_is_audited() -> None:
     for row in METHODS.values():
         if row.effect is not Effect.READS and row.touches is not Touches.NEITHER:
             assert row.audit is not Audit.DENIALS, row.name
+
+
+def test_default_settings_add_no_code_to_reads_and_writes_of_keys() -> None:
+    async def check() -> None:
+        guard: Any = SimpleNamespace()
+        auditor = V3Audit(AuditLog(parse(["--audit-log"], {}).audit), guard)
+        for name in ("KV.Put", "KV.Range", "KV.Txn", "KV.DeleteRange", "Lease.LeaseGrant"):
+            assert auditor.audited(METHODS[name], print) is print
+
+    asyncio.run(check())
 
 
 def test_no_page_changes_anything() -> None:

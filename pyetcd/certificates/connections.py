@@ -25,8 +25,6 @@ log = logging.getLogger(__name__)
 REPEAT_SECONDS: Final = 30.0
 # The maximum number of distinct rejections to log within REPEAT_SECONDS, or in one recheck
 _MAX_LOGGED: Final = 64
-# How many connections are checked again in one event-loop iteration
-_RECHECKS_PER_ITERATION: Final = 100
 # The number of TLS 1.2 sessions that OpenSSL keeps for resumption
 _MAX_SESSIONS: Final = 20 * 1024
 _ENCODING_DER: Final[int] = ssl._ssl.ENCODING_DER  # type: ignore[attr-defined]
@@ -47,28 +45,23 @@ class Connections:
         self.open = OpenTransports()
 
     def recheck(self) -> None:
-        """Start closing the connections that `checks` rejects, a few per event-loop iteration."""
-        self._recheck(list(self.open), set())
+        """Start closing the connections that `checks` rejects."""
+        logged: set[str] = set()
+
+        def is_invalid(transport: asyncio.Transport) -> bool:
+            reason = self.checks.withdrawal(transport.get_extra_info("ssl_object").chain)
+            if reason and reason not in logged and len(logged) < _MAX_LOGGED:
+                logged.add(reason)
+                host = host_of(transport.get_extra_info("peername"))
+                log.warning("closing open connections, such as one with %s: %s", host, reason)
+            return bool(reason)
+
+        self.open.close_if(is_invalid)
 
     def incoming(self) -> Iterator[asyncio.Transport]:
         for transport in self.open:
             if not transport.is_closing() and transport.get_extra_info("ssl_object").server_side:
                 yield transport
-
-    def _recheck(self, remaining: list[asyncio.Transport], logged: set[str]) -> None:
-        for transport in remaining[-_RECHECKS_PER_ITERATION:]:
-            if transport.is_closing():
-                continue
-            reason = self.checks.withdrawal(transport.get_extra_info("ssl_object").chain)
-            if reason:
-                if reason not in logged and len(logged) < _MAX_LOGGED:
-                    logged.add(reason)
-                    host = host_of(transport.get_extra_info("peername"))
-                    log.warning("closing open connections, such as one with %s: %s", host, reason)
-                transport.abort()
-        del remaining[-_RECHECKS_PER_ITERATION:]
-        if remaining:
-            asyncio.get_running_loop().call_soon(self._recheck, remaining, logged)
 
 
 class CheckedContext(ssl.SSLContext):

@@ -1,8 +1,8 @@
 """Builds TLS contexts from the configured certificate files, and reloads files that change.
 
 `Certificates` has one context for incoming and one for outgoing connections. New connections use
-changed files within a second, and a second later, open connections are closed if their certificate
-is no longer valid. If the changed files are unusable, the old ones stay in use and the reason is
+changed files within a second, and open connections are then closed if their certificate is no
+longer valid. If the changed files are unusable, the old ones stay in use and the reason is
 logged.
 """
 

@@ -9,7 +9,7 @@ from raft.errors import InvalidRequest
 from raft.transport.open_tls import OpenTransports, TrackedTls
 
 # How often the files are checked for a CA that has been removed
-RECHECK_SECONDS: Final = 1.0
+RECHECK_SECONDS: Final = 2.0
 
 
 class TLS(NamedTuple):
@@ -63,10 +63,12 @@ class Certificates:
         self.start()
         self._refresh()
         self._open.prune()
-        for transport in self._open:
-            context = transport.get_extra_info("ssl_object").context
-            if not context.authorities <= self._client.authorities:
-                transport.abort()
+        if any(map(self._is_outdated, self._open)):
+            self._open.close_if(self._is_outdated)
+
+    def _is_outdated(self, transport: asyncio.Transport) -> bool:
+        context: _Context = transport.get_extra_info("ssl_object").context
+        return not context.authorities <= self._client.authorities
 
     def _refresh(self) -> None:
         """Reload the files if they have changed, keeping the old contexts if that fails."""

@@ -6,10 +6,14 @@ of their transports. Code that opens a long-lived connection therefore calls `re
 
 import asyncio
 import ssl
+from collections.abc import Callable
 from typing import Final
 
 # How many closed connections may accumulate while few are open
 _SPARE: Final = 16
+# How long `close_if` takes, and the most connections that it examines per event-loop iteration
+SPREAD_SECONDS: Final = 1.5
+_MAX_PER_ITERATION: Final = 100
 
 
 class TrackedTls(ssl.SSLObject):
@@ -40,3 +44,29 @@ class OpenTransports(set[asyncio.Transport]):
     def prune(self) -> None:
         self.difference_update([transport for transport in self if transport.is_closing()])
         self._limit = 2 * len(self) + _SPARE
+
+    def close_if(self, is_invalid: Callable[[asyncio.Transport], bool]) -> None:
+        """Start closing the invalid connections, spread evenly over `SPREAD_SECONDS`.
+
+        At the end of a CA rotation, most connections are closed and opened again. If that happened
+        at once, the leader would lose its quorum, and all clients would reconnect together.
+        """
+        loop, remaining = asyncio.get_running_loop(), list(self)
+        end, gap = loop.time() + SPREAD_SECONDS, SPREAD_SECONDS / max(len(remaining), 1)
+
+        def due() -> float:
+            return end - gap * len(remaining)
+
+        def step() -> None:
+            for _ in range(_MAX_PER_ITERATION):
+                transport = remaining.pop()
+                if not transport.is_closing() and is_invalid(transport):
+                    transport.abort()
+                if not remaining:
+                    return
+                if due() > loop.time():
+                    break
+            loop.call_at(due(), step)
+
+        if remaining:
+            step()

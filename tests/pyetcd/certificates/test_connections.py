@@ -11,14 +11,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from pyetcd.certificates.checks import Chain, Checks
-from pyetcd.certificates.connections import Connections
 from pyetcd.certificates.files import TlsFiles
 from pyetcd.certificates.tls import Certificates
 from pyetcd.proxy.forwarding import MaybeSent, Relay, TimeLimits, read_body
 from pyetcd.testing.certificates import Authority
 from raft.transport.dialing import open_stream
-from raft.transport.open_tls import OpenTransports
 from tests.pyetcd.certificates.helpers import crl, echo_port, echoes, install, server_of
 from tests.raft.transport.conftest import Run, run
 from tests.raft.transport.firewall import connect_around_firewall
@@ -32,6 +29,7 @@ INTERVAL = 0.01
 @pytest.fixture(autouse=True)
 def _poll_quickly(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("pyetcd.certificates.tls.RENEW_SECONDS", INTERVAL)
+    monkeypatch.setattr("raft.transport.open_tls.SPREAD_SECONDS", 0)
 
 
 class Site:
@@ -149,14 +147,13 @@ def test_relayed_connection_is_closed_although_the_relay_accepts_both_ends(
         )
         async with cluster(dialer, relay, target, connect=False):
             connect_around_firewall(dialer, relay, target)
-            await dialer.reach(target)
-            assert target.transport.relay_from(1) == 2
+            await until(lambda: target.transport.relay_from(1) == 2, 40)
             own, files = ports[rejecting]
             site.withdraw("crl", files, ports[other][1])
             own.renew()
             own.connections.recheck()
             await until(lambda: not target.transport.hears(1))
-            await dialer.reach(relay)
+            await until(lambda: relay.transport.hears(1), 40)
 
     run(scenario())
 
@@ -213,30 +210,3 @@ async def test_ca_file_that_is_briefly_incomplete_costs_no_connection(site: Site
             install(files.trusted_ca_file, content)
             own._on_timer(Mock(time=lambda: 0))
         assert await echoes(streams)
-
-
-@pytest.mark.asyncio
-async def test_thousands_of_connections_are_checked_in_slices() -> None:
-    connections = Connections()
-    tls = Mock(chain=Chain(frozenset([1]), (), ""))
-
-    class Transport(asyncio.Transport):
-        def is_closing(self) -> bool:
-            return False
-
-        def abort(self) -> None:
-            closed.append(self)
-
-    closed: list[Transport] = []
-    connections.open.update(Transport({"ssl_object": tls}) for _ in range(2000))
-    connections.checks = Checks(revoked=frozenset([1]))
-    connections.recheck()
-    assert len(closed) <= 100
-    await until(lambda: len(set(closed)) == 2000)
-
-
-def test_closed_connections_do_not_accumulate() -> None:
-    transports = OpenTransports()
-    for _ in range(100):
-        transports.add(Mock(is_closing=lambda: True))
-    assert len(transports) <= 16

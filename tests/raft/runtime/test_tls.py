@@ -36,6 +36,7 @@ async def test_servers_need_certificates_from_the_same_ca(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr("raft.runtime.tls.RECHECK_SECONDS", 0.05)
+    monkeypatch.setattr("raft.transport.open_tls.SPREAD_SECONDS", 0.01)
     authority = trustme.CA()
     urls = {server_id: f"https://127.0.0.1:{free_port()}" for server_id in (1, 2, 3)}
     tls = {server_id: issue(authority, tmp_path / f"tls{server_id}") for server_id in (1, 2)}

@@ -3,7 +3,7 @@
 import json
 import pkgutil
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import KW_ONLY, dataclass
 from typing import Final
 
@@ -45,6 +45,8 @@ class Files:
     can_edit: bool = True
     # Whether the server is `scripts/local_cluster.py`, whose UI can stop and start members
     has_buttons: bool = False
+    # What the page needs to know if the server is `pyetcdctl ui`; see `local/server.py`
+    local_server: Mapping[str, object] | None = None
 
     def add_slash(self, request: Request) -> None:
         """Redirect `/ui` to `/ui/`, so that relative links resolve correctly."""
@@ -54,6 +56,7 @@ class Files:
         settings = {
             "canEdit": self.can_edit,
             "hasButtons": self.has_buttons,
+            "localServer": self.local_server,
             "memberUrls": list(self.member_urls()),
         }
         lines = (

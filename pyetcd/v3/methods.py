@@ -214,6 +214,10 @@ METHODS: Final = by_name(
         "top.top",
         root_only,        KEYS,    READS,            LEARNERS,          FINITE,  Audit.DENIALS),
 
+    Row("Browse.Caller",
+        Json(browse.CallerRequest, browse.CallerResponse, "/ui/caller"),
+        "browse.caller",
+        any_user,         ADMIN,   READS,            LEARNERS,          FINITE,  Audit.DENIALS),
     Row("Browse.History",
         Json(rpc.RangeRequest, rpc.RangeResponse, "/ui/keys/history"),
         "browse.history",

@@ -396,6 +396,8 @@ def test_user_sees_only_the_keys_that_their_role_permits(etcd, page):
     page.get_by_label("Search keys").fill("color")
     page.get_by_text("1 key with").wait_for()
     page.get_by_role("navigation").get_by_role("link", name="Watch").click()
+    page.get_by_text("Waiting for changes").wait_for()
+    page.get_by_label("Keys that begin with").fill("/")
     page.get_by_text("Enter a prefix that you can read").wait_for()
     page.get_by_label("Keys that begin with").fill("/app/")
     page.get_by_label("Keys that begin with").press("Enter")

@@ -46,7 +46,7 @@ function notice({ alarm, memberID }) {
     h("strong", {}, alarm),
     h("span", { className: "grow" }, TEXTS[alarm]),
     ...(alarm === "NOSPACE" ? [h("a", { href: "#/keys/?all" }, "What is using the space?")] : []),
-    changeButton("Clear alarm", end),
+    changeButton("Clear alarm", end, { className: "change root-only" }),
   );
 }
 

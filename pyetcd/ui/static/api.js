@@ -80,7 +80,7 @@ async function post(path, body, token, signal) {
   } catch {
     // An intermediate proxy may respond with plain text.
   }
-  throw new ApiError(message, { mayBeApplied: response.status >= 500 });
+  throw new ApiError(message, { mayBeApplied: response.status >= 500, status: response.status });
 }
 
 // Asks login.js to prompt for credentials, and resolves once the user has logged in.

@@ -4,7 +4,7 @@
 
 import "./alarms.js";
 import { h } from "./dom.js";
-import "./login.js";
+import { hosts } from "./header.js";
 import { canEdit } from "./settings.js";
 import { showHelp } from "./shortcuts.js";
 import * as cluster from "./views/cluster.js";
@@ -20,6 +20,7 @@ const titleOf = (name) => name[0].toUpperCase() + name.slice(1);
 
 const main = document.querySelector("main");
 const links = Object.keys(VIEWS).map((name) => h("a", { href: `#/${name}` }, titleOf(name)));
+links.find(({ hash }) => hash === "#/load").className = "root-only";
 document.querySelector("nav").append(...links);
 document.querySelector("#help").onclick = showHelp;
 
@@ -35,7 +36,7 @@ async function navigate() {
     if (link.hash === `#/${view}`) link.setAttribute("aria-current", "page");
     else link.removeAttribute("aria-current");
   }
-  document.title = `${titleOf(view)} · pyetcd`;
+  document.title = [titleOf(view), hosts, "pyetcd"].filter(Boolean).join(" · ");
   leave.abort();
   leave = new AbortController();
   const { signal } = leave;
@@ -51,4 +52,6 @@ async function navigate() {
 }
 
 addEventListener("hashchange", navigate);
+// The view may show keys that the new user cannot read.
+addEventListener("user-switched", navigate);
 navigate();

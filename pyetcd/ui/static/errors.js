@@ -59,11 +59,12 @@ const LOGIN_NEEDED = [
 
 // An error returned by the API, or a connection failure. Its message is meant for the user.
 export class ApiError extends Error {
-  // `mayBeApplied` means that the outcome of the request is unknown.
-  constructor(message, { mayBeApplied = false } = {}) {
+  // `mayBeApplied` means that the outcome of the request is unknown. `status` is that of the HTTP response.
+  constructor(message, { mayBeApplied = false, status } = {}) {
     const known = message.endsWith("no connection to a majority") ? NO_MAJORITY : message;
     super(TEXTS[known] ?? message.replace(/^etcdserver: /, ""));
     this.mayBeApplied = mayBeApplied && known !== NO_MAJORITY;
+    this.status = status;
     this.isPermissionDenied = message === PERMISSION_DENIED;
     this.isLoginNeeded = LOGIN_NEEDED.includes(message);
   }

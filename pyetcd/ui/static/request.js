@@ -1,7 +1,7 @@
 // Sends requests to the members, failing over to the next one if a member does not respond.
 
 import { ApiError } from "./errors.js";
-import { hasButtons, memberUrls } from "./settings.js";
+import { hasButtons, localServer, memberUrls } from "./settings.js";
 
 // Like GET requests, these are read-only and can be retried on another member.
 const READS = /^\/ui\/|\/(range|list|get|status|watch|timetolive|leases|slow|top|locks|moment|changes|compare)$/;
@@ -9,14 +9,18 @@ const READS = /^\/ui\/|\/(range|list|get|status|watch|timetolive|leases|slow|top
 const REPEATABLE = /\/txn$/;
 const READ_MILLISECONDS = 3000;
 // These errors mean that the member has not started processing the request.
-const NOT_BEGUN = /no connection to a majority|no connection available|not supported for learner/;
+const NOT_BEGUN = /no connection to a majority|no connection available|not supported for learner|cannot reach /;
+// The status with which a proxy reports a member that has not responded
+const BAD_GATEWAY = 502;
 // These examine all keys and their values, or a whole file.
 const SCANS = /^\/ui\/keys\/(search|usage|parse)$/;
 // A member responds within 7 seconds, even during an election.
 const WRITE_MILLISECONDS = 10_000;
 
-// Usually, the page comes from a member.
-const members = hasButtons ? memberUrls : ["", ...memberUrls.filter((url) => url !== location.origin)];
+const STOPPED = "pyetcdctl ui is not running any more. Start it again, and open the URL that it prints.";
+
+// The URLs at which this page reaches the members. Usually, the page comes from one of them.
+export const members = hasButtons || localServer ? memberUrls : [...new Set([location.origin, ...memberUrls])];
 let current = 0;
 
 // Returns the response once its headers have arrived. Throws ApiError, or the abort reason if `signal` aborts. If
@@ -31,14 +35,16 @@ export async function request(path, options, signal) {
   const candidates = isWhole ? [""] : [...members.slice(current), ...members.slice(0, current)];
   let refusal;
   for (const member of candidates) {
-    const response = await ask(new URL(path, member || location), options, isRead && !SCANS.test(path), signal);
+    const response = await ask(member + path, options, isRead && !SCANS.test(path), signal);
     if (response) {
-      const isRefused = response.status === 503 && NOT_BEGUN.test(await response.clone().text());
-      if (!isRefused) {
+      const { status } = response;
+      const isRefused = [BAD_GATEWAY, 503].includes(status) && NOT_BEGUN.test(await response.clone().text());
+      if (!isRefused && !(status === BAD_GATEWAY && isRepeatable)) {
         if (member !== candidates[0]) current = members.indexOf(member);
         return response;
       }
-      refusal = response;
+      // A member's own explanation says more than a proxy's.
+      if (!refusal || status !== BAD_GATEWAY) refusal = response;
     } else if (!isRepeatable) {
       throw new ApiError("The member did not respond in time. Check whether it has made the change.", { mayBeApplied: true });
     }
@@ -57,6 +63,7 @@ async function ask(url, options, isQuick, signal) {
     return await fetch(url, { ...options, signal: AbortSignal.any(signals) });
   } catch (error) {
     if (signal?.aborted) throw error;
+    if (localServer && !timeout.signal.aborted) throw new ApiError(STOPPED, { mayBeApplied: true });
     return null;
   } finally {
     clearTimeout(timer);

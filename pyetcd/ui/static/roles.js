@@ -1,25 +1,12 @@
 // Roles: sets of permissions, which users can have.
 
-import { call, encode, getSession } from "./api.js";
+import { encode } from "./api.js";
+import { ROOT } from "./caller.js";
 import { ask, changeButton, choice, dangerButton, field } from "./dialog.js";
 import { card, h } from "./dom.js";
 import { ApiError } from "./errors.js";
 import { fromText } from "./keys/names.js";
 import { describeRange, prefixRange } from "./ranges.js";
-
-// The role with all permissions, and the user who must have it while authentication is on.
-export const ROOT = "root";
-
-export const ONLY_ROOT = "Only users with the root role can see this.";
-
-// Whether the user may see and change the members.
-export async function isRoot(signal) {
-  const name = getSession()?.user;
-  // The session may remain after authentication has been disabled.
-  if (!name || !(await call("/v3/auth/status", {}, { signal })).enabled) return true;
-  const { roles = [] } = await call("/v3/auth/user/get", { name }, { signal });
-  return roles.includes(ROOT);
-}
 
 // The API omits READ, because it is the enum's default value.
 const KINDS = { READ: "read", WRITE: "write", READWRITE: "read and write" };

@@ -3,6 +3,7 @@
 Keys are shown as a tree, in which every prefix that ends in a slash is a folder.
 """
 
+from pyetcd.v3.messages.auth import Permission
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.message import INT64
 from pyetcd.v3.messages.rare import RareMessage, field
@@ -75,3 +76,17 @@ class SearchRequest(RareMessage):
     text: bytes = field(1, bytes)
     deleted: bool = field(2, bool)  # search deleted keys instead of existing ones
     values: bool = field(3, bool)  # also search values
+
+
+class CallerRequest(RareMessage):
+    """Asks who the sender of this request is."""
+
+
+class CallerResponse(RareMessage):
+    """The sender's user and permissions. While auth is disabled, anyone counts as root."""
+
+    header: ResponseHeader | None = field(1, ResponseHeader)
+    user: str = field(2, str)  # empty while auth is disabled
+    is_root: bool = field(3, bool)
+    # The keys that the user's roles allow it to read and to write; empty for root
+    permissions: list[Permission] = field(4, [Permission])

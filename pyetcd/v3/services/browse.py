@@ -5,7 +5,10 @@ The methods read this member's local state, so the UI keeps working without a le
 
 from pyetcd.v3.machine import browse
 from pyetcd.v3.messages import Message
+from pyetcd.v3.messages.auth import Permission, Type
 from pyetcd.v3.messages.browse import (
+    CallerRequest,
+    CallerResponse,
     ChildrenRequest,
     OutlineResponse,
     SearchRequest,
@@ -20,6 +23,19 @@ from pyetcd.v3.transport.call import Call
 
 
 class BrowseService(WaitingService):
+    async def caller(self, request: CallerRequest, call: Call) -> Message:
+        """Return who the sender is, and which keys it may read and write."""
+        user = self.guard.user_of(call)
+        access = self.state.auth.access_of(user)
+        if not user or access.is_root:
+            return CallerResponse(self.header(), user, is_root=True)
+        permissions = [
+            Permission(kind, *key_range)
+            for kind, keys in ((Type.READ, access.readable), (Type.WRITE, access.writable))
+            for key_range in keys.within(b"", b"\0")
+        ]
+        return CallerResponse(self.header(), user, permissions=permissions)
+
     async def children(self, request: ChildrenRequest, call: Call) -> Message:
         """Return the first page of a folder's children."""
         response = browse.children(self.store.keys, request, self.guard.readable(call))

@@ -117,8 +117,7 @@ function moveLeader({ id, name }, live) {
     submit: () => {
       if (!live.leader) throw new ApiError("etcdserver: no leader");
       // Only the leader can hand over the leadership.
-      const [leader] = live.leader.urls;
-      return call(`${leader}/v3/maintenance/transfer-leadership`, { targetID: toNumber(id) });
+      return call(`${live.leader.url}/v3/maintenance/transfer-leadership`, { targetID: toNumber(id) });
     },
   });
 }

@@ -1,7 +1,7 @@
 // The live state of all members: one stream of events from each of them.
-// pyetcd/ui/live.py describes the events.
+// pyetcd/ui/live.py describes the events. `pyetcdctl ui` merges the streams; see pyetcd/ui/local/live.py.
 
-import { hasButtons, memberUrls } from "../settings.js";
+import { hasButtons, localServer, memberUrls } from "../settings.js";
 
 // A member that has sent nothing for this long counts as silent.
 const SILENT_MILLISECONDS = 1500;
@@ -63,24 +63,17 @@ export class Live extends EventTarget {
   // Connects to the member that served this page, which reports the others, and to all known members.
   #openFirst() {
     this.#openedAt = performance.now();
+    if (localServer) return this.#open(localServer.url);
     const known = [...this.members.values()].map((member) => member.url).filter((url) => url !== null);
-    for (const url of [...(hasButtons ? memberUrls : [""]), ...known]) this.#open(url);
+    for (const url of [...(hasButtons ? memberUrls : [location.origin]), ...known]) this.#open(url);
   }
 
   #open(url) {
     if (this.#streams.has(url) || this.#signal.aborted) return;
     const stream = new EventSource(`${url}/ui/live`);
     this.#streams.set(url, stream);
-    // The offset between this page's clock and the member's. The smallest observed value is the most accurate.
-    let offset = Infinity;
-    stream.onopen = () => (offset = Infinity);
-    stream.onmessage = ({ data }) => {
-      const state = JSON.parse(data);
-      state.receivedAt = performance.now();
-      // The clocks may drift apart.
-      offset = Math.min(offset + 0.01, state.receivedAt - state.milliseconds);
-      state.clockOffset = offset;
-      this.#update(state, url);
+    stream.onmessage = ({ data, lastEventId: source }) => {
+      this.#update({ ...JSON.parse(data), receivedAt: performance.now() }, source || url);
     };
     stream.onerror = () => {
       if (stream.readyState !== EventSource.CLOSED || this.#streams.get(url) !== stream) return;
@@ -101,8 +94,14 @@ export class Live extends EventTarget {
     if (isNewest) this.#updateMembers(state.members);
     const member = this.members.get(state.id);
     if (!member) return; // It was removed, and does not know it yet.
+    const wasHeard = this.isHeard(member);
+    if (wasHeard && member.url !== url) return; // Several URLs lead to this member.
+    // The offset between this page's clock and the member's. The smallest observed value is the most accurate,
+    // but the clocks may drift apart, and a member that was silent may have restarted.
+    const largestOffset = wasHeard ? member.state.clockOffset + 0.01 : Infinity;
+    state.clockOffset = Math.min(largestOffset, state.receivedAt - state.milliseconds);
     Object.assign(member, { state, url });
-    for (const other of this.members.values()) {
+    for (const other of localServer ? [] : this.members.values()) {
       const source = other.url ?? other.urls[0];
       if (source !== undefined) this.#open(source);
     }

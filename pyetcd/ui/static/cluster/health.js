@@ -1,6 +1,6 @@
 // The role and the health of each member.
 
-import { memberUrls } from "../settings.js";
+import { localServer, memberUrls } from "../settings.js";
 
 // Returns a member's CSS class and display label. `buttons` may be null.
 export function describe(live, member, buttons) {
@@ -34,5 +34,5 @@ export function problemOf(live, member, issues) {
 function whyNeverHeard({ urls }) {
   if (urls.length === 0) return "not started yet";
   // The page's Content Security Policy only allows the members that existed when it was loaded.
-  return memberUrls.includes(urls[0]) ? "not reached" : "new: reload this page";
+  return localServer || memberUrls.includes(urls[0]) ? "not reached" : "new: reload this page";
 }

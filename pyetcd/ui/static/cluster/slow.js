@@ -1,9 +1,9 @@
 // Why the cluster is or was slow: recent slow requests with what each one waited for, and past elections.
 
 import { call, decode } from "../api.js";
+import { ONLY_ROOT, readCaller } from "../caller.js";
 import { h } from "../dom.js";
 import { ApiError } from "../errors.js";
-import { ONLY_ROOT } from "../roles.js";
 import { follow } from "../follow.js";
 import { moment, preciseDuration } from "../time.js";
 
@@ -33,8 +33,8 @@ export function showSlowRequests({ live, signal }) {
   async function read(previous) {
     const members = live.sorted.filter((member) => live.isHeard(member));
     if (!members.length) return previous;
-    const found = await Promise.all(members.map(readFrom));
-    const isHidden = found.every((report) => report.isHidden);
+    const isHidden = !(await readCaller(signal)).isRoot;
+    const found = isHidden ? [] : await Promise.all(members.map(readFrom));
     const requests = found.flatMap(({ requests = [] }) => requests);
     requests.sort((a, b) => (a.ended_at < b.ended_at ? 1 : -1));
     return { isHidden, requests, changes: firstOfEachTerm(found.flatMap(({ leaders = [] }) => leaders)) };
@@ -49,7 +49,7 @@ export function showSlowRequests({ live, signal }) {
       return { requests, leaders };
     } catch (error) {
       // The member may be down.
-      if (error instanceof ApiError) return { isHidden: error.isPermissionDenied };
+      if (error instanceof ApiError) return {};
       throw error;
     }
   }

@@ -20,7 +20,7 @@ export function drawComparison({ folder, signal }) {
     result.preview(() => compare(folder, asFolder(fromText(form.elements.other.value)), signal));
   };
   const content = h("div", { className: "content" }, form, result.element);
-  return h("details", {}, h("summary", {}, "Compare with another folder"), content);
+  return h("details", { className: "reads-all" }, h("summary", {}, "Compare with another folder"), content);
 }
 
 async function compare(folder, other, signal) {

@@ -39,12 +39,14 @@ export function showFolder(root, { source, folder, signal, onOpen, onChange }) {
 
   async function measure() {
     const usage = await source.usage(folder, signal);
-    const watch = h("a", { className: "button", href: `#/watch/${toPath(folder)}` }, "Watch");
-    const save = h("button", { onclick: () => askToExport(source, folder, usage.count, signal) }, "Export");
+    const watch = h("a", { className: "button reads-all", href: `#/watch/${toPath(folder)}` }, "Watch");
+    const onclick = () => askToExport(source, folder, usage.count, signal);
+    const save = h("button", { className: "reads-all", onclick }, "Export");
     const load = importButton({ place: bulk, folder, onChange: afterChange });
     const openCopy = (key) => onOpen({ key, isFolder: true });
     const rename = renameButton({ key: folder, isFolder: true, place: bulk, onChange: afterChange, onOpen: openCopy });
     const remove = dangerButton("Delete", () => askToDelete(usage.count));
+    remove.classList.add("writes-all");
     facts.textContent = usage.count ? describe(usage) : "There are no keys here.";
     buttons.replaceChildren(
       ...(source.history ? [watch, load] : []),

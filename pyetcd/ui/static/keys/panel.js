@@ -59,7 +59,7 @@ export function showKey(root, { source, key, signal, onChange, onRename }) {
     const editButton = changeButton("Edit", edit, { "aria-keyshortcuts": "e", title: "Edit (e)" });
     const isV3 = Boolean(source.history);
     const shown = [
-      isV3 && h("a", { className: "button", href: `#/watch/${toPath(key)}` }, "Watch"),
+      isV3 && h("a", { className: "button reads-all", href: `#/watch/${toPath(key)}` }, "Watch"),
       entry && isV3 && renameButton({ key, isFolder: false, place: bulk, onChange: afterChange, onOpen: onRename }),
       entry && (whyNotEditable(entry.value) ? h("button", { onclick: save }, "Download") : editButton),
       entry && dangerButton("Delete", askToDelete),

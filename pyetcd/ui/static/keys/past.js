@@ -23,7 +23,7 @@ export function drawPast({ folder, signal, onChange }) {
   const local = new Date(now - now.getTimezoneOffset() * 60_000 - 3_600_000);
   input.value = local.toISOString().slice(0, 19);
   const content = h("div", { className: "content" }, form, bulk.element);
-  return h("details", {}, h("summary", {}, "Revert to an earlier time"), content);
+  return h("details", { className: "reads-all writes-all" }, h("summary", {}, "Revert to an earlier time"), content);
 
   async function plan(time) {
     const ask = (method, request) => call(`/v3/history/${method}`, request, { signal });

@@ -25,7 +25,7 @@ export function renameButton({ key, isFolder, place, onChange, onOpen }) {
         "div",
         { className: "row" },
         h("button", { value: "copy" }, "Preview copy"),
-        h("button", { value: "rename", className: "renaming" }, "Preview rename"),
+        h("button", { value: "rename", className: "renaming writes-all" }, "Preview rename"),
       ),
     );
     const bulk = openBulkChange(place, { title: "Copy or rename", form, onChange });
@@ -40,8 +40,8 @@ export function renameButton({ key, isFolder, place, onChange, onOpen }) {
     };
     form.elements.newName.focus();
   };
-  const label = h("span", {}, "Copy", h("span", { className: "renaming" }, " or rename"));
-  return changeButton(label, open, { className: "change copying" });
+  const label = h("span", {}, "Copy", h("span", { className: "renaming writes-all" }, " or rename"));
+  return changeButton(label, open, { className: "change copying reads-all" });
 }
 
 async function plan({ key, target, isFolder, isMove, bulk, onOpen }) {

@@ -1,6 +1,7 @@
 // A flat list of keys: the results of a search, or deleted keys.
 
 import { decode } from "../api.js";
+import { caller } from "../caller.js";
 import { changeButton } from "../dialog.js";
 import { h } from "../dom.js";
 import { ignoreApiError } from "../errors.js";
@@ -41,6 +42,7 @@ export function drawResults(rows, { text, onOpen, onRestore, signal }) {
     const name = group ? [`${group.length}${more} keys deleted together`] : marked(toLabel(key), parts);
     const restore = () => onRestore(group ?? [{ key, revision }]);
     const button = changeButton(group ? "Restore all" : "Restore", restore);
+    button.hidden = !(group ?? [{ key }]).every((row) => caller.mayWrite(row.key));
     const className = ["line", group && "section", onRestore && "deletion"].filter(Boolean).join(" ");
     const title = group ? "" : [toLabel(key), origin].filter(Boolean).join("\n");
     return h(

@@ -2,6 +2,7 @@
 
 import { copyButton } from "../copy.js";
 import { h } from "../dom.js";
+import { localServer } from "../settings.js";
 import { reveal } from "./names.js";
 
 export const drawTitle = (text) =>
@@ -10,6 +11,6 @@ export const drawTitle = (text) =>
     { className: "title" },
     h("h2", {}, reveal(text)),
     copyButton("Copy name", () => text),
-    // The URL includes the current search.
-    copyButton("Copy link", () => location.href, "link"),
+    // The URL includes the current search. That of `pyetcdctl ui` is a secret, which must not be passed on.
+    localServer ? "" : copyButton("Copy link", () => location.href, "link"),
   );

@@ -1,5 +1,6 @@
 // The verdict on the cluster, its members and what they do, and why the cluster is or was slow.
 
+import { readCaller } from "../caller.js";
 import { Buttons, createWriter } from "../cluster/buttons.js";
 import { addMember } from "../cluster/changes.js";
 import { Elections } from "../cluster/election.js";
@@ -14,7 +15,6 @@ import { changeButton } from "../dialog.js";
 import { h } from "../dom.js";
 import { errorLine } from "../errors.js";
 import { follow } from "../follow.js";
-import { isRoot } from "../roles.js";
 import { hasButtons } from "../settings.js";
 
 const ONLY_ROOT = "Only users with the root role can change the members.";
@@ -48,11 +48,8 @@ export async function show(root, { signal }) {
     ),
   );
 
-  const showRights = (canChange) => {
-    root.classList.toggle("readonly", !canChange);
-    about.hidden = canChange;
-  };
-  follow(root, { read: () => isRoot(signal), draw: showRights, seconds: 5, signal });
+  root.classList.add("root-changes");
+  follow(root, { read: () => readCaller(signal), draw: ({ isRoot }) => (about.hidden = isRoot), seconds: 5, signal });
 
   const draw = () => {
     picture.arrange(live.sorted);

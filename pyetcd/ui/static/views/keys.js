@@ -1,11 +1,10 @@
 // The Keys view: the finder on the left, and the selected key on the right.
 
-import { getSession } from "../api.js";
+import { caller, readCaller } from "../caller.js";
 import { changeButton } from "../dialog.js";
 import { h } from "../dom.js";
 import { attempt, errorLine, ignoreApiError } from "../errors.js";
 import { follow } from "../follow.js";
-import { readWriteAccess } from "../keys/access.js";
 import { showEditor } from "../keys/editor.js";
 import { Finder } from "../keys/finder.js";
 import { importButton } from "../keys/import.js";
@@ -50,33 +49,30 @@ export async function show(root, { path: whole, signal }) {
   root.append(h("header", {}, h("h1", {}, "Keys"), newKey), staleBanner(signal), cards);
 
   const sections = [{ source: v3, title: "v3 keys" }];
-  if (await hasV2Keys(signal)) sections.push({ source: v2, title: "v2 keys" });
+  const [hasV2] = await Promise.all([hasV2Keys(signal), readCaller(signal).catch(ignoreApiError)]);
+  if (hasV2) sections.push({ source: v2, title: "v2 keys" });
   const tree = new Tree(sections, { onOpen: open, signal });
   finder.showTree(tree);
   const read = () => (document.hidden ? null : tree.refresh());
   const refresh = follow(finder.element, { read, draw: () => {}, seconds: 1, signal });
   let leave = new AbortController();
-  // What the detail card shows, and whether the user may write it
-  let shown = ALL;
-  let mayWrite = () => true;
+  // What the detail card shows
+  let shown;
 
-  // Hides the buttons whose changes the member would refuse. The v2 API has users of its own.
-  function showAccess() {
-    const isReadOnly = ({ source, key, isFolder }) => source === v3 && !mayWrite(key, isFolder);
+  // Hides the controls whose requests the member would refuse. The v2 API has users of its own.
+  function showAccess(row) {
+    shown = row;
+    const isReadOnly = ({ source, key, isFolder }) =>
+      source === v3 && !(isFolder ? caller.mayWriteSomeOf(key) : caller.mayWrite(key));
     newKey.hidden = sections.length === 1 && isReadOnly(ALL);
     finder.element.classList.toggle("readonly", isReadOnly(ALL));
-    detail.classList.toggle("readonly", isReadOnly(shown));
+    detail.classList.toggle("readonly", isReadOnly(row));
+    detail.classList.toggle("partly-readable", row.source === v3 && !caller.mayRead(row.key, row.isFolder));
+    detail.classList.toggle("partly-writable", row.source === v3 && !caller.mayWrite(row.key, row.isFolder));
   }
 
-  // Called for each key that is opened, because roles can change.
-  async function checkAccess(row) {
-    shown = row;
-    showAccess();
-    mayWrite = (await readWriteAccess(signal).catch(ignoreApiError)) ?? (() => true);
-    showAccess();
-  }
-
-  addEventListener("login", () => checkAccess(shown), { signal });
+  showAccess(ALL);
+  addEventListener("caller", () => showAccess(shown), { signal });
 
   // Shows a key or a folder, and updates the URL to point to it.
   function open(row) {
@@ -88,7 +84,7 @@ export async function show(root, { path: whole, signal }) {
 
   function draw({ source, key, isFolder = false }) {
     tree.select(source, key);
-    checkAccess({ source, key, isFolder });
+    showAccess({ source, key, isFolder });
     const options = { source, signal: leaveKey(), onChange: update };
     const openChild = (child) => {
       open({ source, ...child });
@@ -115,7 +111,7 @@ export async function show(root, { path: whole, signal }) {
   function addKey() {
     leaveKey();
     const { source = v3, folder } = tree.place;
-    checkAccess({ ...ALL, source });
+    showAccess({ ...ALL, source });
     const content = h("div", { className: "content" });
     const title = h("h2", {}, source === v2 ? "New v2 key" : "New key");
     detail.replaceChildren(h("header", {}, title), content);
@@ -132,15 +128,16 @@ export async function show(root, { path: whole, signal }) {
   }
 
   function showHelp() {
-    checkAccess(ALL);
+    showAccess(ALL);
     const isEmpty = !tree.length;
-    const aboutEmpty = getSession() ? ABOUT_HIDDEN : ABOUT_EMPTY;
+    const aboutEmpty = caller.seesAllKeys ? ABOUT_EMPTY : ABOUT_HIDDEN;
     const button = changeButton("Write the first key", addKey);
     const imported = h("div", { className: "content" });
     const load = importButton({ place: imported, onChange: update });
     const problem = errorLine();
     const exportAll = async () => askToExport(v3, "", (await v3.usage("", signal)).count, signal);
-    const save = h("button", { onclick: () => attempt(problem, exportAll, signal) }, "Export all keys");
+    const onclick = () => attempt(problem, exportAll, signal);
+    const save = h("button", { className: "reads-all", onclick }, "Export all keys");
     const usage = h("button", { onclick: () => open(ALL) }, "Show sizes");
     detail.replaceChildren(
       h("p", { className: "muted" }, isEmpty ? aboutEmpty : ABOUT_KEYS),

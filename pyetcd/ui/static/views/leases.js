@@ -1,6 +1,7 @@
 // The Leases view: each lease's remaining time and attached keys.
 
 import { call } from "../api.js";
+import { caller, readCaller } from "../caller.js";
 import { ask, dangerButton } from "../dialog.js";
 import { h, replace } from "../dom.js";
 import { toLabel, toPath } from "../keys/names.js";
@@ -13,17 +14,30 @@ const SHOWN_KEYS = 5;
 const EMPTY =
   "There are no leases. A program attaches keys to a lease, and renews it while it runs. When the" +
   " lease expires, its keys are deleted.";
+const ABOUT_HIDDEN = "You cannot list the leases, because some of them have keys that you may not read.";
 
 export function show(root, { signal }) {
   let limit = STEP;
   let items = new Map();
   const list = h("ul", { className: "items" });
-  const empty = h("p", { className: "muted", hidden: true }, EMPTY);
+  const empty = h("p", { className: "muted", hidden: true });
   const more = h("button", { hidden: true, onclick: showMore });
   const card = h("section", { className: "card", hidden: true }, list, empty, more);
   root.append(h("h1", {}, "Leases"), card);
 
-  async function read() {
+  async function read(previous) {
+    const user = await readCaller(signal);
+    // Don't ask again after a denial, because each one is recorded in the audit log.
+    if (previous?.isDenied && previous.user === user) return previous;
+    try {
+      return { user, ...(await readLeases()) };
+    } catch (error) {
+      if (!error.isPermissionDenied) throw error;
+      return { user, isDenied: true, number: 0, states: [] };
+    }
+  }
+
+  async function readLeases() {
     const { leases = [] } = await call("/v3/lease/leases", {}, { signal });
     // Sort by ID, because renewals keep changing the order of expiration.
     const ids = leases.map(({ ID }) => BigInt(ID)).sort((a, b) => (a < b ? -1 : 1));
@@ -33,7 +47,7 @@ export function show(root, { signal }) {
     return { number: ids.length, states: states.filter(({ TTL }) => TTL !== "-1") };
   }
 
-  function draw({ number, states }) {
+  function draw({ number, states, isDenied }) {
     const old = items;
     items = new Map(states.map(({ ID }) => [ID, old.get(ID) ?? new Item(ID, readAgain)]));
     for (const state of states) items.get(state.ID).update(state);
@@ -41,6 +55,7 @@ export function show(root, { signal }) {
     card.hidden = false;
     list.hidden = !states.length;
     empty.hidden = number > 0;
+    empty.textContent = isDenied ? ABOUT_HIDDEN : EMPTY;
     more.hidden = number <= limit;
     more.textContent = `Show more of the ${number.toLocaleString("en")} leases`;
   }
@@ -81,6 +96,7 @@ class Item {
     // The API returns whole seconds, so only larger differences are renewals.
     if (Math.abs(end - this.#end) > 1500) this.#end = end;
     this.#bar.max = Number(grantedTTL);
+    this.element.classList.toggle("readonly", !keys.every((key) => caller.mayWrite(atob(key))));
     if (String(keys) !== String(this.#drawnKeys)) this.#drawKeys(keys);
     this.tick();
   }

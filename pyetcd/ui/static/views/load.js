@@ -1,11 +1,11 @@
 // "Who is causing this load?": the busiest clients and key prefixes of all members.
 
 import { call } from "../api.js";
+import { ONLY_ROOT, readCaller } from "../caller.js";
 import { h, replace, write } from "../dom.js";
 import { follow } from "../follow.js";
 import { toLabel } from "../keys/names.js";
-import { ONLY_ROOT } from "../roles.js";
-import { hasButtons, memberUrls } from "../settings.js";
+import { members } from "../request.js";
 
 const SHOWN = 15;
 const DEPTHS = [1, 2, 3, 4, 5, 6];
@@ -51,23 +51,22 @@ export async function show(root, { signal }) {
   }
 
   async function read() {
-    const urls = hasButtons ? memberUrls : [...new Set([location.origin, ...memberUrls])];
+    if (!(await readCaller(signal)).isRoot) return { responses: [] };
     const ask = (url) => call(`${url}/v3/maintenance/top`, { depth: Number(depth.value) }, { signal });
-    const results = await Promise.allSettled(urls.map(ask));
+    const results = await Promise.allSettled(members.map(ask));
     // A member can have several URLs.
     const found = new Map(results.filter((result) => result.value).map(({ value }) => [value.member_id, value]));
     if (found.size) return { responses: [...found.values()] };
-    if (results.some(({ reason }) => reason.isPermissionDenied)) return { responses: [] };
     throw results[0].reason;
   }
 
   function draw(newState) {
     state = newState;
     const { responses } = state;
-    const members = Math.max(0, ...responses.map((response) => Number(response.members)));
-    const partial = `Only ${responses.length} of ${members} members responded, so some clients may be missing.`;
+    const total = Math.max(0, ...responses.map((response) => Number(response.members)));
+    const partial = `Only ${responses.length} of ${total} members responded, so some clients may be missing.`;
     write(notice, responses.length ? partial : ONLY_ROOT);
-    notice.hidden = responses.length > 0 && responses.length >= members;
+    notice.hidden = responses.length > 0 && responses.length >= total;
     clients.element.hidden = prefixes.element.hidden = responses.length === 0;
     const rowsOf = (table) => responses.flatMap((response) => response[table] ?? []);
     clients.draw(merge(rowsOf("clients"), (client) => `${client.host} ${client.user ?? ""}`), order, drawClient);

@@ -1,6 +1,7 @@
 // Locks and elections: who holds them, who is waiting, for how long, and from which machine.
 
-import { call, decode, getSession } from "../api.js";
+import { call, decode } from "../api.js";
+import { caller, readCaller } from "../caller.js";
 import { ask, dangerButton } from "../dialog.js";
 import { h, replace } from "../dom.js";
 import { ApiError } from "../errors.js";
@@ -16,22 +17,25 @@ const EMPTY =
 const ABOUT_NEXT = "The programs in the queue then move up.";
 const ABOUT_DELETION = `Without a lease, this key never expires. ${ABOUT_NEXT}`;
 const ABOUT_RELEASE = `${ABOUT_NEXT} Make sure that this owner has stopped, because it may not notice the loss.`;
-const ABOUT_HIDDEN = "There are no locks or elections with keys that you may read.";
+const ABOUT_HIDDEN = "You can only see locks and elections whose keys you may read. Others may be active.";
+const NONE_VISIBLE = "None of the keys that you may read belongs to a lock or an election.";
 
 export function show(root, { signal }) {
   const cards = h("div", { className: "candidates" });
-  root.append(h("h1", {}, "Locks and elections"), cards);
+  const notice = h("p", { className: "notice", hidden: true }, ABOUT_HIDDEN);
+  root.append(h("h1", {}, "Locks and elections"), notice, cards);
 
-  // Returns [[name, candidates], ...], because `follow` compares results as JSON, which cannot represent a Map.
+  // `locks` is [[name, candidates], ...], because `follow` compares results as JSON, which cannot represent a Map.
   async function read() {
-    const { candidates = [] } = await call("/ui/locks", {}, { signal });
+    const [user, { candidates = [] }] = await Promise.all([readCaller(signal), call("/ui/locks", {}, { signal })]);
     await completeAges(candidates, signal);
     const locks = Map.groupBy(candidates, ({ name }) => name ?? "");
-    return [...locks].sort(([a], [b]) => (atob(a) < atob(b) ? -1 : 1));
+    return { user, locks: [...locks].sort(([a], [b]) => (atob(a) < atob(b) ? -1 : 1)) };
   }
 
-  function draw(locks) {
-    const text = getSession() ? ABOUT_HIDDEN : EMPTY;
+  function draw({ user, locks }) {
+    notice.hidden = user.seesAllKeys;
+    const text = user.seesAllKeys ? EMPTY : NONE_VISIBLE;
     const empty = h("section", { className: "card" }, h("p", { className: "muted" }, text));
     replace(cards, ...(locks.length ? locks.map((lock) => drawLock(lock, readAgain)) : [empty]));
   }
@@ -103,6 +107,7 @@ function drawPlace(place, key, text, ...others) {
 
 // A button that deletes a key, which removes it from the queue.
 function deleteButton({ action, name, key, about, onChange }) {
+  if (!caller.mayWrite(atob(key))) return "";
   const label = `${action} ${toLabel(atob(name))}`;
   const remove = () =>
     ask({

@@ -1,11 +1,12 @@
 // Users and roles, and whether authentication is on.
 
-import { call, getSession } from "../api.js";
+import { call } from "../api.js";
+import { ROOT, readCaller } from "../caller.js";
 import { ask, changeButton, checkbox, dangerButton, field } from "../dialog.js";
 import { card, h, replace } from "../dom.js";
 import { ApiError } from "../errors.js";
 import { follow } from "../follow.js";
-import { ROOT, rolesCard } from "../roles.js";
+import { rolesCard } from "../roles.js";
 
 export function show(root, { signal }) {
   const content = h("div", { className: "view" });
@@ -33,25 +34,23 @@ async function read(last, signal) {
     name,
     permissions: name === ROOT ? [] : ((await get("role/get", { role: name })).perm ?? []),
   });
-  try {
-    const { enabled: isEnabled = false, authRevision: revision } = await get("status");
-    if (last?.revision === revision) return { ...last, isEnabled };
-    const { users = [] } = await get("user/list");
-    const { roles = [] } = await get("role/list");
-    return {
-      isEnabled,
-      revision,
-      users: await Promise.all(users.map(readUser)),
-      roles: await Promise.all(roles.map(readRole)),
-      isComplete: true,
-    };
-  } catch (error) {
-    const name = getSession()?.user;
-    if (!error.isPermissionDenied || !name) throw error;
+  const { name, isRoot } = await readCaller(signal);
+  if (!isRoot) {
     const user = await readUser(name);
     const roles = await Promise.all(user.roles.map(readRole));
     return { isEnabled: true, users: [user], roles, isComplete: false };
   }
+  const { enabled: isEnabled = false, authRevision: revision } = await get("status");
+  if (last?.revision === revision) return { ...last, isEnabled };
+  const { users = [] } = await get("user/list");
+  const { roles = [] } = await get("role/list");
+  return {
+    isEnabled,
+    revision,
+    users: await Promise.all(users.map(readUser)),
+    roles: await Promise.all(roles.map(readRole)),
+    isComplete: true,
+  };
 }
 
 // ------------------------------------------------------------------------------- authentication

@@ -1,6 +1,7 @@
 // The changes of keys, as they happen.
 
 import { decode, decodeBytes, stream } from "../api.js";
+import { readCaller } from "../caller.js";
 import { h } from "../dom.js";
 import { ApiError, ignoreApiError } from "../errors.js";
 import { withLineBreaks } from "../json.js";
@@ -30,6 +31,8 @@ export function show(root, { path, signal }) {
   // The watched keys, and whether their origins are being read
   let range;
   let isAsking = false;
+  // Whether the user has not chosen a prefix yet
+  let isUntouched = !path;
 
   const [value, contained] = path.split(FILTER).map((part) => toText(fromPath(part)));
   const prefix = field("Keys that begin with", { value, placeholder: "/app/" });
@@ -44,7 +47,8 @@ export function show(root, { path, signal }) {
     leave.abort();
     leave = new AbortController();
     const end = AbortSignal.any([signal, leave.signal]);
-    range = prefixRange(fromText(prefix.control.value));
+    const start = fromText(prefix.control.value);
+    range = prefixRange(start);
     const request = { ...range, prev_kv: true };
     waiting = [];
     number = 0;
@@ -52,8 +56,18 @@ export function show(root, { path, signal }) {
     connect();
     while (!end.aborted) {
       try {
-        await follow(request, end);
+        const user = await readCaller(end);
+        if (user.mayRead(start, true)) {
+          await follow(request, end);
+        } else if (isUntouched && user.firstPrefix) {
+          isUntouched = false;
+          prefix.control.value = toText(user.firstPrefix);
+          return watch();
+        } else {
+          throw new ApiError(DENIED);
+        }
       } catch (error) {
+        if (end.aborted) return;
         if (!(error instanceof ApiError)) throw error;
         isConnected = false;
         status.textContent = error.isPermissionDenied ? DENIED : error.message;
@@ -145,6 +159,7 @@ export function show(root, { path, signal }) {
 
   let typing;
   prefix.control.oninput = () => {
+    isUntouched = false;
     clearTimeout(typing);
     leave.abort();
     connect();

@@ -19,7 +19,13 @@ from pyetcd.v3.messages.auth_service import (
     AuthUserAddRequest,
     AuthUserGrantRoleRequest,
 )
-from pyetcd.v3.messages.browse import ChildrenRequest, ChildrenResponse, SearchRequest, UsageRequest
+from pyetcd.v3.messages.browse import (
+    CallerRequest,
+    ChildrenRequest,
+    ChildrenResponse,
+    SearchRequest,
+    UsageRequest,
+)
 from pyetcd.v3.messages.candidates import CandidatesRequest
 from pyetcd.v3.messages.parts import json_pieces
 from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
@@ -93,6 +99,23 @@ def test_user_finds_only_readable_keys() -> None:
     assert ask(client, "History", RangeRequest(b"/b/1"), alice) == PERMISSION_REFUSED
     for query in everything:
         assert ask(client, *query, "wrong") == INVALID_TOKEN
+
+
+def test_caller_learns_its_name_and_permissions() -> None:
+    def caller(client: Client, token: str) -> object:
+        call = JsonCall(ChildrenResponse, {"token": token})
+        method: Any = client.methods["Browse.Caller"]
+        method(CallerRequest(), call)
+        client.cluster.run(0.1)
+        (response,) = call.messages
+        return response.user, response.is_root, response.permissions
+
+    cluster = SimulatedCluster(1)
+    assert caller(Client(cluster, cluster.leader), "") == ("", True, [])
+    world = secured()
+    assert caller(world.client, world.root) == ("root", True, [])
+    permissions = [Permission(kind, b"a", b"a\0") for kind in (Type.READ, Type.WRITE)]
+    assert caller(world.client, world.alice) == ("alice", False, permissions)
 
 
 def test_search_stops_when_its_client_disconnects() -> None:

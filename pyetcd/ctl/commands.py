@@ -60,6 +60,7 @@ V3: Final = {
     "auth": ("v3.auth", "Enable or disable authentication."),
     "user": ("v3.auth", "Manage users."),
     "role": ("v3.auth", "Manage roles and their permissions."),
+    "ui": ("v3.ui", "Open the web UI with this command's credentials, until interrupted."),
     "version": ("about", "Print the versions of etcdctl, its API and this program."),
     "options": ("about", "Print the global flags."),
 }

@@ -209,6 +209,7 @@ def _after_create(cluster: ClusterFolder, backups: str) -> Iterator[str]:
     yield "\nThen check the cluster:\n"
     yield f"  cd {_quote(cluster.admin)}"
     yield "  pyetcdctl health"
+    yield "\nIn that folder, `pyetcdctl ui` opens the web UI in your browser."
 
 
 def _add(cluster: ClusterFolder, machine: Machine) -> Iterator[str]:

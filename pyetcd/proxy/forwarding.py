@@ -11,18 +11,19 @@ original spelling and order, HEAD requests, and bodies with a per-chunk timeout.
 
 import asyncio
 import re
-from collections.abc import AsyncIterator, Coroutine, Iterable, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Sequence
 from dataclasses import dataclass
 from functools import partial
+from ssl import SSLContext
 from typing import Any, Final, TypeAlias
 
 import aiohttp
 from aiohttp import ClientHandlerType, ClientRequest, ClientResponse
 from aiohttp.connector import Connection
+from aiohttp.http import HttpProcessingError
 from yarl import URL
 
 from pyetcd.certificates.clients import context_for
-from pyetcd.certificates.tls import Certificates
 from pyetcd.http import SAFE_METHODS, Request
 from pyetcd.http.response import BODYLESS
 from pyetcd.parsers.urls import with_plain_zone
@@ -105,11 +106,15 @@ class Relay:
     """An HTTP client that never retries, and that owns the tasks of in-flight requests."""
 
     def __init__(
-        self, limits: TimeLimits, certificates: Certificates | None = None, *, unix_socket: str = ""
+        self,
+        limits: TimeLimits,
+        tls: Callable[[], SSLContext] | None = None,
+        *,
+        unix_socket: str = "",
     ) -> None:
         """Create a client. If `unix_socket` is set, all requests are sent to that socket."""
         self._limits = limits
-        self._certificates = certificates
+        self._tls = tls
         self._session = aiohttp.ClientSession(
             connector=(
                 aiohttp.UnixConnector(unix_socket, limit=0)
@@ -154,7 +159,6 @@ class Relay:
 
         On failure, raises MaybeSent if the server may have received the request, otherwise NotSent.
         """
-        certificates = self._certificates
         pairs = list(headers)
         if body:
             pairs.append(("Content-Length", f"{len(body)}"))
@@ -168,7 +172,7 @@ class Relay:
                     headers=pairs,
                     data=self._pieces(body, limit) if body else None,
                     allow_redirects=False,
-                    ssl=context_for(url) if certificates is None else certificates.client(),
+                    ssl=context_for(url) if self._tls is None else self._tls(),
                 )
         except (aiohttp.ClientError, ValueError) as error:
             # aiohttp rejected the URL or a header, so nothing was sent.
@@ -220,6 +224,14 @@ async def read_body(response: ClientResponse) -> bytes:
     try:
         return await response.read()
     except (aiohttp.ClientError, OSError) as error:
+        raise MaybeSent(_reason(error)) from error
+
+
+async def read_line(response: ClientResponse) -> bytes:
+    """Return the next line of a body, or b"" at its end. Raises MaybeSent if it is truncated."""
+    try:
+        return await response.content.readline()
+    except (aiohttp.ClientError, HttpProcessingError, OSError, ValueError) as error:
         raise MaybeSent(_reason(error)) from error
 
 

@@ -201,7 +201,7 @@ class Proxy:
         """Create a proxy with separate certificates for client and member connections."""
         self._endpoints = endpoints
         self._certificates = clients, members
-        self._relay = Relay(limits, members)
+        self._relay = Relay(limits, members.client)
         self._forwarder = Forwarder(
             endpoints,
             self._relay,

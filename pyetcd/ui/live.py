@@ -22,8 +22,8 @@ INTERVAL_SECONDS: Final = 0.1
 MAX_PAGES: Final = 32
 
 # Tells the browser to reconnect after one second.
-_FIRST_LINE: Final = b"retry: 1000\n\n"
-_HEAD: Final = b"Content-Type: text/event-stream\r\nCache-Control: no-store\r\n"
+FIRST_LINE: Final = b"retry: 1000\n\n"
+HEAD: Final = b"Content-Type: text/event-stream\r\nCache-Control: no-store\r\n"
 
 
 class Live:
@@ -63,8 +63,8 @@ class Live:
         if len(self._pages) >= MAX_PAGES:
             error(request, 503, b"too many pages are open; close some of them")
             return
-        stream = request.start_stream(200, _HEAD, lambda: self._pages.discard(stream))
-        stream.write(_FIRST_LINE)
+        stream = request.start_stream(200, HEAD, lambda: self._pages.discard(stream))
+        stream.write(FIRST_LINE)
         self._pages.add(stream)
         if self._server.observer is None:
             self._server.observer = self

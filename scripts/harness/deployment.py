@@ -54,6 +54,11 @@ class Deployment:
         self._init("client", user)
         return Credentials(self.folder / CLIENTS / user)
 
+    def add_proxy(self, name: str) -> Credentials:
+        """Issue a certificate that is no user."""
+        self._init("proxy", name)
+        return Credentials(self.folder / CLIENTS / name)
+
     def add_member(self, name: str, host: str) -> None:
         """Prepare another member, and add it to the lists that the others read when they start."""
         self._init("add", f"{name}={host}")

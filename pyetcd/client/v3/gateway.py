@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 # The errors for a token that is missing, has expired, or predates a change to users or roles
-_LOGIN_NEEDED: Final = (
+LOGIN_NEEDED: Final = (
     "etcdserver: invalid auth token",
     "etcdserver: user name is empty",
     "etcdserver: revision of auth store is old",
@@ -96,7 +96,7 @@ class GatewayClient:
             and self._endpoints.credentials is not None
             and (reason := reason_in(answer))
             and (
-                reason in _LOGIN_NEEDED
+                reason in LOGIN_NEEDED
                 or (reason == _PERMISSION_DENIED and self.has_user and not token)
             )
         ):

@@ -3,10 +3,8 @@
 import asyncio
 import re
 import shutil
-import socket
-import subprocess
 from collections.abc import Iterator
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import pytest
@@ -16,27 +14,16 @@ from pyetcd.client.grpc import channel
 from pyetcd.ctl.main import run
 from pyetcd.testing import Server
 from pyetcd.testing.certificates import Authority
-from scripts.harness.processes import free_port, wait_for
+from scripts.harness.processes import free_port
 from scripts.harness.real_etcd import ETCD, needs_etcd
+from tests.other_servers import listening, needs_nginx, nginx_server, running_nginx
 from tests.pyetcd.client.grpc.channels import channels_of
 from tests.raft.transport.members import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio, needs_etcd]
 
-NGINX = shutil.which("nginx") or ""
 # Debian's etcd is 3.4, whose TLS port uses another HTTP/2 server than its plain one.
 ETCD_3_4 = shutil.which("etcd") or ""
-NGINX_CONFIG = """
-daemon off; master_process off; pid nginx.pid; events {{}}
-http {{
-    access_log off;
-    client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .;
-    uwsgi_temp_path .; scgi_temp_path .;
-    http2_max_concurrent_streams 16; keepalive_requests 50;
-    {server}
-}}
-"""
-MANUAL = Path(__file__).parents[4] / "docs" / "python-client.md"
 
 
 @pytest.fixture(scope="module")
@@ -56,20 +43,6 @@ def etcd_flags(url: str) -> tuple[str, ...]:
         f"--listen-peer-urls=http://127.0.0.1:{free_port()}",
         *("--heartbeat-interval=20", "--election-timeout=200"),
     )
-
-
-@contextmanager
-def listening(port: int, *command: object, directory: Path) -> Iterator[None]:
-    def is_open() -> bool:
-        with socket.socket() as probe:
-            return probe.connect_ex(("127.0.0.1", port)) == 0
-
-    with subprocess.Popen([*map(str, command)], cwd=directory) as process:
-        try:
-            wait_for(is_open, 30, "the port")
-            yield
-        finally:
-            process.kill()
 
 
 async def use(client: AsyncClient) -> None:
@@ -107,26 +80,23 @@ async def test_grpc_proxy(without_gateway: str, tmp_path: Path, capsys) -> None:
         check_pyetcdctl(capsys, f"--endpoints=127.0.0.1:{port}")
 
 
-@pytest.mark.skipif(not NGINX, reason="needs nginx")
+@needs_nginx
 @pytest.mark.parametrize(
     ("protocol", "forward"), [("http2", "grpc"), ("http2", "proxy"), ("", "proxy")]
 )
 async def test_nginx(etcd: Server, tmp_path: Path, capsys, protocol: str, forward: str) -> None:
     port, authority = free_port(), Authority(tmp_path)
     cert, key = authority.issue("nginx")
-    server = MANUAL.read_text().partition("```nginx")[2].partition("```")[0]
-    for printed, actual in {
+    replacements = {
         "127.0.0.1:2379": f"{etcd.host}:{etcd.port}",
         "443 ssl http2": f"127.0.0.1:{port} ssl {protocol}",
         "/etc/nginx/etcd.pem": cert,
         "/etc/nginx/etcd-key.pem": key,
-    }.items():
-        assert printed in server
-        server = server.replace(printed, str(actual))
+    }
+    server = nginx_server("python-client.md", replacements)
     if forward == "proxy":
         server = re.sub(r"location ~[^}]*}", "", server)
-    (tmp_path / "nginx.conf").write_text(NGINX_CONFIG.format(server=server))
-    with listening(port, NGINX, "-p", tmp_path, "-c", "nginx.conf", directory=tmp_path):
+    with running_nginx(server, port, tmp_path):
         url = f"https://127.0.0.1:{port}"
         async with AsyncClient(url, tls=tls_context(ca_file=authority.path)) as client:
             await use(client)

@@ -596,6 +596,6 @@ def _stray(word: str, previous_flag: str = "") -> str:
         return f"{line}; set a boolean flag with an equals sign, as in --debug={word}"
     if "://" in word:
         return f"{line}; separate URLs with commas and no spaces"
-    if _closest(word, ["discovery"]):
-        return f"{line}; did you mean: pyetcd discovery?"
+    if command := _closest(word, ["discovery", "init", "apply"]):
+        return f"{line}; did you mean: pyetcd {command}?"
     return f"{line}; see pyetcd --help"

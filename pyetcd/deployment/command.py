@@ -36,7 +36,7 @@ usage: pyetcd init NAME=HOST... [--backup-dir LOCATION]
        prepare another member
 
        pyetcd init move NAME=HOST
-       give a member another address or machine
+       give a member another address, or replace its machine with another one
 
        pyetcd init remove NAME
        take a member off the list, and revoke its certificates

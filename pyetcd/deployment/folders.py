@@ -144,7 +144,10 @@ class ClusterFolder:
         try:
             check_cluster([*self.machines, machine])
         except InitError as error:
-            raise InitError(f"{error}. To undo an earlier add, use pyetcd init remove") from None
+            raise InitError(
+                f"{error}. To replace a member's machine, use pyetcd init move, and to undo an"
+                " earlier add, use pyetcd init remove"
+            ) from None
         _require_unused(self.path / machine.name)
         self._set_machines([*self.machines, machine])
         self.generate(self._member_folders())

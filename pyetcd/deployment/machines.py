@@ -100,6 +100,8 @@ def check_cluster(machines: list[Machine]) -> None:
 
 
 def _parse_host(text: str) -> IPv4Address | IPv6Address | str:
+    if "@" in text:
+        raise InitError(f"invalid host {text!r}: omit the user, and set it in ~/.ssh/config")
     try:
         address = ip_address(text[1:-1] if text[0] + text[-1] == "[]" else text)
     except ValueError:

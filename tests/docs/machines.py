@@ -38,7 +38,7 @@ ln -s "$PWD/journal.txt" /var/log
 cd /run/service
 echo inactive > ActiveState
 echo 0 | tee MainPID > NRestarts
-echo | tee Job > InvocationID
+echo | tee Job StatusText > InvocationID
 ip link set lo up
 echo up
 exec cat

@@ -247,13 +247,30 @@ def test_uninstalled_cluster_starts_again_with_its_data(deployed: Administrator)
     assert "red" in admin.run("pyetcdctl get color")
 
 
+def test_mistyped_address_is_corrected_before_the_cluster_has_formed(
+    admin: Administrator, machines: Machines
+) -> None:
+    machines.boot(*HOSTS[1:])
+    release(admin.home / "first.tar")
+    admin.run(INIT.replace("10.0.0.3", "10.0.0.9"))
+    assert "cannot reach node3" in admin.fail("pyetcd apply --source first.tar")
+    for host in HOSTS[:2]:
+        admin.on(host, "systemctl enable --now pyetcd")  # This returns once the member waits.
+    admin.run("pyetcd init move node3=10.0.0.3\npyetcd apply")
+
+
 def test_single_member_is_changed_and_restored(admin: Administrator) -> None:
     release(admin.home / "first.tar")
     admin.run("pyetcd init a=10.0.0.1\npyetcd apply --source first.tar\ncd cluster/admin")
     admin.run("pyetcdctl put color red\npyetcdctl snapshot save ../red.db\npyetcdctl del color")
     admin.run("""echo 'ETCD_DATA_DIR="/var/my data"' >> shared.env""")
-    assert "revision 1002," in admin.run("pyetcd apply --restore ../red.db --bump-revision 1000")
+    assert "revision 1002\n" in admin.run("pyetcd apply --restore ../red.db --bump-revision 1000")
+    admin.run("echo nonsense > ../bad.db")
+    output = admin.fail("pyetcd apply --restore ../bad.db")
+    assert "no member was stopped" in output
+    assert "pyetcd-apply" not in output
     admin.run("pyetcdctl snapshot restore ../red.db --name a --data-dir ../data")
+    admin.run("echo ETCD_DATA_DIR=relative >> shared.env; pyetcdctl put color green")
     admin.run("pyetcd apply --restore ../data\necho ETCD_MAX_BACKUPS=5 >> shared.env")
     assert "--allow-downtime" in admin.fail("pyetcd apply")
     admin.run("pyetcd apply --allow-downtime")

@@ -37,12 +37,14 @@ def describe(desired: Desired, installed: Installed) -> tuple[str, ...]:
     if names := [name for name in variables if name != MEMBER_LIST]:
         changes.append(f"change {', '.join(names)}")
     endpoints, lists = "pyetcdctl.endpoints", {CRL, PEER_CRL}
+    bundles, pem_files = {"ca.pem", "peer-ca.pem"}, {name for name in credentials if ".pem" in name}
     updates = [
         *["the member list"] * (MEMBER_LIST in variables or endpoints in credentials),
         *["the systemd unit"] * _has_new_unit(desired, installed),
-        *["the certificates"] * any(name.endswith(".pem") for name in {*credentials} - lists),
+        *["the trusted CAs"] * bool(pem_files & bundles),
+        *["the certificates"] * bool(pem_files - bundles - lists),
         *["the revocation lists"] * (not lists.isdisjoint(credentials)),
-        *(name for name in credentials if not name.endswith(".pem") and name != endpoints),
+        *(name for name in credentials if name not in (*pem_files, endpoints)),
     ]
     return (*changes, f"update {', '.join(updates)}") if updates else tuple(changes)
 

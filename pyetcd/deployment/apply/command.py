@@ -31,7 +31,8 @@ usage: pyetcd apply [--source PATH]
        drop the old CAs, once all clients have their folders from pyetcd init rotate
 
        pyetcd apply --restore [LOCATION...] [--at TIME] [--from FILE]
-       replace the cluster's data with the members' backups, or those in LOCATION
+       replace the cluster's data with the members' backups, or those in LOCATION,
+       which is a file or directory on your own machine, or an S3 URL
 
        pyetcd apply --uninstall
        remove the service, the program and the keys, but not the data or backups
@@ -80,9 +81,8 @@ def _run(arguments: Sequence[str]) -> None:
         desired = read_desired(folder)
         if not flags.uninstall:
             check_folder(folder, desired)
-        say = partial(print, flush=True)
-        with Connections(folder, say, takes_over=flags.take_over) as connections:
-            run = Run(folder, desired, connections, options, say, partial(_confirm, flags))
+        with Connections(folder, _say, takes_over=flags.take_over) as connections:
+            run = Run(folder, desired, connections, options, _say, partial(_confirm, flags))
             try:
                 if backup is not None:
                     run.restore(backup)
@@ -94,9 +94,14 @@ def _run(arguments: Sequence[str]) -> None:
                     run.apply()
             except _DryRun:
                 connections.require_all("this plan is incomplete")
-                say("This was a dry run, which changes nothing.")
+                _say("This was a dry run, which changes nothing.")
             except StepFailed as error:
                 raise InitError(f"{error}; run this again to do what remains") from None
+
+
+def _say(text: str) -> None:
+    # A single write keeps the lines of several threads apart.
+    print(f"{text}\n", end="", flush=True)
 
 
 def _parse(arguments: Sequence[str]) -> argparse.Namespace:
@@ -134,7 +139,10 @@ def _backup(flags: argparse.Namespace) -> Backup:
     locations = [os.path.expanduser(location) for location in flags.restore]
     for location in locations:
         if not is_s3(location) and not os.path.exists(location):
-            raise InitError(f"cannot restore {location!r}: no such file or directory")
+            raise InitError(
+                f"cannot restore {location!r}: no such file or directory on your own machine; to"
+                " use the backups on the members' machines, pass --restore without a location"
+            )
     passed = [f"--from={flags.start}"] if flags.start else []
     if flags.bump_revision is not None:
         try:
@@ -142,7 +150,7 @@ def _backup(flags: argparse.Namespace) -> Backup:
         except ValueError as error:
             raise InitError(f"invalid --bump-revision {flags.bump_revision!r}: {error}") from None
         passed.append(f"--bump-revision={flags.bump_revision}")
-    description = ", ".join(locations) or "their backups"
+    description, moment = ", ".join(locations) or "their backups", time.time()
     if flags.at is not None:
         try:
             moment = parse_moment(flags.at)
@@ -151,7 +159,10 @@ def _backup(flags: argparse.Namespace) -> Backup:
         # The machines may be in another time zone, and restore some minutes from now.
         passed.append(f"--at=@{moment}")
         description += f" as of {time.strftime('%Y-%m-%d %H:%M:%S %Z', time.localtime(moment))}"
-    return Backup(locations, passed, description)
+    offset = time.localtime(moment).tm_gmtoff // 60
+    # In TZ, the sign is the opposite of the usual one.
+    time_zone = f"LOCAL{'-' if offset > 0 else '+'}{abs(offset) // 60}:{abs(offset) % 60:02}"
+    return Backup(locations, passed, description, time_zone)
 
 
 def _confirm(flags: argparse.Namespace, has_plan: bool) -> None:

@@ -62,7 +62,9 @@ class Connections:
         urls = [each.client_url for each in desired]
         self.cluster = Cluster(folder.admin, urls + [each.url(CLIENT_PORT) for each in self.former])
         is_active = any(each.service.is_active for each in installed.values())
-        view = Monitor(self.cluster, _ELECTION_SECONDS * is_active, self._say).await_quorum()
+        has_formed = folder.state.has_served or any(each.has_data for each in installed.values())
+        patience = _ELECTION_SECONDS if is_active and has_formed else 0
+        view = Monitor(self.cluster, patience, self._say).await_quorum()
         return Survey(desired, self.former, installed, view, folder.state.has_served)
 
     def claim(self, survey: Survey) -> None:
@@ -90,13 +92,14 @@ class Connections:
             if other.host == machine.host and other in self.remotes:
                 self.remotes[machine] = self.remotes[other]
                 return
-        self._say(f"Connecting to {machine.name} ({machine.host})")
+        label = f"the former machine of {machine.name}" if machine in self.former else machine.name
+        self._say(f"Connecting to {label} ({machine.host})")
         self.remotes[machine] = remote = Remote(machine, self._run_id, self._say)
         try:
             outcome = remote.lock()
         except StepFailed as error:
             outcome, self.unreachable[machine] = "", str(error)
-            self._say(f"  cannot reach {machine.name}: {error}")
+            self._say(f"  cannot reach {label}: {error}")
         if outcome != "held":
             self.remotes.pop(machine).close()
         if outcome == "busy":

@@ -9,6 +9,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pyetcd.config.flags import FLAGS
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.apply.check_settings import find_problem
 from pyetcd.deployment.draft import digest
@@ -48,6 +49,7 @@ CREDENTIALS: Final = {
     },
 }
 _MEMBER_FILES: Final = (*CREDENTIALS, SETTINGS, GENERATED_SETTINGS, UNIT, SCRIPT)
+_VARIABLES: Final = {flag.environment for flag in FLAGS.values()}
 _OWN_WHEEL: Final = "pyetcd_server-*.whl"
 _SOURCES: Final = "a clone of pyetcd, its source archive, its wheel or a directory of wheels"
 
@@ -129,7 +131,7 @@ def check_folder(folder: ClusterFolder, members: list[Desired]) -> None:
         for path in folder.draft.files_in(own):
             if path.name not in _MEMBER_FILES:
                 folder.draft.note(f"{path} is not installed, because pyetcd init did not write it.")
-        if problem := find_problem(desired.environment):
+        if problem := _find_mistake(desired, members) or find_problem(desired.environment):
             raise InitError(
                 f"invalid settings for {name}: {problem}\nCorrect {folder.admin / SHARED_SETTINGS},"
                 f" or {folder.admin / OVERRIDES / name}.env if it exists."
@@ -157,6 +159,19 @@ def choose_program(folder: ClusterFolder, source: Path) -> None:
     for path in folder.draft.files_in(store):
         if path.name not in program:
             folder.draft.write(path, None)
+
+
+def _find_mistake(desired: Desired, members: list[Desired]) -> str:
+    """Describe a setting that a member would accept, although it cannot be meant, or return ""."""
+    for name in desired.variables:
+        meant = f"ETCD_{name.upper().removeprefix('ETCD_')}"
+        if name != meant and meant in _VARIABLES:
+            return f"{name} has no effect; did you mean {meant}?"
+    if (name := desired.value("ETCD_NAME")) != desired.machine.name:
+        return f"ETCD_NAME is {name!r}, but must be the name in {settings.MEMBER_LIST}"
+    if [each.client_url for each in members].count(desired.client_url) > 1:
+        return f"ETCD_ADVERTISE_CLIENT_URLS is {desired.client_url!r} for another member too"
+    return ""
 
 
 def _absolute(path: str) -> str:

@@ -28,6 +28,8 @@ class Failure(NamedTuple):
     machine: Machine
     # What follows the member's name in a sentence
     problem: str
+    # Why it does not respond
+    errors: tuple[str, ...] = ()
 
 
 class Monitor:
@@ -39,6 +41,7 @@ class Monitor:
         self.cluster = cluster
         self._timeout_seconds = timeout_seconds
         self._say = say
+        self._statuses: dict[Machine, str] = {}
 
     def views(self, seconds: float, awaited: str) -> Iterator[View]:
         """Yield the cluster's state repeatedly, until the time is up."""
@@ -75,13 +78,21 @@ class Monitor:
                 return None
             if time.monotonic() - asked >= _SERVICE_SECONDS:
                 for machine in waiting:
-                    if machine in started and started[machine].service().has_exited:
+                    if machine in started and self._has_exited(started[machine]):
                         return Failure(machine, "has exited")
                 asked = time.monotonic()
         host = f"//{waiting[0].url_host}:"
-        reasons = "".join(f" ({error})" for error in view.errors if host in error)
+        errors = tuple(error for error in view.errors if host in error)
         limit = f"the --timeout of {self._timeout_seconds:g} s"
-        return Failure(waiting[0], f"has not come up within {limit}{reasons}")
+        return Failure(waiting[0], f"has not come up within {limit}", errors)
+
+    def _has_exited(self, remote: Remote) -> bool:
+        """Return whether a member has exited, and show any new reason why it is waiting."""
+        service = remote.service()
+        if service.status and service.status != self._statuses.get(remote.machine):
+            self._statuses[remote.machine] = service.status
+            self._say(f"  {remote.machine.name}: {service.status}")
+        return service.has_exited
 
     def wait_for_reload(self) -> None:
         """Give a running member time to load its files. It does not tell which CAs it trusts."""

@@ -201,13 +201,15 @@ def _step(
         )
         return step._replace(action=Action.REGISTER if is_there and not restarts else Action.MOVE)
     if not installed.service.is_running:
-        is_new = not installed.has_data
-        return step if is_new else step._replace(explanation="start the member, which is down")
+        remark = (
+            ", which is down" if installed.has_data else _explain_data(desired, installed, view)
+        )
+        return step._replace(explanation=step.action.value + remark)
     # A running member only warns about an old member list, which is not worth an outage.
-    is_free = restarts_are_free if view.is_serving else not installed.service.is_active
+    is_free = restarts_are_free if view.is_serving else not _has_joined(desired, installed)
     if restarts or (is_free and changes.changed_variables(desired, installed)):
         action = Action.RESTART if is_up(desired, view) else Action.START
-        return step._replace(action=action, explanation=_explain_restart(installed, action))
+        return step._replace(action=action, explanation=_explain_restart(desired, installed, view))
     is_unfinished = installed.is_unconfirmed or not installed.service.is_enabled
     if step.changes or is_unfinished or not is_up(desired, view):
         explanation = "" if step.changes else "check that the member is up"
@@ -215,11 +217,34 @@ def _step(
     return None
 
 
-def _explain_restart(installed: Installed, action: Action) -> str:
-    text = Action.RESTART.value + (", which is not serving" if action is Action.START else "")
+def _has_joined(desired: Desired, installed: Installed) -> bool:
+    """Return whether a member may be part of a cluster. One that waits for it is active too."""
+    may_have_data = (
+        installed.has_data
+        or installed.is_outdated
+        or "ETCD_DATA_DIR" in changes.changed_variables(desired, installed)
+    )
+    return installed.service.is_active and may_have_data
+
+
+def _explain_restart(desired: Desired, installed: Installed, view: View) -> str:
+    text = Action.RESTART.value
+    if not is_up(desired, view):
+        text += ", which is not serving"
+    elif view.is_leader(view.member(desired.machine)):
+        text += ", which is the leader"
     if installed.is_outdated:
         text += ", because its settings or program may have changed since it started"
-    return text
+    return text + _explain_data(desired, installed, view)
+
+
+def _explain_data(desired: Desired, installed: Installed, view: View) -> str:
+    if installed.has_data or view.member(desired.machine) not in view.voters:
+        return ""
+    return (
+        f"; it finds no data in {desired.data_dir}, so it copies the data from the other members,"
+        " and leaves any earlier directory in place"
+    )
 
 
 def _removals(survey: Survey) -> Iterator[Step]:
@@ -294,10 +319,12 @@ def _check_downtime(step: Step, survey: Survey, obstacle: str) -> None:
         raise InitError(
             f"{name} must be restarted, but the quorum needs it {obstacle}, or {_DOWNTIME}"
         )
-    if step.starts and not view.is_serving and survey.installed[step.machine].service.is_active:
-        url = next(each.client_url for each in survey.desired if each.machine.name == name)
+    joined = {each.machine: each for each, found in survey.reachable if _has_joined(each, found)}
+    if step.starts and not view.is_serving and step.machine in joined:
+        url = joined[step.machine].client_url
+        former = [survey.installed.get(each, Installed()) for each in survey.former]
         # If the member has only changed its address, it still responds at the old one.
-        if len(view.probes) < sum(each.service.is_active for each in survey.installed.values()):
+        if len(view.probes) < len(joined) + sum(each.service.is_active for each in former):
             reasons = "".join(f" ({error})" for error in view.errors if url in error)
             raise InitError(
                 f"{name} must be restarted, but not all running members respond to this machine"

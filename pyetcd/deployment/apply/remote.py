@@ -60,6 +60,8 @@ class Service(NamedTuple):
     # Whether it has exited since it was last started
     has_exited: bool = False
     invocation: str = ""
+    # Why the member is waiting, if it is
+    status: str = ""
 
 
 class Installed(NamedTuple):
@@ -253,6 +255,7 @@ def _parse_service(output: bytes) -> Service:
         has_exited=fields.get("NRestarts", "0") != "0"
         or (fields.get("ActiveState") in ("failed", "inactive") and not fields.get("Job")),
         invocation=fields.get("InvocationID", ""),
+        status=_CONTROL.sub("", fields.get("StatusText", "")),
     )
 
 

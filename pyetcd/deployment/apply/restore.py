@@ -23,6 +23,8 @@ class Backup(NamedTuple):
     # Flags for `pyetcdctl snapshot restore`
     flags: list[str]
     description: str
+    # The value of TZ with which a machine shows times as the administrator does
+    time_zone: str
 
 
 def check_restore(members: list[Desired], backup: Backup) -> None:
@@ -66,6 +68,7 @@ def restore(rollout: Rollout, folder: ClusterFolder, steps: list[Step], backup: 
             for machine, installed in survey.installed.items():
                 was_in_use = installed.service.is_enabled or installed.service.is_running
                 if was_in_use and not folder.state.is_restoring:
+                    say(f"Starting {machine.name} again")
                     with suppress(StepFailed):
                         rollout.remotes[machine].run("start")
             raise InitError(f"cannot restore: {error}; this run has not changed any data") from None
@@ -88,6 +91,7 @@ def restore(rollout: Rollout, folder: ClusterFolder, steps: list[Step], backup: 
     for machine in machines:
         rollout.remotes[machine].run("start")
     rollout.await_cluster(machines, machines)
+    say("The restore is finished, and the cluster is serving the restored data.")
 
 
 def _restorer(members: list[Desired]) -> Desired:
@@ -104,6 +108,7 @@ def _create_data_directories(rollout: Rollout, backup: Backup, output: IO[bytes]
         rollout.remotes[first.machine].run(
             "restore" if output else "try_restore",
             *(f"{name}={text}" for name, text in first.environment.items() if _is_for_s3(name)),
+            f"TZ={backup.time_zone}",
             "--",
             *_cluster_flags(first),
             *backup.flags,
@@ -130,7 +135,7 @@ def _gather(rollout: Rollout, backup: Backup, archive: IO[bytes]) -> list[str]:
                 urls.add(location)
             elif location:
                 rollout.say(f"Fetching the backups in {location} from {machine.host}")
-                name = f"{machine.name}-{str(machine.host).replace(':', '.')}"
+                name = f"{machine.name}@{str(machine.host).replace(':', '.')}"
                 rollout.remotes[machine].run("send_backups", location, name, download=archive)
     return sorted(urls)
 

@@ -1,9 +1,11 @@
 """Carries out a plan, one machine at a time, and undoes a step whose member does not come back."""
 
 import json
+import textwrap
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from importlib.resources import files
+from itertools import groupby
 from typing import Final, NamedTuple, NoReturn
 
 from pyetcd.deployment import InitError
@@ -17,6 +19,7 @@ from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.machines import PEER_PORT, Machine
 
 _ADVICE: Final = "Correct the machine, the folder or the --source, and run this again."
+_WIDTH: Final = 96
 
 
 class Options(NamedTuple):
@@ -134,13 +137,20 @@ class Rollout:
 
     def _report(self, failure: Failure) -> str:
         """Return whole lines that describe a failure, including the end of the member's journal."""
-        text = f"{failure.machine.name} {failure.problem}."
+        text = f"{failure.machine.name} {failure.problem}.\n"
+        for error in failure.errors:
+            text += (
+                textwrap.indent(textwrap.fill(error, _WIDTH, break_on_hyphens=False), "  ") + "\n"
+            )
         try:
             lines = self.remotes[failure.machine].journal().splitlines()
         except StepFailed:
             lines = []
-        journal = "".join(f"  {line}\n" for line in lines)
-        return f"{text} The last lines of its journal:\n\n{journal}\n" if lines else f"{text}\n"
+        journal = ""
+        for line, copies in groupby(lines):
+            count = len([*copies])
+            journal += f"  {line} ({count} times)\n" if count > 1 else f"  {line}\n"
+        return f"{text}The last lines of its journal:\n\n{journal}\n" if lines else text
 
     # ----------------------------------------------------------------------------- without a quorum
 

@@ -73,6 +73,7 @@ class Run:
         self._advance_rotation()
         self._confirm = lambda _: None
         self.apply()
+        self._say(f"Clients trust the old CA too until they get the new {folder.admin / 'ca.pem'}.")
 
     def restore(self, backup: Backup) -> None:
         """Replace the cluster with one that has the data of a backup."""
@@ -86,13 +87,17 @@ class Run:
                 "a member is running on a machine that the folder does not list, or that cannot be"
                 " reached, and would keep serving the old data; stop it, and run this again"
             )
-        steps = [installation(*found) for found in survey.reachable]
+        steps = [
+            installation(*found)._replace(explanation="replace the data, and start the member")
+            for found in survey.reachable
+        ]
         former = [
             Step(Action.UNINSTALL, each) for each in survey.former if each in survey.installed
         ]
         warning = (
-            f"First, all members are stopped, and their data is replaced with {backup.description}."
-            "\nThe current data stays on each machine, in the data directory's set-aside folder."
+            "First, the backup is tested. Then all members are stopped, and their data is replaced"
+            f" with {backup.description}.\nThe current data stays on each machine, in the data"
+            " directory's set-aside folder."
         )
         self._propose(survey, [*steps, *former], warning)
         self._connections.claim(survey)
@@ -113,6 +118,10 @@ class Run:
             self._say(f"[{number}/{len(steps)}] {step}")
             self._rollout(survey).uninstall(step.machine)
         self._connections.require_all("pyetcd may still be installed there")
+        for desired, installed in survey.reachable:
+            if installed.has_data:
+                places = filter(None, (desired.data_dir, desired.wal_dir, desired.backup_location))
+                self._say(f"{desired.machine.name} keeps {' and '.join(places)}.")
         self._say("pyetcd is uninstalled. To start it with the same data, run pyetcd apply.")
 
     def _advance_rotation(self) -> None:
@@ -204,9 +213,9 @@ class Run:
                 folder.state.machines.remove(str(machine))
                 if machine in connections.unreachable:
                     self._say(
-                        f"{machine.host} may still have the service and keys of {machine.name}."
-                        " Unless that machine only has a new address, disable the service and"
-                        " delete /etc/pyetcd if it comes back."
+                        f"{machine.host} may still have the service and keys of {machine.name}, if"
+                        " they were ever installed there. Unless that machine only has a new"
+                        " address, disable the service and delete /etc/pyetcd if it comes back."
                     )
         folder.save()
         self._show_once(folder.notes)

@@ -80,8 +80,8 @@ status() {
 }
 
 service() {
-    systemctl show --property=ActiveState,UnitFileState,InvocationID,MainPID,NRestarts,Job pyetcd |
-        report service
+    names=ActiveState,UnitFileState,InvocationID,MainPID,NRestarts,Job,StatusText
+    systemctl show --property=$names pyetcd | report service
 }
 
 journal() { journalctl --unit=pyetcd --lines=15 --no-pager --quiet --output=cat | report journal; }
@@ -208,17 +208,22 @@ try_restore() {
     shift
     unpack
     cd $work
-    [ ! -d backups ] || set -- "$@" backups/*
+    [ ! -d backups ] || set -- "$@" $work/backups/*
     HOME=/var/lib/pyetcd $releases/prepared/bin/pyetcdctl snapshot restore "$@" > output 2> notes ||
-        fail "$(cat notes)"
+        fail "$(without_copies notes)"
 }
+
+# without_copies FILE: prints the file with the backups' origins instead of their temporary paths.
+without_copies() { sed -E "s,$work/backups/([0-9]+-)?,,g" "$1"; }
 
 # Like try_restore, but prints an archive of the data directories.
 restore() {
     try_restore "$@"
-    # This leaves out the advice on how to start the members by hand, and a flag that is implied.
-    sed -n 's/; start the member.*//p' output >&2
-    sed '/^add your usual flags/d; s/=N --mark-compacted/=N/' notes >&2
+    # This leaves out the advice on how to start the members by hand, an unused v2 API that has only
+    # root, and a flag that is implied.
+    without_copies output |
+        sed -n 's/, and 0 keys and 1 user of the v2 API//; s/; start the member.*//p' >&2
+    without_copies notes | sed '/^add your usual flags/d; s/=N --mark-compacted/=N/' >&2
     tar -c -C restored .
 }
 

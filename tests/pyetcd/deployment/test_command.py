@@ -119,6 +119,7 @@ def test_hosts_are_normalized(typed: str, advertised: str, listening: str) -> No
         ("a=10.0.0.256", "invalid host"),
         ("a=010.0.0.1", "invalid host"),
         ("a=10.0.1", "invalid host"),
+        ("a=admin@10.0.0.1", "set it in ~/.ssh/config"),
         ("a=$(id)", "invalid host"),
         ("a=\N{KELVIN SIGN}afka", "invalid host"),
         ("a=10.0.0.1:2380", "without a scheme or port"),

@@ -284,7 +284,7 @@ class _Remote:
 
     def journal(self) -> str:
         self._connect("journal")
-        return f"the journal of {self.machine.name}"
+        return f"the journal of {self.machine.name}\n" * 3
 
     def run(self, step: str, *arguments: str, upload: Any = None, download: Any = None) -> None:
         name, host = self.machine.name, self._host

@@ -141,9 +141,8 @@ class Host:
     def service(self) -> Service:
         if self.process is None:
             return Service(is_enabled=self.is_enabled, has_exited=True)
-        return Service(
-            True, self.process.is_active, self.is_enabled, False, self.process.invocation
-        )
+        process, status = self.process, "" if self.own_data else "waiting for the other members"
+        return Service(True, process.is_active, self.is_enabled, False, process.invocation, status)
 
     def status(self, data_dir: str) -> Installed:
         digests = {path: digest(content) for path, content in self.files.items()}
@@ -308,6 +307,7 @@ class World:
             if process.has(CRASHING) or process.program.version == "crashing":
                 host.process = None
             elif process.is_started and self.member_of(host) is None:
+                process.is_active = True  # It reports that it is ready while it waits.
                 self._find_cluster(host, process)
         self.elect()
         for host in self.quorum():

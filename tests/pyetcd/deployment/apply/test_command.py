@@ -2,6 +2,7 @@
 
 import subprocess
 import tarfile
+import time
 from io import StringIO
 from pathlib import Path
 
@@ -36,7 +37,7 @@ def test_a_run_shows_its_plan_asks_and_shows_its_progress(
         "Plan:",
         "  node2 (10.0.0.2): change ETCD_SNAPSHOT_COUNT; restart the member",
         "  node3 (10.0.0.3): change ETCD_SNAPSHOT_COUNT; restart the member",
-        "  node1 (10.0.0.1): change ETCD_SNAPSHOT_COUNT; restart the member",
+        "  node1 (10.0.0.1): change ETCD_SNAPSHOT_COUNT; restart the member, which is the leader",
         "",
         "Apply this plan? [y/N] Preparing node2",
         "Preparing node3",
@@ -45,7 +46,8 @@ def test_a_run_shows_its_plan_asks_and_shows_its_progress(
         "  node2 is up",
         "[2/3] node3 (10.0.0.3): change ETCD_SNAPSHOT_COUNT; restart the member",
         "  node3 is up",
-        "[3/3] node1 (10.0.0.1): change ETCD_SNAPSHOT_COUNT; restart the member",
+        "[3/3] node1 (10.0.0.1): change ETCD_SNAPSHOT_COUNT; restart the member, which is the"
+        " leader",
         "  node1 is up",
         "All machines match the folder.",
     ]
@@ -137,6 +139,10 @@ def test_bad_input_is_rejected_before_any_machine_is_contacted(lab: Lab) -> None
     [
         ("shared.env", "ETCD_SNAPSHOT_COUNT=many", "invalid settings for node1"),
         ("shared.env", "ETCD_SNAPSHOT_CONT=1", "ETCD_SNAPSHOT_CONT"),
+        ("shared.env", "MAX_WALS=1", "did you mean ETCD_MAX_WALS?"),
+        ("shared.env", "etcd_max_wals=1", "did you mean ETCD_MAX_WALS?"),
+        ("shared.env", "ETCD_NAME=foo", "ETCD_NAME is 'foo'"),
+        ("shared.env", "ETCD_ADVERTISE_CLIENT_URLS=https://lb:2379", "for another member too"),
         ("members/node1.env", "no assignment", "line 1: expected NAME=VALUE"),
         ("program/notes.txt", "no archive", "cannot find pyetcd in"),
         ("../node1/install.sh", "exit", "install.sh has been edited"),
@@ -145,7 +151,7 @@ def test_bad_input_is_rejected_before_any_machine_is_contacted(lab: Lab) -> None
 def test_a_bad_folder_is_rejected_before_any_machine_is_contacted(
     lab: Lab, file: str, line: str, problem: str
 ) -> None:
-    lab.init(members(1))
+    lab.init(members(1, 2))
     lab.set(line, file)
     output = lab.refuse()
     assert output.startswith("pyetcd: ")
@@ -156,10 +162,28 @@ def test_edits_without_the_obvious_effect_are_pointed_out(lab: Lab) -> None:
     lab.deploy(1)
     lab.set("", "../node1/extra.pem")
     lab.set("longer", "root-password")
-    lab.set("ETCD_INITIAL_CLUSTER_TOKEN=another")
+    lab.set("ETCD_INITIAL_CLUSTER_TOKEN=another\nTZ=UTC\nhttps_proxy=http://proxy")
     output = lab.apply("--dry-run --allow-downtime").output
-    for text in ("extra.pem is not installed", "user passwd root", "neither creates another"):
+    for text in (
+        "extra.pem is not installed",
+        "user passwd root",
+        "neither creates another",
+        "TOKEN more than once",
+    ):
         assert text in output
+
+
+def test_a_restore_shows_times_in_the_administrators_time_zone(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lab.deploy(1)
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", "IST-5:30")
+        time.tzset()
+        result = lab.run("--yes --restore --at @1700000000")
+    time.tzset()
+    assert "as of 2023-11-15 03:43:20 IST" in result.output
+    assert "TZ=LOCAL-5:30" in lab.restore_arguments
 
 
 def test_a_clone_is_installed_as_of_its_last_commit(

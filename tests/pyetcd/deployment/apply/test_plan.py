@@ -253,6 +253,11 @@ def test_a_step_says_why_if_its_changes_do_not() -> None:
         " started",
     ]
     assert Situation().stop("b c").set().lines()[-1].endswith("member, which is not serving")
+    situation = Situation().set({"ETCD_DATA_DIR": "/new"}).change("b", has_data=False)
+    assert "finds no data in /new, so it copies the data" in situation.lines()[0]
+    situation = Situation()
+    situation.files["ca.pem"] = b"new"
+    assert "update the trusted CAs;" in situation.lines()[0]
     situation = Situation()
     situation.release = "1-s3"
     assert "rebuild pyetcd.tar.gz with S3 support" in situation.lines()[0]

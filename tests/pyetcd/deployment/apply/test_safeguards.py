@@ -135,7 +135,7 @@ def test_a_member_that_comes_up_in_another_cluster_is_reverted(
 
 def test_a_failure_of_the_first_start_shows_the_journal(lab: Lab) -> None:
     lab.init(members(1, 2, 3))
-    assert "the journal of node1" in lab.fail(source("crashing")).output
+    assert "the journal of node1 (3 times)" in lab.fail(source("crashing")).output
     recovers(lab, source("1.5"))
 
 
@@ -462,6 +462,25 @@ def test_an_unreachable_machine_is_named_and_caught_up_later(lab: Lab, is_new: b
     assert sorted(restarted(result.events)) == ["node1", "node2"]
     lab.world.host(3).has_ssh = True
     assert restarted(recovers(lab)) == ["node3"]
+
+
+def test_a_new_cluster_forms_once_a_mistyped_address_is_corrected(lab: Lab) -> None:
+    lab.init("node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.4")
+    lab.power_off(4)
+    lab.fail(source("1.5"))
+    lab.wait()
+    lab.init("move node3=10.0.0.3")
+    result = lab.apply()
+    assert sorted(restarted(result.events)) == ["node1", "node2", "node3"]
+    assert "cannot reach the former machine of node3" in result.output
+    lab.check_converged()
+
+
+def test_a_member_that_waits_for_the_others_says_so(lab: Lab) -> None:
+    lab.init(members(1, 2))
+    lab.set(HANGING, "members/node2.env")
+    output = lab.fail(f"{source('1.5')} --timeout 20s").output
+    assert output.count("node1: waiting for the other members") == 1
 
 
 @pytest.mark.parametrize("moment", ["before", "after"])

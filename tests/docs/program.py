@@ -39,8 +39,7 @@ def connect(endpoints: list[str], directory: str) -> Client:
     if not directory:
         return Client(endpoints, username="root", password="root-password")
     names = {"ca_file": "ca.pem", "cert_file": "client.pem", "key_file": "client-key.pem"}
-    # A reader replaces the whole directory, so that a certificate and its key belong together.
-    files = {flag: str(Path(directory).resolve() / name) for flag, name in names.items()}
+    files = {flag: str(Path(directory) / name) for flag, name in names.items()}
     return Client(endpoints, tls=tls_context(**files))
 
 
@@ -72,7 +71,8 @@ def main(endpoints: str, directory: str = "") -> None:
             started = time.monotonic()
             try:
                 if directory:
-                    with connect(urls, directory) as new:
+                    # A reader may replace the directory between reading the certificate and key.
+                    with connect(urls, str(Path(directory).resolve())) as new:
                         new.put(key, "v")
                 else:
                     client.put(key, "v")

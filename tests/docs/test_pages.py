@@ -320,7 +320,7 @@ def test_documented_certificate_rotation_is_transparent_to_clients(
 ) -> None:
     reader.read(CLUSTER, alone=True)
     page = (ROOT / "docs" / "tls.md").read_text()
-    start, members, _, peers, authority = re.split("^### ", page, flags=re.MULTILINE)
+    start, members, _, peers, authority = re.split("\n### (?=Step|Rotate)", page)
     peers, rest = peers.split("\n## ", 1)
     authority = authority.partition("\n## ")[0]
 
@@ -350,6 +350,8 @@ def test_documented_certificate_rotation_is_transparent_to_clients(
             if "clients" in step:
                 copy_to_program()
             time.sleep(0.5)
+        # Wait until the connections with the old certificates are closed, including the watch's.
+        time.sleep(2)
     new = next(block.text for block in blocks(page) if block.language == "ini")
     assert (tmp_path / "infra0.env").read_text() == new
 

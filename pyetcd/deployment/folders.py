@@ -145,7 +145,7 @@ class ClusterFolder:
             check_cluster([*self.machines, machine])
         except InitError as error:
             raise InitError(
-                f"{error}. To replace a member's machine, use pyetcd init move, and to undo an"
+                f"{error}. To replace a member's machine, use pyetcd init move. To undo an"
                 " earlier add, use pyetcd init remove"
             ) from None
         _require_unused(self.path / machine.name)

@@ -50,7 +50,7 @@ def untrusted(error: Exception) -> str:
 def closed(endpoint: str) -> str:
     """Suggest why the server may have closed the connection without responding."""
     if endpoint.startswith("https:"):
-        advice = "it has stopped, or requires a client certificate"
+        advice = "it has stopped, or requires a client certificate that is valid and not revoked"
     else:
         advice = "it has stopped, or speaks TLS and needs https://"
     return f"{endpoint} closed the connection without a response; {advice}"

@@ -79,6 +79,12 @@ def test_certificate_user_is_offered_only_what_it_may_do_and_survives_a_member(i
 
         header.get_by_role("button", name="Switch user").click()
         log_in(page, "root", init_cluster.deployment.root_password)
+        header.get_by_role("link", name="Load").wait_for()
+        for width in (760, 1010):
+            page.set_viewport_size({"width": width, "height": 700})
+            assert page.get_by_role("navigation").evaluate(
+                "nav => nav.scrollWidth <= nav.clientWidth"
+            )
         open_view(page, "Locks")
         page.get_by_role("button", name="Release billing").click()
         page.get_by_role("dialog").get_by_role("button", name="Release").click()

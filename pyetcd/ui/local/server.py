@@ -146,8 +146,8 @@ class LocalServer:
         except Refused:
             # The password of `--user` has changed. This makes the page ask for the new one.
             answer_message(request, 401, INVALID_TOKEN[1])
-        except ClientError as failure:
-            answer_message(request, 502, f"cannot reach a quorum to log in: {failure}")
+        except ClientError:
+            answer_message(request, 502, f"cannot reach a quorum to log in as {self._user}")
 
     async def _send_as_user(self, request: Request, url: str, target: str) -> Relayed:
         """Send a request with the user's token. Raises RelayError or ClientError on failure."""

@@ -10,7 +10,7 @@ import { localServer, memberUrls } from "./settings.js";
 
 const clientUrls = localServer?.clientUrls ?? memberUrls;
 // The members' host names, which identify a cluster to people better than its ID does
-export const hosts = [...new Set(clientUrls.map((url) => url.replace(/^\w+:\/\/|:\d+$/g, "")))].join(", ");
+export const hosts = [...new Set(clientUrls.map((url) => url.replace(/^\w+:\/\/|:\d+$/g, "")))].sort().join(", ");
 
 const ABOUT_UNKNOWN = "Your credentials name a user that does not exist. A user with the root role can add it.";
 

@@ -111,8 +111,10 @@ def check_strangers_read_nothing(admin: Administrator) -> None:
     assert "404" in admin.fail(f"{CURL} --cacert ca.pem {root} https://10.0.0.1:2379/v2/keys")
     assert admin.run("(cd ../clients/app; pyetcdctl put app/color red)") == "OK\n"
     members = f"{CURL} --cacert peer-ca.pem https://10.0.0.1:2380/members"
-    assert "node3" in admin.run(f"{members} {peer}")
-    for identity in ("", forged, app, root):
+    # A member's certificate works only from its own address.
+    own = "--cert peer.pem --key peer-key.pem"
+    assert "node3" in admin.on("10.0.0.2", f"cd /etc/pyetcd; {members} {own}")
+    for identity in ("", forged, app, root, peer):
         admin.fail(f"{members} {identity}")
 
 

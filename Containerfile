@@ -10,7 +10,7 @@ RUN python3 -m venv /opt/pyetcd && PYETCD_COMPILE=1 PYETCD_AS_ETCD=1 /opt/pyetcd
     --constraint /source/pyetcd/deployment/constraints.txt '/source[s3]'
 
 FROM debian:trixie-slim
-RUN apt-get update && apt-get install --yes --no-install-recommends python3 && rm -rf /var/lib/apt/lists/* \
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates python3 && rm -rf /var/lib/apt/lists/* \
     && groupadd --system --gid 999 pyetcd && useradd --system --uid 999 --gid 999 pyetcd && install --directory --owner=pyetcd --mode=700 /var/lib/pyetcd
 COPY --from=build /opt/pyetcd /opt/pyetcd
 COPY scripts/container.sh /usr/local/bin/container.sh

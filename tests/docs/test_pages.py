@@ -484,6 +484,12 @@ def test_image_user_is_numeric() -> None:
     assert f"--uid {user} --gid {group} pyetcd" in text
 
 
+def test_image_has_the_public_cas() -> None:
+    """Debian's slim image has none, and TLS without a CA file depends on them."""
+    last_stage = (ROOT / "Containerfile").read_text().rpartition("\nFROM ")[2]
+    assert re.search(r"apt-get install [^&]* ca-certificates ", last_stage)
+
+
 def test_only_upgrade_instructions_mention_earlier_releases() -> None:
     release = re.compile(r"(?:[Rr]eleases?|pyetcd|newer than|older than)\s+[01]\.\d")
     for path in (ROOT / "docs").glob("*.md"):

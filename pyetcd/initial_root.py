@@ -25,7 +25,7 @@ from pyetcd.server.commands import Command
 from pyetcd.server.server import MemberServer
 from pyetcd.system.logs import NOTICE
 from pyetcd.v2 import commands as v2_commands
-from pyetcd.v2.shared_root import LOCKED as LOCKED
+from pyetcd.v2.shared_root import LOCKED
 from pyetcd.v2.users import GUEST, ROOT, V2Auth
 from pyetcd.v3.machine import commands as v3_commands
 from pyetcd.v3.machine.users import V3Auth

@@ -1,7 +1,7 @@
 """Audits the HTTP routes that are not v3 methods, which are those of the v2 API.
 
 A route's handler needs no audit code, unless it changes something. It then calls
-`Request.is_recorded` once it has checked the permission. The outcome follows from the status.
+`Request.record_change` once it has checked the permission. The outcome follows from the status.
 """
 
 from collections.abc import Callable, Sequence

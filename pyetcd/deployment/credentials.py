@@ -78,11 +78,11 @@ class Credentials:
 
     # --------------------------------------------------------------------------------- revocation
 
-    def admit_gap(self) -> None:
+    def record_gap(self) -> None:
         """Remember that the current CAs may have issued certificates that are not recorded."""
         for authority in self.authorities:
-            self.ledger.admit_gap(authority.issuer().chain)
-        self.ledger.admit_gap(self.ca.issuer(for_client=True).chain)
+            self.ledger.record_gap(authority.issuer().chain)
+        self.ledger.record_gap(self.ca.issuer(for_client=True).chain)
 
     def record_issued(self, holders: Mapping[Path, str]) -> None:
         """Record the certificates in the holders' folders that were issued without a record."""
@@ -90,7 +90,7 @@ class Credentials:
             for path, certificate in self._certificates_in(folder):
                 if not self._is_supplied(path) and not self.ledger.knows(certificate):
                     self.ledger.add(holder, path.name, certificate)
-                    self.admit_gap()
+                    self.record_gap()
 
     def discard(self, folder: Path, holder: str) -> None:
         """Record the certificates in a folder, and delete them and their keys."""

@@ -68,7 +68,7 @@ class ClusterFolder:
         users = {folder: self._client_list.users[folder.name] for folder in self.clients()}
         adoption.record_certificates(self.draft, self.admin, members, users)
         if not self.state.certificates:
-            self.credentials.admit_gap()
+            self.credentials.record_gap()
         self.credentials.record_issued(self.holders())
 
     @classmethod

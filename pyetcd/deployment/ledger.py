@@ -43,7 +43,7 @@ class Ledger:
         key = (issuer.identifier.key_identifier or b"").hex()
         self.records[:] = [record for record in self.records if record.issuer != key]
 
-    def admit_gap(self, issuers: Certificates) -> None:
+    def record_gap(self, issuers: Certificates) -> None:
         """Remember that these CAs may have issued certificates until now that are not recorded."""
         for issuer in issuers:
             self._state.gaps[issuer.subject.rfc4514_string()] = f"{datetime.now(UTC):%Y-%m-%d}"

@@ -79,7 +79,7 @@ class Observer(Protocol):
     def on_change(
         self, request: "Request", change: object, again: Callable[["Request"], None]
     ) -> bool:
-        """Implement `Request.is_recorded`."""
+        """Implement `Request.record_change`."""
 
     def on_response(self, request: "Request", status: int) -> None: ...
 
@@ -191,7 +191,7 @@ class Request:
                 return value
         return None
 
-    def is_recorded(self, change: object, again: Callable[["Request"], None]) -> bool:
+    def record_change(self, change: object, again: Callable[["Request"], None]) -> bool:
         """Tell the audit log of a permitted change, and return whether it may run now.
 
         `change` is the command, or else this request. False means that `again` will be called

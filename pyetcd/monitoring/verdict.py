@@ -424,9 +424,8 @@ def _open_api_issues(members: Sequence[Observed]) -> Iterator[Issue]:
         if member.report and member.report.open_api:
             names.setdefault(member.report.open_api, []).append(member.label)
     for warning, labels in names.items():
-        problem, _, remedy = warning.partition("; ")
-        text = f"Only one API requires a login on {', '.join(labels)}: {problem}."
-        yield Issue(WARNING, "open_api", text, remedy[:1].upper() + remedy[1:])
+        text = f"Only one API requires a login on {', '.join(labels)}."
+        yield Issue(WARNING, "open_api", text, warning[:1].upper() + warning[1:])
 
 
 def _crl_issues(members: Sequence[Observed]) -> Iterator[Issue]:

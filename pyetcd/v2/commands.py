@@ -132,6 +132,13 @@ class DisableAuth(NamedTuple):
     """Stop checking permissions."""
 
 
+# The commands that change users, roles or whether they apply
+AUTH_CHANGES: Final = (
+    *(CreateUser, UpdateUser, DeleteUser, CreateRole, UpdateRole, DeleteRole),
+    *(EnableAuth, DisableAuth),
+)
+
+
 def ttl_expiration(ttl_seconds: int, now: int) -> int:
     """Return the expiration time for a TTL (0 to 2**64 - 1 seconds) that starts at `now`.
 

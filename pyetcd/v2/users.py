@@ -36,6 +36,10 @@ class AuthError(Exception):
         self.status = status
 
 
+class UserUnchanged(AuthError):
+    """An update would leave the user as it is."""
+
+
 class BadAuth(ValueError):
     """The data is not a valid encoding of users and roles."""
 
@@ -204,7 +208,9 @@ class V2Auth:
             roles.remove(role)
         new = User(name, password_hash or old.password_hash, tuple(sorted(roles)))
         if new == old:
-            raise AuthError(400, "User not updated. Use grant/revoke/password to update the user.")
+            raise UserUnchanged(
+                400, "User not updated. Use grant/revoke/password to update the user."
+            )
         self._store(self.users, new)
         return Written(new, created=False)
 

@@ -19,14 +19,7 @@ from pyetcd.v3.messages.history import RevertRequest
 
 # The commands that each member records when it applies them
 APPLIED: Final = {
-    **dict.fromkeys(
-        (
-            *(commands.AddUser, commands.DeleteUser, commands.ChangePassword, commands.GrantRole),
-            *(commands.RevokeRole, commands.AddRole, commands.DeleteRole, commands.EnableAuth),
-            *(commands.GrantPermission, commands.RevokePermission, commands.DisableAuth),
-        ),
-        Audit.ADMIN,
-    ),
+    **dict.fromkeys(commands.AUTH_CHANGES, Audit.ADMIN),
     **dict.fromkeys(
         (commands.Compact, commands.Revert, commands.Undo, commands.SetAlarm), Audit.MAINTENANCE
     ),

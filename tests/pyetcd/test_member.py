@@ -15,10 +15,11 @@ from pyetcd import bootstrap
 from pyetcd.client import AsyncClient, Unavailable
 from pyetcd.config import parse
 from pyetcd.http import ListenError
-from pyetcd.initial_root import LOCKED, locking_commands
+from pyetcd.initial_root import locking_commands
 from pyetcd.member import Member, _has_client_data
 from pyetcd.server.commands import COMMAND_VERSION, Command
 from pyetcd.v2 import commands as v2_commands
+from pyetcd.v2.shared_root import LOCKED
 from pyetcd.v2.state import V2State
 from pyetcd.v2.store import Event
 from pyetcd.v3.machine import commands as v3_commands

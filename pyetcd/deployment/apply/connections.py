@@ -139,7 +139,7 @@ class Connections:
                     " --take-over --dry-run, and then pass --take-over."
                 )
             self._folder.state.runs.append(last_run)
-            self._folder.credentials.admit_gap()
+            self._folder.credentials.record_gap()
 
     def _adopt_edits(self, found: dict[Machine, Installed]) -> bool:
         """Keep the edits on each member's machine, or on the one that it is leaving, if any."""

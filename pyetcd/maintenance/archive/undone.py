@@ -6,7 +6,7 @@ commands, this omits those that failed, and it also works where only full backup
 
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, suppress
-from typing import Final, NamedTuple
+from typing import NamedTuple
 
 import msgpack
 
@@ -26,18 +26,6 @@ from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.machine.users import Permission, V3Auth
 from pyetcd.v3.messages.auth import Type
 from raft import NORMAL, Entry, UnknownFormat
-
-_V2_CHANGES: Final = (
-    *(v2_commands.CreateUser, v2_commands.UpdateUser, v2_commands.DeleteUser),
-    *(v2_commands.CreateRole, v2_commands.UpdateRole, v2_commands.DeleteRole),
-    *(v2_commands.EnableAuth, v2_commands.DisableAuth),
-)
-_V3_CHANGES: Final = (
-    *(v3_commands.AddUser, v3_commands.ChangePassword, v3_commands.DeleteUser),
-    *(v3_commands.GrantRole, v3_commands.RevokeRole, v3_commands.AddRole, v3_commands.DeleteRole),
-    *(v3_commands.GrantPermission, v3_commands.RevokePermission),
-    *(v3_commands.EnableAuth, v3_commands.DisableAuth),
-)
 
 
 class Accounts(NamedTuple):
@@ -143,8 +131,8 @@ def _apply(entry: Entry, v2: V2State, v3: V3State, *, has_gap: bool) -> None:
     """Apply an entry if it changes users or roles. After a gap, the auth revision is unknown."""
     if entry.kind == NORMAL:
         request = commands.decode(entry.data)
-        if isinstance(request.command, _V2_CHANGES + _V3_CHANGES):
-            state = v2 if isinstance(request.command, _V2_CHANGES) else v3
+        if isinstance(request.command, v2_commands.AUTH_CHANGES + v3_commands.AUTH_CHANGES):
+            state = v2 if isinstance(request.command, v2_commands.AUTH_CHANGES) else v3
             if has_gap or request.auth_revision == state.auth_revision:
                 state.execute(request.command, entry.time)
 

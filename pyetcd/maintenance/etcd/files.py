@@ -47,8 +47,9 @@ from pyetcd.v3.messages.storage import (
     SnapshotMetadata,
     V2Request,
 )
+from pyetcd.v3.methods import BY_REQUEST
+from pyetcd.v3.row import Unchecked
 from pyetcd.v3.services.auth import COMMANDS
-from pyetcd.v3.services.guard import check_permission
 from raft import Configuration, SnapshotMeta
 
 _DIGEST_BYTES: Final = hashlib.sha256().digest_size
@@ -212,8 +213,11 @@ def _is_permitted(sender: RequestHeader | None, message: Message, state: V3State
     is_on_keys = isinstance(message, (PutRequest, DeleteRangeRequest, TxnRequest))
     if is_on_keys and sender.auth_revision < auth.revision:
         return False
+    rule = BY_REQUEST[type(message)].permission
+    if isinstance(rule, Unchecked):
+        return True
     try:
-        check_permission(state, sender.username, message)
+        auth.access_of(sender.username).check(rule, message, state.store.leases)
     except V3Error:
         return False
     return True

@@ -10,13 +10,7 @@ from pyetcd.http.json_body import BadBody, read_field, to_text, to_texts
 from pyetcd.parsers.urls import without_credentials
 from pyetcd.v2 import commands
 
-APPLIED: Final = dict.fromkeys(
-    (
-        *(commands.CreateUser, commands.UpdateUser, commands.DeleteUser, commands.EnableAuth),
-        *(commands.CreateRole, commands.UpdateRole, commands.DeleteRole, commands.DisableAuth),
-    ),
-    Audit.ADMIN,
-)
+APPLIED: Final = dict.fromkeys(commands.AUTH_CHANGES, Audit.ADMIN)
 
 _KEYS: Final = b"/v2/keys"
 # What the rest of a path names

@@ -114,7 +114,7 @@ class Guard:
         """Wrap a handler so that it serves only root, after telling the audit log."""
 
         def handle(request: Request) -> None:
-            if self.admits_root(request, handle) and request.is_recorded(request, handle):
+            if self.admits_root(request, handle) and request.record_change(request, handle):
                 handler(request)
 
         return handle

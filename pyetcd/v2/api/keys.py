@@ -174,7 +174,7 @@ class Keys:
             again = partial(self._write, command=command, wanted=wanted, last_sweep=last_sweep)
             if self._auth.enabled and not self._is_permitted(request, wanted, again):
                 return
-            if not request.is_recorded(command, again):
+            if not request.record_change(command, again):
                 return
         if not last_sweep:
             self.requests.writes[request.method] += 1

@@ -74,7 +74,7 @@ class V2Api:
 
         def put_log_level(request: Request) -> None:
             is_root = is_v3_root(request) or guard.admits_root(request, put_log_level)
-            if is_root and request.is_recorded(request, put_log_level):
+            if is_root and request.record_change(request, put_log_level):
                 set_log_level(request)
 
         # The routes that `pyetcdctl` needs for `cluster-health` and `snapshot save`, the one that

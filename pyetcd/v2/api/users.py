@@ -35,7 +35,7 @@ from pyetcd.v2.commands import (
     UpdateUser,
 )
 from pyetcd.v2.store.listing import PIECE_BYTES
-from pyetcd.v2.users import ROOT, AuthError, Role, User, Written
+from pyetcd.v2.users import ROOT, AuthError, Role, User, UserUnchanged, Written
 
 log = logging.getLogger(__name__)
 
@@ -204,7 +204,7 @@ class Accounts:
         again = partial(
             self._propose, command=command, created_status=created_status, last_sweep=last_sweep
         )
-        if self._guard.admits_root(request, again) and request.is_recorded(command, again):
+        if self._guard.admits_root(request, again) and request.record_change(command, again):
             done = partial(self._answer_change, request, command, created_status)
             self._changes.propose(command, done, last_sweep, request)
 
@@ -215,8 +215,13 @@ class Accounts:
             # The command was not applied, so it is safe to propose it again.
             again = partial(self._propose, request, command, created_status, result.last_sweep)
             self._changes.retry(again)
-        elif _sets_the_same_hash(command, result):
-            self._answer(request, 200, self._auth.user(command[0]).document())
+        elif (
+            isinstance(result, UserUnchanged)
+            and isinstance(command, CreateUser)
+            and command.password_hash
+        ):
+            # `_hash` has reused the stored hash. With a fresh one, this would have succeeded.
+            self._answer(request, 200, self._auth.user(command.name).document())
         elif isinstance(result, AuthError):
             self._refuse(request, result)
         elif isinstance(result, Written):
@@ -260,12 +265,6 @@ class Accounts:
 
     def _refuse(self, request: Request, error: AuthError) -> None:
         self._answer_message(request, error.status, str(error))
-
-
-def _sets_the_same_hash(command: tuple[Any, ...], result: Result) -> bool:
-    """Return whether a password was rejected only because `_hash` has reused its hash."""
-    sets_password = isinstance(command, CreateUser) and bool(command.password_hash)
-    return sets_password and isinstance(result, AuthError) and result.status == 400
 
 
 def _list_in_pieces(name: str, documents: Iterator[dict[str, object]]) -> Iterator[bytes]:

@@ -158,3 +158,10 @@ class RenewToken(NamedTuple):
     """Renew a token so that it expires a full TTL after the cluster time of the entry."""
 
     digest: bytes
+
+
+# The commands that change users, roles or whether they apply
+AUTH_CHANGES: Final = (
+    *(AddUser, ChangePassword, DeleteUser, GrantRole, RevokeRole),
+    *(AddRole, DeleteRole, GrantPermission, RevokePermission, EnableAuth, DisableAuth),
+)

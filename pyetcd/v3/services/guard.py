@@ -263,12 +263,5 @@ class Guard:
                 yield None
 
 
-def check_permission(state: V3State, user: str, request: Message) -> None:
-    """Raise V3Error if the method table does not permit a user to send this request."""
-    rule = BY_REQUEST[type(request)].permission
-    if not isinstance(rule, Unchecked):
-        state.auth.access_of(user).check(rule, request, state.store.leases)
-
-
 def _token_of(call: Call) -> str:
     return call.metadata("token") or call.metadata("authorization")

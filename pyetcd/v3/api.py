@@ -14,7 +14,6 @@ from pyetcd.server.server import MemberServer
 from pyetcd.system.real_time import perf_counter
 from pyetcd.v3.audit_targets import APPLIED, targets_of
 from pyetcd.v3.compaction import AutoCompaction
-from pyetcd.v3.errors import V3Error
 from pyetcd.v3.leader_clock import LeaderClock
 from pyetcd.v3.load import Load
 from pyetcd.v3.machine.compaction_times import CompactionTimes
@@ -24,6 +23,7 @@ from pyetcd.v3.metrics import v3_metrics
 from pyetcd.v3.services import create_tokens, methods
 from pyetcd.v3.services.auth import V2Root
 from pyetcd.v3.services.quota import Quota
+from pyetcd.v3.services.service import Context
 from pyetcd.v3.transport.call import Methods
 from pyetcd.v3.transport.gateway import Gateway
 from pyetcd.v3.transport.grpc import GrpcServer
@@ -38,6 +38,10 @@ def _make_room(server: MemberServer, state: V3State) -> None:
     store = state.store
     if not server.ready.is_set() or store.size + store.history_size > MAX_DOUBLED_BYTES:
         store.drop_keys()
+
+
+def _token_of(request: Request) -> str:
+    return (request.header(b"authorization") or b"").decode(errors="replace")
 
 
 class V3Api:
@@ -61,8 +65,8 @@ class V3Api:
         state.compaction_times = CompactionTimes(perf_counter, server.wall_clock)
         self._load = load = Load()
         self._call_later = server.call_later
-        self._auth = state.auth
-        self._tokens = tokens = create_tokens(server, state, config)
+        context = Context(server, state, config, create_tokens(server, state, config))
+        self._guard = context.guard
         served = methods(
             server,
             state,
@@ -70,7 +74,7 @@ class V3Api:
             passwords,
             v2_access,
             load,
-            tokens=tokens,
+            context=context,
             v2_root=v2_root,
             audit=audit,
         )
@@ -107,20 +111,11 @@ class V3Api:
 
     def is_root(self, request: Request) -> bool:
         """Return whether a request outside this API has an administrator's token or certificate."""
-        auth, user = self._auth, request.common_name
-        if token := (request.header(b"authorization") or b"").decode(errors="replace"):
-            try:
-                user, revision = self._tokens.identify(token.removeprefix("Bearer "))
-            except V3Error:
-                return False
-            if not auth.accepts_token_of(user, revision):
-                return False
-        return auth.enabled and auth.access_of(user).is_root
+        return self._guard.is_root(_token_of(request), request.common_name)
 
     def sender_of(self, request: Request) -> str:
         """Return the user whose token or certificate such a request has, or "" if there is none."""
-        token = (request.header(b"authorization") or b"").decode(errors="replace")
-        return self._tokens.owner(token.removeprefix("Bearer ")) if token else request.common_name
+        return self._guard.owner_of(_token_of(request), request.common_name)
 
     def activity(self) -> Activity:
         store = self._store

@@ -132,3 +132,23 @@ def test_only_root_sets_the_log_level(member: Server, caplog: pytest.LogCaptureF
     assert (status(""), status("root:old")) == (401, 204)
     assert send(member, "DELETE", "/v2/auth/enable", None, "root:old")[0] == 200
     assert status("") == 204
+
+
+def test_signed_token_from_before_a_password_change_cannot_set_the_log_level(
+    etcd_factory: Callable[..., Server], tmp_path: Path
+) -> None:
+    def status(token: str) -> int:
+        # Only root learns that the level is invalid.
+        return send(member, "PUT", "/config/local/log", {"Level": "none"}, token)[0]
+
+    (tmp_path / "password").write_text("old")
+    (tmp_path / "key").write_bytes(b"k" * 32)
+    member = etcd_factory(
+        f"--initial-root-password-file={tmp_path / 'password'}",
+        f"--auth-token=jwt,sign-method=HS256,priv-key={tmp_path / 'key'}",
+        "--bcrypt-cost=4",
+    )
+    token = log_in(member, "old")
+    assert status(token) == 400
+    set_v3_password(member, "old", "new")
+    assert (status(token), status(log_in(member, "new"))) == (401, 400)

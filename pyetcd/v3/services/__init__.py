@@ -74,13 +74,12 @@ def methods(
     v2_access: Callable[[], str] = str,
     load: Load | None = None,
     *,
-    tokens: Tokens | None = None,
+    context: Context | None = None,
     v2_root: V2Root | None = None,
     audit: AuditLog | None = None,
 ) -> Methods:
     """Return all methods of the v3 API. See `V3Api` for `v2_access`."""
-    tokens = tokens or create_tokens(server, state, config)
-    context = Context(server, state, config, tokens)
+    context = context or Context(server, state, config, create_tokens(server, state, config))
     auditor = V3Audit(audit or AuditLog(), context.guard)
     kv = KVService(context)
     keep_alive = KeepAliveService(context)
@@ -94,7 +93,7 @@ def methods(
         "lease": lease,
         "lock": LockService(kv, lease),
         "election": ElectionService(kv, lease),
-        "auth": AuthService(context, tokens, passwords, v2_access, v2_root),
+        "auth": AuthService(context, context.tokens, passwords, v2_access, v2_root),
         "cluster": ClusterService(context),
         "maintenance": MaintenanceService(context),
         "snapshot": SnapshotService(context),

@@ -201,8 +201,23 @@ class Guard:
 
     def sender_of(self, call: Call) -> str:
         """Return the user name to display for a call, or "" if unknown. Does not renew tokens."""
-        token = _token_of(call) if self.auth.enabled else ""
-        return self._tokens.owner(token.removeprefix("Bearer ")) if token else call.common_name
+        return self.owner_of(_token_of(call), call.common_name)
+
+    def owner_of(self, token: str, common_name: str) -> str:
+        """Like `sender_of`, for the credentials of any request."""
+        if token and self.auth.enabled:
+            return self._tokens.owner(token.removeprefix("Bearer "))
+        return common_name
+
+    def is_root(self, token: str, common_name: str) -> bool:
+        """Return whether auth is enabled, and these are valid credentials with the root role."""
+        try:
+            user, revision = self._identity_of(token, common_name)
+        except V3Error:
+            return False
+        auth = self.auth
+        is_valid = auth.enabled and auth.accepts_token_of(user, revision)
+        return is_valid and auth.access_of(user).is_root
 
     def writable(self, call: Call) -> KeyRanges:
         return self.auth.writable(self.user_of(call))
@@ -213,14 +228,19 @@ class Guard:
 
     def _identify(self, call: Call) -> Identity:
         token = _token_of(call)
+        if not token:
+            return self._identity_of("", call.common_name)
+        # Don't pass the certificate's name, which takes time to look up.
+        identity = self._identity_of(token, "")
+        if self._tokens.expire_unused:
+            # Keep renewing the token, because many clients cannot log in again if it expires.
+            call.remind(token.removeprefix("Bearer "), self._renewal_seconds, self._renew)
+        return identity
+
+    def _identity_of(self, token: str, common_name: str) -> Identity:
         if token:
-            token = token.removeprefix("Bearer ")
-            identity = self._tokens.identify(token)
-            if self._tokens.expire_unused:
-                # Keep renewing the token, because many clients cannot log in again if it expires.
-                call.remind(token, self._renewal_seconds, self._renew)
-            return identity
-        return Identity(call.common_name, self.auth.revision)
+            return self._tokens.identify(token.removeprefix("Bearer "))
+        return Identity(common_name, self.auth.revision)
 
     # ----------------------------------------------------------------- connections and streams
 

@@ -60,6 +60,7 @@ class Context:
         self.server = server
         self.state = state
         self.config = config
+        self.tokens = tokens
         self.guard = Guard(server, state, tokens, config.token_seconds)
         self.leader_check = LeaderCheck(server)
 

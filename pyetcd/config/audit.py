@@ -11,6 +11,8 @@ from pyetcd.system.log_outputs import STREAMS
 
 # Log files are rotated at whole MiB, and the audit log needs three for each of its five classes.
 MIN_BYTES: Final = 16 << 20
+# The subdirectory of the data directory that is the default output
+AUDIT_DIRECTORY: Final = "audit"
 
 
 class AuditConfig(NamedTuple):
@@ -29,7 +31,7 @@ def read_audit(settings: Settings, data_dir: Path) -> AuditConfig | None:
     max_bytes = settings.number("audit-log-max-bytes")
     if max_bytes < MIN_BYTES:
         raise ConfigError(f"--audit-log-max-bytes {max_bytes} is too small; set at least 16MiB")
-    default = "stdout" if str(data_dir) == IN_MEMORY else str(data_dir / "audit")
+    default = "stdout" if str(data_dir) == IN_MEMORY else str(data_dir / AUDIT_DIRECTORY)
     output = output_named(settings.text("audit-log-output")) or default
     if output in STREAMS and output in read_log_outputs(settings):
         settings.warn(

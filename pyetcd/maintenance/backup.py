@@ -21,6 +21,7 @@ import raft
 from pyetcd.bootstrap import Identity
 from pyetcd.bootstrap.data_dir import UNFINISHED
 from pyetcd.client.fetch import FetchError, fetch
+from pyetcd.config.audit import AUDIT_DIRECTORY
 from pyetcd.config.flags import FLAGS
 from pyetcd.maintenance.access import secure_restored
 from pyetcd.maintenance.comparison import fingerprint, verify
@@ -323,10 +324,12 @@ def _create(
 
 
 def digest_of(path: Path) -> str:
-    """Return a checksum of a file, or of all files in a directory."""
+    """Return a checksum of a file, or of all files in a data directory except the audit log."""
     digest = hashlib.sha256()
     paths = [path] if path.is_file() else filter(Path.is_file, sorted(path.rglob("*")))
     for each in paths:
+        if each.is_relative_to(path / AUDIT_DIRECTORY):
+            continue  # Moving these files away must not change the IDs of a restored cluster.
         # A running member may have deleted the file since it was listed.
         with suppress(FileNotFoundError), each.open("rb") as file:
             digest.update(hashlib.file_digest(file, "sha256").digest())

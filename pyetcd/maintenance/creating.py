@@ -14,6 +14,7 @@ from typing import Final
 
 from pyetcd.bootstrap.data_dir import SET_ASIDE, UNFINISHED
 from pyetcd.bootstrap.new_id import NAME as NEW_MEMBER_ID
+from pyetcd.config.audit import AUDIT_DIRECTORY
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.server.branches import revision_floor
 from pyetcd.step_size import StepSize
@@ -25,7 +26,7 @@ SKIPPED_REVISIONS: Final = revision_floor.SKIPPED_REVISIONS
 
 # Subdirectories that are ignored when looking for member data. They include lost+found, which
 # exists if the data directory is a mount point and which only root can read.
-_OF_NO_MEMBER: Final = (UNFINISHED, SET_ASIDE, "lost+found")
+_OF_NO_MEMBER: Final = (UNFINISHED, SET_ASIDE, AUDIT_DIRECTORY, "lost+found")
 # Release 1.4 creates "forced" when it starts with --force-new-cluster.
 _FILES_WITHOUT_DATA: Final = (NEW_MEMBER_ID, "forced", "LOCK")
 _BATCH_ENTRIES: Final[StepSize] = 1000

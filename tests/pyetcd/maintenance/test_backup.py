@@ -12,8 +12,9 @@ import pytest
 
 from pyetcd.bootstrap import Identity
 from pyetcd.bootstrap.data_dir import UNFINISHED
-from pyetcd.maintenance.backup import backup, check
-from pyetcd.maintenance.creating import SKIPPED_REVISIONS, Target
+from pyetcd.config import parse
+from pyetcd.maintenance.backup import backup, check, digest_of
+from pyetcd.maintenance.creating import SKIPPED_REVISIONS, Target, require_empty
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.reading import NoObserver
 from pyetcd.maintenance.status import Status, read_status
@@ -260,3 +261,13 @@ def test_restore_that_fails_removes_incomplete_directories(
     with pytest.raises(OSError, match="no space left"):
         restore(file, [Target("x", tmp_path / "x", tmp_path / "wal")], initial_cluster=NEW)
     assert [path.name for path in tmp_path.iterdir()] == ["file"]
+
+
+def test_audit_log_neither_blocks_a_restore_nor_changes_its_ids(tmp_path: Path) -> None:
+    digest = digest_of(tmp_path)
+    audit = parse([f"--data-dir={tmp_path}", "--audit-log"], {}).audit
+    assert audit is not None
+    Path(audit.output).mkdir()
+    Path(audit.output, "admin.log").write_text("{}\n")
+    require_empty(Target("m", tmp_path))
+    assert digest_of(tmp_path) == digest

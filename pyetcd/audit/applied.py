@@ -11,6 +11,7 @@ from typing import Any, Final, TypeAlias
 
 from pyetcd.audit.classes import Audit
 from pyetcd.audit.log import APPLIED, AuditLog, Sender, Target
+from pyetcd.parsers.urls import without_credentials
 from pyetcd.server import commands
 from pyetcd.server.commands import Command
 from pyetcd.server.requests.waiters import PermissionsChanged, Result
@@ -57,4 +58,5 @@ def member_targets(command: Any) -> list[Target]:
     target: Target = {"member": f"{command.member_id:x}"}
     if isinstance(command, commands.ReplaceMember):
         target["replaces"] = f"{command.replaced_id:x}"
-    return [target | {"peer_urls": ",".join(getattr(command, "peer_urls", ()))}]
+    urls = ",".join(getattr(command, "peer_urls", ()))
+    return [target | {"peer_urls": without_credentials(urls)}]

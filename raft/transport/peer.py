@@ -266,7 +266,10 @@ class Peer:
         except Exception as error:
             # Record unexpected errors too, because `_try_urls` swallows them to keep redialing.
             is_bug = not isinstance(error, PeerRejected | OSError)
-            failures[url] = f"dial {url}: {error!r}, which is a bug" if is_bug else str(error)
+            text = f"dial {url}: {error!r}, which is a bug" if is_bug else str(error)
+            # The failure is logged, so omit any user and password.
+            credentials = url.partition("//")[2].rpartition("@")[0]
+            failures[url] = text.replace(f"//{credentials}@", "//")
             if isinstance(error, PeerRejected):
                 self._report_rejection(url, error)
             elif isinstance(error, Unanswered):

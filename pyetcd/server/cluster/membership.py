@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from pyetcd.errors import go_json
-from pyetcd.parsers.urls import Urls
+from pyetcd.parsers.urls import Urls, without_credentials
 from pyetcd.server.used_feature import UNRECORDED_VERSION, UsedFeature
 from pyetcd.system.logs import NOTICE
 from pyetcd.version import major_minor
@@ -160,6 +160,10 @@ class Member(NamedTuple):
         if self.is_learner:
             fields["isLearner"] = True
         return go_json(fields).encode()
+
+    def shown_urls(self) -> str:
+        """Return the peer URLs for a message, without any passwords."""
+        return without_credentials(" ".join(self.peer_urls))
 
     def encode(self) -> list[object]:
         """Return the member as a list that msgpack can serialize."""
@@ -488,4 +492,4 @@ def _first_8_bytes(text: bytes) -> int:
 
 def _go(member: Member) -> str:
     """Format the peer URLs as etcd does in its log."""
-    return f"[{' '.join(member.peer_urls)}]"
+    return f"[{member.shown_urls()}]"

@@ -191,7 +191,7 @@ class Readiness:
             return "it is waiting for a leader election"
         silent = [member_id for member_id in lost if peers.active_since(member_id) is not None]
         if silent and own in self._cluster().members:
-            known = " ".join(self._cluster().members[own].peer_urls)
+            known = self._cluster().members[own].shown_urls()
             return (
                 f"{self._describe(silent)} cannot reach it at {known}; if its address has changed,"
                 f" run: pyetcdctl member update {own:x} --peer-urls=URL"
@@ -205,7 +205,7 @@ class Readiness:
         members = self._cluster().members
         return ", ".join(
             f"{member_id:x} ({members[member_id].name or 'not started'} at "
-            f"{' '.join(members[member_id].peer_urls)})"
+            f"{members[member_id].shown_urls()})"
             if member_id in members
             else f"{member_id:x}"
             for member_id in member_ids

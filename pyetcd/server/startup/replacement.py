@@ -144,7 +144,7 @@ class Replacements:
             return f"{LATER}{IdNotFound.message}"
         if old.id == server.member_id or server.transport.hears(old.id):
             return (
-                f"{REFUSED}member {old.id:x} ({old.name}) runs at {' '.join(old.peer_urls)}; use a"
+                f"{REFUSED}member {old.id:x} ({old.name}) runs at {old.shown_urls()}; use a"
                 " different --name and different URLs for this one, or stop that member first"
             )
         config = server.config
@@ -159,7 +159,7 @@ class Replacements:
             )
         if not request.is_reached:
             return (
-                f"{LATER}no other member reaches this one at {' '.join(old.peer_urls)}; check"
+                f"{LATER}no other member reaches this one at {old.shown_urls()}; check"
                 " --listen-peer-urls, DNS and the firewall"
             )
         if self._problem:

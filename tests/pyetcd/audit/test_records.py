@@ -2,6 +2,8 @@
 
 import asyncio
 import json
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -10,7 +12,7 @@ import pytest
 
 from pyetcd.audit.applied import MEMBER_COMMANDS
 from pyetcd.audit.classes import Audit
-from pyetcd.audit.log import AuditLog
+from pyetcd.audit.log import AuditLog, Event
 from pyetcd.client import Client, ClientError
 from pyetcd.config import parse
 from pyetcd.errors import RaftInternal
@@ -22,6 +24,7 @@ from pyetcd.v3 import audit_targets
 from pyetcd.v3.messages import auth_service as auth
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.auth import Permission, Type
+from pyetcd.v3.messages.cluster import MemberAddRequest, MemberUpdateRequest
 from pyetcd.v3.messages.election import LeaderRequest
 from pyetcd.v3.messages.history import RevertRequest
 from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
@@ -29,7 +32,8 @@ from pyetcd.v3.messages.maintenance import AlarmRequest
 from pyetcd.v3.methods import METHODS, PUBLIC
 from pyetcd.v3.row import Effect, Touches
 from pyetcd.v3.services.audit import V3Audit
-from tests.pyetcd.audit.audited import PASSWORD, audited, basic
+from scripts.harness.processes import free_port
+from tests.pyetcd.audit.audited import PASSWORD, audited, basic, eventually
 from tests.pyetcd.v3.filled import KEY, LEASE, filled
 
 
@@ -128,6 +132,50 @@ def test_change_is_recorded_when_started_applied_and_finished(tmp_path: Path, ca
     maintenance = member.records(**{"class": "maintenance"})
     assert {record["method"] for record in maintenance} == {"History.Revert", "v3.Revert"}
     assert not member.records(**{"class": "keys"})
+
+
+@pytest.mark.slow
+def test_password_in_a_peer_url_is_in_no_record_or_log_line(tmp_path: Path, caplog) -> None:
+    caplog.set_level("DEBUG", "pyetcd")
+    caplog.set_level("DEBUG", "raft")
+    address = f"127.0.0.1:{free_port()}"
+    urls = [f"http://user:{PASSWORD}@{address}"]
+    with audited(tmp_path) as member:
+        added = member.call("Cluster.MemberAdd", MemberAddRequest(urls, isLearner=True))
+        member.call("Cluster.MemberUpdate", MemberUpdateRequest(int(added["member"]["ID"]), urls))
+        member.call("Cluster.MemberAdd", MemberAddRequest([f"{urls[0]}/path"]))
+        eventually(lambda: "dial http://" in caplog.text)
+    applied = member.records(outcome="applied")
+    assert [record["target"]["peer_urls"] for record in applied] == [f"http://{address}"] * 2
+    assert PASSWORD not in json.dumps(member.records()) + caplog.text
+
+
+@pytest.mark.parametrize("api", ["v2", "v3"])
+def test_permission_is_checked_again_after_the_wait_for_a_record(
+    tmp_path, monkeypatch, api
+) -> None:
+    held: list[Any] = []
+
+    def hold(_: Event, then: Any) -> bool:
+        monkeypatch.undo()
+        held.append(partial(asyncio.get_running_loop().call_soon_threadsafe, then))
+        return False
+
+    verb, path, body = {
+        "v2": ("PUT", "/v2/auth/roles/late", {"role": "late"}),
+        "v3": ("POST", "/v3/auth/role/add", {"name": "late"}),
+    }[api]
+    with audited(tmp_path) as member, ThreadPoolExecutor(1) as client:
+        root = member.secure()
+        member.call("Auth.UserGrantRole", auth.AuthUserGrantRoleRequest("alice", "root"), root)
+        alice = basic("alice") if api == "v2" else member.log_in("alice")
+        monkeypatch.setattr(Event, "start", hold)
+        status = client.submit(member.http, verb, path, body, alice)
+        [resume] = eventually(lambda: held)
+        member.call("Auth.UserRevokeRole", auth.AuthUserRevokeRoleRequest("alice", "root"), root)
+        resume()
+        assert status.result() == (401 if api == "v2" else 403)
+    assert not member.records(outcome="applied", target={"role": "late"})
 
 
 def test_outcome_of_a_change_that_times_out_is_unknown(tmp_path: Path, monkeypatch) -> None:

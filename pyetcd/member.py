@@ -222,7 +222,8 @@ class RunningMember:
         self._full_disks = FullDisks(self.server, network.get)
         self.server.check_full_disks = self._full_disks.check
         self._branch = branch = BranchStart(self.server, _auto_restore(config), network.get)
-        self._audit = AuditLog(config.audit, own.name)
+        # The saved commit index can lag behind what was applied, which only repeats some records.
+        self._audit = AuditLog(config.audit, own.name, recovered.hard_state.commit)
         record_applied(self.server, self._audit, "Cluster", MEMBER_COMMANDS, member_targets)
         self._listeners = Listeners(
             config,

@@ -46,8 +46,8 @@ def record_applied(
         event.finish(APPLIED, details={"index": index})
 
     def on_applied(command: Command, user: str, result: Result) -> None:
-        # A starting member replays old entries, which would look like new changes.
-        if server.is_ready and not isinstance(result, (Exception, PermissionsChanged)):
+        is_replayed = server.raft_index <= audit.recorded_index
+        if not is_replayed and not isinstance(result, (Exception, PermissionsChanged)):
             # Leave the applier first, where any exception would stop all members.
             call_soon(partial(record, command, user, server.raft_index))
 

@@ -49,8 +49,14 @@ class Sender(NamedTuple):
 
 
 class AuditLog:
-    def __init__(self, config: AuditConfig | None = None, member: str = "") -> None:
-        """Without `config`, events only leave their notices in the ordinary log."""
+    def __init__(
+        self, config: AuditConfig | None = None, member: str = "", recorded_index: int = 0
+    ) -> None:
+        """Without `config`, events only leave their notices in the ordinary log.
+
+        Log entries up to `recorded_index` are from an earlier run, and get no `applied` record.
+        """
+        self.recorded_index = recorded_index
         self.is_enabled = config is not None
         self.read_prefixes = () if config is None else config.read_prefixes
         self.write_prefixes = () if config is None else config.write_prefixes

@@ -6,8 +6,10 @@ from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import ParamSpec
 
+import raft
 from pyetcd.config import Config, parse
 from pyetcd.member import RunningMember
+from pyetcd.server.commands import Command, encode
 from scripts.harness.processes import free_port
 from tests.virtual_time import no_loose_errors
 
@@ -101,3 +103,12 @@ class World:
                 looked = asyncio.Event()
                 loop.call_later(0.005, looked.set)
                 await looked.wait()
+
+
+def append_uncommitted(data_dir: Path, command: Command) -> None:
+    """Add an entry to the log of a stopped member, as if it had crashed before the commit."""
+    disk, recovered = raft.DiskStorage.open(raft.StorageConfig(data_dir))
+    last = recovered.entries[-1]
+    entry = raft.Entry(last.index + 1, last.term, raft.NORMAL, encode(0, command), last.time)
+    disk.write_blocking(raft.Write(recovered.hard_state, [entry], None, []))
+    disk.close()

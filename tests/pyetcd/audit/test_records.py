@@ -21,6 +21,7 @@ from pyetcd.server.commands import DECLARED
 from pyetcd.server.permission_changes import PermissionChanges
 from pyetcd.v2.api import audit as v2_audit
 from pyetcd.v3 import audit_targets
+from pyetcd.v3.machine.commands import AddRole
 from pyetcd.v3.messages import auth_service as auth
 from pyetcd.v3.messages import rpc
 from pyetcd.v3.messages.auth import Permission, Type
@@ -33,7 +34,8 @@ from pyetcd.v3.methods import METHODS, PUBLIC
 from pyetcd.v3.row import Effect, Touches
 from pyetcd.v3.services.audit import V3Audit
 from scripts.harness.processes import free_port
-from tests.pyetcd.audit.audited import PASSWORD, audited, basic, eventually
+from tests.pyetcd.audit.audited import PASSWORD, audited, basic, eventually, read_records
+from tests.pyetcd.member_world import World, append_uncommitted, in_loop
 from tests.pyetcd.v3.filled import KEY, LEASE, filled
 
 
@@ -338,3 +340,19 @@ def test_member_without_the_flag_writes_only_notices(tmp_path: Path, caplog) -> 
     assert not member.directory.exists()
     assert {"auth: created new role 'app'", "auth: added user 'alice'"} <= set(caplog.messages)
     assert "auth: incorrect password for user 'alice' from 127.0.0.1:" in caplog.text
+
+
+@pytest.mark.slow
+@in_loop
+async def test_change_that_commits_only_after_a_restart_is_recorded(tmp_path: Path) -> None:
+    world = World(tmp_path)
+    member = await world.start(0, "--audit-log")
+    for role in ("early", "last"):
+        await world.ask("POST", "/v3/auth/role/add", json.dumps({"name": role}))
+    await member.stop()
+    directory = member.server.config.data_dir
+    append_uncommitted(directory, AddRole("late"))
+    await (await world.start(0, "--audit-log")).stop()
+    records = read_records(directory / "audit")
+    roles = [record["target"]["role"] for record in records if record["outcome"] == "applied"]
+    assert (roles.count("early"), roles.count("late")) == (1, 1)

@@ -89,6 +89,7 @@ class Listeners:
         get_from_peer: Get,
         branch_start: BranchStart,
         audit: AuditLog,
+        knows_users: Callable[[], bool],
     ) -> None:
         """Set up the APIs and routes. Raises OSError if the `--auth-token` key cannot be read."""
         self._config = config
@@ -103,6 +104,7 @@ class Listeners:
             lambda request: v3_api.is_root(request),
             lambda request: v3_api.sender_of(request),
             audit,
+            knows_users,
         )
         v2_access = v2_api.open_access if config.enable_v2 else str
         self._v3_api = v3_api = V3Api(

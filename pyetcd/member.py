@@ -33,6 +33,7 @@ from pyetcd.certificates.tls import Certificates
 from pyetcd.config import AUTO, Config
 from pyetcd.http.tls_port import PeerNetwork
 from pyetcd.initial_root import InitialRoot, has_only_initial_root, locking_commands
+from pyetcd.known_users import KnownUsers
 from pyetcd.listeners import BoundPorts, Listeners
 from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.monitoring.full_disks import FullDisks
@@ -225,6 +226,7 @@ class RunningMember:
         # The saved commit index can lag behind what was applied, which only repeats some records.
         self._audit = AuditLog(config.audit, own.name, recovered.hard_state.commit)
         record_applied(self.server, self._audit, "Cluster", MEMBER_COMMANDS, member_targets)
+        users = KnownUsers(self.server, v3.auth, recovered, may_be_founder=self._may_be_founder)
         self._listeners = Listeners(
             config,
             self.server,
@@ -235,6 +237,7 @@ class RunningMember:
             network.get,
             branch,
             self._audit,
+            users.are_usable,
         )
         root = InitialRoot(self.server, v2.auth, v3.auth, self._listeners.passwords, is_new=is_new)
         self.server.before_ready = lambda done: branch.finish(lambda: root.unlock(done))

@@ -54,11 +54,13 @@ class V2Api:
         is_v3_root: Callable[[Request], bool] = lambda _: False,
         v3_sender_of: Callable[[Request], str] = lambda _: "",
         audit: AuditLog | None = None,
+        knows_users: Callable[[], bool] = bool,
     ) -> None:
         """Create the routes. Requires a running event loop. See `Guard` for `administrators`.
 
         `is_v3_root` recognizes their tokens and certificates, which may also set the log level.
-        `v3_sender_of` names their owner for the audit log.
+        `v3_sender_of` names their owner for the audit log. `knows_users` returns whether a member
+        that is not ready can already decide who may set the log level.
         """
         audit = audit or AuditLog()
         guard = Guard(state.auth, passwords, administrators, audit)
@@ -84,9 +86,12 @@ class V2Api:
             *_members_routes(Members(server), guard),
             _Row(b"/v2/admin/snapshot", {b"GET": (snapshot, ADMIN)}, b"GET"),
             _Row(USERS + b"/root", {None: (accounts.users, ADMIN)}),
-            _Row(b"/config/local/log", {b"PUT": (put_log_level, ADMIN)}, b"PUT"),
         )
-        self.administration = _after_start(server, *administration)
+        log_level = audited(_Row(b"/config/local/log", {b"PUT": (put_log_level, ADMIN)}, b"PUT"))
+        self.administration = [
+            *_after_start(server, *administration),
+            *_after_start(server, *log_level, unless=knows_users),
+        ]
         statistics = Statistics(server, state.store, asyncio.get_running_loop().time)
         self.routes = [
             # The router tries prefixes in order, so put the frequently used key routes first.
@@ -118,12 +123,14 @@ def _audited(audit: HttpAudit, *rows: _Row) -> list[Route]:
     ]
 
 
-def _after_start(server: MemberServer, *routes: Route) -> list[Route]:
+def _after_start(
+    server: MemberServer, *routes: Route, unless: Callable[[], bool] = bool
+) -> list[Route]:
     """Wrap the handlers so that requests wait until the member has caught up after startup."""
 
     def wait(handler: Handler) -> Handler:
         def handle(request: Request) -> None:
-            if server.is_ready:
+            if server.is_ready or unless():
                 handler(request)
             else:
                 server.wait_ready(partial(_go_on, handler, request))

@@ -13,7 +13,7 @@ from typing import Final, TypeAlias
 
 from pyetcd.config import AUTO, Config
 from pyetcd.errors import EtcdError, RaftInternal
-from pyetcd.parsers.urls import Urls
+from pyetcd.parsers.urls import Urls, without_credentials
 from pyetcd.scheduler import Client, Scheduler
 from pyetcd.server import serving
 from pyetcd.server.apply import ApiState, Applier
@@ -700,7 +700,7 @@ class MemberServer:
             if not self._stopping:
                 self._removal.on_refused()
             return
-        reason = str(error)
+        reason = without_credentials(str(error))
         is_list_of_flags = self.member_id in self.cluster.members and not self.cluster.client_urls()
         if flags := name_flags(reason, is_list_of_flags=is_list_of_flags):
             log.warning("member %x refuses connections: %s", peer_id, flags)

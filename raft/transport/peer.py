@@ -250,6 +250,9 @@ class Peer:
         if text and text != self._last_failure:
             self._last_failure = text
             kind = "direct connection" if self.route.via else "connection"
+            for peer_url in urls:
+                credentials = peer_url.partition("//")[2].rpartition("@")[0]
+                text = text.replace(f"//{credentials}@", "//")
             log.warning("no %s with %s: %s", kind, show_id(self.peer_id), text)
         return None
 
@@ -266,10 +269,7 @@ class Peer:
         except Exception as error:
             # Record unexpected errors too, because `_try_urls` swallows them to keep redialing.
             is_bug = not isinstance(error, PeerRejected | OSError)
-            text = f"dial {url}: {error!r}, which is a bug" if is_bug else str(error)
-            # The failure is logged, so omit any user and password.
-            credentials = url.partition("//")[2].rpartition("@")[0]
-            failures[url] = text.replace(f"//{credentials}@", "//")
+            failures[url] = f"dial {url}: {error!r}, which is a bug" if is_bug else str(error)
             if isinstance(error, PeerRejected):
                 self._report_rejection(url, error)
             elif isinstance(error, Unanswered):

@@ -228,11 +228,9 @@ class Guard:
 
     def _identify(self, call: Call) -> Identity:
         token = _token_of(call)
-        if not token:
-            return self._identity_of("", call.common_name)
-        # Don't pass the certificate's name, which takes time to look up.
-        identity = self._identity_of(token, "")
-        if self._tokens.expire_unused:
+        # Looking up the certificate's name takes time, so skip it if there is a token.
+        identity = self._identity_of(token, "" if token else call.common_name)
+        if token and self._tokens.expire_unused:
             # Keep renewing the token, because many clients cannot log in again if it expires.
             call.remind(token.removeprefix("Bearer "), self._renewal_seconds, self._renew)
         return identity

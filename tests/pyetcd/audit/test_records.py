@@ -33,7 +33,6 @@ from pyetcd.v3.messages.maintenance import AlarmRequest
 from pyetcd.v3.methods import METHODS, PUBLIC
 from pyetcd.v3.row import Effect, Touches
 from pyetcd.v3.services.audit import V3Audit
-from scripts.harness.processes import free_port
 from tests.pyetcd.audit.audited import PASSWORD, audited, basic, eventually, read_records
 from tests.pyetcd.member_world import World, append_uncommitted, in_loop
 from tests.pyetcd.v3.filled import KEY, LEASE, filled
@@ -140,15 +139,15 @@ def test_change_is_recorded_when_started_applied_and_finished(tmp_path: Path, ca
 def test_password_in_a_peer_url_is_in_no_record_or_log_line(tmp_path: Path, caplog) -> None:
     caplog.set_level("DEBUG", "pyetcd")
     caplog.set_level("DEBUG", "raft")
-    address = f"127.0.0.1:{free_port()}"
-    urls = [f"http://user:{PASSWORD}@{address}"]
     with audited(tmp_path) as member:
+        # The client port does not respond like a peer, and the warning about that names the URL.
+        urls = [member.url.replace("//", f"//user:{PASSWORD}@")]
         added = member.call("Cluster.MemberAdd", MemberAddRequest(urls, isLearner=True))
         member.call("Cluster.MemberUpdate", MemberUpdateRequest(int(added["member"]["ID"]), urls))
         member.call("Cluster.MemberAdd", MemberAddRequest([f"{urls[0]}/path"]))
-        eventually(lambda: "dial http://" in caplog.text)
+        eventually(lambda: "no connection with" in caplog.text)
     applied = member.records(outcome="applied")
-    assert [record["target"]["peer_urls"] for record in applied] == [f"http://{address}"] * 2
+    assert [record["target"]["peer_urls"] for record in applied] == [member.url] * 2
     assert PASSWORD not in json.dumps(member.records()) + caplog.text
 
 

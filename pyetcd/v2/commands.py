@@ -134,8 +134,14 @@ class DisableAuth(NamedTuple):
 
 # The commands that change users, roles or whether they apply
 AUTH_CHANGES: Final = (
-    *(CreateUser, UpdateUser, DeleteUser, CreateRole, UpdateRole, DeleteRole),
-    *(EnableAuth, DisableAuth),
+    CreateUser,
+    UpdateUser,
+    DeleteUser,
+    CreateRole,
+    UpdateRole,
+    DeleteRole,
+    EnableAuth,
+    DisableAuth,
 )
 
 

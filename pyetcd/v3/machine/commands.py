@@ -162,6 +162,15 @@ class RenewToken(NamedTuple):
 
 # The commands that change users, roles or whether they apply
 AUTH_CHANGES: Final = (
-    *(AddUser, ChangePassword, DeleteUser, GrantRole, RevokeRole),
-    *(AddRole, DeleteRole, GrantPermission, RevokePermission, EnableAuth, DisableAuth),
+    AddUser,
+    ChangePassword,
+    DeleteUser,
+    GrantRole,
+    RevokeRole,
+    AddRole,
+    DeleteRole,
+    GrantPermission,
+    RevokePermission,
+    EnableAuth,
+    DisableAuth,
 )

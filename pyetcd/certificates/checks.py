@@ -34,7 +34,7 @@ class Checks(NamedTuple):
     # The trusted CAs, or None if they are the system's
     authorities: Authorities | None = None
 
-    def withdrawal(self, chain: Chain) -> str:
+    def invalidity(self, chain: Chain) -> str:
         """Return why a verified certificate is no longer valid, or "" if it still is."""
         if revoked := chain.serials & self.revoked:
             return f"certificate {min(revoked):x} is revoked"
@@ -44,7 +44,7 @@ class Checks(NamedTuple):
 
     def refusal(self, certificate: Certificate, chain: Chain) -> str:
         """Return why a new connection's certificate is rejected, or "" if it is accepted."""
-        if reason := self.withdrawal(chain) or chain.weakness:
+        if reason := self.invalidity(chain) or chain.weakness:
             return reason
         name = common_name_in(certificate)
         if self.common_names and name not in self.common_names:

@@ -49,7 +49,7 @@ class Connections:
         logged: set[str] = set()
 
         def is_invalid(transport: asyncio.Transport) -> bool:
-            reason = self.checks.withdrawal(transport.get_extra_info("ssl_object").chain)
+            reason = self.checks.invalidity(transport.get_extra_info("ssl_object").chain)
             if reason and reason not in logged and len(logged) < _MAX_LOGGED:
                 logged.add(reason)
                 host = host_of(transport.get_extra_info("peername"))
@@ -168,11 +168,11 @@ class _Connection(TrackedTls):
         if self.session_reused:
             # OpenSSL does not verify a resumed session, and has forgotten its verified chain.
             return context.resumable.get(fingerprint)
-        verified = [each.public_bytes(_ENCODING_DER) for each in tls.get_verified_chain()]
-        sent = [certificate, *(each.get_info() for each in tls.get_unverified_chain()[1:])]
+        verified = [link.public_bytes(_ENCODING_DER) for link in tls.get_verified_chain()]
+        sent = [certificate, *(issuer.get_info() for issuer in tls.get_unverified_chain()[1:])]
         refused = context.refused_weaknesses
         chain = Chain(
-            frozenset(int(each["serialNumber"], 16) for each in sent),
+            frozenset(int(details["serialNumber"], 16) for details in sent),
             _shared(tuple(verified[1:] or verified)),
             weakness_in(verified, refused) if refused else "",
         )

@@ -67,6 +67,21 @@ def parse_certificates(encoded: Iterable[bytes]) -> list["x509.Certificate"]:
     return parsed
 
 
+def common_name_of(certificate: "x509.Certificate") -> str:
+    """Return the common name, or "" if there is none. Of several, the last one counts, as in Go."""
+    from cryptography import x509
+
+    names = certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
+    return str(names[-1].value) if names else ""
+
+
+def read_common_name(path: Path) -> str:
+    """Return the common name of a file's first certificate. Raises OSError or ValueError."""
+    from cryptography import x509
+
+    return common_name_of(x509.load_pem_x509_certificate(read_pem(path)))
+
+
 def load_cert_chain(
     context: ssl.SSLContext, certfile: Path, keyfile: Path | None = None, password: Any = None
 ) -> None:

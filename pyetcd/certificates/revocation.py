@@ -114,7 +114,9 @@ class Revocations:
             lists: dict[Source, list[str]] = {}
             for serial, source in (self._sources or {}).items():
                 lists.setdefault(source, []).append(f"{serial:x}")
-            content = [{**source._asdict(), "serials": each} for source, each in lists.items()]
+            content = [
+                {**source._asdict(), "serials": serials} for source, serials in lists.items()
+            ]
             unfinished = path.with_suffix(".new")
             try:
                 with unfinished.open("w") as file:

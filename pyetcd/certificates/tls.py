@@ -23,6 +23,7 @@ from pyetcd.certificates.files import FileState, TlsFiles, file_state
 from pyetcd.certificates.pem import (
     parse_certificates,
     read_certificates,
+    read_common_name,
     read_pem,
 )
 from pyetcd.certificates.revocation import Revocations
@@ -220,7 +221,7 @@ class Certificates:
             for name in (certificate.subject, certificate.issuer)
         }
         if bundles := [encoded[path] for _, path in files.authorities()]:
-            # OpenSSL reads more formats than we do, but does not list certificates that are no CAs.
+            # OpenSSL reads more formats than we do, but lists only the certificates of CAs.
             trusted = chain(client.get_ca_certs(binary_form=True), *bundles)
             self._change_checks(authorities=Authorities(trusted))
         for flag, path in files.with_certificates():
@@ -296,14 +297,9 @@ def _refuse_common_name(files: TlsFiles) -> None:
     path = files.client_cert_file or files.cert_file
     if not path or files.self_signed is not None:
         return
-    # Imported lazily, because it is slow to load and only proxies need it.
-    from cryptography import x509
-
-    certificate = x509.load_pem_x509_certificate(read_pem(path))
-    names = certificate.subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
-    if any(name.value for name in names):
+    if name := read_common_name(path):
         raise TlsError(
-            f"cert has non empty Common Name ({names[-1].value!s}): {path}; members would take all"
+            f"cert has non empty Common Name ({name}): {path}; members would take all"
             " clients of this proxy for that user. Use a certificate without a common name"
         )
 

@@ -40,7 +40,7 @@ def find_identity(draft: Draft, members: list[Path], peer_ca: KeyPair) -> str:
 def record_files(draft: Draft, admin: Path, members: list[Path], clients: list[Path]) -> None:
     """Mark the unedited files as generated, except for certificates, keys and settings."""
     lists = _endpoint_lists(
-        draft, [admin / SHARED_SETTINGS, *(each / SETTINGS for each in members)]
+        draft, [admin / SHARED_SETTINGS, *(member_folder / SETTINGS for member_folder in members)]
     )
     for folder in (admin, *members, *clients):
         if not draft.files_in(folder):
@@ -69,14 +69,20 @@ def record_certificates(
     """
     names = {folder / client_folder.CERTIFICATE: "root" for folder in (admin, *members)}
     names |= {folder / client_folder.CERTIFICATE: user for folder, user in users.items()}
-    names |= {each / file: each.name for each in members for file in ("server.pem", "peer.pem")}
+    names |= {
+        member_folder / file: member_folder.name
+        for member_folder in members
+        for file in ("server.pem", "peer.pem")
+    }
     for path, name in names.items():
         if draft.is_edited(path) and (pair := _load(draft, path)):
             contents = {path: pair.certificate_pem, key_file(path): pair.key_pem}
-            is_verbatim = all(draft.read(each) == content for each, content in contents.items())
+            is_verbatim = all(
+                draft.read(file_path) == content for file_path, content in contents.items()
+            )
             if is_verbatim and pair.looks_issued and pair.name == name:
-                for each, content in contents.items():
-                    draft.record(each, content)
+                for file_path, content in contents.items():
+                    draft.record(file_path, content)
 
 
 def _endpoint_lists(draft: Draft, paths: list[Path]) -> list[list[bytes]]:

@@ -14,7 +14,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 from cryptography.utils import CryptographyDeprecationWarning
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
-from pyetcd.certificates.pem import read_blocks
+from pyetcd.certificates.pem import common_name_of, read_blocks
 from pyetcd.deployment.machines import Machine
 
 CA_LIFETIME: Final = timedelta(days=3650)
@@ -63,13 +63,15 @@ class KeyPair(NamedTuple):
         if not isinstance(key, PrivateKey):
             raise ValueError("the key is neither an ECDSA nor an RSA key")
         # A bundle may have several versions of a certificate.
-        bundle.sort(key=lambda each: each.not_valid_after_utc, reverse=True)
-        chain = [each for each in bundle if has_key(each, key)][:1]
+        bundle.sort(key=lambda certificate: certificate.not_valid_after_utc, reverse=True)
+        chain = [certificate for certificate in bundle if has_key(certificate, key)][:1]
         if not chain:
             raise ValueError("the key does not match the certificate")
         while not _is_root(chain[-1]) and (
             above := [
-                each for each in bundle if each not in chain and _is_issued_by(chain[-1], each)
+                issuer
+                for issuer in bundle
+                if issuer not in chain and _is_issued_by(chain[-1], issuer)
             ]
         ):
             chain.append(above[0])
@@ -82,7 +84,7 @@ class KeyPair(NamedTuple):
     @property
     def certificate_pem(self) -> bytes:
         """The certificate, followed by the intermediate CAs that lead to a root."""
-        intermediates = [each for each in self.issuers if not _is_root(each)]
+        intermediates = [issuer for issuer in self.issuers if not _is_root(issuer)]
         return b"".join(map(_pem, [self.certificate, *intermediates]))
 
     @property
@@ -96,13 +98,12 @@ class KeyPair(NamedTuple):
     @property
     def name(self) -> str:
         """The common name, which is the user that a client's certificate logs in as."""
-        names = self.certificate.subject.get_attributes_for_oid(NameOID.COMMON_NAME)
-        return str(names[-1].value) if names else ""
+        return common_name_of(self.certificate)
 
     @property
     def expiry(self) -> datetime:
         """When the certificate expires, or one of the CAs above it."""
-        return min(each.not_valid_after_utc for each in self.chain)
+        return min(certificate.not_valid_after_utc for certificate in self.chain)
 
     @property
     def is_generated_authority(self) -> bool:
@@ -155,8 +156,8 @@ class KeyPair(NamedTuple):
     def is_trusted_by(self, bundle: Certificates) -> bool:
         """Return whether a CA in a bundle has issued the certificate, or one of its issuers."""
         return any(
-            each in bundle or any(_is_issued_by(each, issuer) for issuer in bundle)
-            for each in self.chain
+            certificate in bundle or any(_is_issued_by(certificate, issuer) for issuer in bundle)
+            for certificate in self.chain
         )
 
     def extended(self) -> Self:

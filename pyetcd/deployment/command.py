@@ -45,7 +45,7 @@ usage: pyetcd init NAME=HOST... [--backup-dir LOCATION]
        issue a certificate that logs in as USER
 
        pyetcd init proxy NAME
-       issue a certificate that is no user, for a reverse proxy
+       issue a certificate that does not identify a user, for a reverse proxy
 
        pyetcd init list
        show all certificates, and when they expire
@@ -285,7 +285,8 @@ def _rotate(cluster: ClusterFolder) -> Iterator[str]:
 
 def _add_proxy(cluster: ClusterFolder, name: str) -> Iterator[str]:
     yield from _describe_folder(cluster, cluster.add_client(name, is_proxy=True), "proxy")
-    yield "\nThe certificate is no user, so everyone behind the proxy must log in with a password."
+    yield "\nThe certificate does not identify a user, so everyone behind the proxy must log in"
+    yield "with a password."
 
 
 def _describe_folder(cluster: ClusterFolder, folder: Path, holder: str) -> Iterator[str]:

@@ -98,11 +98,11 @@ class Credentials:
             self.ledger.add(holder, path.name, certificate)
             if self._is_supplied(path):
                 self._draft.note(f"{path}, which you had supplied, is deleted with its key.")
-            for each in (path, key_file(path)):
-                self._draft.generate(each, None)
+            for file in (path, key_file(path)):
+                self._draft.generate(file, None)
 
     def update_lists(self, holders: Mapping[Path, str]) -> None:
-        """Revoke the withdrawn certificates, except supplied ones that a holder still needs."""
+        """Add the revoked certificates to the CRLs, except supplied ones that are still in use."""
         needed = {
             serial_of(certificate): path
             for folder in holders
@@ -111,16 +111,16 @@ class Credentials:
         }
         added: dict[str, Entries] = {name: {} for name in self.lists}
         for record in self.ledger.records:
-            if record.withdrawn and record.number in needed:
+            if record.revoked_at and record.number in needed:
                 self._draft.note(
                     f"Warning: the {record.file} that {record.holder} had is not revoked, because"
                     f" {needed[record.number]} is the same certificate; {_REMEDY}."
                 )
-            elif record.withdrawn:
-                moment = datetime.fromisoformat(record.withdrawn)
+            elif record.revoked_at:
+                moment = datetime.fromisoformat(record.revoked_at)
                 added[CERTIFICATES[record.file]][record.number] = moment
-        for name, each in self.lists.items():
-            each.extend(added[name], (folder / name for folder in holders))
+        for name, crl in self.lists.items():
+            crl.extend(added[name], (folder / name for folder in holders))
 
     def _certificates_in(self, folder: Path) -> Iterator[tuple[Path, x509.Certificate]]:
         for name in CERTIFICATES:
@@ -146,8 +146,8 @@ class Credentials:
             path = folder / name
             self._generate_pair(path, str(machine), ca.issuer(), machine.name, usages, machine)
         self._copy_bundle(folder, self.peer_ca)
-        for name, each in self.lists.items():
-            self._draft.generate(folder / name, self._draft.require(each.path))
+        for name, crl in self.lists.items():
+            self._draft.generate(folder / name, self._draft.require(crl.path))
 
     def _copy_bundle(self, folder: Path, ca: Authority) -> None:
         """Copy the trusted CAs to a folder. An edited copy is kept as long as it can work."""
@@ -161,7 +161,7 @@ class Credentials:
             found = []
             with suppress(ValueError):
                 found = parse_certificates(content)
-            if not any(each in found for each in ca.issuer().chain):
+            if not any(certificate in found for certificate in ca.issuer().chain):
                 raise InitError(f"{path} has been edited, and lacks the current CA; {advice}")
         self._draft.update(path, ca.bundle, f"to change all folders, {advice}")
 

@@ -32,8 +32,8 @@ class Record:
     expiry: str
     # The identifier of the CA's key, or "" if the certificate has none
     issuer: str
-    # When it was taken from the holder, or ""
-    withdrawn: str = field(default="", compare=False)
+    # When it was marked for revocation, or ""
+    revoked_at: str = field(default="", compare=False)
 
     @property
     def number(self) -> int:
@@ -166,7 +166,7 @@ class Draft:
         with suppress(TypeError, ValueError):
             state = State() if content is None else State(**json.loads(content))
             if [*map(type, vars(state).values())] == [*map(type, vars(State()).values())]:
-                state.certificates = [Record(**each) for each in vars(state)["certificates"]]
+                state.certificates = [Record(**record) for record in vars(state)["certificates"]]
                 return state
         raise InitError(
             f"{self._state_file} is damaged, or from a newer pyetcd; restore it from your backup,"

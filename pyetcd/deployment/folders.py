@@ -78,7 +78,7 @@ class ClusterFolder:
         token = f"pyetcd-{secrets.token_hex(8)}"
         shared = settings.shared_variables(machines, token, settings.check_backups(backup_dir))
         if path.exists() and any(
-            each.name != ADMIN or any(each.iterdir()) for each in path.iterdir()
+            entry.name != ADMIN or any(entry.iterdir()) for entry in path.iterdir()
         ):
             raise InitError(
                 f"{path} is not empty; choose another --dir for a new cluster, or see pyetcd init"
@@ -155,7 +155,7 @@ class ClusterFolder:
     def move_member(self, machine: Machine) -> Machine:
         """Give a member another address, and return it with the previous one."""
         old = self._find(machine.name)
-        self._set_machines([machine if each == old else each for each in self.machines])
+        self._set_machines([machine if other == old else other for other in self.machines])
         self.generate([self.path / machine.name] if old == machine else self._member_folders())
         old_url = re.compile(rf"//{re.escape(old.url_host)}(?![\w.-])")
         for name, text in self.variables(machine).items():
@@ -174,13 +174,13 @@ class ClusterFolder:
                 f"{name} is the only member; to remove it, use pyetcd apply --uninstall"
             )
         self._settings.generate(machine)  # This moves any edits to the administrator's folder.
-        self._set_machines([each for each in self.machines if each != machine])
+        self._set_machines([other for other in self.machines if other != machine])
         self.credentials.discard(folder, str(machine))
         self._delete(folder)
         self.generate()
 
     def add_client(self, name: str, *, is_proxy: bool = False) -> Path:
-        """Prepare and return a folder for the user `name`, or for a proxy, which is no user."""
+        """Prepare and return a folder for the user `name`, or for a proxy, which has no user."""
         folder = self.path / CLIENTS / check_name(name)
         _require_unused(folder)
         self._client_list.add(name, is_proxy=is_proxy)
@@ -191,7 +191,7 @@ class ClusterFolder:
         """Return the folder of a current or former holder, given its name or its relative path."""
         known = {
             *self.holders(),
-            *(self._folder_of(each.holder) for each in self.state.certificates),
+            *(self._folder_of(record.holder) for record in self.state.certificates),
         }
         for pattern in ("*", f"{CLIENTS}/*"):
             paths = self.path.glob(f"{pattern}/{client_folder.CERTIFICATE}")
@@ -202,7 +202,9 @@ class ClusterFolder:
             if (folder == self.path / name if "/" in name else folder.name == name)
         )
         if len(found) > 1:
-            paths_text = " or ".join(f"{each.relative_to(self.path).as_posix()}/" for each in found)
+            paths_text = " or ".join(
+                f"{candidate.relative_to(self.path).as_posix()}/" for candidate in found
+            )
             raise InitError(f"the name {name!r} is ambiguous; specify {paths_text}")
         if not found:
             names = ", ".join(sorted({folder.name for folder in known}))
@@ -217,7 +219,7 @@ class ClusterFolder:
         credentials, is_client = self.credentials, folder.parent != self.path
         holder = self.holders().get(folder, folder.relative_to(self.path).as_posix())
         credentials.discard(folder, holder)
-        records = credentials.ledger.withdraw(lambda each: self._folder_of(each) == folder)
+        records = credentials.ledger.revoke(lambda holder: self._folder_of(holder) == folder)
         if not records:
             raise InitError(
                 f"no certificate of {folder.name} is recorded, because an earlier release has"
@@ -319,17 +321,19 @@ class ClusterFolder:
     def _update_revocations(self) -> None:
         credentials, holders = self.credentials, self.holders()
         # This covers every way in which a member can leave a machine, also an edit of the list.
-        credentials.ledger.withdraw(lambda holder: "=" in holder and holder not in holders.values())
+        credentials.ledger.revoke(lambda holder: "=" in holder and holder not in holders.values())
         credentials.update_lists(holders)
         # An earlier release did not set the variables, and a restart has to wait for a reason.
-        if any(each.entries for each in credentials.lists.values()):
+        if any(crl.entries for crl in credentials.lists.values()):
             self._settings.require(settings.CRL_VARIABLES, "reject revoked certificates")
 
     def _generate_client(self, folder: Path, user: str) -> None:
         holder, is_operator = self.holders()[folder], folder not in self.clients()
         self.credentials.generate_client(folder, holder, user, is_operator=is_operator)
         # A member's own URL comes first, since commands such as `snapshot save` use only one.
-        urls = endpoints(sorted(self.machines, key=lambda each: self.path / each.name != folder))
+        urls = endpoints(
+            sorted(self.machines, key=lambda machine: self.path / machine.name != folder)
+        )
         advice = f"it applies only to that folder, and the members are now at {urls}"
         self.draft.update(folder / client_folder.ENDPOINTS, f"{urls}\n".encode(), advice)
 

@@ -10,11 +10,13 @@ from pyetcd.deployment.layout import CERTIFICATES
 def certificate_table(cluster: ClusterFolder) -> Iterator[str]:
     """Yield a line for each holder's latest certificates, and for all that have not expired."""
     records, today = cluster.state.certificates, f"{datetime.now(UTC):%Y-%m-%d}"
-    revoked = {name: each.entries for name, each in cluster.credentials.lists.items()}
+    revoked = {name: crl.entries for name, crl in cluster.credentials.lists.items()}
     holders = cluster.holders().values()
-    latest = {(each.holder, each.file): each for each in records if each.holder in holders}
+    latest = {
+        (record.holder, record.file): record for record in records if record.holder in holders
+    }
     rows = [("HOLDER", "FILE", "EXPIRES", "STATUS", "SERIAL")]
-    for record in sorted(records, key=lambda each: (each.holder, each.file)):
+    for record in sorted(records, key=lambda record: (record.holder, record.file)):
         if record.number in revoked[CERTIFICATES[record.file]]:
             status = "revoked"
         else:

@@ -31,11 +31,11 @@ class Ledger:
         if record not in self.records:
             self.records.append(record)
 
-    def withdraw(self, is_affected: Callable[[str], bool]) -> list[Record]:
+    def revoke(self, is_affected: Callable[[str], bool]) -> list[Record]:
         """Mark the certificates of some holders for revocation, and return all of them."""
         records = [record for record in self.records if is_affected(record.holder)]
         for record in records:
-            record.withdrawn = record.withdrawn or datetime.now(UTC).isoformat(timespec="seconds")
+            record.revoked_at = record.revoked_at or datetime.now(UTC).isoformat(timespec="seconds")
         return records
 
     def forget(self, issuer: KeyPair) -> None:
@@ -50,6 +50,6 @@ class Ledger:
 
     def gap(self, trusted: Certificates) -> date | None:
         """Return the last day of an unrecorded certificate that may still work, if there is one."""
-        names = {each.subject.rfc4514_string() for each in trusted}
+        names = {certificate.subject.rfc4514_string() for certificate in trusted}
         days = [date.fromisoformat(day) for name, day in self._state.gaps.items() if name in names]
         return max(days) if days and max(days) + LIFETIME >= datetime.now(UTC).date() else None

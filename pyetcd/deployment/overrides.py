@@ -100,8 +100,8 @@ class MemberSettings:
         if self._draft.is_edited(path):
             has_copy = self._draft.read(copy) is not None and not self._draft.is_edited(copy)
             self._adopt_file(machine, path, self._read(copy) if has_copy else None)
-        for each in (path, copy):
-            self._draft.generate(each, settings.render(self.variables(machine)))
+        for file in (path, copy):
+            self._draft.generate(file, settings.render(self.variables(machine)))
 
     def review(self) -> None:
         """Point out the files and lines in the administrator's folder that have no effect."""
@@ -120,7 +120,7 @@ class MemberSettings:
 
     def _adopt_file(self, machine: Machine, path: Path, generated: Variables | None) -> None:
         found, wanted = self._read(path), self.variables(machine)
-        lists = [settings.value(each, MEMBER_LIST) for each in (wanted, generated or found)]
+        lists = [settings.value(content, MEMBER_LIST) for content in (wanted, generated or found)]
         listed = settings.value(found, MEMBER_LIST)
         if not listed or listed not in (self._first_list, *lists):
             raise InitError(

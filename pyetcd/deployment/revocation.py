@@ -81,7 +81,7 @@ class RevocationList:
 def read_entries(content: bytes) -> Entries:
     """Return the entries of one or more lists. Raises ValueError."""
     return {
-        entry.serial_number: entry.revocation_date_utc for each in _parse(content) for entry in each
+        entry.serial_number: entry.revocation_date_utc for crl in _parse(content) for entry in crl
     }
 
 

@@ -61,7 +61,7 @@ class Authority:
     def lasting(self) -> Certificates:
         """The CAs that will still be trusted after the current rotation, if there is one."""
         dropped = self._predecessors() if self._draft.state.rotation else []
-        return [each for each in self.trusted if each not in dropped]
+        return [certificate for certificate in self.trusted if certificate not in dropped]
 
     def create(self, token: str) -> None:
         self._write_new(token, self.bundle_file)
@@ -113,14 +113,16 @@ class Authority:
         draft.generate(self.next_file, draft.require(self.next_file))
         draft.write(self.bundle_file, merged(self.bundle, self._read_bundle(self.next_file)))
         dropped = self._predecessors()
-        if old.is_trusted_by([each for each in self.trusted if each not in dropped]):
+        if old.is_trusted_by(
+            [certificate for certificate in self.trusted if certificate not in dropped]
+        ):
             draft.note(
                 f"The old certificates stay valid after this rotation, because {self.bundle_file}"
                 " keeps their CA or a CA above it. To lock them out, the next CA must be another"
                 " one, and the file must not have a root that both share."
             )
         if dropped and not old.is_generated_authority:
-            names = " and ".join(each.subject.rfc4514_string() for each in dropped)
+            names = " and ".join(certificate.subject.rfc4514_string() for certificate in dropped)
             draft.note(
                 f"Finishing the rotation removes {names} from {self.bundle_file}, and replaces"
                 f" {self._key_file}. Copy them first if you still need them."
@@ -140,10 +142,13 @@ class Authority:
         keys = (self._key_file, self._next_key_file)
         old, new = (self._load(self.bundle_file, path) for path in keys)
         return [
-            each
-            for each in self.trusted
-            if each not in new.chain
-            and (has_key(each, old.key) or each.subject in [ca.subject for ca in old.issuers])
+            certificate
+            for certificate in self.trusted
+            if certificate not in new.chain
+            and (
+                has_key(certificate, old.key)
+                or certificate.subject in [ca.subject for ca in old.issuers]
+            )
         ]
 
     def _has_successor(self) -> bool:

@@ -1,4 +1,4 @@
-"""Keeps track of open TLS connections, so that they can be closed when trust is withdrawn.
+"""Keeps track of open TLS connections, so that they can be closed once they are not trusted.
 
 A TLS context sees the handshakes of its connections, but cannot close them, because it never learns
 of their transports. Code that opens a long-lived connection therefore calls `report_open`.

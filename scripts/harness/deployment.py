@@ -55,7 +55,7 @@ class Deployment:
         return Credentials(self.folder / CLIENTS / user)
 
     def add_proxy(self, name: str) -> Credentials:
-        """Issue a certificate that is no user."""
+        """Issue a certificate that does not identify a user."""
         self._init("proxy", name)
         return Credentials(self.folder / CLIENTS / name)
 

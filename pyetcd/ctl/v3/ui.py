@@ -7,6 +7,7 @@ from typing import Final
 
 import click
 
+from pyetcd.certificates.pem import read_common_name
 from pyetcd.client.errors import Unavailable
 from pyetcd.ctl.grammar import GoCommand, arguments, number, switch
 from pyetcd.ctl.settings import Settings, pass_settings
@@ -76,15 +77,9 @@ async def _serve(cluster: ClusterClient, *, port: int, opens_browser: bool) -> N
 
 def _user_of(cluster: ClusterClient) -> str:
     """Return the user that the password or else the certificate logs in as, or "" if unknown."""
-    from cryptography import x509
-
-    from pyetcd.certificates.pem import read_pem
-
     settings, credentials = cluster.settings, cluster.endpoints.credentials
     if credentials is not None and cluster.gateway.has_user:
         return credentials.username
     if settings.auth_jwt_token or not (settings.cert and cluster.endpoints.has_tls):
         return ""
-    subject = x509.load_pem_x509_certificate(read_pem(settings.cert)).subject
-    names = subject.get_attributes_for_oid(x509.NameOID.COMMON_NAME)
-    return str(names[-1].value) if names else ""
+    return read_common_name(settings.cert)

@@ -68,7 +68,7 @@ class View(NamedTuple):
         """Return the member with this machine's name. One that has never started has no name."""
         unstarted = ("", (machine.url(PEER_PORT),))
         named = [member for member in self.members if member.name == machine.name]
-        named += [each for each in self.members if (each.name, each.peer_urls) == unstarted]
+        named += [member for member in self.members if (member.name, member.peer_urls) == unstarted]
         return named[0] if named else None
 
     def probe(self, member: Member | None) -> Probe | None:

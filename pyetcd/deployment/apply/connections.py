@@ -59,10 +59,12 @@ class Connections:
             # The edits may name another data directory.
             desired = read_desired(folder)
             installed = self._inspect(desired)
-        urls = [each.client_url for each in desired]
-        self.cluster = Cluster(folder.admin, urls + [each.url(CLIENT_PORT) for each in self.former])
-        is_active = any(each.service.is_active for each in installed.values())
-        has_formed = folder.state.has_served or any(each.has_data for each in installed.values())
+        urls = [member.client_url for member in desired]
+        self.cluster = Cluster(
+            folder.admin, urls + [machine.url(CLIENT_PORT) for machine in self.former]
+        )
+        is_active = any(found.service.is_active for found in installed.values())
+        has_formed = folder.state.has_served or any(found.has_data for found in installed.values())
         patience = _ELECTION_SECONDS if is_active and has_formed else 0
         view = Monitor(self.cluster, patience, self._say).await_quorum()
         return Survey(desired, self.former, installed, view, folder.state.has_served)
@@ -79,7 +81,7 @@ class Connections:
 
     def require_all(self, consequence: str) -> None:
         """Raise InitError unless all listed machines have been reached."""
-        if missing := [each for each in self._folder.machines if each in self.unreachable]:
+        if missing := [machine for machine in self._folder.machines if machine in self.unreachable]:
             names = ", ".join(f"{machine.name} ({machine.host})" for machine in missing)
             raise InitError(
                 f"cannot reach {names}, so {consequence}. Check that ssh works, and run this again."
@@ -111,11 +113,11 @@ class Connections:
             raise InitError(f"{machine.host} is another member's machine; each needs its own")
 
     def _inspect(self, desired: list[Desired]) -> dict[Machine, Installed]:
-        data_dirs = {each.machine: each.data_dir for each in desired}
+        data_dirs = {member.machine: member.data_dir for member in desired}
         remotes = [*dict.fromkeys(self.remotes.values())]
         with ThreadPoolExecutor() as threads:
             statuses = threads.map(
-                lambda each: each.status(data_dirs.get(each.machine, "")), remotes
+                lambda remote: remote.status(data_dirs.get(remote.machine, "")), remotes
             )
             by_remote = dict(zip(remotes, statuses, strict=True))
         found = {}
@@ -142,12 +144,12 @@ class Connections:
             self._folder.credentials.record_gap()
 
     def _adopt_edits(self, found: dict[Machine, Installed]) -> bool:
-        """Keep the edits on each member's machine, or on the one that it is leaving, if any."""
+        """Keep the edits on reached member's machine, or on the one that it is leaving, if any."""
         has_edits = False
         for machine in self._folder.machines:
-            for each, installed in found.items():
-                if each.name == machine.name and installed.has_edited_settings:
-                    source = f"{SETTINGS_PATH} on {each.host}"
+            for reached, installed in found.items():
+                if reached.name == machine.name and installed.has_edited_settings:
+                    source = f"{SETTINGS_PATH} on {reached.host}"
                     variables = edits(installed, self._folder.variables(machine), source)
                     content = installed.files.get(SETTINGS, b"")
                     self._folder.adopt(machine, variables, content, source)

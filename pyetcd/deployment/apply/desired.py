@@ -169,7 +169,7 @@ def _find_mistake(desired: Desired, members: list[Desired]) -> str:
             return f"{name} has no effect; did you mean {meant}?"
     if (name := desired.value("ETCD_NAME")) != desired.machine.name:
         return f"ETCD_NAME is {name!r}, but must be the name in {settings.MEMBER_LIST}"
-    if [each.client_url for each in members].count(desired.client_url) > 1:
+    if [member.client_url for member in members].count(desired.client_url) > 1:
         return f"ETCD_ADVERTISE_CLIENT_URLS is {desired.client_url!r} for another member too"
     return ""
 

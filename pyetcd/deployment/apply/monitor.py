@@ -72,7 +72,9 @@ class Monitor:
     ) -> Failure | None:
         """Wait for members. Return one that takes too long, or one in `started` that exits."""
         waiting, asked, view = machines, time.monotonic(), View()
-        for view in self.views(self._timeout_seconds, ", ".join(each.name for each in machines)):
+        for view in self.views(
+            self._timeout_seconds, ", ".join(machine.name for machine in machines)
+        ):
             waiting = [machine for machine in waiting if not is_done(machine, view)]
             if not waiting:
                 return None

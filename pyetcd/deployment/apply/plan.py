@@ -72,11 +72,13 @@ class Survey(NamedTuple):
     @property
     def reachable(self) -> list[tuple[Desired, Installed]]:
         found = self.installed
-        return [(each, found[each.machine]) for each in self.desired if each.machine in found]
+        return [
+            (member, found[member.machine]) for member in self.desired if member.machine in found
+        ]
 
     @property
     def unreachable(self) -> list[Machine]:
-        return [each.machine for each in self.desired if each.machine not in self.installed]
+        return [member.machine for member in self.desired if member.machine not in self.installed]
 
     @property
     def has_data(self) -> bool:
@@ -85,9 +87,11 @@ class Survey(NamedTuple):
     def origins(self, machine: Machine) -> list[Machine]:
         """Return the reachable machines from which a member has yet to move to `machine`."""
         return [
-            each
-            for each in self.former
-            if each.name == machine.name and each in self.installed and has_member(each, self.view)
+            former
+            for former in self.former
+            if former.name == machine.name
+            and former in self.installed
+            and has_member(former, self.view)
         ]
 
 
@@ -142,10 +146,10 @@ def is_vacated(machine: Machine, view: View) -> bool:
 def is_abandoned(machine: Machine, survey: Survey) -> bool:
     """Return whether a former machine is known not to have its member under any address."""
     view, listed = survey.view, [desired.machine for desired in survey.desired]
-    homes = [*listed, *(each for each in survey.former if has_member(each, view))]
+    homes = [*listed, *(machine for machine in survey.former if has_member(machine, view))]
     # Only the locks on both addresses prove that they belong to different machines.
     return is_vacated(machine, view) and all(
-        each in survey.installed for each in homes if each.name == machine.name
+        home in survey.installed for home in homes if home.name == machine.name
     )
 
 
@@ -255,14 +259,14 @@ def _removals(survey: Survey) -> Iterator[Step]:
     for member in view.members:
         if member in listed:
             continue
-        known = [each for each in survey.former if view.member(each) == member]
+        known = [machine for machine in survey.former if view.member(machine) == member]
         if not known:
             raise InitError(
                 f"the cluster has the member {member.name or '(unstarted)'} at"
                 f" {', '.join(member.peer_urls)}, which the folder has never listed; add it with"
                 f" pyetcd init add, or remove it with: pyetcdctl member remove {member.id:x}"
             )
-        machine = max(known, key=lambda each: has_member(each, view))
+        machine = max(known, key=lambda home: has_member(home, view))
         if not view.is_ready(member):
             yield Step(Action.REMOVE_DOWN, machine)
         elif not is_waiting:
@@ -319,12 +323,14 @@ def _check_downtime(step: Step, survey: Survey, obstacle: str) -> None:
         raise InitError(
             f"{name} must be restarted, but the quorum needs it {obstacle}, or {_DOWNTIME}"
         )
-    joined = {each.machine: each for each, found in survey.reachable if _has_joined(each, found)}
+    joined = {
+        member.machine: member for member, found in survey.reachable if _has_joined(member, found)
+    }
     if step.starts and not view.is_serving and step.machine in joined:
         url = joined[step.machine].client_url
-        former = [survey.installed.get(each, Installed()) for each in survey.former]
+        former = [survey.installed.get(machine, Installed()) for machine in survey.former]
         # If the member has only changed its address, it still responds at the old one.
-        if len(view.probes) < len(joined) + sum(each.service.is_active for each in former):
+        if len(view.probes) < len(joined) + sum(found.service.is_active for found in former):
             reasons = "".join(f" ({error})" for error in view.errors if url in error)
             raise InitError(
                 f"{name} must be restarted, but not all running members respond to this machine"
@@ -360,7 +366,7 @@ def _check_source_of_data(step: Step, survey: Survey) -> None:
 
 def _check_data(survey: Survey) -> None:
     """Refuse to replace a cluster that has lost all its data with an empty one."""
-    restores = all(each.value("ETCD_IF_BACKUPS_EXIST") == "restore" for each in survey.desired)
+    restores = all(member.value("ETCD_IF_BACKUPS_EXIST") == "restore" for member in survey.desired)
     if survey.view.is_serving or survey.has_data or not survey.has_served or restores:
         return
     if names := ", ".join(machine.name for machine in survey.unreachable):

@@ -29,7 +29,7 @@ class Backup(NamedTuple):
 
 def check_restore(members: list[Desired], backup: Backup) -> None:
     """Raise InitError if the members' settings rule out this restore."""
-    if not backup.locations and not any(each.backup_location for each in members):
+    if not backup.locations and not any(member.backup_location for member in members):
         raise InitError(
             f"the members have no {settings.BACKUP_DIR}; pass the backup's location to --restore"
         )
@@ -96,7 +96,7 @@ def restore(rollout: Rollout, folder: ClusterFolder, steps: list[Step], backup: 
 
 def _restorer(members: list[Desired]) -> Desired:
     """Return the member whose machine restores the backup: the first with access to S3, if any."""
-    return max(members, key=lambda each: is_s3(each.backup_location))
+    return max(members, key=lambda member: is_s3(member.backup_location))
 
 
 def _create_data_directories(rollout: Rollout, backup: Backup, output: IO[bytes] | None) -> None:
@@ -126,7 +126,7 @@ def _gather(rollout: Rollout, backup: Backup, archive: IO[bytes]) -> list[str]:
         if location not in urls:
             _append(Path(location).resolve(), f"backups/{number}-", archive)
     if not backup.locations:
-        own = {each.machine.name: each.backup_location for each in rollout.survey.desired}
+        own = {member.machine.name: member.backup_location for member in rollout.survey.desired}
         shared = rollout.survey.desired[0].backup_location
         # A former machine may have the only backups, for example before a move to new machines.
         for machine in rollout.survey.installed:

@@ -22,7 +22,7 @@ def reconcile(folder: ClusterFolder, survey: Survey) -> Survey:
     findings = [
         _record_certificates(folder, survey),
         _keep_entries(folder, survey),
-        _withdraw_replaced(folder, survey),
+        _revoke_replaced(folder, survey),
     ]
     return survey._replace(desired=read_desired(folder)) if any(findings) else survey
 
@@ -41,7 +41,7 @@ def postpone(folder: ClusterFolder, survey: Survey) -> Survey:
     copies = [installed.files.get(PEER_CRL, b"") for _, installed in survey.reachable]
     files = {PEER_CRL: final.signed(entries, [folder.draft.require(final.path), *copies])}
     return survey._replace(
-        desired=[each._replace(files=each.files | files) for each in survey.desired],
+        desired=[member._replace(files=member.files | files) for member in survey.desired],
         unrevoked=tuple(machine for machine in machines if in_use[machine]),
     )
 
@@ -64,19 +64,19 @@ def _keep_entries(folder: ClusterFolder, survey: Survey) -> bool:
     """Keep the revocations that only the machines have, and return whether there are any."""
     has_entries = False
     for desired, installed in survey.reachable:
-        for name, each in folder.credentials.lists.items():
-            if added := {*_entries(installed, name)} - {*each.entries}:
+        for name, crl in folder.credentials.lists.items():
+            if added := {*_entries(installed, name)} - {*crl.entries}:
                 has_entries = True
-                each.extend(_entries(installed, name))
+                crl.extend(_entries(installed, name))
                 folder.draft.note(
                     f"The {name} of {desired.machine.name} revokes {len(added)} more than"
-                    f" {each.path}, which now has those entries too."
+                    f" {crl.path}, which now has those entries too."
                 )
     return has_entries
 
 
-def _withdraw_replaced(folder: ClusterFolder, survey: Survey) -> bool:
-    """Withdraw the keys that were on machines that are now empty, and return whether any were."""
+def _revoke_replaced(folder: ClusterFolder, survey: Survey) -> bool:
+    """Revoke the certificates of machines that are now empty, and return whether any were."""
     replaced = {
         str(machine): machine
         for machine in folder.machines
@@ -89,13 +89,15 @@ def _withdraw_replaced(folder: ClusterFolder, survey: Survey) -> bool:
             f"{machine.host} no longer has the keys of {machine.name}, so they are revoked, and it"
             " gets new ones."
         )
-    return bool(folder.credentials.ledger.withdraw(lambda holder: holder in replaced))
+    return bool(folder.credentials.ledger.revoke(lambda holder: holder in replaced))
 
 
 def _in_use(folder: ClusterFolder, survey: Survey, machine: Machine) -> set[int]:
     """Return the serial numbers with which a member may be taking part in the cluster."""
     view, installed = survey.view, survey.installed.get(machine)
-    possible = {each.number for each in folder.state.certificates if each.holder == str(machine)}
+    possible = {
+        record.number for record in folder.state.certificates if record.holder == str(machine)
+    }
     if is_vacated(machine, view):
         return set()
     if installed is None:

@@ -90,7 +90,9 @@ class Rollout:
                 raise InitError(f"{error}, before any member was changed. {_ADVICE}") from None
 
         # A build takes CPU time and memory from its machine's member, if there is one.
-        is_running = any(each.service.is_running for each in self.survey.installed.values())
+        is_running = any(
+            installed.service.is_running for installed in self.survey.installed.values()
+        )
         if is_running:
             for step in steps:
                 prepare_one(step)

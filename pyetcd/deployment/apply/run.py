@@ -81,7 +81,7 @@ class Run:
         # All members get their certificates while they are stopped, so no revocation has to wait.
         survey = self._survey(postpones=False)
         check_restore(survey.desired, backup)
-        stoppable = sum(each.service.is_running for each in survey.installed.values())
+        stoppable = sum(installed.service.is_running for installed in survey.installed.values())
         if len({probe.member_id for probe in survey.view.probes}) > stoppable:
             raise InitError(
                 "a member is running on a machine that the folder does not list, or that cannot be"
@@ -92,7 +92,9 @@ class Run:
             for found in survey.reachable
         ]
         former = [
-            Step(Action.UNINSTALL, each) for each in survey.former if each in survey.installed
+            Step(Action.UNINSTALL, machine)
+            for machine in survey.former
+            if machine in survey.installed
         ]
         warning = (
             "First, the backup is tested. Then all members are stopped, and their data is replaced"
@@ -166,7 +168,9 @@ class Run:
         if not survey.view.is_serving and result.view.is_serving and self._plan(result):
             self._converge(result)
             return
-        if revocable := [each for each in survey.unrevoked if each not in result.unrevoked]:
+        if revocable := [
+            machine for machine in survey.unrevoked if machine not in result.unrevoked
+        ]:
             self._say(f"\nRevoking the old peer certificate of {_names(revocable)}")
             self._converge(result, is_announced=True)
             return

@@ -48,7 +48,7 @@ class Site:
         files = TlsFiles(*ca.issue(name), trusted_ca_file=str(bundle), crl_file=str(revoked))
         return Certificates(files), files
 
-    def withdraw(self, how: str, files: TlsFiles, unwanted: TlsFiles) -> None:
+    def distrust(self, how: str, files: TlsFiles, unwanted: TlsFiles) -> None:
         """Make the owner of `files` reject a certificate of the old CA."""
         if how == "crl":
             install(files.crl_file, crl(unwanted.cert_file))
@@ -89,7 +89,7 @@ def test_idle_connection_is_closed_while_valid_ones_stay_open(
             first, second = incoming if direction == "incoming" else outgoing
             async with first as staying, second as closing:
                 site.new.issue("own")
-                site.withdraw(how, files, lost_files)
+                site.distrust(how, files, lost_files)
                 await until(closing[1].is_closing)
                 await asyncio.sleep(3 * INTERVAL)
                 assert await echoes(staying)
@@ -117,7 +117,7 @@ def test_resumed_session_is_checked_like_any_other(run: Run, site: Site, how: st
             resumed.sendall(b"x")
             assert resumed.session_reused
             assert resumed.recv(1) == b"x"
-            site.withdraw(how, files, lost)
+            site.distrust(how, files, lost)
             with suppress(ConnectionError, ssl.SSLEOFError):
                 assert resumed.recv(1) == b""
         with suppress(ConnectionError, ssl.SSLError), connect(port, session) as again:
@@ -149,7 +149,7 @@ def test_relayed_connection_is_closed_although_the_relay_accepts_both_ends(
             connect_around_firewall(dialer, relay, target)
             await until(lambda: target.transport.relay_from(1) == 2, 40)
             own, files = ports[rejecting]
-            site.withdraw("crl", files, ports[other][1])
+            site.distrust("crl", files, ports[other][1])
             own.renew()
             own.connections.recheck()
             await until(lambda: not target.transport.hears(1))
@@ -173,7 +173,7 @@ def test_proxy_stops_relaying_the_stream_of_a_revoked_member(run: Run, site: Sit
         async with await asyncio.start_server(stream, "127.0.0.1", 0, ssl=member.server) as server:
             relay, port = Relay(TimeLimits(0, 0, 0), own), server.sockets[0].getsockname()[1]
             response = await relay.send("GET", f"https://127.0.0.1:{port}/", [])
-            site.withdraw("crl", files, member_files)
+            site.distrust("crl", files, member_files)
             own.renew()
             own.connections.recheck()
             with pytest.raises(MaybeSent):
@@ -193,7 +193,7 @@ def test_handshake_that_began_before_the_change_is_refused(site: Site, how: str)
     for end in (client, server, client):
         with suppress(ssl.SSLWantReadError):
             end.do_handshake()
-    site.withdraw(how, files, lost_files)
+    site.distrust(how, files, lost_files)
     own.renew()
     with pytest.raises(ssl.SSLError, match=r"is revoked|no longer trusted"):
         server.do_handshake()

@@ -236,7 +236,7 @@ def test_list_shows_what_is_current_or_has_not_expired(monkeypatch: pytest.Monke
 def test_certificate_of_a_proxy_never_names_a_user() -> None:
     create()
     folder = CLUSTER / "clients/root"
-    assert "is no user" in init("proxy", "root")
+    assert "does not identify a user" in init("proxy", "root")
     (ADMIN / "state.json").unlink()
     for command in ("renew", "rotate"):
         assert "edited" not in init(command)

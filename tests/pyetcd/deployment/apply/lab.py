@@ -189,7 +189,7 @@ class Lab:
                 assert not any(host.process.admits(certificate, port) for host in listed)
         assert len({host.program for host in listed}) == 1
         for host in world.hosts.values():
-            if host.has_ssh and not any(host is each for each in listed):
+            if host.has_ssh and not any(host is other for other in listed):
                 assert (host.files, host.process) == ({}, None)
 
     def check_idle(self, flags: str = "") -> None:

@@ -327,7 +327,7 @@ class World:
     def elect(self) -> None:
         quorum = self.quorum()
         for host, process in self.running():
-            if not any(host is each for each in quorum):
+            if not any(host is voter for voter in quorum):
                 process.connected_seconds = 0
         members = filter(None, map(self.member_of, quorum))
         voters = [member.id for member in members if not member.is_learner]
@@ -390,10 +390,10 @@ class World:
     def distrust(self) -> Iterator[str]:
         """Yield each party that rejects another, now or once it has loaded its new files."""
         processes = [
-            each
+            variant
             for host, process in self.running()
             if not host.own_data or self.member_of(host)  # A removed member is about to exit.
-            for each in (process, replace(process, loaded=host.files))
+            for variant in (process, replace(process, loaded=host.files))
         ]
         if not all(one.accepts(other) for one, other in product(processes, processes)):
             yield "two members do not trust each other"
@@ -406,7 +406,9 @@ class World:
         entries = [member for member in members.values() if process.peer_url in member.peer_urls]
         if entries:
             # The member replaces its previous ID, if that is no longer in use.
-            if all(self.member_of(each) != entries[0] for each, _ in self.running()):
+            if all(
+                self.member_of(running_host) != entries[0] for running_host, _ in self.running()
+            ):
                 other = self.quorum()[0].own_data
                 assert other is not None
                 member = replace(members.pop(entries[0].id), id=self._new_id(), is_learner=True)
@@ -418,14 +420,16 @@ class World:
         else:
             listed = process.variables[settings.MEMBER_LIST]
             empty = [
-                (each, other.variables)
-                for each, other in self.running()
-                if other.is_started and not each.own_data and other.peer_url in listed
+                (running_host, other.variables)
+                for running_host, other in self.running()
+                if other.is_started and not running_host.own_data and other.peer_url in listed
             ]
-            if len(empty) == listed.count("=") and not any(each.has_backups for each, _ in empty):
+            if len(empty) == listed.count("=") and not any(
+                empty_host.has_backups for empty_host, _ in empty
+            ):
                 data = self.new_cluster(listed)
-                for each, variables in empty:
-                    each.data[data_dir_of(variables)] = data[variables["ETCD_NAME"]]
+                for empty_host, variables in empty:
+                    empty_host.data[data_dir_of(variables)] = data[variables["ETCD_NAME"]]
 
     def _members_with(self, host: Host) -> dict[int, Member]:
         assert host.own_data is not None

@@ -126,7 +126,9 @@ def revoke(lab: Lab, names: str = "node1 admin") -> Task:
         lab.init(f"revoke {name}")
 
     def is_done(process: Process) -> bool:
-        return process.invocation == "1" and not any(process.admits(*each) for each in old)
+        return process.invocation == "1" and not any(
+            process.admits(*credential) for credential in old
+        )
 
     return Task("", everywhere(lab, is_done))
 

@@ -72,23 +72,23 @@ class Situation:
 
     @property
     def survey(self) -> Survey:
-        up = [(number, each) for number, each in enumerate(self.current, 1)]
-        up = [(number, each) for number, each in up if each.name not in self.down]
+        up = [(number, machine) for number, machine in enumerate(self.current, 1)]
+        up = [(number, machine) for number, machine in up if machine.name not in self.down]
         serves = 2 * len(up) > sum(not member.is_learner for member in self.members)
         probes = [
-            Probe(each.url(2379), number, 1, up[0][0] * serves, serves, tuple(self.members))
-            for number, each in up
+            Probe(machine.url(2379), number, 1, up[0][0] * serves, serves, tuple(self.members))
+            for number, machine in up
         ]
         program = {"pyetcd.tar.gz": b""} if self.release else {}
         desired = [
             Desired(
-                each,
+                machine,
                 self.files,
                 program,
-                variables(each, self.listed) | self.settings,
+                variables(machine, self.listed) | self.settings,
                 self.release,
             )
-            for each in self.listed
+            for machine in self.listed
         ]
         former = [machine for machine in self.current if machine not in self.listed]
         return Survey(desired, former, self.installed, View(tuple(probes)), has_served=True)
@@ -303,4 +303,6 @@ def test_the_quorum_needs_a_member_if_too_few_others_are_ready(
     current: str, down: str, needed: str
 ) -> None:
     view = Situation(current).stop(down).survey.view
-    assert "".join(each.name for each in machines(current) if is_needed(each, view)) == needed
+    assert (
+        "".join(machine.name for machine in machines(current) if is_needed(machine, view)) == needed
+    )

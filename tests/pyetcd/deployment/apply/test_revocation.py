@@ -16,7 +16,9 @@ pytestmark = pytest.mark.slow
 
 def admitting(lab: Lab, certificate: bytes, port: str = "CLIENT") -> list[str]:
     processes = [process for _, process in lab.world.running()]
-    return [each.variables["ETCD_NAME"] for each in processes if each.admits(certificate, port)]
+    return [
+        process.variables["ETCD_NAME"] for process in processes if process.admits(certificate, port)
+    ]
 
 
 def test_a_working_member_without_ssh_keeps_its_peer_certificate_until_it_is_removed(
@@ -70,7 +72,7 @@ def test_an_outdated_copy_of_the_folder_revives_nothing(lab: Lab) -> None:
     lab.deploy()
     lab.init("client app")
     outdated = lab.state()
-    lost = [read_client(each)["client.pem"] for each in (ADMIN, Path("cluster/clients/app"))]
+    lost = [read_client(folder)["client.pem"] for folder in (ADMIN, Path("cluster/clients/app"))]
     for name in ("admin", "app"):
         lab.init(f"revoke {name}")
     lab.apply()

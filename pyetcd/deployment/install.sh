@@ -8,7 +8,7 @@
 # an environment of its own, to which /opt/pyetcd then links. Without it, the program stays as it is.
 #
 # Run the script again to install another release, or new certificates or settings. It overwrites
-# no file that was edited on this machine, and never restarts a running member.
+# no file that was edited on this machine, undoes no revocation, and never restarts a running member.
 #
 #     --prepare     only check this machine and build the program
 #     --no-start    install everything, but do not enable or start the service
@@ -124,6 +124,38 @@ check_files() {
     for file in $client_files client-key.pem; do require_own $file /etc/pyetcd/client/$file; done
     [ ! -e $unit.d/backups.conf ] || grep -q '^# Written by install.sh' $unit.d/backups.conf ||
         fail "$unit.d/backups.conf was not written by this script; rename it"
+}
+
+# lost_entries OLD NEW: prints the serial numbers that only the first of two CRL files revokes. It
+# imports nothing from pyetcd, because the release may be 1.4.
+lost_entries() {
+    "$release/bin/python" -I -c '
+import re, sys
+from cryptography import x509
+
+def serials(path):
+    content = open(path, "rb").read()
+    blocks = re.findall(b"-----BEGIN X509 CRL.*?END X509 CRL-----", content, re.DOTALL)
+    try:
+        crls = [*map(x509.load_pem_x509_crl, blocks)] or [x509.load_der_x509_crl(content)]
+    except ValueError:
+        return set()
+    return {f"{entry.serial_number:x}" for crl in crls for entry in crl}
+
+print(*sorted(serials(sys.argv[1]) - serials(sys.argv[2])))' "$1" "$2"
+}
+
+# Refuses a folder that has missed a revocation, because the member would lift it if the list is newer.
+check_revocations() {
+    for file in crl.pem peer-crl.pem; do
+        [ -e /etc/pyetcd/$file ] && ! cmp -s /etc/pyetcd/$file "$folder/$file" || continue
+        lost=$(lost_entries /etc/pyetcd/$file "$folder/$file") ||
+            fail "cannot compare $folder/$file with /etc/pyetcd/$file"
+        [ -z "$lost" ] ||
+            fail "$folder/$file lacks certificates that this machine has revoked ($lost); use the" \
+                "current folder of pyetcd init, or append /etc/pyetcd/$file to its admin/$file" \
+                "and run pyetcd init renew"
+    done
 }
 
 check_address() {
@@ -446,6 +478,7 @@ if [ "$mode" = --prepare ]; then
     exit
 fi
 
+check_revocations
 install_credentials
 install_settings
 switch_program

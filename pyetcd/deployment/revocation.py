@@ -1,7 +1,8 @@
 """The certificate revocation lists (CRLs), one for each port.
 
-A list only grows: it keeps every entry of every copy that turns up, so neither an old backup of the
-folder nor a lost state file brings a certificate back.
+A list only grows: it keeps every entry of every copy that turns up. An old backup of the folder
+still lacks the later entries, so `pyetcd apply` takes them over from the machines, and install.sh
+refuses a list that lacks any of the installed ones.
 """
 
 from collections.abc import Iterable

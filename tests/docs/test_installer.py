@@ -2,6 +2,7 @@
 
 import itertools
 import re
+import shutil
 import zipfile
 from collections.abc import Iterator
 from io import BytesIO
@@ -109,6 +110,27 @@ def test_script_overwrites_only_its_own_files(installer: Installer) -> None:
         assert "belongs to a different member" in installer.refusal(folder="'other folder'")
         installer.run(f"mv {path} {path}.old")
     assert "a is running" in installer.install(folder="'other folder'")
+
+
+def test_older_copy_of_the_folder_cannot_undo_a_revocation(installer: Installer) -> None:
+    def revoke(folder: ClusterFolder, name: str) -> None:
+        folder.revoke(folder.add_client(name))
+        folder.save()
+
+    release(installer.home / "real.tar")
+    shutil.copytree(installer.home / "cluster", installer.home / "copy")
+    revoke(installer.folder, "laptop")
+    installer.install("--no-start real.tar")
+    revoke(ClusterFolder(installer.home / "copy"), "other")
+    assert "a/crl.pem lacks certificates" in installer.refusal("--no-start", "copy")
+    installer.run("cmp /etc/pyetcd/crl.pem cluster/a/crl.pem")
+    # Once it has the entries, it can be installed, even with a list that a new CA has signed.
+    installer.run("cat /etc/pyetcd/crl.pem >> copy/admin/crl.pem")
+    copy = ClusterFolder(installer.home / "copy")
+    for step in (copy.renew, copy.begin_rotation, copy.advance_rotation, copy.advance_rotation):
+        step()
+        copy.save()
+    assert "installed /etc/pyetcd/crl.pem" in installer.install("--no-start", "copy")
 
 
 def test_each_release_is_built_once_unless_it_breaks(installer: Installer) -> None:

@@ -144,7 +144,7 @@ class Connections:
             self._folder.credentials.record_gap()
 
     def _adopt_edits(self, found: dict[Machine, Installed]) -> bool:
-        """Keep the edits on reached member's machine, or on the one that it is leaving, if any."""
+        """Keep the edits on each member's machine, or on the one that it is leaving, if any."""
         has_edits = False
         for machine in self._folder.machines:
             for reached, installed in found.items():

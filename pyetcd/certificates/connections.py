@@ -13,8 +13,8 @@ from contextvars import ContextVar
 from functools import lru_cache
 from typing import Any, Final
 
-from pyetcd.certificates.checks import Certificate, Chain, Checks
-from pyetcd.certificates.weakness import Weakness, weakness_in
+from pyetcd.certificates.checks import Certificate, Chain, Checks, common_name_in
+from pyetcd.certificates.weakness import REFUSED, Weakness, weakness_in
 from pyetcd.system import real_time as time
 from raft.transport.addresses import host_of
 from raft.transport.open_tls import OpenTransports, TrackedTls
@@ -73,9 +73,11 @@ class CheckedContext(ssl.SSLContext):
     port: str
     # The weaknesses to reject although OpenSSL's security level admits them
     refused_weaknesses: frozenset[Weakness]
+    # Whether to log the weak certificates that it admits, as the peer port does
+    warns_of_weakness: bool = False
     # The chains of resumable sessions by the hash of their certificate, oldest first
     resumable: dict[bytes, Chain]
-    # Recent rejections, and when each may be logged again
+    # Recent warnings, and when each may be logged again
     _logged: dict[str, float]
 
     def __new__(cls, protocol: int, connections: Connections, port: str = "") -> "CheckedContext":
@@ -105,8 +107,20 @@ class CheckedContext(ssl.SSLContext):
                 _refusing_side(error, reason, f"the {self.port} at {remote}"),
             )
 
+    def log_weakness(self, certificate: Certificate, chain: list[bytes]) -> None:
+        """Warn if a peer's verified chain of DER certificates is weak."""
+        serial = f"{int(certificate['serialNumber'], 16):x}"
+        if (weakness := weakness_in(chain, REFUSED)) and self._is_news(serial):
+            log.warning(
+                'peer "%s" with certificate %s: %s; replace it, because the peer port does not'
+                " reject weak certificates",
+                common_name_in(certificate),
+                serial,
+                weakness,
+            )
+
     def _is_news(self, text: str) -> bool:
-        """Return whether to log a rejection, suppressing the repeats that retries cause."""
+        """Return whether to log a warning, suppressing the repeats that retries cause."""
         now = time.monotonic()
         self._logged = {logged: until for logged, until in self._logged.items() if until > now}
         if text in self._logged or len(self._logged) >= _MAX_LOGGED:
@@ -170,6 +184,8 @@ class _Connection(TrackedTls):
             return context.resumable.get(fingerprint)
         verified = [link.public_bytes(_ENCODING_DER) for link in tls.get_verified_chain()]
         sent = [certificate, *(issuer.get_info() for issuer in tls.get_unverified_chain()[1:])]
+        if context.warns_of_weakness:
+            context.log_weakness(certificate, verified)
         refused = context.refused_weaknesses
         chain = Chain(
             frozenset(int(details["serialNumber"], 16) for details in sent),

@@ -69,6 +69,7 @@ def _load(
     if tolerated and not files.allows_weak:
         # OpenSSL's levels cannot admit one weakness without the others.
         context.refused_weaknesses = REFUSED - tolerated
+        context.warns_of_weakness = bool(files.prefix)
     verify_as_go_does(context)
     authorities = files.authorities()
     for flag, path in authorities:

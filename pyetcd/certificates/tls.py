@@ -97,7 +97,7 @@ class Certificates:
         self.connections = Connections()
         self.connections.checks = Checks(files.allowed_names, files.allowed_hosts)
         self._needs_recheck = False
-        # The weaknesses that remote certificates may have, because our own have them too
+        # The weaknesses that remote certificates may have
         self._tolerated: frozenset[Weakness] = frozenset()
         # The names of the trusted CAs, and of those that have issued our certificates
         self._issuers: set[str] = set()
@@ -210,7 +210,8 @@ class Certificates:
         encoded = {path: read_certificates(path) for _, path in files.with_certificates()}
         parsed = {path: parse_certificates(content) for path, content in encoded.items()}
         weaknesses = {path: weaknesses_of(content) for path, content in parsed.items()}
-        tolerated = REFUSED.intersection(chain(*weaknesses.values()))
+        # Any member may have a weak certificate, and rejecting it would split the cluster.
+        tolerated = REFUSED if files.prefix else REFUSED.intersection(chain(*weaknesses.values()))
         client = self._client_context(tolerated)
         if self.server is not None:
             self.server.newest = self._server_context(tolerated)
@@ -226,7 +227,7 @@ class Certificates:
             self._change_checks(authorities=Authorities(trusted))
         for flag, path in files.with_certificates():
             if weaknesses[path]:
-                _warn_of_weakness(flag, path, weaknesses[path])
+                _warn_of_weakness(files, flag, path, weaknesses[path])
         if self.server is not None and not has_alternative_names(self._files.cert_file):
             log.warning(
                 "--%scert-file %s: clients refuse this certificate, because it names no host;"
@@ -282,9 +283,11 @@ class Certificates:
             self._remind()
 
 
-def _warn_of_weakness(flag: str, path: str, weaknesses: frozenset[Weakness]) -> None:
+def _warn_of_weakness(
+    files: TlsFiles, flag: str, path: str, weaknesses: frozenset[Weakness]
+) -> None:
     advice = "replace it"
-    if weaknesses & REFUSED:
+    if weaknesses & REFUSED and not files.prefix:
         advice = (
             "until it is replaced, this port accepts equally weak certificates; set"
             " --allow-weak-certificates while you replace them all"

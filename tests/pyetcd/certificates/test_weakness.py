@@ -37,12 +37,15 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-def member(folder: Path, name: str, *flags: str) -> Certificates:
-    files = f"--peer-cert-file={folder}/{name}.pem", f"--peer-key-file={folder}/{name}.key"
-    config = parse([*files, f"--peer-trusted-ca-file={folder}/ca.pem", *flags], {})
+def member(folder: Path, name: str, *flags: str, prefix: str = "") -> Certificates:
+    files = {"cert": f"{name}.pem", "key": f"{name}.key", "trusted-ca": "ca.pem"}
+    paths = [f"--{prefix}{kind}-file={folder}/{file}" for kind, file in files.items()]
+    urls = [f"--{kind}-client-urls=https://127.0.0.1:2379" for kind in ("listen", "advertise")]
+    config = parse([*paths, *flags, *([] if prefix else urls)], {})
+    tls = config.peer_tls if prefix else config.client_tls
     # TLS 1.3 cannot sign with a key of 512 bits.
-    protocol = config.peer_tls.protocol._replace(highest=ssl.TLSVersion.TLSv1_2)
-    return Certificates(config.peer_tls._replace(protocol=protocol))
+    protocol = tls.protocol._replace(highest=ssl.TLSVersion.TLSv1_2)
+    return Certificates(tls._replace(protocol=protocol))
 
 
 def connects(server: Certificates, client: Certificates) -> bool:
@@ -64,7 +67,7 @@ def connects(server: Certificates, client: Certificates) -> bool:
         ("sha1", ["--allow-weak-certificates"], " ".join(KINDS)),
     ],
 )
-def test_member_accepts_only_the_weaknesses_of_its_own_certificate_in_both_directions(
+def test_client_port_accepts_only_the_weaknesses_of_its_own_certificate_in_both_directions(
     folder: Path, own: str, flags: list[str], accepted: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     checking = member(folder, own, *flags)
@@ -73,6 +76,21 @@ def test_member_accepts_only_the_weaknesses_of_its_own_certificate_in_both_direc
     assert [name for name in KINDS if connects(checking, others[name])] == accepted.split()
     assert [name for name in KINDS if connects(others[name], checking)] == accepted.split()
     assert ("too weak" in caplog.text) == (not flags)
+
+
+@pytest.mark.parametrize("flags", [[], ["--allow-weak-certificates"]])
+@pytest.mark.parametrize("other", KINDS)
+def test_peer_port_accepts_weak_members_in_both_directions_with_a_warning(
+    folder: Path, other: str, flags: list[str], caplog: pytest.LogCaptureFixture
+) -> None:
+    strong = member(folder, "strong", *flags, prefix="peer-")
+    peer = member(folder, other, prefix="peer-")
+    is_reported = other in ("sha1", "md5", "rsa512") and not flags
+    for server, client in ((strong, peer), (peer, strong)):
+        caplog.clear()
+        assert connects(server, client)
+        assert connects(server, client)
+        assert caplog.text.count(f'peer "{other}" with certificate') == is_reported
 
 
 def test_replacing_the_weak_certificate_ends_the_tolerance(folder: Path) -> None:

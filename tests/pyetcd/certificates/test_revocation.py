@@ -91,6 +91,14 @@ def test_faulty_file_neither_locks_out_nor_lets_in_even_after_a_restart(
     assert not port.certificates.revocations.problem
 
 
+def test_reloaded_list_is_saved_for_the_next_start(port: Port) -> None:
+    port.change(crl(port.lost, port.good, day=6, issuer=port.issuer))
+    port.certificates.stop()
+    port.path.write_bytes(port.current)
+    port.certificates = Certificates(port.files, port.path.parent)
+    assert port.rejected() == {"lost", "good"}
+
+
 def test_older_list_can_still_add_revocations(port: Port) -> None:
     port.change(crl(port.good, day=1, issuer=port.issuer))
     assert port.rejected() == {"lost", "good"}

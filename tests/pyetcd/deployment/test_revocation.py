@@ -137,6 +137,13 @@ def test_revocation_during_a_rotation_covers_both_cas(stage: int) -> None:
     assert init("list").count("valid") == 10
 
 
+def test_empty_list_is_as_old_as_its_ca_so_that_it_cannot_lift_a_revocation() -> None:
+    create()
+    [ca] = x509.load_pem_x509_certificates((NODE1 / "ca.pem").read_bytes())
+    empty = x509.load_pem_x509_crl((NODE1 / "crl.pem").read_bytes())
+    assert (len(empty), empty.last_update_utc) == (0, ca.not_valid_before_utc)
+
+
 def test_ca_that_may_not_sign_lists_does_not_sign_them() -> None:
     create()
     company.issue(ADMIN / "ca", "ca", None, "basicConstraints=CA:TRUE", "keyUsage=keyCertSign")

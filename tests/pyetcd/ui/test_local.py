@@ -237,6 +237,9 @@ async def test_login_of_the_command_is_renewed_until_its_password_changes(etcd_f
         assert await page.caller(etcd.url) == "ann"
         etcd.advance(301)
         assert await page.caller(etcd.url) == "ann"
+        # A rejected login in the browser must not fall back to the user of the command.
+        rejected = await page.caller(etcd.url, Authorization="unknown")
+        assert rejected == "etcdserver: invalid auth token"
         etcd.client.user_passwd("ann", "second")
         assert await page.caller(etcd.url) == "etcdserver: invalid auth token"
 

@@ -171,7 +171,7 @@ def test_proxy_stops_relaying_the_stream_of_a_revoked_member(run: Run, site: Sit
 
     async def scenario() -> None:
         async with await asyncio.start_server(stream, "127.0.0.1", 0, ssl=member.server) as server:
-            relay, port = Relay(TimeLimits(0, 0, 0), own), server.sockets[0].getsockname()[1]
+            relay, port = Relay(TimeLimits(0, 0, 0), own.client), server.sockets[0].getsockname()[1]
             response = await relay.send("GET", f"https://127.0.0.1:{port}/", [])
             site.distrust("crl", files, member_files)
             own.renew()

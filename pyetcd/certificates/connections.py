@@ -14,7 +14,7 @@ from functools import lru_cache
 from typing import Any, Final
 
 from pyetcd.certificates.checks import Certificate, Chain, Checks, common_name_in
-from pyetcd.certificates.weakness import REFUSED, Weakness, weakness_in
+from pyetcd.certificates.weakness import Weakness, weakness_in
 from pyetcd.system import real_time as time
 from raft.transport.addresses import host_of
 from raft.transport.open_tls import OpenTransports, TrackedTls
@@ -43,6 +43,8 @@ class Connections:
     def __init__(self) -> None:
         self.checks = Checks()
         self.open = OpenTransports()
+        # The hashes of the weak certificates that other members have presented when we dialed them
+        self.weak_members: set[bytes] = set()
 
     def recheck(self) -> None:
         """Start closing the connections that `checks` rejects."""
@@ -73,8 +75,8 @@ class CheckedContext(ssl.SSLContext):
     port: str
     # The weaknesses to reject although OpenSSL's security level admits them
     refused_weaknesses: frozenset[Weakness]
-    # Whether to log the weak certificates that it admits, as the peer port does
-    warns_of_weakness: bool = False
+    # Whether it belongs to the peer port, where rejecting a member would split the cluster
+    admits_weak_members: bool = False
     # The chains of resumable sessions by the hash of their certificate, oldest first
     resumable: dict[bytes, Chain]
     # Recent warnings, and when each may be logged again
@@ -107,17 +109,11 @@ class CheckedContext(ssl.SSLContext):
                 _refusing_side(error, reason, f"the {self.port} at {remote}"),
             )
 
-    def log_weakness(self, certificate: Certificate, chain: list[bytes]) -> None:
-        """Warn if a peer's verified chain of DER certificates is weak."""
+    def log_weak_member(self, certificate: Certificate, weakness: str) -> None:
         serial = f"{int(certificate['serialNumber'], 16):x}"
-        if (weakness := weakness_in(chain, REFUSED)) and self._is_news(serial):
-            log.warning(
-                'peer "%s" with certificate %s: %s; replace it, because the peer port does not'
-                " reject weak certificates",
-                common_name_in(certificate),
-                serial,
-                weakness,
-            )
+        if self._is_news(serial):
+            name = common_name_in(certificate)
+            log.warning('peer "%s" with certificate %s: %s; replace it', name, serial, weakness)
 
     def _is_news(self, text: str) -> bool:
         """Return whether to log a warning, suppressing the repeats that retries cause."""
@@ -184,13 +180,19 @@ class _Connection(TrackedTls):
             return context.resumable.get(fingerprint)
         verified = [link.public_bytes(_ENCODING_DER) for link in tls.get_verified_chain()]
         sent = [certificate, *(issuer.get_info() for issuer in tls.get_unverified_chain()[1:])]
-        if context.warns_of_weakness:
-            context.log_weakness(certificate, verified)
         refused = context.refused_weaknesses
+        weakness = weakness_in(verified, refused) if refused else ""
+        if weakness and context.admits_weak_members:
+            # Every member dials all others, and only a member can respond at a member's address.
+            if not self.server_side:
+                context.connections.weak_members.add(fingerprint)
+            if fingerprint in context.connections.weak_members:
+                context.log_weak_member(certificate, weakness)
+                weakness = ""
         chain = Chain(
             frozenset(int(details["serialNumber"], 16) for details in sent),
             _shared(tuple(verified[1:] or verified)),
-            weakness_in(verified, refused) if refused else "",
+            weakness,
         )
         if self.server_side and self.version() == "TLSv1.2":
             context.resumable.pop(fingerprint, None)

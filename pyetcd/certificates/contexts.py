@@ -65,11 +65,12 @@ def _load(
     if files.protocol.ciphers:
         context.set_ciphers(files.protocol.ciphers)
     if files.named():
-        set_security_level(context, 0 if files.allows_weak or tolerated else 1)
-    if tolerated and not files.allows_weak:
-        # OpenSSL's levels cannot admit one weakness without the others.
-        context.refused_weaknesses = REFUSED - tolerated
-        context.warns_of_weakness = bool(files.prefix)
+        context.admits_weak_members = bool(files.prefix)
+        # OpenSSL's levels admit either all weak certificates or none.
+        is_selective = context.admits_weak_members or bool(tolerated)
+        set_security_level(context, 0 if files.allows_weak or is_selective else 1)
+        if is_selective and not files.allows_weak:
+            context.refused_weaknesses = REFUSED - tolerated
     verify_as_go_does(context)
     authorities = files.authorities()
     for flag, path in authorities:

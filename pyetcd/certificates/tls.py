@@ -97,7 +97,7 @@ class Certificates:
         self.connections = Connections()
         self.connections.checks = Checks(files.allowed_names, files.allowed_hosts)
         self._needs_recheck = False
-        # The weaknesses that remote certificates may have
+        # The weaknesses that remote certificates may have, because our own have them too
         self._tolerated: frozenset[Weakness] = frozenset()
         # The names of the trusted CAs, and of those that have issued our certificates
         self._issuers: set[str] = set()
@@ -210,8 +210,7 @@ class Certificates:
         encoded = {path: read_certificates(path) for _, path in files.with_certificates()}
         parsed = {path: parse_certificates(content) for path, content in encoded.items()}
         weaknesses = {path: weaknesses_of(content) for path, content in parsed.items()}
-        # Any member may have a weak certificate, and rejecting it would split the cluster.
-        tolerated = REFUSED if files.prefix else REFUSED.intersection(chain(*weaknesses.values()))
+        tolerated = REFUSED.intersection(chain(*weaknesses.values()))
         client = self._client_context(tolerated)
         if self.server is not None:
             self.server.newest = self._server_context(tolerated)

@@ -302,7 +302,7 @@ peer-skip-client-san-verification SWITCH false
 experimental-peer-skip-client-san-verification SWITCH false
     deprecated alias for --peer-skip-client-san-verification
 allow-weak-certificates SWITCH false
-    accept clients' certificates that are signed with MD5 or SHA-1, or have a key below 1024 bits
+    accept certificates that are signed with MD5 or SHA-1, or have a key of less than 1024 bits
 auto-tls SWITCH false
     generate a self-signed certificate for https client URLs. Traffic is encrypted, but clients
     cannot verify the server. --cert-file takes precedence

@@ -78,19 +78,25 @@ def test_client_port_accepts_only_the_weaknesses_of_its_own_certificate_in_both_
     assert ("too weak" in caplog.text) == (not flags)
 
 
-@pytest.mark.parametrize("flags", [[], ["--allow-weak-certificates"]])
-@pytest.mark.parametrize("other", KINDS)
-def test_peer_port_accepts_weak_members_in_both_directions_with_a_warning(
-    folder: Path, other: str, flags: list[str], caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize("kind", ["sha1", "md5", "rsa512"])
+def test_peer_port_accepts_a_weak_certificate_only_if_a_member_serves_it(
+    folder: Path, kind: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    strong = member(folder, "strong", *flags, prefix="peer-")
-    peer = member(folder, other, prefix="peer-")
-    is_reported = other in ("sha1", "md5", "rsa512") and not flags
-    for server, client in ((strong, peer), (peer, strong)):
-        caplog.clear()
-        assert connects(server, client)
-        assert connects(server, client)
-        assert caplog.text.count(f'peer "{other}" with certificate') == is_reported
+    strong = member(folder, "strong", prefix="peer-")
+    weak = member(folder, kind, prefix="peer-")
+    stranger = member(folder, "sha1" if kind == "md5" else "md5", prefix="peer-")
+    assert not connects(server=strong, client=weak)
+    assert connects(server=weak, client=strong)
+    assert f'peer "{kind}" with certificate' in caplog.text
+    assert connects(server=strong, client=weak)
+    assert not connects(server=strong, client=stranger)
+
+
+def test_peer_port_accepts_sound_certificates_and_with_the_flag_weak_ones(folder: Path) -> None:
+    strong = member(folder, "strong", prefix="peer-")
+    assert connects(server=strong, client=member(folder, "rsa1024", prefix="peer-"))
+    lenient = member(folder, "strong", "--allow-weak-certificates", prefix="peer-")
+    assert connects(server=lenient, client=member(folder, "md5", prefix="peer-"))
 
 
 def test_replacing_the_weak_certificate_ends_the_tolerance(folder: Path) -> None:

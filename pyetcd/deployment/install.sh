@@ -29,6 +29,8 @@ generated=/etc/pyetcd/generated.env
 member_files="ca.pem peer-ca.pem server.pem server-key.pem peer.pem peer-key.pem root-password
     crl.pem peer-crl.pem"
 client_files="pyetcdctl.endpoints ca.pem client.pem"
+# The settings that say where the member stores something
+storage="DATA_DIR WAL_DIR BACKUP_DIR AUDIT_LOG_OUTPUT LOG_OUTPUTS LOG_OUTPUT"
 changed=
 needs_restart=
 
@@ -51,21 +53,39 @@ has_own_settings() {
         cmp -s $settings $generated || cmp -s $settings $generated.new
 }
 
-# directory NAME FILE: prints the absolute path of the directory that ETCD_NAME sets, if any.
-directory() {
-    value=$(setting "$1" "$2")
-    case $value in
-    '' | memory: | *://*) ;;
-    /*) realpath -ms "$value" ;;
-    *) realpath -ms "$home/$value" ;;
-    esac
+# locations NAME FILE: prints the absolute paths that ETCD_NAME sets, one per line.
+locations() {
+    case $1 in
+    LOG_OUTPUT*) setting "$1" "$2" | tr , '\n' | only_paths ;;
+    AUDIT_LOG_OUTPUT) setting "$1" "$2" | only_paths ;;
+    *) setting "$1" "$2" ;;
+    esac | while read -r value || [ "$value" ]; do
+        case $value in
+        '' | memory: | *://*) ;;
+        /*) realpath -ms "$value" ;;
+        *) realpath -ms "$home/$value" ;;
+        esac
+    done
 }
 
-# Prints the directories in which the member writes, apart from the one that systemd provides.
-directories() {
-    directory BACKUP_DIR "$effective"
-    for variable in DATA_DIR WAL_DIR; do directory $variable "$effective"; done | sed "\,^$home/,d"
+# Filters out the log outputs that are streams, devices or the journal.
+only_paths() { sed -E '\,^ *(default|stderr|stdout|(systemd/)?journal|/(dev|proc)/.*) *$,Id'; }
+
+# Prints the paths to which the member writes, apart from the directory that systemd provides.
+writable_paths() {
+    locations BACKUP_DIR "$effective"
+    {
+        for variable in DATA_DIR WAL_DIR AUDIT_LOG_OUTPUT; do locations $variable "$effective"; done
+        for variable in LOG_OUTPUTS LOG_OUTPUT; do locations $variable "$effective"; done |
+            while read -r file; do
+                # Rotation needs the directory, but an existing file in /var/log works without it.
+                parent=$(dirname "$file")
+                if [ -f "$file" ] && ! can_write "$parent"; then echo "$file"; else echo "$parent"; fi
+            done
+    } | sed "\,^$home/,d; \,^$home\$,d"
 }
+
+can_write() { runuser -u pyetcd -- test -w "$1"; }
 
 # ---------------------------------------------------------------------------------------- checks
 
@@ -90,13 +110,14 @@ is_disposable() {
     return 1
 }
 
-# Refuses to go on while data or backups are in such a directory, even if they are no longer used.
+# Refuses to go on while data, backups or logs are in such a directory, even if they are no longer used.
 check_stored_data() {
-    for variable in DATA_DIR WAL_DIR BACKUP_DIR; do
-        [ -e $settings ] && path=$(directory $variable $settings) && [ -e "$path" ] || continue
-        ! is_disposable "$path" ||
-            fail "$path, the ETCD_$variable in $settings, would be deleted with $disposable; stop" \
-                "the member, move that directory elsewhere, and change the setting"
+    for variable in $storage; do
+        [ ! -e $settings ] || locations $variable $settings | while read -r path; do
+            [ ! -e "$path" ] || ! is_disposable "$path" ||
+                fail "$path, the ETCD_$variable in $settings, would be deleted with $disposable;" \
+                    "stop the member, move that directory elsewhere, and change the setting"
+        done
     done
     path=$(find $program $program.new $releases -user pyetcd -print -quit 2>/dev/null || true)
     [ -z "$path" ] ||
@@ -105,11 +126,12 @@ check_stored_data() {
 }
 
 check_directories() {
-    for variable in DATA_DIR WAL_DIR BACKUP_DIR; do
-        path=$(directory $variable "$effective")
-        ! is_disposable "$path" ||
-            fail "ETCD_$variable is $path, which would be deleted with $disposable; choose another" \
-                "directory, and move any existing files there while the member is stopped"
+    for variable in $storage; do
+        locations $variable "$effective" | while read -r path; do
+            ! is_disposable "$path" ||
+                fail "ETCD_$variable is $path, which would be deleted with $disposable; choose" \
+                    "another directory, and move any existing files there while the member is stopped"
+        done
     done
 }
 
@@ -174,10 +196,11 @@ check_address() {
 provide_user() {
     id pyetcd >/dev/null 2>&1 ||
         useradd --system --user-group --home-dir $home --shell /usr/sbin/nologin pyetcd
-    directories | while read -r path; do
+    writable_paths | while read -r path; do
         [ -e "$path" ] || install -d -o pyetcd -g pyetcd -m 700 "$path"
-        runuser -u pyetcd -- test -w "$path" ||
-            fail "the user pyetcd cannot write to $path; change the directory's owner"
+        can_write "$path" ||
+            fail "the user pyetcd cannot write to $path; use a new directory, which this script" \
+                "then creates, or change the owner if only pyetcd uses this one"
     done
 }
 
@@ -370,7 +393,7 @@ install_unit() {
     mkdir -p $unit.d
     {
         printf '# Written by install.sh\n[Service]\n'
-        directories | sed 's/["\]/\\&/g; s/%/%%/g; s/.*/ReadWritePaths="-&"/'
+        writable_paths | sed 's/["\]/\\&/g; s/%/%%/g; s/.*/ReadWritePaths="-&"/'
     } > $unit.d/backups.conf.new
     sync $unit.d/backups.conf.new
     mv $unit.d/backups.conf.new $unit.d/backups.conf

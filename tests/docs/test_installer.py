@@ -177,6 +177,17 @@ def test_mistakes_are_explained(installer: Installer) -> None:
     assert "cannot write to /var/backups/pyetcd" in installer.refusal("first.tar")
 
 
+def test_member_can_write_to_its_logs(installer: Installer) -> None:
+    logs = "ETCD_LOG_OUTPUTS=Stderr, /var/log/member/etcd.log,systemd/journal,/dev/null"
+    installer.configure(f"{logs}\nETCD_AUDIT_LOG_OUTPUT=/opt/pyetcd/audit")
+    assert "would be deleted with /opt/pyetcd" in installer.refusal("first.tar")
+    installer.configure("ETCD_AUDIT_LOG_OUTPUT=/var/log/pyetcd")
+    installer.install("--no-start first.tar")
+    paths = ["/var/backups/pyetcd", "/var/log/pyetcd", "/var/log/member"]
+    assert re.findall(r'"-(.*)"', installer.run(f"cat {UNIT}.d/backups.conf")) == paths
+    assert installer.run(f"stat -c %U {' '.join(paths)}").split() == ["pyetcd"] * 3
+
+
 @pytest.mark.extended
 def test_member_can_write_to_its_directories(installer: Installer) -> None:
     installer.configure('ETCD_DATA_DIR="/var/ann\'s data"\nETCD_WAL_DIR=/var/100%')

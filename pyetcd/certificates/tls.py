@@ -49,8 +49,9 @@ def common_name(transport: asyncio.BaseTransport) -> str:
 
 
 def certificate_serial(transport: asyncio.BaseTransport) -> str:
-    """Return the serial number of a client's verified certificate in hexadecimal, or ""."""
-    return str((transport.get_extra_info("peercert") or {}).get("serialNumber", ""))
+    """Return the serial number of a client's verified certificate as logs show it, or ""."""
+    serial = (transport.get_extra_info("peercert") or {}).get("serialNumber")
+    return f"{int(serial, 16):x}" if serial else ""
 
 
 class _NewestContext(ssl.SSLContext):

@@ -41,7 +41,7 @@ def test_change_that_commits_after_its_request_has_failed_is_recorded(tmp_path: 
         [started] = outcomes(leader, "late").values()
         certificate = x509.load_pem_x509_certificate(cluster.admin.cert_file.read_bytes())
         assert (started["outcome"], started["user"]) == ("started", "root")
-        assert int(started["serial"], 16) == certificate.serial_number
+        assert started["serial"] == f"{certificate.serial_number:x}"
         assert started["address"].startswith("127.0.0.1:")
         assert len({outcomes(other, "late")["applied"]["index"] for other in followers}) == 1
 

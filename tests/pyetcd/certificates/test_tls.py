@@ -19,7 +19,7 @@ from pyetcd.certificates.clients import system_context
 from pyetcd.certificates.contexts import TlsError
 from pyetcd.certificates.files import CIPHERS, SelfSigned, TlsFiles, TlsProtocol
 from pyetcd.certificates.self_signed import create_if_needed
-from pyetcd.certificates.tls import RENEW_SECONDS, Certificates
+from pyetcd.certificates.tls import RENEW_SECONDS, Certificates, certificate_serial
 from pyetcd.client.v2 import tls_context
 from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.testing.certificates import Authority
@@ -34,6 +34,13 @@ def ca(tmp_path: Path) -> Authority:
 
 def serial(server: ssl.SSLContext, client: ssl.SSLContext) -> object:
     return handshake(server, client)["serialNumber"]
+
+
+def test_serial_number_is_in_lower_case_without_a_leading_zero() -> None:
+    assert (
+        certificate_serial(asyncio.BaseTransport({"peercert": {"serialNumber": "0AB0"}})) == "ab0"
+    )
+    assert certificate_serial(asyncio.BaseTransport()) == ""
 
 
 def test_members_with_certificates_from_one_ca_connect(ca: Authority) -> None:

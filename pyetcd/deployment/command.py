@@ -14,7 +14,7 @@ from pyetcd.client import client_folder
 from pyetcd.deployment import InitError
 from pyetcd.deployment.draft import locked
 from pyetcd.deployment.folders import ClusterFolder
-from pyetcd.deployment.inventory import certificate_table, describe_gap
+from pyetcd.deployment.inventory import certificate_table, describe_gap, describe_predecessors
 from pyetcd.deployment.layout import (
     DEFAULT_DIR,
     ENCLOSING,
@@ -248,8 +248,11 @@ def _remove(cluster: ClusterFolder, name: str) -> Iterator[str]:
 
 def _revoke(cluster: ClusterFolder, name: str) -> Iterator[str]:
     folder = cluster.find_folder(name)
-    count = len({record.serial for record in cluster.revoke(folder)})
-    yield f"Revoked {count} certificate{'s' * (count != 1)} of {folder.name}."
+    earlier = cluster.credentials.revoked()
+    if count := len({record.serial for record in cluster.revoke(folder) if record not in earlier}):
+        yield f"Revoked {count} certificate{'s' * (count != 1)} of {folder.name}."
+    else:
+        yield f"All certificates of {folder.name} are already revoked in the folder."
     yield f"\nTo put that into effect, run `{_apply(cluster)}`, or install the members' folders."
     if folder == cluster.admin:
         yield f"\n{folder} has a new certificate. If the whole folder is lost, that is not enough,"
@@ -293,6 +296,7 @@ def _describe_folder(cluster: ClusterFolder, folder: Path, holder: str) -> Itera
     yield f"Wrote {folder}. Give the {holder} its ca.pem, client.pem and client-key.pem."
     if cluster.state.rotation == TRUSTING:
         yield f"The certificate is from the new CA, so it works once `{_apply(cluster)}` has run."
+    yield from describe_predecessors(cluster, folder)
     yield f"\nEndpoints: {endpoints(cluster.machines)}"
 
 

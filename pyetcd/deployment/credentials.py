@@ -19,7 +19,7 @@ from pyetcd.deployment.authority import (
     parse_certificates,
     serial_of,
 )
-from pyetcd.deployment.draft import Draft
+from pyetcd.deployment.draft import Draft, Record
 from pyetcd.deployment.layout import CERTIFICATES, CRL, PEER_CRL, SHARED_SETTINGS, key_file
 from pyetcd.deployment.ledger import Ledger
 from pyetcd.deployment.machines import Machine
@@ -77,6 +77,12 @@ class Credentials:
             )
 
     # --------------------------------------------------------------------------------- revocation
+
+    def revoked(self) -> list[Record]:
+        """Return the recorded certificates that are on the folder's lists."""
+        entries = {name: crl.entries for name, crl in self.lists.items()}
+        records = self.ledger.records
+        return [record for record in records if record.number in entries[CERTIFICATES[record.file]]]
 
     def record_gap(self) -> None:
         """Remember that the current CAs may have issued certificates that are not recorded."""

@@ -182,6 +182,11 @@ class ClusterFolder:
     def add_client(self, name: str, *, is_proxy: bool = False) -> Path:
         """Prepare and return a folder for the user `name`, or for a proxy, which has no user."""
         folder = self.path / CLIENTS / check_name(name)
+        if folder in self.clients() and os.path.lexists(folder):
+            raise InitError(
+                f"{folder} already exists; choose another name, or to replace its certificate,"
+                f" first run pyetcd init revoke {name}"
+            )
         _require_unused(folder)
         self._client_list.add(name, is_proxy=is_proxy)
         self.generate([folder])

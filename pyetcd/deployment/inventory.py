@@ -2,22 +2,22 @@
 
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from pathlib import Path
 
 from pyetcd.deployment.folders import ClusterFolder
-from pyetcd.deployment.layout import CERTIFICATES
 
 
 def certificate_table(cluster: ClusterFolder) -> Iterator[str]:
     """Yield a line for each holder's latest certificates, and for all that have not expired."""
     records, today = cluster.state.certificates, f"{datetime.now(UTC):%Y-%m-%d}"
-    revoked = {name: crl.entries for name, crl in cluster.credentials.lists.items()}
+    revoked = cluster.credentials.revoked()
     holders = cluster.holders().values()
     latest = {
         (record.holder, record.file): record for record in records if record.holder in holders
     }
     rows = [("HOLDER", "FILE", "EXPIRES", "STATUS", "SERIAL")]
     for record in sorted(records, key=lambda record: (record.holder, record.file)):
-        if record.number in revoked[CERTIFICATES[record.file]]:
+        if record in revoked:
             status = "revoked"
         else:
             status = "valid" if record.expiry >= today else "expired"
@@ -27,6 +27,16 @@ def certificate_table(cluster: ClusterFolder) -> Iterator[str]:
     for row in rows:
         yield "  ".join(map(str.ljust, row, widths)).rstrip()
     yield from describe_gap(cluster)
+
+
+def describe_predecessors(cluster: ClusterFolder, folder: Path) -> Iterator[str]:
+    """Yield a warning if a client that has just got a certificate has other valid ones."""
+    holder, revoked = cluster.holders()[folder], cluster.credentials.revoked()
+    records, today = cluster.state.certificates, f"{datetime.now(UTC):%Y-%m-%d}"
+    earlier = [record for record in records if record.holder == holder][:-1]
+    if valid := [old.serial for old in earlier if old.expiry >= today and old not in revoked]:
+        yield f"\nWarning: these earlier certificates are still valid: {', '.join(valid)}"
+        yield f"If one is lost, run `pyetcd init revoke {folder.name}`, and repeat this command."
 
 
 def describe_gap(cluster: ClusterFolder) -> Iterator[str]:

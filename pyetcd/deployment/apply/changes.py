@@ -87,8 +87,9 @@ def remarks(desired: Desired, installed: Installed) -> Iterator[str]:
         return
     if ROOT_PASSWORD in _changed_credentials(desired, installed):
         yield (
-            f"{ROOT_PASSWORD} only applies to a new cluster. To change the password of this one,"
-            " also run: pyetcdctl user passwd root"
+            f"{ROOT_PASSWORD} has changed, and the machines get a copy. If you have already set"
+            " that password with `pyetcdctl user passwd root`, nothing else is needed. Until then,"
+            " the old one stays in effect."
         )
     if settings.TOKEN in changed_variables(desired, installed):
         yield f"A new {settings.TOKEN} neither creates another cluster nor changes this one."

@@ -83,10 +83,17 @@ class Connections:
         """Raise InitError unless all listed machines have been reached."""
         if missing := [machine for machine in self._folder.machines if machine in self.unreachable]:
             names = ", ".join(f"{machine.name} ({machine.host})" for machine in missing)
-            raise InitError(
+            message = (
                 f"cannot reach {names}, so {consequence}. Check that ssh works, and run this again."
                 " To replace a machine, use pyetcd init move."
             )
+            # Only a machine itself can tell which lists it has.
+            if any(crl.entries for crl in self._folder.credentials.lists.values()):
+                message += (
+                    "\nAn unreachable member keeps accepting any certificates that were revoked"
+                    " since it was last updated. If there are any, stop it or block its ports."
+                )
+            raise InitError(message)
 
     def _lock(self, machine: Machine) -> None:
         # Several former members may have been assigned to one machine. Its files tell which it has.

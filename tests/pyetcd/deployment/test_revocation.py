@@ -86,6 +86,19 @@ def test_enrolling_a_client_again_does_not_revive_the_lost_certificate() -> None
     assert (is_revoked(lost / "client.pem"), revoked_in(CLUSTER)) == (True, set())
 
 
+@pytest.mark.parametrize("command", ["client", "proxy"])
+def test_issuing_a_certificate_again_points_to_revocation(command: str) -> None:
+    create()
+    init("revoke", "app")
+    assert "Warning" not in init(command, "app")
+    assert "pyetcd init revoke app" in refusal(command, "app")
+    lost = x509.load_pem_x509_certificate((APP / "client.pem").read_bytes())
+    shutil.rmtree(APP)
+    assert f"are still valid: {lost.serial_number:x}\n" in init(command, "app")
+    assert "Revoked 2 certificates" in init("revoke", "app")
+    assert "are already revoked" in init("revoke", "app")
+
+
 def test_member_that_is_taken_off_the_list_by_hand_is_revoked() -> None:
     create()
     replace(SHARED, ",node2=https://db2.example.com:2380", "")

@@ -28,8 +28,11 @@ def test_a_working_member_without_ssh_keeps_its_peer_certificate_until_it_is_rem
     host = lab.world.host(3)
     root, peer = host.files[ETC + "client/client.pem"], host.files[ETC + "peer.pem"]
     host.has_ssh = False
+    assert "keeps accepting" not in lab.fail().output
     lab.init("revoke node3")
-    assert "of node3 (10.0.0.3) still works" in lab.fail().output
+    output = lab.fail().output
+    assert "of node3 (10.0.0.3) still works" in output
+    assert "An unreachable member keeps accepting" in output
     assert (admitting(lab, root), len(lab.world.quorum())) == (["node3"], 3)
     lab.init("remove node3")
     assert lab.apply().output.count("Plan:") == 1

@@ -590,6 +590,8 @@ def _stray(word: str, previous_flag: str = "") -> str:
         return f"{line}; to load a file, {_USE_CONFIG_FILE}"
     if word in CLIENT_COMMANDS:
         return f"{line}; pyetcd is the server, and the client is pyetcdctl: run pyetcdctl {word}"
+    if word in ("revoke", "renew", "rotate"):
+        return f"{line}; did you mean: pyetcd init {word}?"
     if word == "version":
         return f"{line}; did you mean --version?"
     if word.lower() in _BOOLEANS:

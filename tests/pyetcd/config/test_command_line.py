@@ -81,6 +81,7 @@ def test_legacy_address_flag_takes_ip_and_port(text: str, value: str) -> None:
             "'put' is not a valid flag; pyetcd is the server, and the client is pyetcdctl: run"
             " pyetcdctl put",
         ),
+        (["revoke", "alice"], "'revoke' is not a valid flag; did you mean: pyetcd init revoke?"),
         (["aply"], "'aply' is not a valid flag; did you mean: pyetcd apply?"),
         (["discovry"], "'discovry' is not a valid flag; did you mean: pyetcd discovery?"),
         (["--", "-name"], "'-name' is not a valid flag; see pyetcd --help"),

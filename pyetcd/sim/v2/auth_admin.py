@@ -7,6 +7,7 @@ from typing import Final
 
 from pyetcd.sim.actor import Actor
 from pyetcd.sim.network.wire import Answer, Call, Credential, json_request
+from pyetcd.sim.records.v2_rights import hash_of
 from pyetcd.sim.v2.clients import Find
 from pyetcd.sim.v2.request_checker import RequestChecker
 from raft.sim import MILLISECOND, SECOND, Unsafe, World
@@ -82,11 +83,17 @@ class AuthAdmin(Actor):
         self._world.trace(f"root is answered {answer.status}")
         if answer.status in (200, 201):
             done_index = self._checker.history.rights_index
-            if done_index == rights_index:
+            if done_index == rights_index and not self._sets_current_password(step):
                 raise Unsafe(f"{step} was acknowledged, and nothing has changed")
             self._checker.raise_answered_index(done_index)
         elif answer.status not in (400, 401, 403, 404, 409, 500):
             raise Unsafe(f"{step} is answered {answer}")
+
+    def _sets_current_password(self, step: tuple[str, str, str]) -> bool:
+        """Simulated hashes have no salt, so such a request succeeds without a change."""
+        body, history = json.loads(step[2] or "{}"), self._checker.history
+        stored, _ = history.rights(history.rights_index).users.get(body.get("user"), ("", ()))
+        return "password" in body and stored == hash_of(body["password"])
 
     def _draw(self, rng: Random) -> tuple[str, str, str]:
         user = rng.choice(USERS)

@@ -1,6 +1,7 @@
 """Options of the test run."""
 
 import gc
+import logging
 import os
 import signal
 from collections.abc import Generator, Iterator
@@ -9,6 +10,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
+from pyetcd.system.logs import PACKAGES
 from pyetcd.testing import Server
 from scripts.harness import hosts
 from scripts.harness.init_cluster import InitCluster
@@ -71,6 +73,16 @@ def _escaped(value: object) -> object:
     if isinstance(value, list | tuple):
         return type(value)(map(_escaped, value))
     return value
+
+
+@pytest.fixture(autouse=True)
+def restored_log_levels() -> Iterator[None]:
+    """Undo a change of the log level, which any test can make through a member's API."""
+    levels = {logger: logger.level for logger in map(logging.getLogger, PACKAGES)}
+    yield
+    for logger, level in levels.items():
+        if logger.level != level:
+            logger.setLevel(level)
 
 
 @pytest.fixture(scope="module")

@@ -8,13 +8,13 @@ predecessor. A member saves its revocations in its data directory, so this also 
 import hashlib
 import json
 import logging
-import os
 import threading
 from collections.abc import Collection, Iterable
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from pyetcd.certificates.pem import read_blocks
+from pyetcd.system.files import flush_directory, flush_file
 
 log = logging.getLogger(__name__)
 
@@ -121,9 +121,9 @@ class Revocations:
             try:
                 with unfinished.open("w") as file:
                     json.dump(content, file)
-                    file.flush()
-                    os.fsync(file.fileno())
+                    flush_file(file)
                 unfinished.replace(path)
+                flush_directory(path.parent)
             except FileNotFoundError:
                 pass  # The member has no data yet. It saves again once it starts serving.
             except OSError as error:

@@ -1,7 +1,6 @@
 """What root's credentials open in both APIs of a running member."""
 
 import json
-import logging
 from base64 import b64encode
 from collections.abc import Callable
 from contextlib import closing
@@ -13,7 +12,6 @@ import pytest
 
 from pyetcd.authentication.open_access import V2_ROOT_IS_SEPARATE
 from pyetcd.ctl.main import run
-from pyetcd.system.logs import PACKAGES
 from pyetcd.testing import Server
 
 pytestmark = pytest.mark.slow
@@ -117,12 +115,10 @@ def test_same_password_invalidates_tokens_but_keeps_watches_open(member: Server)
         assert b"events" in watch.readline()
 
 
-def test_only_root_sets_the_log_level(member: Server, caplog: pytest.LogCaptureFixture) -> None:
+def test_only_root_sets_the_log_level(member: Server) -> None:
     def status(who: str) -> int:
         return send(member, "PUT", "/config/local/log", {"Level": "INFO"}, who)[0]
 
-    for name in PACKAGES:
-        caplog.set_level(logging.INFO, name)  # This restores the levels after the test.
     token = log_in(member, "old")
     v3_change(member, token, "user/add", name="ann", password="pw")
     for who in ("", "forged", "root:wrong", "ann:pw", log_in(member, "pw", "ann")):

@@ -61,7 +61,8 @@ class Site:
         streams = await asyncio.open_connection(
             "127.0.0.1", self._port, ssl=context, local_addr=(source, 0)
         )
-        self._closing.callback(streams[1].transport.abort)
+        # This also keeps the writer, which would close the connection when it is collected.
+        self._closing.callback(lambda: streams[1].transport.abort())
         return await echoes(streams)
 
 

@@ -12,12 +12,8 @@ from tests.http import Response, Wire, request
 
 @pytest.fixture
 def levels():
-    """Return a function that reads the levels of all packages, which are restored afterwards."""
-    loggers = [logging.getLogger(name) for name in logs.PACKAGES]
-    before = [logger.level for logger in loggers]
-    yield lambda: {logger.level for logger in loggers}
-    for logger, level in zip(loggers, before, strict=True):
-        logger.setLevel(level)
+    """Return a function that reads the levels of all packages."""
+    return lambda: {logging.getLogger(name).level for name in logs.PACKAGES}
 
 
 def set_level(body: bytes) -> Response:

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
-from pyetcd.certificates.pem import parse_certificates
+from pyetcd.certificates.parsing import parse_certificates
 
 if TYPE_CHECKING:
     from cryptography import x509

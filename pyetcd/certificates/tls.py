@@ -20,12 +20,8 @@ from pyetcd.certificates.connections import CheckedContext, Connections
 from pyetcd.certificates.contexts import TlsError, set_up_client, set_up_server
 from pyetcd.certificates.expiry import Expiry, read_expiry
 from pyetcd.certificates.files import FileState, TlsFiles, file_state
-from pyetcd.certificates.pem import (
-    parse_certificates,
-    read_certificates,
-    read_common_name,
-    read_pem,
-)
+from pyetcd.certificates.parsing import parse_certificates, read_common_name
+from pyetcd.certificates.pem import read_certificates, read_pem
 from pyetcd.certificates.revocation import Revocations
 from pyetcd.certificates.self_signed import create_if_needed
 from pyetcd.certificates.weakness import REFUSED, Weakness, describe, weaknesses_of

@@ -406,11 +406,13 @@ def test_proxy_and_members_expose_the_documented_metrics(reader: Reader, tmp_pat
     }
     named = set(re.findall(r"\b(?:pyetcd|etcd|process)_[a-z_]+[a-z]\b", MONITORING))
     assert len(named) >= 3
-    # These require --backup-dir.
+    # These require --backup-dir or a CRL.
     assert named - shown <= {
         "pyetcd_backup_paused",
         "pyetcd_backup_restore_ambiguous",
         "pyetcd_backup_shortened_to_timestamp_seconds",
+        "pyetcd_crl_file_unusable",
+        "pyetcd_crl_revoked_certificates",
     }
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 import click
 
-from pyetcd.certificates.pem import read_common_name
+from pyetcd.certificates.parsing import read_common_name
 from pyetcd.client.errors import Unavailable
 from pyetcd.ctl.grammar import GoCommand, arguments, number, switch
 from pyetcd.ctl.settings import Settings, pass_settings

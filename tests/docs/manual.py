@@ -1,7 +1,25 @@
-"""The pages that several test modules read."""
+"""The pages that several test modules read, and a client that runs meanwhile."""
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
+
+from scripts.harness.page import Reader
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
 CLUSTER, _, PROXIES = (ROOT / "docs" / "operations.md").read_text().partition("\n## Proxies")
+
+
+@contextmanager
+def unnoticed(
+    reader: Reader, scheme: str = "http", directory: str = "", *, members: int = 3
+) -> Iterator[None]:
+    """Fail if a program notices what the reader does with the members; see `program.py`."""
+    urls = ",".join(f"{scheme}://127.0.0.{number}:2379" for number in range(1, members + 1))
+    place = f"# terminal {scheme}{directory}"
+    command = f"python {ROOT}/tests/docs/program.py {urls} {directory}"
+    reader.read(f"```sh\n{place}\n{command}\n```\n\n```text\n{place}\nrunning\n```\n")
+    yield
+    reader.read(f"```sh\n{place}: press Ctrl-C\n```\n")
+    reader.read(f"```text\n{place}\nnoticed nothing in … writes\n```\n")

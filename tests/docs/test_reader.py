@@ -1,0 +1,40 @@
+"""The reader that runs the examples of the manual."""
+
+from scripts.harness.page import blocks, missing_lines
+
+
+def test_missing_line_of_output_is_found() -> None:
+    printed = '{"time":"2026-12-17T18:07:50.327907394Z"}\none 1 line\ntwo\n'
+    assert missing_lines('{"time":"2025-01-01T01:01:01Z"}\none … line\ntwo\n', printed) == []
+    assert missing_lines("one\n…two\nthree\n", printed) == ["one", "three"]
+
+
+def test_first_line_of_block_names_its_terminal() -> None:
+    page = "\n".join(
+        (
+            "```sh",
+            "# terminal a, after Ctrl-C",
+            "x",
+            "```",
+            "",
+            "```sh",
+            "# terminals b, c: press Ctrl-C",
+            "```",
+            "",
+            "```sh",
+            "y",
+            "```",
+            "```text",
+            "z",
+            "```",
+            "",
+        )
+    )
+    found = [(block.language, block.terminal, block.ctrl_c, block.text) for block in blocks(page)]
+    assert found == [
+        ("sh", "a", True, "x\n"),
+        ("sh", "b", True, ""),
+        ("sh", "c", True, ""),
+        ("sh", "", False, "y\n"),
+        ("text", "", False, "z\n"),
+    ]

@@ -9,7 +9,8 @@ raise.
 
 A block of `text` has lines that the block before it printed. If its first line is
 `# Output in terminal NAME:`, the reader waits until that terminal shows them. `…` stands for any
-text, and each time of day for any other.
+text, and each time of day for any other. A block of `output` is the same, but shows a complete
+sample: each word with a digit, such as an ID, an address or a size, stands for any other such word.
 
 All terminals share a network namespace, so that the ports on the page are free.
 """
@@ -32,6 +33,11 @@ _TERMINAL: Final = re.compile(
     r"# (?:In |Output in )?terminals? (\w+(?:, \w+)*?)(, after Ctrl-C|: press Ctrl-C)?:?\n"
 )
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z")
+# A word with a digit, and its unit
+_FIGURE: Final = re.compile(r"[\w.:/@%+-]*\d[\w.:/@%+-]*(?: (?:[kKMG]i?B|B|[mµ]?s|min)\b)?")
+# The padding and the rules of a table, whose widths depend on the figures
+_PADDING: Final = re.compile(r"([ =-])\1+")
+_OUTPUT_LANGUAGES: Final = ("text", "output")
 # Longer than any command of a page takes, including the wait for a healthy cluster.
 _SECONDS: Final = 40.0
 # Printed after each block.
@@ -65,9 +71,13 @@ def blocks(guide: str) -> list[Block]:
     return found
 
 
-def missing_lines(expected: str, printed: str) -> list[str]:
-    """Return the expected lines that were not printed."""
+def missing_lines(expected: str, printed: str, *, is_sample: bool = False) -> list[str]:
+    """Return the expected lines that were not printed. The figures of a sample may differ."""
     missing = []
+    if is_sample:
+        expected, printed = (
+            _PADDING.sub(r"\1", _FIGURE.sub("0", text)) for text in (expected, printed)
+        )
     printed = _TIME.sub("TIME", printed)
     for line in _TIME.sub("TIME", expected).splitlines():
         pattern = ".*".join(re.escape(part) for part in line.split("…"))
@@ -139,9 +149,9 @@ class Terminal:
         self._read_until(lambda: self.printed.count(_ENDED) == self._blocks)
         return self.printed.split(_ENDED)[self._blocks - 1]
 
-    def wait_for(self, text: str) -> None:
+    def wait_for(self, text: str, *, is_sample: bool) -> None:
         """Wait until the terminal shows these lines."""
-        self._read_until(lambda: not missing_lines(text, self.printed))
+        self._read_until(lambda: not missing_lines(text, self.printed, is_sample=is_sample))
 
     def _write(self, text: str) -> None:
         assert self._process.stdin is not None
@@ -201,12 +211,12 @@ class Reader:
         """
         printed = ""
         for block in blocks(page):
-            if alone and not block.terminal and block.language != "text":
+            if alone and not block.terminal and block.language not in _OUTPUT_LANGUAGES:
                 self._close_own_terminal()
             if alone and block.language == _PYTHON:
                 block = replace(block, language="sh", text=f"python - <<'@@'\n{block.text}@@\n")
             try:
-                if block.language == "text":
+                if block.language in _OUTPUT_LANGUAGES:
                     self._compare(block, printed)
                 elif block.language in ("sh", _PYTHON):
                     printed = self._run(block)
@@ -230,10 +240,11 @@ class Reader:
         return terminals
 
     def _compare(self, block: Block, printed: str) -> None:
+        is_sample = block.language == "output"
         if block.terminal:
-            self._terminals[block.terminal].wait_for(block.text)
+            self._terminals[block.terminal].wait_for(block.text, is_sample=is_sample)
         else:
-            missing = missing_lines(block.text, printed)
+            missing = missing_lines(block.text, printed, is_sample=is_sample)
             assert not missing, f"{missing} are missing in:\n{printed}"
 
     def _run(self, block: Block) -> str:

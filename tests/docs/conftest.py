@@ -3,10 +3,12 @@
 import os
 import shutil
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from scripts.harness.init_cluster import InitCluster
 from scripts.harness.page import Network, Reader
 from scripts.harness.processes import OTHER_SERVER
 from tests.docs.administrator import Administrator
@@ -28,6 +30,14 @@ def reader(tmp_path: Path):
     yield reader
     reader.close()
     network.close()
+
+
+@pytest.fixture
+def init_reader(init_cluster: InitCluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[Reader]:
+    """A reader in the administrator's folder of a running cluster from `pyetcd init`."""
+    monkeypatch.setenv("PYETCDCTL_DIR", str(init_cluster.admin.folder))
+    with closing(Reader(init_cluster.hosts, init_cluster.admin.folder)) as reader:
+        yield reader
 
 
 @pytest.fixture

@@ -9,6 +9,14 @@ def test_missing_line_of_output_is_found() -> None:
     assert missing_lines("one\n…two\nthree\n", printed) == ["one", "three"]
 
 
+def test_only_the_figures_of_a_sample_may_differ() -> None:
+    printed = "Leader: node2\nData:     512 B of 2.1 GB\n"
+    sample = "Leader: node1\nData:   1.6 kB of 2.1 GB\n"
+    assert missing_lines(sample, printed, is_sample=True) == []
+    assert missing_lines(sample, printed) == sample.splitlines()
+    assert missing_lines("Leader: none\n", printed, is_sample=True) == ["Leader: none"]
+
+
 def test_first_line_of_block_names_its_terminal() -> None:
     page = "\n".join(
         (

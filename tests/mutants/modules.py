@@ -8,6 +8,7 @@ import argparse
 import re
 import subprocess
 import sys
+from functools import cache
 from pathlib import Path
 from random import Random
 
@@ -53,21 +54,27 @@ def select(source: str, since: str | None) -> list[Mutant]:
             lines = {int(number) for number in numbers.split(",")}
             found = [mutant for mutant in found if mutant.original.lineno in lines]
         if since is not None:
-            added = _added_lines(path, since)
+            added = added_lines(since).get(path, set())
             found = [mutant for mutant in found if mutant.original.lineno in added]
         mutants += found
     return mutants
 
 
-def _added_lines(path: Path, since: str) -> set[int]:
-    command = ["git", "diff", "--unified=0", "--ignore-all-space", since, "--", str(path)]
-    difference = subprocess.run(command, stdout=subprocess.PIPE, text=True)
+@cache
+def added_lines(since: str) -> dict[Path, set[int]]:
+    """Return the lines of each file that are new since a commit. Moving a file adds none."""
+    command = ["git", "diff", "--unified=0", "--ignore-all-space", "--find-renames", since]
+    difference = subprocess.run([*command, "--", "*.py"], stdout=subprocess.PIPE, text=True)
     if difference.returncode:
         sys.exit(f"cannot compare with {since}")
+    _, *parts = re.split(r"^\+\+\+ (?:b/)?(.*)$", difference.stdout, flags=re.MULTILINE)
     return {
-        int(first) + offset
-        for first, count in re.findall(r"^@@ \S+ \+(\d+),?(\d*)", difference.stdout, re.MULTILINE)
-        for offset in range(int(count or 1))
+        Path(name): {
+            int(first) + offset
+            for first, count in re.findall(r"^@@ \S+ \+(\d+),?(\d*)", hunks, re.MULTILINE)
+            for offset in range(int(count or 1))
+        }
+        for name, hunks in zip(parts[::2], parts[1::2], strict=True)
     }
 
 

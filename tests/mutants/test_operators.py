@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.mutants.modules import added_lines
 from tests.mutants.operators import mutants_of
 
 SOURCE = """\
@@ -59,6 +60,17 @@ def test_each_mutant_makes_one_change():
         "example.py:14: size > 1  ->  size >= 1",
         "example.py:19: super().append(item)  ->  pass",
     ]
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+def test_only_the_changed_lines_of_a_moved_file_are_new(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "old.py").write_text(SOURCE)
+    commit = "git init -q; git add .; git -c user.name=a -c user.email=a@b commit -qm first"
+    subprocess.run(f"{commit}; git mv old.py new.py", shell=True, check=True)
+    (tmp_path / "new.py").write_text(SOURCE.replace("size > 1", "size > 2"))
+    assert added_lines("HEAD") == {Path("new.py"): {14}}
 
 
 @pytest.fixture

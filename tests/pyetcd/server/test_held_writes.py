@@ -11,6 +11,7 @@ from pyetcd.server.requests.held_writes import HeldWrites
 from pyetcd.server.requests.proposals import SWEEP_SECONDS
 from pyetcd.v2 import commands as v2
 from pyetcd.v3.errors import TOO_MANY_REQUESTS, UNAVAILABLE
+from pyetcd.v3.messages.maintenance import AlarmAction, AlarmRequest, AlarmType
 from pyetcd.v3.messages.rpc import (
     Compare,
     CompareTarget,
@@ -71,6 +72,21 @@ def test_v2_writes_also_wait_for_space():
     assert [isinstance(result, EtcdError) for result in results] == [False] * 2 + [True] + [
         False
     ] * 3
+
+
+def test_waiting_write_is_refused_if_an_alarm_is_raised_meanwhile():
+    """Only the proposing member checks the alarm for a v2 write."""
+    cluster = SimulatedCluster(1)
+    client = Client(cluster, cluster.leader, quota_bytes=40_000)
+    server, results = client.member.server, []
+    server.budget.in_flight += 50_000
+    server.propose(put("/a"), results.append, client=RecordedCall(PutRequest, {}))
+    client.ask("Maintenance.Alarm", AlarmRequest(AlarmAction.ACTIVATE, 1, AlarmType.NOSPACE))
+    assert results == []
+    server.budget.in_flight -= 50_000
+    server.budget.update()
+    cluster.run(0.1)
+    assert [result.cause for result in results] == [budget.NO_SPACE]
 
 
 def test_deletions_and_internal_writes_do_not_wait_for_space():

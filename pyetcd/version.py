@@ -7,10 +7,10 @@ from typing import Final
 
 from pyetcd import errors
 
-VERSION: Final = "1.4.0"
+VERSION: Final = "1.5.0"
 
 # The release to which a cluster can roll back, and the latest command version that it understands
-PREVIOUS_RELEASE: Final = "1.3"
+PREVIOUS_RELEASE: Final = "1.4"
 PREVIOUS_COMMAND_VERSION: Final = 3
 
 # The value of "etcdserver" in the `/version` response.

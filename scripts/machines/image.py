@@ -12,14 +12,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from scripts.harness.releases import ROOT
+from scripts.harness.releases import RELEASES, ROOT
 
 CACHE: Final = ROOT / "build" / "machines"
 DISK: Final = CACHE / "disk.img"
 KERNEL: Final = CACHE / "kernel"
 KEY: Final = CACHE / "key"
 # Release 1.4, the last one without `pyetcd apply`
-OLD_COMMIT: Final = "546e0eb5"
+OLD_COMMIT: Final = RELEASES["1.4.0"]
 SUITE: Final = "bookworm"
 PYTHON_VERSION: Final = (3, 11)
 # Directories in the image. One has release 1.4 as its own install.sh would leave it in /opt/pyetcd,

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from scripts.harness.page import blocks
-from scripts.harness.releases import extract
+from scripts.harness.releases import RELEASES, extract
 from tests.docs.administrator import HEALTHY, Administrator, release
 from tests.docs.machines import Machines
 from tests.docs.manual import ROOT
@@ -23,7 +23,6 @@ ERASE, [DELETE_DATA, PRUNE] = (
 )
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 INIT = "pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3"
-RELEASE_1_4 = "546e0eb5"
 PROCESS = "systemctl show --property=InvocationID --value pyetcd"
 REVERTED = "The change was reverted, and the member is up again."
 VERSION = "/opt/pyetcd/bin/pyetcd --version"
@@ -280,7 +279,7 @@ def test_single_member_is_changed_and_restored(admin: Administrator) -> None:
 def test_cluster_of_release_1_4_is_adopted_with_its_edits(
     admin: Administrator, machines: Machines
 ) -> None:
-    sources = extract(RELEASE_1_4) or pytest.skip("git lacks release 1.4")
+    sources = extract(RELEASES["1.4.0"]) or pytest.skip("git lacks release 1.4")
     machines.boot(*HOSTS[1:])
     release(admin.home / "old.tar", f"PYTHONPATH={sources}")
     release(admin.home / "new.tar")

@@ -1,7 +1,7 @@
 """Lists what a release offers to other programs, so that no later release takes it away.
 
-`python -m tests.releases.offers` runs the sources of each release in `sources.RELEASES`, and writes
-the lists to `offers/NAME.txt`. Each line names one fact: a function, a parameter or its default, a
+`python -m tests.releases.offers` runs the sources of the latest release in `RELEASES`, and writes
+the list to `offers/NAME.txt`. Each line names one fact: a function, a parameter or its default, a
 base class, a flag, a command, a part of its output, a path, a metric or a fixture.
 """
 
@@ -25,7 +25,7 @@ from pyetcd.config.flags import FLAGS
 from pyetcd.http.router import Router
 from pyetcd.testing import Server
 from pyetcd.v3.messages.services import SERVICES
-from scripts.harness.releases import RELEASES, ROOT, extract
+from scripts.harness.releases import PREVIOUS, RELEASES, ROOT, extract
 from tests.releases.outputs import outputs
 
 OFFERS = Path(__file__).with_name("offers")
@@ -184,19 +184,18 @@ def main() -> None:
         sys.meta_path[:] = [finder for finder in sys.meta_path if "Editable" not in repr(finder)]
         sys.stdout.write("\n".join(sorted(offers())) + "\n")
         return
-    for name, commit in RELEASES.items():
-        with tempfile.TemporaryDirectory() as directory:
-            sources = extract(commit)
-            if sources is None:
-                sys.exit(f"git does not have {commit}; type: git fetch --unshallow")
-            facts = subprocess.run(
-                [sys.executable, "-m", "tests.releases.offers", "print"],
-                env=os.environ | {"PYTHONPATH": f"{sources}:{ROOT}", "PYTHONSAFEPATH": "1"},
-                cwd=directory,
-                stdout=subprocess.PIPE,
-                check=True,
-            )
-            (OFFERS / f"{name}.txt").write_bytes(facts.stdout)
+    sources = extract(RELEASES[PREVIOUS])
+    if sources is None:
+        sys.exit(f"git does not have release {PREVIOUS}; run git fetch --unshallow")
+    with tempfile.TemporaryDirectory() as directory:
+        facts = subprocess.run(
+            [sys.executable, "-m", "tests.releases.offers", "print"],
+            env=os.environ | {"PYTHONPATH": f"{sources}:{ROOT}", "PYTHONSAFEPATH": "1"},
+            cwd=directory,
+            stdout=subprocess.PIPE,
+            check=True,
+        )
+    (OFFERS / f"{PREVIOUS}.txt").write_bytes(facts.stdout)
 
 
 if __name__ == "__main__":

@@ -21,7 +21,9 @@ def index_of_write(member: Member) -> int:
 
 @pytest.mark.timeout(180)
 @pytest.mark.parametrize(
-    ("commit", "knows_floor"), [(RELEASES["1.3.0"], False), ("546e0eb5", True)], ids=["1.3", "1.4"]
+    ("commit", "knows_floor"),
+    [(RELEASES["1.3.0"], False), (RELEASES["1.4.0"], True)],
+    ids=["1.3", "1.4"],
 )
 def test_older_release_joins_and_takes_over_restored_and_forced_clusters(
     tmp_path: Path, commit: str, knows_floor: bool

@@ -13,6 +13,7 @@ from pyetcd.version import PREVIOUS_COMMAND_VERSION, PREVIOUS_RELEASE, VERSION, 
 from raft import CONFIG, DiskStorage, StorageConfig, decode_change
 from raft.codec import decode_envelopes, encode_envelopes
 from raft.transport.handshake import check_hello, decode_hello
+from scripts.harness.releases import ROOT
 from tests.raft.sample_messages import HELLO, MESSAGES
 from tests.releases.members import check_ends
 from tests.releases.record import IDENTITY, Replica, record
@@ -86,6 +87,10 @@ def test_rollback_target_is_the_last_recorded_release(tmp_path: Path) -> None:
     assert major_minor(last) == PREVIOUS_RELEASE
     shutil.unpack_archive(Path(__file__).with_name(f"{last}.zip"), tmp_path)
     assert start(tmp_path / "log").applier.cluster.command_version == PREVIOUS_COMMAND_VERSION
+
+
+def test_chart_has_the_version_of_the_release() -> None:
+    assert f"version: {VERSION}" in (ROOT / "deploy/chart/Chart.yaml").read_text().splitlines()
 
 
 def test_messages_of_a_release_are_understood(release: Path) -> None:

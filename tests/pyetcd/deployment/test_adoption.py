@@ -11,7 +11,7 @@ import pytest
 from pyetcd.deployment.apply import check_settings
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.settings import edits, parse
-from scripts.harness.releases import extract
+from scripts.harness.releases import RELEASES, extract
 from tests.pyetcd.deployment import company
 from tests.pyetcd.deployment.clusters import (
     ADMIN,
@@ -35,7 +35,7 @@ from tests.pyetcd.deployment.clusters import (
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
 
-RELEASE = "546e0eb5"
+RELEASE = RELEASES["1.4.0"]
 COMMAND_LINES = (" ".join(MEMBERS), "client app", "add node4=10.0.0.4", "renew")
 
 

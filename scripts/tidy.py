@@ -35,7 +35,8 @@ LINK = re.compile(r"\[[^\]\n]*\]\(([^)\s]+)\)")
 QUOTED = re.compile(r"`([^`\n]+)`")
 # A file and the name of something in it, such as `scripts/tidy.py`: `main`.
 NAMED = re.compile(r"`([\w/]+\.py)`: `(\w+)`")
-LINKED = re.compile(r"\[`(\w+)`\]\(([^)\s]+\.py)\)")
+# A link from a name, such as `Client.put`, to the file that defines it.
+LINKED = re.compile(r"\[`(?![\w/]+\.py`)(?:\w+\.)*(\w+)(?:\(\))?`\]\(([^)\s]+\.py)\)")
 PROJECT_PATH = re.compile(r"(?:raft|pyetcd|tests|scripts|examples|docs|deploy)/[\w./-]+")
 # In backticks, or as a line of a block.
 MAKE = re.compile(r"(?:`|^\s+|^\$ )make(?: \w+=\S+)* ([a-z][a-z-]*)")
@@ -146,11 +147,18 @@ def dead_names(root: Path) -> Iterator[str]:
             dead += [
                 f"{name} in {link}"
                 for name, link in LINKED.findall(line)
-                if link_exists(path, link) and name not in (path.parent / link).read_text()
+                if link_exists(path, link) and not defines(path.parent / link, name)
             ]
             dead += [f"make {target}" for target in MAKE.findall(line) if target not in targets]
             for name in dead:
                 yield f"{path.relative_to(root)}:{number}: {name} does not exist"
+
+
+def defines(source: Path, name: str) -> bool:
+    """Return whether a file is the module `name`, or defines it in code or in a docstring."""
+    definition = rf"(?:class|def) {name}\b|^ *(?:self\.)?{name}(?::| =)|`{name}\("
+    is_module = name == (source.parent.name if source.stem == "__init__" else source.stem)
+    return is_module or bool(re.search(definition, source.read_text(), re.MULTILINE))
 
 
 def link_exists(document: Path, link: str) -> bool:

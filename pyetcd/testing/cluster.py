@@ -33,7 +33,7 @@ class Cluster(Startable):
             connect(cluster.endpoints)
             cluster.leader.kill()
 
-    `async with` works too. `members` lists the cluster's `Server` objects.
+    `async with` works too.
     """
 
     def __init__(self, size: int = 3, *flags: str, tls: bool = False, command: str = "") -> None:
@@ -56,6 +56,7 @@ class Cluster(Startable):
         self._leader_changes: threading.Thread | None = None
         self._faults_ended = threading.Event()
         self.members: list[Server] = []
+        """All members, including stopped ones, named `etcd0`, `etcd1` and so on."""
         self._backends: list[Backend] = []
         # Each member's view of the membership after the first start
         self._first_memberships: list[object] = []

@@ -63,7 +63,9 @@ class Server(Startable):
         self._faults: Faults | None = None
         self._routes: list[Route] = []
         self.is_running = False
+        """Whether the server has been started, and not stopped or killed since."""
         self.is_paused = False
+        """Whether `pause` has frozen the server."""
 
     # -------------------------------------------------------------------------------- addresses
 

@@ -1,4 +1,4 @@
-"""Adapts the manual to the site: adds the API reference and repository files, and tunes search.
+"""Adapts the manual to the site: adds the repository's files, and tunes search.
 
 The manual links to source files and to pages such as the README with relative paths, so that it is
 readable as plain Markdown. The site gets a copy of each such file below `repository/`.
@@ -7,7 +7,6 @@ readable as plain Markdown. The site gets a copy of each such file below `reposi
 import os
 import re
 from collections.abc import Iterator
-from importlib import import_module
 from pathlib import Path
 
 from mkdocs.config.defaults import MkDocsConfig
@@ -20,47 +19,12 @@ DOCS = ROOT / "docs"
 COPIES = "repository/"
 LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+")
 FLAG_TABLE = re.compile(r"^\| Flag \|.*\n.*\n((?:\|.*\n)+)", re.MULTILINE)
-# Each page's title, and the modules whose public names it describes
-API = {
-    "api/client.md": ("Python client API", ["pyetcd.client"]),
-    "api/client-v2.md": ("v2 client API", ["pyetcd.client.v2"]),
-    "api/testing.md": ("Test fixtures API", ["pyetcd.pytest_plugin", "pyetcd.testing"]),
-    "api/raft.md": ("Raft library API", ["raft", "raft.objects", "raft.testing"]),
-}
-# Classes that users reach only through attributes, such as `client.auth`
-UNEXPORTED = {"pyetcd.client.v2": ["members.Members", "auth.Auth"]}
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
-    shown: set[str] = set()
-    for uri, (title, modules) in API.items():
-        # Both clients export the same exceptions, but an object can have only one entry.
-        lines = [line for module in modules for line in reference(module) if line not in shown]
-        shown.update(lines)
-        sections = "".join(f"\n{line}\n" for line in lines)
-        # Otherwise, the many short entries would push the manual out of the search results.
-        content = f"---\nsearch:\n  boost: 0.2\n---\n# {title}\n{sections}"
-        files.append(File.generated(config, uri, content=content))
     for path in linked_files():
         files.append(File.generated(config, uri_of(path), content=page_for(path)))
     return files
-
-
-def reference(name: str) -> Iterator[str]:
-    """Yield the directives that document the classes and functions which a module exports."""
-    module = import_module(name)
-    yield f"## `{name}`"
-    fixtures = [
-        attribute
-        for attribute, value in vars(module).items()
-        if hasattr(value, "_fixture_function")
-    ]
-    for exported in fixtures or module.__all__:
-        # Some names are imported lazily, so only the object itself knows where it is defined.
-        value = getattr(module, exported)
-        if getattr(value, "__name__", "") == exported:
-            yield f"::: {value.__module__}.{exported}"
-    yield from (f"::: {name}.{member}" for member in UNEXPORTED.get(name, []))
 
 
 def on_page_markdown(markdown: str, page: Page, **_: object) -> str:

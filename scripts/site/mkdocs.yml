@@ -4,7 +4,7 @@ docs_dir: ../../docs
 site_dir: ../../build/site
 strict: true
 use_directory_urls: false
-hooks: [hooks.py]
+hooks: [api.py, hooks.py]
 
 validation:
   omitted_files: warn

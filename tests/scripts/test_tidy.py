@@ -12,13 +12,13 @@ def test_tidy_finds_unused_modules_and_dead_names(
     files = {
         "Makefile": "check: tools\n",
         "raft/__init__.py": "from raft import used\n",
-        "raft/used.py": "",
+        "raft/used.py": "def put(): gone()\n",
         "raft/unused.py": "import raft.unused\n",
         "tests/test_a.py": "import raft.unused\ndef test_a(): pass\n",
         "README.md": "# A title\n[a](#a-title) `make check` `raft/used.py` `test_a`\n",
         "docs/a.md": "[b](../README.md#no)\n`python raft/no.py`\n`test_no`\n    make no\n"
-        "`tests/test_a.py`: `test_a`, `raft/used.py`: `gone`\n[c](../raft/unused.py#L9)\n"
-        "[`gone`](../raft/used.py)\n",
+        "`tests/test_a.py`: `test_a`, `raft/used.py`: `lost`\n[c](../raft/unused.py#L9)\n"
+        "[`Client.gone()`](../raft/used.py) [`Client.put`](../raft/used.py)\n",
         "raft/b.md": "[d](../docs/a.md) [e](gone.md)\n",
     }
     for name, text in files.items():
@@ -31,7 +31,7 @@ def test_tidy_finds_unused_modules_and_dead_names(
         "docs/a.md:2: raft/no.py does not exist",
         "docs/a.md:3: test_no does not exist",
         "docs/a.md:4: make no does not exist",
-        "docs/a.md:5: gone in raft/used.py does not exist",
+        "docs/a.md:5: lost in raft/used.py does not exist",
         "docs/a.md:6: ../raft/unused.py#L9 does not exist",
         "docs/a.md:7: gone in ../raft/used.py does not exist",
         "raft/b.md:1: gone.md does not exist",

@@ -71,6 +71,7 @@ nav:
       - operations.md
       - containers.md
       - tls.md
+      - tls-by-hand.md
       - users.md
       - audit.md
       - members.md

@@ -15,6 +15,23 @@ pytestmark = pytest.mark.timeout(240)
 
 
 @pytest.mark.slow
+def test_certificates_are_listed_renewed_and_revoked(
+    reader: Reader, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """This has no machines; `test_maintenance.py` runs `apply`, and compares its plan."""
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path / "config"))
+    page = (ROOT / "docs" / "tls.md").read_text()
+    reader.read("""```sh
+pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3
+cd cluster/admin
+pyetcd init client app
+```
+""")
+    page = re.sub(r"```output\nPlan:[^`]*```", "", page)
+    reader.read(page.replace("\npyetcd apply", "\n: pyetcd apply"))
+
+
+@pytest.mark.slow
 def test_audit_page_prints_the_documented_record(reader: Reader) -> None:
     reader.read((ROOT / "docs" / "audit.md").read_text())
 
@@ -31,7 +48,7 @@ def test_enabling_authentication_is_transparent_to_clients_with_credentials(read
 def test_documented_procedure_resets_a_lost_root_password(reader: Reader) -> None:
     page = (ROOT / "docs" / "users.md").read_text().partition("### Reset a lost root password")[2]
     commands = re.findall(r"^    (.*)$", page.partition("\n## ")[0], re.MULTILINE)
-    tls = (ROOT / "docs" / "tls.md").read_text()
+    tls = (ROOT / "docs" / "tls-by-hand.md").read_text()
     reader.read(CLUSTER, alone=True)
     reader.read(f"""```sh
 {blocks(tls)[0].text}pyetcdctl user add root:forgotten
@@ -57,8 +74,8 @@ def test_documented_certificate_rotation_is_transparent_to_clients(
     reader: Reader, tmp_path: Path
 ) -> None:
     reader.read(CLUSTER, alone=True)
-    page = (ROOT / "docs" / "tls.md").read_text()
-    start, members, _, peers, authority = re.split("\n### (?=Step|Rotate)", page)
+    page = (ROOT / "docs" / "tls-by-hand.md").read_text()
+    start, members, _, peers, authority = re.split("\n###? (?=Step|Rotate)", page)
     peers, rest = peers.split("\n## ", 1)
     authority = authority.partition("\n## ")[0]
 
@@ -81,7 +98,7 @@ def test_documented_certificate_rotation_is_transparent_to_clients(
     with unnoticed(reader, "https", "copy"):
         change_each(peers)
         reader.read(rest)
-        for step in re.split(r"^\d\. ", authority, flags=re.MULTILINE)[1:]:
+        for step in re.split(r"^\*\*\d\. ", authority, flags=re.MULTILINE)[1:]:
             reader.read(step)
             # Members look for new files each second.
             time.sleep(1.5)
@@ -97,7 +114,7 @@ def test_documented_certificate_rotation_is_transparent_to_clients(
 @pytest.mark.slow
 def test_openssl_recipes_pass_strict_verification(reader: Reader) -> None:
     """Python verifies strictly by default since 3.13."""
-    sections = re.split("\n#{2,3} ", (ROOT / "docs" / "tls.md").read_text())
+    sections = re.split("\n#{2,3} ", (ROOT / "docs" / "tls-by-hand.md").read_text())
     verify = "openssl verify -x509_strict -CAfile tls/ca.pem tls/member.pem tls/client.pem"
     for title in ("Create certificates", "Rotate the CA"):
         recipe = next(section for section in sections if section.startswith(title))
@@ -106,7 +123,7 @@ def test_openssl_recipes_pass_strict_verification(reader: Reader) -> None:
 
 @pytest.mark.slow
 def test_only_the_revoked_client_is_refused(reader: Reader, tmp_path: Path) -> None:
-    page = (ROOT / "docs" / "tls.md").read_text()
+    page = (ROOT / "docs" / "tls-by-hand.md").read_text()
     parts = {part.partition("\n")[0]: part for part in page.split("\n## ")}
     create, revoke = parts["Revoke certificates"].split("\nIf a certificate is compromised,")
     reader.read(parts["Create certificates"])

@@ -77,7 +77,7 @@ def test_manual_restores_a_cluster_from_a_directory(reader: Reader) -> None:
 @needs_s3
 def test_manual_restores_a_cluster_from_s3(reader: Reader, tmp_path: Path) -> None:
     """The members have TLS and users, and are killed under load."""
-    tls, page, restore = sections("tls.md"), sections("backups.md"), sections("restore.md")
+    tls, page, restore = sections("tls-by-hand.md"), sections("backups.md"), sections("restore.md")
     settings, client = blocks(tls["Start a new cluster with mutual TLS"])
     for number in range(3):
         own, _, common = settings.text.partition("ETCD_INITIAL_CLUSTER=")

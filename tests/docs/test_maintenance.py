@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from scripts.harness.page import blocks
+from scripts.harness.page import blocks, missing_lines
 from scripts.harness.releases import RELEASES, extract
 from tests.docs.administrator import HEALTHY, Administrator, release
 from tests.docs.machines import Machines
@@ -155,7 +155,9 @@ def test_certificates_and_authorities_are_replaced_without_a_restart(
 ) -> None:
     admin, before = deployed, everywhere(deployed, PROCESS)
     admin.run("pyetcd init client root\npyetcd init renew\ncp -r ../clients/root ../old")
-    apply(admin)
+    page = blocks((ROOT / "docs" / "tls.md").read_text())
+    [plan] = (block.text for block in page if block.text.startswith("Plan:"))
+    assert not missing_lines(plan, apply(admin), is_sample=True)
     with admin.writing("../old"):
         admin.run("pyetcd init rotate\npyetcd apply\ncp -r ../clients/root ../new")
         admin.run("PYETCDCTL_DIR=../old pyetcdctl put a 1")

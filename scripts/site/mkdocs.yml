@@ -92,6 +92,7 @@ nav:
       - errors.md
       - compatibility.md
       - v2-api.md
+      - glossary.md
       - api/client.md
       - api/client-v2.md
       - api/testing.md
@@ -102,6 +103,7 @@ nav:
       - network.md
       - security.md
       - performance.md
+      - verification.md
       - decisions.md
       - repository/ARCHITECTURE.md
       - repository/CONTRIBUTING.md

@@ -6,12 +6,15 @@ import pytest
 
 from pyetcd.client import Client
 from pyetcd.ctl.main import run
+from scripts.harness.page import blocks, missing_lines
 from scripts.harness.processes import wait_for
 from tests.cluster.cables import cabled_cluster
+from tests.docs.manual import ROOT
 
 pytestmark = pytest.mark.slow
 
 PATIENCE_SECONDS = 40
+[DOCUMENTED_REPORT] = blocks((ROOT / "docs" / "network.md").read_text())
 
 
 def metric(member, name):
@@ -76,8 +79,10 @@ def test_follower_serves_through_a_relay_that_stays_until_the_link_is_repaired(c
                 assert metric(member, "pyetcd_server_failure_tolerance") == 0
             assert metric(follower, "pyetcd_network_relayed_peers") == 1
             assert run(["--endpoints", follower.client_url, "health"]) == 1
-            assert warning in capsys.readouterr().out
+            report = capsys.readouterr().out
+            assert warning in report
             if len(cut) == 2:
+                assert not missing_lines(DOCUMENTED_REPORT.text, report, is_sample=True)
                 follower.kill()
                 follower.start()
                 follower.wait_serving()

@@ -1,5 +1,6 @@
 """The pages that several test modules read, and a client that runs meanwhile."""
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -9,6 +10,12 @@ from scripts.harness.page import Reader
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
 CLUSTER, _, PROXIES = (ROOT / "docs" / "operations.md").read_text().partition("\n## Proxies")
+
+
+def sections(page: str) -> dict[str, str]:
+    """Return the sections of a page in `docs` by their headings, without their subsections."""
+    parts = re.split(r"\n###? ", (ROOT / "docs" / page).read_text())
+    return {part.partition("\n")[0]: part for part in parts}
 
 
 @contextmanager
@@ -23,3 +30,8 @@ def unnoticed(
     yield
     reader.read(f"```sh\n{place}: press Ctrl-C\n```\n")
     reader.read(f"```text\n{place}\nnoticed nothing in … writes\n```\n")
+
+
+def shell(commands: str) -> str:
+    """Return a block that runs these commands."""
+    return f"```sh\n{commands}\n```\n"

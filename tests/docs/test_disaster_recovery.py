@@ -1,27 +1,36 @@
-"""Three members lose all their disks, and return from their backups by the manual."""
+"""A cluster loses its quorum or all its disks, and returns by the manual."""
 
 import re
 import shutil
 import time
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 
-from scripts.harness.page import Reader, blocks
-from scripts.harness.processes import wait_for
+from scripts.harness import hosts
+from scripts.harness.init_cluster import InitCluster
+from scripts.harness.page import Reader, blocks, missing_lines
+from scripts.harness.processes import free_port, wait_for
 from scripts.harness.s3_server import needs_s3, s3_server
-from tests.docs.manual import CLUSTER, ROOT
+from tests.docs.administrator import HEALTHY, Administrator, release
+from tests.docs.machines import Machines
+from tests.docs.manual import CLUSTER, sections, shell
 
+BACKUPS = sections("backups.md")
+RESTORE = sections("restore.md")
+RECOVERY = sections("recovery.md")
+BY_HAND = RESTORE["Restore members started by hand"]
+S3_SETTINGS, S3_STATUS = (block.text for block in blocks(BACKUPS["Back up to S3"]))
+HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 # The most that may be lost: two shipping intervals
 LOST_SECONDS = 6
-COVERED = "pyetcd_backup_changes_last_success_timestamp_seconds"
+COVERED = r"\npyetcd_backup_changes_last_success_timestamp_seconds (\S+)"
 # Records the time of each acknowledged write.
 WRITER = """
-import itertools, ssl, time
+import itertools, time
 from pyetcd.client import Client
-tls = ssl.create_default_context(cafile="tls/ca.pem")
-tls.load_cert_chain("tls/client.pem", "tls/client-key.pem")
-client = Client("https://127.0.0.1:2379", tls=tls, username="app", password="app-password")
+client = Client.from_environment()
 with open("acknowledged", "w", buffering=1) as log:
     for number in itertools.count():
         client.put(f"load/{number:06d}", "v")
@@ -29,105 +38,171 @@ with open("acknowledged", "w", buffering=1) as log:
         time.sleep(0.02)
 """
 
-
-def sections(page: str) -> dict[str, str]:
-    text = (ROOT / "docs" / page).read_text()
-    return {part.partition("\n")[0]: part for part in re.split(r"\n###? ", text)}
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
 
 
-def shell(text: str) -> str:
-    return f"```sh\n{text}\n```\n"
-
-
-# The step of the restore that links to the commands which start the members
-START = "".join(shell(f"# terminal infra{n}\nenv $(cat infra{n}.env) pyetcd") for n in range(3))
-
-
-@pytest.mark.slow
-@pytest.mark.timeout(240)
-def test_manual_restores_a_cluster_from_a_directory(reader: Reader) -> None:
-    backups, restore = sections("backups.md"), sections("restore.md")
+def test_members_that_were_started_by_hand_are_restored_from_a_directory(reader: Reader) -> None:
     settings, start = CLUSTER.split("\nStart each member")
-    reader.read(settings + backups["Back up to a directory"] + start, alone=True)
+    reader.read(settings + BACKUPS["Back up members started by hand"] + start, alone=True)
     reader.read(
-        shell("until ls backup/*.db; do sleep 0.2; done; pyetcdctl snapshot save monday.snapshot")
-        # A later change, so that there is a restorable period to show
-        + shell("sleep 1; pyetcdctl put later x; until ls backup/changes/*/*; do sleep 0.2; done")
+        shell("until grep -rq hello backup --exclude='*.unfinished'; do sleep 0.2; done")
         + shell("# In terminals infra0, infra1, infra2: press Ctrl-C")
         + shell("rm -r infra?.etcd")
         + shell("# In terminal infra0:\nenv $(cat infra0.env) pyetcd")
         + shell("until curl 127.0.0.1:2379/health | grep 'but the backup'; do sleep 0.2; done")
         + shell("# In terminal infra0: press Ctrl-C")
     )
+    start = "".join(shell(f"# terminal infra{n}\nenv $(cat infra{n}.env) pyetcd") for n in range(3))
+    prune = BACKUPS["Delete replaced branches"].replace("ssh 10.0.0.1 sudo ", "")
     reader.read(
-        backups["Verify backups"]
-        + restore["Restore the cluster"].replace("**4. ", START)
-        + restore["Restore a snapshot or data directory"]
-        + restore["Create a staging copy"]
-        + shell("pyetcdctl --endpoints 127.0.0.1:12379 cluster-health --wait")
-        + shell("pyetcdctl --endpoints 127.0.0.1:12379 get message | grep hello")
+        BY_HAND.replace("\n4. ", f"\n{start}")
         + shell("until pyetcdctl snapshot prune backup | grep 'would delete'; do sleep 0.2; done")
-        + backups["Delete replaced branches"],
+        + prune.replace("/var/backups/pyetcd", "backup"),
         alone=True,
     )
 
 
-@pytest.mark.slow
-@pytest.mark.timeout(240)
 @needs_s3
-def test_manual_restores_a_cluster_from_s3(reader: Reader, tmp_path: Path) -> None:
-    """The members have TLS and users, and are killed under load."""
-    tls, page, restore = sections("tls-by-hand.md"), sections("backups.md"), sections("restore.md")
-    settings, client = blocks(tls["Start a new cluster with mutual TLS"])
-    for number in range(3):
-        own, _, common = settings.text.partition("ETCD_INITIAL_CLUSTER=")
-        own = own.replace("infra0", f"infra{number}").replace("127.0.0.1", f"127.0.0.{number + 1}")
-        (tmp_path / f"infra{number}.env").write_text(f"{own}ETCD_INITIAL_CLUSTER={common}")
-    login = shell(f"{client.text}export ETCDCTL_USER=root:root-password")
-    acknowledged = tmp_path / "acknowledged"
+def test_members_that_are_killed_under_load_are_restored_from_s3(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if reason := hosts.why_not():
+        pytest.skip(reason)
+    cluster, acknowledged = InitCluster(tmp_path), tmp_path / "acknowledged"
+    for member in cluster.members:
+        member.environment |= dict(line.split("=") for line in S3_SETTINGS.splitlines())
+    monkeypatch.setenv("PYETCDCTL_DIR", str(cluster.admin.folder))
+    reader = Reader(cluster.hosts, tmp_path)
 
     def covered_until(earliest: float) -> float | None:
         """Return the time up to which the members report all writes as restorable, if recent."""
-        curl = "curl --cacert tls/ca.pem --cert tls/client.pem --key tls/client-key.pem"
-        reader.read(
-            shell(f"sleep 0.5; {curl} $ETCDCTL_ENDPOINTS/metrics | grep ^{COVERED} > covered")
-        )
-        reported = float((tmp_path / "covered").read_text().split()[1])
+        metrics = cluster.leader().request("GET", "/metrics").body.decode()
+        reported = float(re.findall(COVERED, metrics)[0])
         return reported if reported > max(earliest, time.time() - LOST_SECONDS) else None
 
-    with s3_server(tmp_path / "s3", 8333, reader.network.enter):
-        reader.read(tls["Create certificates"] + page["Back up to S3"])
-        reader.read(START)
-        reader.read(
-            login
-            + shell(
-                "pyetcdctl cluster-health --wait; pyetcdctl put message hello\n"
-                "pyetcdctl user add root:root-password; pyetcdctl user add app:app-password\n"
-                "pyetcdctl user grant-role app root; pyetcdctl auth enable"
-            )
-            + shell(f"# terminal load\npython - <<'END'\n{WRITER}END")
-        )
+    with s3_server(tmp_path / "s3", free_port()), cluster, closing(reader):
+        reader.read(shell(f"# In terminal load:\npython - <<'END'\n{WRITER}END"))
         wait_for(lambda: acknowledged.exists() and acknowledged.stat().st_size, 60, "a write")
         loaded_at = time.time()
         covered = wait_for(lambda: covered_until(loaded_at + 1), 60, "shipped changes")
-        reader.close()  # kills all processes
-        for number in range(3):
-            shutil.rmtree(tmp_path / f"infra{number}.etcd")
+        for member in cluster.members:
+            member.kill()
+            shutil.rmtree(member.data_dir)
+        reader.close()
 
-        verify = "env $(cat s3.env) pyetcdctl snapshot status s3://backups/production"
-        _, check = restore["Restore the cluster"].split("**4. ")
-        reader.read(login + shell(verify) + restore["Restore from S3"] + START + check)
-        times = map(float, acknowledged.read_text().split())
-        required = [moment for moment in times if moment < covered]
-        assert required
+        settings = cluster.members[0].variables()
+        restore = (
+            "pyetcdctl snapshot restore {ETCD_BACKUP_DIR} --initial-cluster {ETCD_INITIAL_CLUSTER}"
+        )
+        reader.read(shell(S3_STATUS + restore.format_map(settings)))
+        for member in cluster.members:
+            (tmp_path / member.data_dir.name).rename(member.data_dir)
+        cluster.start()
         reader.read(
             shell(
-                "pyetcdctl --user app:app-password get --prefix load/ --keys-only > keys\n"
+                "pyetcdctl get --prefix load/ --keys-only > keys\n"
                 "pyetcdctl history load/000000\n"
-                "ETCDCTL_USER= pyetcdctl get message || echo refused"
+                "pyetcdctl auth status"
             )
-            + "```text\n… 20…, app  PUT v\nrefused\n```\n"
+            + "```text\n… 20…, root  PUT v\nAuthentication Status: true\n```\n"
         )
+    required = [
+        moment for moment in map(float, acknowledged.read_text().split()) if moment < covered
+    ]
     keys = (tmp_path / "keys").read_text().split()
     assert keys == [f"load/{number:06d}" for number in range(len(keys))]
-    assert len(keys) >= len(required)
+    assert len(keys) >= len(required) > 0
+
+
+# ------------------------------------------------------------------------------- with pyetcd apply
+
+
+def deploy(admin: Administrator, machines: Machines, settings: str = "") -> None:
+    """Deploy the manual's cluster with some more settings, and write the key `color`."""
+    machines.boot(*HOSTS[1:])
+    release(admin.home / "first.tar")
+    admin.run("pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3\ncd cluster/admin")
+    admin.run(f"echo {settings} >> shared.env\npyetcd apply --source ../../first.tar")
+    admin.run("pyetcdctl put color red")
+
+
+def follow(admin: Administrator, section: str) -> None:
+    """Run a section's blocks, and compare the output. Those in `bash` run on the first machine."""
+    printed = ""
+    for block in blocks(section):
+        if block.language == "output":
+            assert not missing_lines(block.text, printed, is_sample=True)
+        elif block.language == "bash":
+            printed = admin.on(HOSTS[0], block.text)
+        else:
+            printed = admin.run(f"HOME={admin.home}\n{block.text}")
+
+
+def color(admin: Administrator) -> str:
+    return admin.run("pyetcdctl get --print-value-only color").strip()
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(900)
+def test_quota_is_raised_and_lost_quorum_is_regained(
+    admin: Administrator, machines: Machines
+) -> None:
+    deploy(admin, machines, "ETCD_QUOTA_BACKEND_BYTES=100000")
+    admin.run("for key in a b c; do pyetcdctl put $key $(seq -s, 12000) || true; done")
+    assert "NOSPACE" in admin.run("pyetcdctl alarm list")
+    follow(admin, RECOVERY["Clear the NOSPACE alarm (quota exceeded)"])
+    admin.run("until pyetcdctl put color green; do sleep 1; done")
+    # The survivor must have received the write.
+    admin.run("pyetcdctl --endpoints https://10.0.0.1:2379 get color")
+    for host in HOSTS[1:]:
+        machines.destroy(host)
+    admin.run("pyetcdctl snapshot save ../survivor.snapshot")
+    machines.boot("10.0.0.4", "10.0.0.5")
+    follow(admin, RECOVERY["Recover from lost quorum by forcing a new cluster"])
+    assert "All 3 members are up" in admin.run(HEALTHY)
+    assert color(admin) == "green"
+    admin.fail("grep -r FORCE_NEW_CLUSTER ..")
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(900)
+def test_cluster_is_restored_from_its_backups_from_copies_and_from_etcd(
+    admin: Administrator, machines: Machines
+) -> None:
+    etcd = shutil.which("etcd") or pytest.skip("etcd is not installed")
+    deploy(admin, machines)
+    admin.run("pyetcdctl put size large\npyetcdctl user add app --no-password")
+    follow(admin, RESTORE["Restore the cluster"])
+    admin.run(HEALTHY)
+    follow(admin, BACKUPS["Copy the backups off the machines"])
+    for host in HOSTS:
+        machines.destroy(host)
+        machines.boot(host)
+    follow(admin, RESTORE["Restore on new machines"])
+    assert color(admin) == "red"
+    old = "pyetcdctl --endpoints http://127.0.0.1:2379"
+    admin.run(
+        f"{etcd} --data-dir ../old 2>/dev/null & trap 'kill $!' EXIT\n"
+        f"until {old} put color blue; do sleep 0.2; done\n"
+        "ETCDCTL_API=3 etcdctl snapshot save etcd.snapshot"
+    )
+    follow(admin, sections("migration.md")["From etcd to pyetcd"])
+    assert color(admin) == "blue"
+    assert "Authentication Status: false" in admin.run("pyetcdctl auth status")
+
+
+@pytest.mark.extended
+@pytest.mark.timeout(900)
+@needs_s3
+def test_backups_move_to_s3_and_are_restored_from_there(
+    reader: Reader, admin: Administrator, machines: Machines, tmp_path: Path
+) -> None:
+    deploy(admin, machines, "AWS_EC2_METADATA_DISABLED=true")
+    with s3_server(tmp_path / "s3", 8333, reader.network.enter, "10.0.0.254") as url:
+        with (admin.directory / "shared.env").open("a") as shared:
+            shared.write(f"{S3_SETTINGS}AWS_ENDPOINT_URL={url}\n")
+        admin.run(f"pyetcd apply\npyetcdctl put color green\n{HEALTHY}\n{S3_STATUS}")
+        for host in HOSTS:
+            admin.on(host, "systemctl stop pyetcd; rm -r /var/lib/pyetcd/* /var/backups/pyetcd")
+        admin.run("pyetcd apply --restore")
+        assert color(admin) == "green"

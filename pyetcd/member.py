@@ -437,7 +437,7 @@ class RunningMember:
         if self._succession is not None:
             yield gauge(
                 "pyetcd_server_unlisted_members",
-                "Members that --initial-cluster lacks; only with --initial-cluster-state=auto.",
+                "Members of the cluster that are missing from --initial-cluster.",
                 self._succession.unlisted,
             )
 

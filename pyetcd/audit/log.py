@@ -157,7 +157,7 @@ class AuditLog:
         )
         yield gauge(
             "pyetcd_audit_output_failing",
-            "Whether the output of the audit log is blocked, full or otherwise unusable.",
+            "1 if the output of the audit log is blocked, full or otherwise unusable.",
             bool(self._queues.problem),
         )
 

@@ -136,7 +136,12 @@ _COMMANDS: Final = Commands(V3, V2, SHARED)
     " the current directory or /etc/pyetcd/client; otherwise 127.0.0.1:2379)",
 )
 @string("--discovery-srv", "-d", "-D", text="domain whose DNS SRV records list the endpoints")
-@string("--user", "--username", "-u", text="name[:password]; prompts for the password if omitted")
+@string(
+    "--user",
+    "--username",
+    "-u",
+    text="user to log in as, given as NAME or NAME:PASSWORD; prompts for the password if omitted",
+)
 @string("--password", text="password, if --user gives only the name")
 @string("--cacert", "--ca-file", text="CA bundle to trust instead of the system's")
 @string("--cert", "--cert-file", text="client certificate")
@@ -152,7 +157,8 @@ _COMMANDS: Final = Commands(V3, V2, SHARED)
     "--command-timeout",
     "--total-timeout",
     default="5s",
-    text="timeout for short commands (default: 5s)",
+    text="timeout for commands other than watches, locks, backups, mirrors and cluster-health; 0s"
+    " disables it (default: 5s)",
 )
 @click.option(
     *("--output", "--write-out", "-o", "-w"),
@@ -163,7 +169,7 @@ _COMMANDS: Final = Commands(V3, V2, SHARED)
     help="output format: simple, json, fields, table or protobuf; v2: simple, extended or json",
 )
 @switch("--hex", text="print keys and values in hexadecimal")
-@switch("--debug", text="print each request as a curl command")
+@switch("--debug", text="print each request to stderr as a curl command")
 @string("--auth-jwt-token", text="JWT to use instead of a name and password")
 @string("--discovery-srv-name", text="suffix of the service name in the DNS SRV records")
 @click.option(

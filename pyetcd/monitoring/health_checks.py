@@ -52,7 +52,7 @@ class HealthChecks:
         yield counter("etcd_server_health_failures", "Failed /health checks.", self._answers[False])
         yield gauges(
             "etcd_server_healthcheck",
-            "The last result of each check of /livez and /readyz.",
+            "1 if this check of /livez or /readyz succeeded the last time.",
             ("type", "name"),
             [(names, int(is_good)) for names, is_good in self._last.items()],
         )

@@ -38,11 +38,13 @@ def server_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
         pending.durations,
     )
     yield gauge(
-        "etcd_server_pending_proposal_total", "Proposals that are not applied yet.", pending.count
+        "etcd_server_pending_proposal_total",
+        "The etcd 2.3 name of etcd_server_proposals_pending.",
+        pending.count,
     )
     yield counter(
         "etcd_server_proposal_failed_total",
-        "Proposals that were rejected or timed out.",
+        "The etcd 2.3 name of etcd_server_proposals_failed_total.",
         pending.failed,
     )
     yield from _process_metrics()
@@ -65,13 +67,13 @@ def _disk_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
     node = server.node
     durations = node.disk_durations
     for name in (
-        "etcd_wal_fsync_durations_seconds",
         "etcd_disk_wal_fsync_duration_seconds",
+        "etcd_wal_fsync_durations_seconds",
         "etcd_disk_wal_write_duration_seconds",
         # pyetcd has no backend database, so report log writes as backend commits too.
         "etcd_disk_backend_commit_duration_seconds",
     ):
-        yield histogram(name, "Duration of durable log writes.", durations.writes)
+        yield histogram(name, "Time to write to the log and sync it to the disk.", durations.writes)
     yield gauge(
         "etcd_wal_last_index_saved",
         "Index of the last log entry on disk.",
@@ -87,14 +89,14 @@ def _disk_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
         "etcd_disk_wal_write_bytes_total", "Bytes written to the log.", durations.written_bytes
     )
     for name in (
-        "etcd_snapshot_save_total_durations_seconds",
         "etcd_debugging_snap_save_total_duration_seconds",
+        "etcd_snapshot_save_total_durations_seconds",
         "etcd_snap_db_save_total_duration_seconds",
     ):
-        yield histogram(name, "Duration of snapshots.", durations.snapshots)
+        yield histogram(name, "Total time to save a snapshot.", durations.snapshots)
     for name in (
-        "etcd_snapshot_save_marshalling_durations_seconds",
         "etcd_debugging_snap_save_marshalling_duration_seconds",
+        "etcd_snapshot_save_marshalling_durations_seconds",
     ):
         yield histogram(name, "Time spent encoding snapshots.", durations.encodings)
     for name in ("etcd_snap_fsync_duration_seconds", "etcd_snap_db_fsync_duration_seconds"):
@@ -107,8 +109,8 @@ def _process_metrics() -> Iterator[Metric]:
         return
     with suppress(OSError):  # The directory is missing in a container without /proc.
         open_files = len(os.listdir(_OPEN_FILES))
-        for name in ("etcd_server_file_descriptors_used_total", "os_fd_used"):
-            yield gauge(name, "Open file descriptors.", open_files)
+        for name in ("os_fd_used", "etcd_server_file_descriptors_used_total"):
+            yield gauge(name, "File descriptors in use, to compare with os_fd_limit.", open_files)
     yield gauge("os_fd_limit", "The limit on open file descriptors.", descriptor_limit())
     memory = memory_limit()
     yield gauge("process_virtual_memory_max_bytes", "The limit on virtual memory.", memory)

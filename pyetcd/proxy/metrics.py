@@ -43,21 +43,29 @@ def method_of(request: Request) -> str:
 
 def proxy_metrics(counts: Counts, endpoints: Endpoints) -> Iterator[Metric]:
     for name, text, figures in (
-        ("etcd_proxy_requests_total", "Client requests, by method.", counts.received),
-        ("etcd_proxy_handled_total", "Handled by a member, by method.", counts.handled),
+        (
+            "etcd_proxy_requests_total",
+            "Requests received from clients, by method.",
+            counts.received,
+        ),
+        (
+            "etcd_proxy_handled_total",
+            "Requests that a member responded to, by method.",
+            counts.handled,
+        ),
     ):
         rows = [((method,), count) for method, count in sorted(figures.items())]
         yield counters(name, text, ("method",), rows)
     yield counters(
         "etcd_proxy_dropped_total",
-        "Requests that the proxy failed, by method and reason.",
+        "Requests to which the proxy returned an error of its own, by method and reason.",
         ("method", "proxying_error"),
         sorted(counts.dropped.items()),
     )
     available = len(endpoints.available())
     yield gauges(
         "etcd_proxy_endpoints",
-        "Client URLs of members, by state.",
+        "Number of member URLs that are available or unavailable.",
         ("state",),
         [(("available",), available), (("unavailable",), endpoints.count - available)],
     )

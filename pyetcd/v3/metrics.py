@@ -111,12 +111,12 @@ def v3_metrics(
 
 def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | Histogram]:
     version = major_minor(cluster_version(server.cluster, server.transport))
-    for name, label, value in (
-        ("etcd_server_id", "server_id", f"{server.member_id:x}"),
-        ("etcd_server_version", "server_version", ETCD_VERSION),
-        ("etcd_cluster_version", "cluster_version", version),
+    for name, label, value, meaning in (
+        ("etcd_server_id", "server_id", f"{server.member_id:x}", "this member's ID"),
+        ("etcd_server_version", "server_version", ETCD_VERSION, "the member's etcd version"),
+        ("etcd_cluster_version", "cluster_version", version, "the cluster's etcd version"),
     ):
-        yield gauges(name, f"1 for the current {label}.", (label,), [((value,), 1)])
+        yield gauges(name, f"Always 1; the label is {meaning}.", (label,), [((value,), 1)])
     yield gauges(
         "etcd_server_feature_enabled",
         "1 if this etcd feature is enabled.",
@@ -125,19 +125,33 @@ def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | H
     )
     yield gauge("etcd_server_is_learner", "1 if this member is a learner.", int(server.is_learner))
     yield counter(
-        "etcd_server_leader_changes_seen_total", "Leader changes seen.", server.leader_changes
+        "etcd_server_leader_changes_seen_total",
+        "Leader changes that this member has seen.",
+        server.leader_changes,
     )
     core, pending = server.node.core, server.pending
     yield gauge(
-        "etcd_server_proposals_committed_total", "Committed entries.", core.log.commit_index
+        "etcd_server_proposals_committed_total",
+        "Index of the last log entry that is committed.",
+        core.log.commit_index,
     )
-    yield gauge("etcd_server_proposals_applied_total", "Applied entries.", server.raft_index)
-    yield gauge("etcd_server_proposals_pending", "Proposals in flight.", pending.count)
+    yield gauge(
+        "etcd_server_proposals_applied_total",
+        "Index of the last log entry that this member has applied.",
+        server.raft_index,
+    )
+    yield gauge(
+        "etcd_server_proposals_pending",
+        "Writes that this member has proposed, and that are not applied yet.",
+        pending.count,
+    )
     yield counter(
-        "etcd_server_proposals_failed_total", "Proposals that failed or timed out.", pending.failed
+        "etcd_server_proposals_failed_total",
+        "Writes that this member has proposed, and that were rejected or timed out.",
+        pending.failed,
     )
     for name in ("etcd_server_slow_read_indexes_total", "etcd_server_read_indexes_failed_total"):
-        yield counter(name, "Reads that timed out.", pending.failed_reads)
+        yield counter(name, "Linearizable reads that timed out.", pending.failed_reads)
     yield counter(
         "etcd_server_slow_apply_total",
         "Changes that took longer to apply than --warning-apply-duration.",
@@ -163,7 +177,9 @@ def _server_metrics(server: MemberServer, config: Config) -> Iterator[Metric | H
         server.node.late_heartbeats,
     )
     yield gauge(
-        "etcd_server_quota_backend_bytes", "The storage quota, or -1.", server.budget.reported_quota
+        "etcd_server_quota_backend_bytes",
+        "The storage quota, or -1 if there is none.",
+        server.budget.reported_quota,
     )
 
 
@@ -171,24 +187,28 @@ def _store_metrics(store: Store, counted: int) -> Iterator[Metric | Histogram]:
     # Alerts compare the total size with the quota, so omit the history, which has its own budget.
     yield gauge(
         "etcd_mvcc_db_total_size_in_bytes",
-        "Size of the data that counts towards the quota.",
+        "Size of the current data, which counts towards the storage quota.",
         counted,
     )
     yield gauge(
         "etcd_mvcc_db_total_size_in_use_in_bytes",
-        "Equal to the total size, because there is no fragmentation.",
+        "Equal to etcd_mvcc_db_total_size_in_bytes, because there is no fragmentation.",
         counted,
     )
-    yield gauge("pyetcd_mvcc_history_size_in_bytes", "Size of older versions.", store.history_size)
+    yield gauge(
+        "pyetcd_mvcc_history_size_in_bytes",
+        "Size of the older versions of keys, which does not count towards the quota.",
+        store.history_size,
+    )
     yield gauge(
         "etcd_mvcc_db_open_read_transactions",
         "Snapshots and large reads in progress.",
         store.reader_count,
     )
-    yield gauge("etcd_debugging_mvcc_keys_total", "Number of keys.", store.key_count)
+    yield gauge("etcd_debugging_mvcc_keys_total", "Number of v3 keys.", store.key_count)
     yield gauge(
         "etcd_debugging_mvcc_watcher_total",
-        "Number of watches.",
+        "Open v3 watches.",
         store.watcher_count + store.behind_count,
     )
     yield gauge(
@@ -218,7 +238,7 @@ def _store_metrics(store: Store, counted: int) -> Iterator[Metric | Histogram]:
     yield counter("etcd_mvcc_delete_total", "Keys deleted since startup.", store.deletion_count)
     yield counter(
         "etcd_debugging_mvcc_db_compaction_keys_total",
-        "Versions that were compacted.",
+        "Older versions of keys that compaction has discarded.",
         store.discarded_count,
     )
     yield counter("etcd_debugging_mvcc_events_total", "Events sent to watches.", store.event_count)
@@ -249,7 +269,7 @@ def _compaction_metrics(times: CompactionTimes) -> Iterator[Metric | Histogram]:
     for name, text, durations in (
         ("index_compaction_pause", "Duration of compaction steps.", times.index_steps),
         ("db_compaction_pause", "Duration of compaction steps.", times.steps),
-        ("db_compaction_total", "Total compaction duration.", times.totals),
+        ("db_compaction_total", "Duration of whole compactions.", times.totals),
     ):
         name = f"etcd_debugging_mvcc_{name}_duration_milliseconds"
         yield histogram(name, text, durations, units=1000)
@@ -273,8 +293,12 @@ def _grpc_metrics(by_name: Mapping[str, CallCounts]) -> Iterator[Metric | Histog
         [((kind, "true"), by_name[name].durations) for kind, name in _REQUESTS.items()],
     )
     for name, text, method in (
-        ("etcd_mvcc_hash_duration_seconds", "Sampled Hash latency.", "Hash"),
-        ("etcd_mvcc_hash_rev_duration_seconds", "Sampled HashKV latency.", "HashKV"),
+        ("etcd_mvcc_hash_duration_seconds", "Sampled latency of Hash requests.", "Hash"),
+        (
+            "etcd_mvcc_hash_rev_duration_seconds",
+            "Sampled latency of HashKV requests.",
+            "HashKV",
+        ),
         (
             "etcd_disk_backend_snapshot_duration_seconds",
             "Sampled duration of snapshot downloads.",
@@ -328,8 +352,8 @@ def _grpc_metrics(by_name: Mapping[str, CallCounts]) -> Iterator[Metric | Histog
     rows = {_labels_of(name): counts for name, counts in by_name.items()}
     for name, text, attribute in (
         ("grpc_server_started_total", "RPCs started, by method.", "started"),
-        ("grpc_server_msg_received_total", "Messages received, by method.", "received"),
-        ("grpc_server_msg_sent_total", "Messages sent, by method.", "sent"),
+        ("grpc_server_msg_received_total", "Messages received in RPCs, by method.", "received"),
+        ("grpc_server_msg_sent_total", "Messages sent in RPCs, by method.", "sent"),
     ):
         values = [(names, getattr(counts, attribute)) for names, counts in rows.items()]
         yield counters(name, text, labels, values)

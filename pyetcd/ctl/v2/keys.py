@@ -114,10 +114,10 @@ def ls(
 async def set_(
     client: Client, key: str, value: str, ttl: int, swap_with_value: str, swap_with_index: int
 ) -> Event:
-    """Set a v2 key. To read it, run: ETCDCTL_API=2 pyetcdctl get KEY.
+    """Set a v2 key. To read it, run `ETCDCTL_API=2 pyetcdctl get KEY`.
 
     If the value is omitted, it is read from stdin. If the value starts with a dash, put two dashes
-    before the key: set -- KEY VALUE.
+    before the key: `set -- KEY VALUE`.
     """
     return await client.set(
         key,

@@ -55,7 +55,7 @@ def exec_watch(
 ) -> None:
     """Run a program for every change of a key.
 
-    Example: exec-watch /a -- sh -c 'echo $ETCD_WATCH_VALUE'
+    Example: pyetcdctl exec-watch /a -- sh -c 'echo $ETCD_WATCH_VALUE'
 
     The program's environment contains ETCD_WATCH_ACTION, ETCD_WATCH_KEY, ETCD_WATCH_VALUE and
     ETCD_WATCH_MODIFIED_INDEX.

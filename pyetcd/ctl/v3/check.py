@@ -71,7 +71,7 @@ COMMANDS: Final = (check,)
 
 def _add_command(name: str, measure: Measure) -> None:
     @check.command(name, help=measure.__doc__)
-    @click.option("--load", default="s", help="s (default), m, l or xl")
+    @click.option("--load", default="s", help="size of the test: s (default), m, l or xl")
     @click.option("--prefix", default=f"/etcdctl-check-{name}/", help="write keys with this prefix")
     @switch("--auto-compact", text="compact the history afterwards")
     @switch("--auto-defrag", text="defragment all endpoints afterwards")

@@ -312,7 +312,9 @@ def _add_downgrade_command(action: DowngradeAction, text: str, usage: str = "<ve
 
 downgrade.add_command(rollback.status)
 _add_downgrade_command(DowngradeAction.VALIDATE, "Check whether etcd can be downgraded.")
-_add_downgrade_command(DowngradeAction.ENABLE, "Begin a downgrade.")
-_add_downgrade_command(DowngradeAction.CANCEL, "Cancel a downgrade.", usage="")
+_add_downgrade_command(
+    DowngradeAction.ENABLE, "Begin a downgrade of etcd; pyetcd does not need this."
+)
+_add_downgrade_command(DowngradeAction.CANCEL, "Cancel a downgrade of etcd.", usage="")
 
 COMMANDS: Final = (member, alarm, move_leader, downgrade)

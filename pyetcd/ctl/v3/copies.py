@@ -32,10 +32,12 @@ _MAX_GUARDED_KEYS: Final = MAX_OPERATIONS - 2
 @preview_flags
 @cluster_command("<key> <new_key>", _WRONG.format("cp"), limited=False)
 async def copy(cluster: ClusterClient, old: str, new: str, **flags: Any) -> None:
-    """Copy a key with its lease, or a folder: cp --prefix /app/ /backup/.
+    """Copy a key with its lease, or a folder.
 
     The copy is atomic for up to 4,000 keys and 1 MiB. A command that undoes the change is printed
     on stderr.
+
+    Example: pyetcdctl cp --prefix /app/ /backup/
     """
     await _copy(cluster, encoded(old), encoded(new), is_move=False, **flags)
 
@@ -47,7 +49,13 @@ async def copy(cluster: ClusterClient, old: str, new: str, **flags: Any) -> None
 @preview_flags
 @cluster_command("<key> <new_key>", _WRONG.format("mv"), limited=False)
 async def move(cluster: ClusterClient, old: str, new: str, **flags: Any) -> None:
-    """Rename a key, or a folder: mv --prefix /app/ /old/. See cp."""
+    """Rename a key or a folder.
+
+    The change is atomic for up to 4,000 keys and 1 MiB. A command that undoes it is printed on
+    stderr.
+
+    Example: pyetcdctl mv --prefix /app/ /old/
+    """
     await _copy(cluster, encoded(old), encoded(new), is_move=True, **flags)
 
 

@@ -23,7 +23,7 @@ from pyetcd.v3.messages.rpc import RangeRequest, RangeResponse, ResponseHeader
 
 @click.command("diff", cls=GoCommand)
 @PREFIX
-@past_time("--from", "start", text=f"start time or revision: {EXAMPLES}")
+@past_time("--from", "start", text=f"where to start: {EXAMPLES}")
 @past_time("--to", "end", text="end time or revision (default: now)")
 @arguments("<key> [other_key]", bad_arguments("diff command needs one key, or two keys to compare"))
 @pass_settings
@@ -31,8 +31,9 @@ def diff(settings: Settings, *keys: str, prefix: bool, start: str, end: str) -> 
     """Compare keys at two points in time, or compare two keys or folders.
 
     With one key, each change is shown with its time, user and revision. With two keys, the first is
-    read at --from and the second at --to; both flags default to now. To compare two folders: diff
-    --prefix /staging/ /prod/.
+    read at --from and the second at --to; both flags default to now.
+
+    Example: pyetcdctl diff --prefix /staging/ /prod/
     """
     if len(keys) == 1 and not start:
         raise bad_arguments("--from is missing", f"pass {EXAMPLES}, or a second key to compare")

@@ -26,7 +26,9 @@ def export(settings: Settings, key: str, name: str = "-", *, prefix: bool) -> No
     """Export keys to a YAML or JSON file.
 
     The format is JSON, unless you pass --write-out=yaml or the file name ends in .yaml or .yml. If
-    no file is given, the keys are printed. To export a folder: export --prefix /app/ app.yaml.
+    no file is given, the keys are printed.
+
+    Example: pyetcdctl export --prefix /app/ app.yaml
     """
     as_yaml = settings.output == "yaml" or is_yaml_name(name)
     if settings.output == "yaml":

@@ -42,7 +42,7 @@ FROM_KEY: Final = switch("--from-key", text="select all keys greater than or equ
 CONSISTENCY: Final = click.option(
     "--consistency",
     default="l",
-    help="l (linearizable, the default) or s (serializable)",
+    help="l for a linearizable read (default), or s for a serializable one, which may be stale",
 )
 # How long the user has to interrupt a deletion that may be a mistake
 _DELAY_SECONDS: Final = 2
@@ -59,9 +59,9 @@ _TARGETS: Final = {
 @FROM_KEY
 @number("--rev", text="read the keys as they were at this revision")
 @past_time("--at", text='read the keys as they were at a time: 14:30, "10 minutes ago"')
-@number("--limit", text="maximum number of keys")
-@string("--order", text="ASCEND or DESCEND")
-@string("--sort-by", text="CREATE, KEY, MODIFY, VALUE or VERSION")
+@number("--limit", text="print at most this many keys")
+@string("--order", text="sort order: ASCEND or DESCEND")
+@string("--sort-by", text="field to sort by: CREATE, KEY, MODIFY, VALUE or VERSION")
 @CONSISTENCY
 @switch("--keys-only", text="print only the keys")
 @switch("--print-value-only", text="print only the values")
@@ -220,7 +220,7 @@ def put(settings: Settings, /, args: tuple[str, ...], ttl: str | None, **flags: 
     """Set a key.
 
     If the value is omitted, it is read from stdin. If the value starts with a dash, put two dashes
-    before the key: put -- KEY VALUE.
+    before the key: `put -- KEY VALUE`.
     """
     seconds = 0 if ttl is None else _ttl_seconds(ttl)
     request = put_request(args, **flags)
@@ -286,7 +286,11 @@ def put_request(
 @PREFIX
 @FROM_KEY
 @switch("--prev-kv", text="also print the deleted keys and values")
-@switch("--range", "is_range", text="delete a range without the safety delay")
+@switch(
+    "--range",
+    "is_range",
+    text="delete up to range_end at once, without the two seconds in which you can cancel",
+)
 @raw_arguments("<key> [range_end]")
 @pass_settings
 def delete(

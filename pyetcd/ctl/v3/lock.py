@@ -115,7 +115,11 @@ def lock(
 )
 @pass_settings
 def elect(settings: Settings, name: str, value: str | None = None, *, listen: bool) -> None:
-    """Campaign in a leader election, and lead until interrupted."""
+    """Campaign in a leader election, and lead until interrupted.
+
+    The value, such as your address, is what observers see while you are the leader. Omit it with
+    --listen.
+    """
     if listen == (value is not None):
         wrong = "proposal given but -l is set" if listen else "no proposal argument but -l not set"
         raise bad_arguments(wrong)

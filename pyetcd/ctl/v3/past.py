@@ -41,7 +41,7 @@ _REASONS: Final = {
 
 @click.command("revert", cls=GoCommand)
 @PREFIX
-@past_time("--to", "moment", text=f"time or revision to revert to: {EXAMPLES}")
+@past_time("--to", "moment", text=f"what to revert to: {EXAMPLES}")
 @click.option(
     "--only",
     metavar="REVISIONS",

@@ -76,7 +76,7 @@ def watch(
 ) -> None:
     """Watch a key until interrupted, optionally running a program for each change.
 
-    Example: watch key -- sh -c 'echo $ETCD_WATCH_VALUE'
+    Example: pyetcdctl watch key -- sh -c 'echo $ETCD_WATCH_VALUE'
 
     The program's environment contains ETCD_WATCH_REVISION, ETCD_WATCH_EVENT_TYPE,
     ETCD_WATCH_KEY and ETCD_WATCH_VALUE.

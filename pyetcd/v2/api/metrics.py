@@ -31,11 +31,13 @@ def v2_metrics(store: Store, requests: KeyRequests) -> Iterator[Metric]:
     ):
         rows = [((action,), stats[counted + suffix]) for action, counted in actions.items()]
         for prefix in _PREFIXES:
-            yield counters(prefix + name, f"{text} of the store, by action.", ("action",), rows)
+            yield counters(prefix + name, f"{text} of v2 keys, by action.", ("action",), rows)
     for prefix in _PREFIXES:
-        yield counter(prefix + "expires_total", "Expired keys.", stats["expireCount"])
-        yield counter(prefix + "watch_requests_total", "Watches since startup.", requests.watches)
-        yield gauge(prefix + "watchers", "Open watches.", stats["watchers"])
+        yield counter(prefix + "expires_total", "Expired v2 keys.", stats["expireCount"])
+        yield counter(
+            prefix + "watch_requests_total", "Requests to watch v2 keys.", requests.watches
+        )
+        yield gauge(prefix + "watchers", "Open v2 watches.", stats["watchers"])
     received = {
         "GET": requests.gets + requests.watches,
         "QGET": requests.quorum_gets,
@@ -45,14 +47,14 @@ def v2_metrics(store: Store, requests: KeyRequests) -> Iterator[Metric]:
     }
     yield counters(
         "etcd_http_received_total",
-        "Valid and authorized key requests, by method.",
+        "Valid and authorized requests to /v2/keys, by method.",
         ("method",),
         (((method,), count) for method, count in received.items()),
     )
     refused = sorted(requests.refused.items())
     yield counters(
         "etcd_http_failed_total",
-        "Failed key requests, by method and status.",
+        "Failed requests to /v2/keys, by method and status.",
         ("method", "code"),
         (((method, str(status)), count) for (method, status), count in refused),
     )

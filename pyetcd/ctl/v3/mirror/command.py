@@ -23,7 +23,7 @@ _MIN_TXN_OPS: Final = 2
 @switch("--once", text="exit once the destination has caught up")
 @number("--rev", text="ignored; the mirror detects what is missing")
 @number("--max-txn-ops", default=MAX_OPERATIONS, text="the destination's --max-txn-ops limit")
-@string("--dest-user", text="name[:password] at the destination; prompts if omitted")
+@string("--dest-user", text="user at the destination, as for --user")
 @string("--dest-password", text="password, if --dest-user gives only the name")
 @string("--dest-auth-jwt-token", text="JWT for the destination, instead of --dest-user")
 @string("--dest-cacert", text="CA bundle to trust for the destination")
@@ -53,7 +53,7 @@ def mirror(
 
     <destination> is a comma-separated list of that cluster's client URLs. When restarted, the
     command resumes where it stopped. Copied keys have no leases; instead, the mirror deletes a copy
-    when the original key's lease expires.
+    when the original key's lease expires. etcdctl's name for this command, make-mirror, also works.
     """
     if no_dest_prefix and dest_prefix:
         raise bad_arguments(

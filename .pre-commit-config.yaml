@@ -31,8 +31,8 @@ repos:
         language: system
         pass_filenames: false
       - id: config-docs
-        name: docs/configuration.md is up to date
-        entry: .venv/bin/python scripts/config_docs.py --check
+        name: the generated references are up to date
+        entry: .venv/bin/python -m scripts.config_docs --check
         language: system
-        files: ^(pyetcd/config/|docs/configuration\.md)
+        files: ^(pyetcd/|scripts/references/|docs/(commands|configuration|metrics)\.md)
         pass_filenames: false

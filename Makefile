@@ -74,7 +74,7 @@ Measurements (docs/performance.md)
   scoreboard         measure memory under overload
 
 Generated files
-  docs               the reference of flags
+  docs               the references of flags, commands and metrics
   site               the manual as a site in build/site
   site-serve         serve that site
   messages           the v3 messages, from their .proto files
@@ -231,7 +231,7 @@ lint: $(TOOLS)
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-logo
 	$(BIN)/python scripts/tidy.py
-	$(BIN)/python scripts/config_docs.py --check
+	$(BIN)/python -m scripts.config_docs --check
 	$(BIN)/python scripts/v3_messages.py --check
 
 fix: $(TOOLS)
@@ -317,7 +317,7 @@ scoreboard: $(TOOLS)
 	$(BIN)/python -m scripts.scoreboard $(ARGS)
 
 docs: $(TOOLS)
-	$(BIN)/python scripts/config_docs.py
+	$(BIN)/python -m scripts.config_docs
 
 # Builds the manual as a site in build/site. Its search needs a web server, which `make site-serve` starts.
 # Ruff formats the signatures in the API reference.

@@ -53,8 +53,8 @@ def flag_sections(table: re.Match[str]) -> str:
 
 
 def on_page_content(html: str, page: Page, **_: object) -> str:
-    """Rank the error messages higher, since the search penalizes their long tables."""
-    if page.file.src_uri == "errors.md":
+    """Rank the errors and the metrics higher, since the search penalizes their long tables."""
+    if page.file.src_uri in ("errors.md", "metrics.md"):
         page.meta["search"] = {"boost": 3}
     return html
 

@@ -81,13 +81,15 @@ nav:
       - recovery.md
       - monitoring.md
       - migration.md
+      - pyetcdctl.md
       - ui.md
       - python-client.md
       - locks.md
       - raft-library.md
   - Reference:
       - configuration.md
-      - pyetcdctl.md
+      - commands.md
+      - metrics.md
       - limits.md
       - errors.md
       - compatibility.md

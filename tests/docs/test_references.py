@@ -5,7 +5,6 @@ import time
 from pathlib import Path
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 
 from pyetcd.errors import BY_CODE
 from pyetcd.http.budget import ConnectionBudget
@@ -13,38 +12,56 @@ from pyetcd.server.memory.budget import StateBudget
 from pyetcd.v3 import errors
 from pyetcd.v3.services.cluster import _REFUSALS
 from scripts.harness.page import Reader
-from tests.docs.manual import CLUSTER, PROXIES, ROOT
+from tests.docs.manual import ROOT
 
 API = (ROOT / "docs" / "v2-api.md").read_text()
 ERRORS = (ROOT / "docs" / "errors.md").read_text()
 LIMITS = (ROOT / "docs" / "limits.md").read_text()
+METRICS = (ROOT / "docs" / "metrics.md").read_text()
 MONITORING = (ROOT / "docs" / "monitoring.md").read_text()
 RECOVERY = (ROOT / "docs" / "recovery.md").read_text()
+METRIC = re.compile(r"\b((?:(?:py)?etcd|grpc_server|os|process|promhttp)_\w*[a-z])\b")
+# Saves the metrics of the member that configuration.md starts, and those of a proxy.
+SCRAPE = """
+```sh
+# In terminal proxy:
+pyetcd grpc-proxy start --endpoints=127.0.0.7:2379
+```
+```sh
+curl --fail --retry 30 --retry-delay 1 --retry-all-errors -o proxy 127.0.0.1:23790/metrics
+curl --fail --retry 30 --retry-delay 1 -o member 127.0.0.7:2379/metrics
+```
+"""
 
 pytestmark = pytest.mark.timeout(240)
 
 
 @pytest.mark.slow
-def test_proxy_and_members_expose_the_documented_metrics(reader: Reader, tmp_path: Path) -> None:
-    reader.read(CLUSTER, alone=True)
-    reader.read(PROXIES, alone=True)
-    urls = "http://127.0.0.1:2379/metrics http://127.0.0.6:2379/metrics"
-    reader.read(f"```sh\ncurl -s {urls} > metrics\n```\n")
-    shown = {
-        name
-        for family in text_string_to_metric_families((tmp_path / "metrics").read_text())
-        for name in [family.name, *(sample.name for sample in family.samples)]
-    }
-    named = set(re.findall(r"\b(?:pyetcd|etcd|process)_[a-z_]+[a-z]\b", MONITORING))
-    assert len(named) >= 3
-    # These require --backup-dir or a CRL.
-    assert named - shown <= {
-        "pyetcd_backup_paused",
-        "pyetcd_backup_restore_ambiguous",
-        "pyetcd_backup_shortened_to_timestamp_seconds",
-        "pyetcd_crl_file_unusable",
-        "pyetcd_crl_revoked_certificates",
-    }
+def test_examples_of_the_configuration_page_work_and_expose_the_documented_metrics(
+    reader: Reader, tmp_path: Path
+) -> None:
+    reader.read((ROOT / "docs" / "configuration.md").read_text())
+    reader.read(SCRAPE)
+    member, proxy = (
+        set(re.findall(r"^# TYPE (\w+)", (tmp_path / name).read_text(), re.MULTILINE))
+        for name in ("member", "proxy")
+    )
+    rows = re.findall(r"^\| `.*", METRICS, re.MULTILINE)
+    unconditional = {name for row in rows if "Requires" not in row for name in METRIC.findall(row)}
+    assert member | proxy == unconditional
+    of_proxies = {name for name in unconditional if name.startswith("etcd_proxy_")}
+    assert proxy - member == of_proxies
+
+
+@pytest.mark.slow
+def test_metrics_page_has_every_metric_that_the_sources_or_the_manual_name() -> None:
+    """This also finds a metric that needs a flag which the page's generator does not set."""
+    sources = [path.read_text() for path in (ROOT / "pyetcd").rglob("*.py")]
+    exporting = "".join(text for text in sources if "monitoring.metric import" in text)
+    named = set(re.findall(rf'"{METRIC.pattern}"', exporting))
+    assert len(named) > 100
+    named |= set(re.findall(rf"`{METRIC.pattern}`", MONITORING))
+    assert named - set(METRIC.findall(METRICS)) == set()
 
 
 @pytest.mark.slow

@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 from typing import Final
@@ -45,3 +46,9 @@ def extract(commit: str) -> Path | None:
                 if not sources.exists():  # Otherwise, another process was faster.
                     raise
     return sources
+
+
+def interpreter(sources: Path) -> list[str]:
+    """Return the command for a Python that imports these sources, in any working directory."""
+    # With bytecode, restarts are faster.
+    return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={sources}", sys.executable, "-P"]

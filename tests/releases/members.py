@@ -1,31 +1,33 @@
 """Records the data of members of a release, which later releases must open whole.
 
-`python -m tests.releases.members COMMIT NAME SIZE` runs a cluster of that commit, kills it, and
-writes `members/NAME.tar.xz` with
+`python -m tests.releases.members` runs the latest release in `RELEASES` as one member, as a cluster
+of three, and as a cluster that it has restored. It kills each, and writes
+`members/NAME.tar.xz` with
 
     infraN.etcd      the data directories
     saved            a backup, which the release has saved before the last writes
+    backups          the restored cluster's backup location, with the branches before and after
     expected.json    all keys, leases, users and roles, as the release has shown them
 """
 
 import base64
 import json
-import os
+import shutil
 import subprocess
 import sys
 import tarfile
 import tempfile
-import tomllib
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Final
 
 from pyetcd.v2.state import V2State
 from pyetcd.v3.machine.state import V3State
 from scripts.harness.processes import Cluster, Member
-from scripts.harness.releases import ROOT
+from scripts.harness.releases import PREVIOUS, RELEASES, extract, interpreter
 
 ARCHIVES: Final = Path(__file__).with_name("members")
+# How the name of a restored cluster's archive ends
+RESTORED: Final = "-restored-cluster"
 # Each member has an address of its own, because its log names it.
 ADDRESS: Final = "127.77.{size}.{number}"
 # So that the members have a snapshot, and a log after it.
@@ -138,36 +140,24 @@ def _text(value: str) -> str:
     return base64.b64encode(value.encode()).decode()
 
 
-def record(commit: str, name: str, size: int) -> None:
-    """Run a cluster of a commit, kill it, and archive its data."""
-    archive = ARCHIVES / f"{name}.tar.xz"
-    assert not archive.exists(), f"{archive} is recorded, and must never change"
+def record(python: list[str], name: str, size: int) -> None:
+    """Run a cluster with the release that `python` imports, kill it, and archive its data."""
     with tempfile.TemporaryDirectory() as temporary:
-        directory, sources = Path(temporary), Path(temporary) / "sources"
-        sources.mkdir()
-        tree = subprocess.run(
-            ["git", "-C", str(ROOT), "archive", commit], stdout=subprocess.PIPE, check=True
-        )
-        subprocess.run(["tar", "x", "-C", sources], input=tree.stdout, check=True)
-        project = tomllib.loads((sources / "pyproject.toml").read_text())["project"]
-        packages = directory / "packages"
-        pip = [sys.executable, "-m", "pip", "install", "--quiet", "--target", str(packages)]
-        subprocess.run([*pip, *project["dependencies"]], check=True)
-        environment = {"PYTHONPATH": f"{sources}{os.pathsep}{packages}"}
-        cluster = Cluster(directory, size=size, flags=FLAGS)
+        directory, is_restored = Path(temporary), name.endswith(RESTORED)
+        ctl = [*python, "-m", "pyetcd.ctl"]
+        cluster = Cluster(directory, size=size, flags=FLAGS, command=[*python, "-m", "pyetcd"])
         place(cluster)
-        for member in cluster.members:
-            member.environment |= environment
+        if is_restored:
+            (directory / "backups").mkdir()
+            for member in cluster.members:
+                member.flags.append(f"--backup-dir={directory / 'backups'}")
         with cluster:
             writer = cluster.members[-1]
             _write(writer, "early")
-            save = ["--endpoint", writer.client_url, "snapshot", "save", str(directory / "saved")]
-            subprocess.run(
-                [sys.executable, "-m", "pyetcd.ctl", *save],
-                env=os.environ | environment,
-                cwd=directory,
-                check=True,
-            )
+            if is_restored:
+                _restore(cluster, ctl)
+            save = ["--endpoint", writer.client_url, "snapshot", "save", "saved"]
+            subprocess.run([*ctl, *save], cwd=directory, check=True)
             cluster.wait_agreed()
             before = contents(writer)
             _write(writer, "later")
@@ -177,19 +167,41 @@ def record(commit: str, name: str, size: int) -> None:
             assert writer.put("last", "write", ttl=LONG).status == 201
             cluster.wait_agreed()
             expected["last"]["keys"] = json.loads(json.dumps(writer.contents()[1]))
+            if is_restored:
+                cluster.leader().wait_backed_up()
             for member in cluster.members:
                 member.kill()
         (directory / "expected.json").write_text(json.dumps(expected))
-        ARCHIVES.mkdir(exist_ok=True)
-        with tarfile.open(archive, "w:xz") as packed:
-            for path in _parts(directory):
-                packed.add(path, path.name)
+        with tarfile.open(ARCHIVES / f"{name}.tar.xz", "x:xz") as packed:
+            for pattern in ("*.etcd", "saved", "backups", "expected.json"):
+                for path in sorted(directory.glob(pattern)):
+                    packed.add(path, path.name)
 
 
-def _parts(directory: Path) -> Iterator[Path]:
-    yield from sorted(directory.glob("*.etcd"))
-    yield from (directory / "saved", directory / "expected.json")
+def _restore(cluster: Cluster, ctl: list[str]) -> None:
+    """Replace all members' data with their backups, and start them again."""
+    cluster.leader().wait_backed_up()
+    urls = ",".join(f"{member.name}={member.peer_url}" for member in cluster.members)
+    for member in cluster.members:
+        member.kill()
+    for member in cluster.members:
+        shutil.rmtree(member.data_dir)
+        flags = ["--name", member.name, "--data-dir", str(member.data_dir)]
+        command = [*ctl, "snapshot", "restore", "backups", "--initial-cluster", urls, *flags]
+        subprocess.run(command, cwd=cluster.directory, check=True)
+    # This member's log keeps the entry that has raised the revision.
+    cluster.members[0].flags.append("--snapshot-count=100000")
+    cluster.start()
+
+
+def main() -> None:
+    """Write the archives of the latest release."""
+    sources = extract(RELEASES[PREVIOUS])
+    if sources is None:
+        sys.exit(f"git does not have release {PREVIOUS}; run git fetch --unshallow")
+    for suffix, size in (("", 1), ("-cluster", 3), (RESTORED, 3)):
+        record(interpreter(sources), PREVIOUS + suffix, size)
 
 
 if __name__ == "__main__":
-    record(sys.argv[1], sys.argv[2], int(sys.argv[3]))
+    main()

@@ -1,14 +1,13 @@
 """Releases up to 1.4 cannot apply `RaiseRevisions`, but work in restored and forced clusters."""
 
 import shutil
-import sys
 from pathlib import Path
 
 import pytest
 
 from pyetcd.ctl.main import run
 from scripts.harness.processes import COMMAND, OTHER_SERVER, Cluster, Member
-from scripts.harness.releases import RELEASES, extract
+from scripts.harness.releases import RELEASES, extract, interpreter
 
 pytestmark = [pytest.mark.slow, pytest.mark.skipif(OTHER_SERVER, reason="data of pyetcd")]
 
@@ -31,8 +30,7 @@ def test_older_release_joins_and_takes_over_restored_and_forced_clusters(
     sources = extract(commit)
     if sources is None:
         pytest.skip("git does not have that release")
-    old = ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={sources}", sys.executable]
-    old += ["-m", "pyetcd"]
+    old = [*interpreter(sources), "-m", "pyetcd"]
     snapshot = str(tmp_path / "snapshot")
 
     def start(command: list[str], *members: Member) -> None:

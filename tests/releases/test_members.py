@@ -8,11 +8,13 @@ from typing import Any
 import pytest
 from pyetcd.urls import parse_urls
 
+from pyetcd.ctl.main import run
 from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.reading import read
-from scripts.harness.processes import OTHER_SERVER, Cluster
+from pyetcd.server.branches.revision_floor import JUMPED
+from scripts.harness.processes import OTHER_SERVER, Cluster, Member
 from tests.pyetcd.maintenance.restoring import restore
-from tests.releases.members import ARCHIVES, check_ends, contents, place
+from tests.releases.members import ARCHIVES, RESTORED, check_ends, contents, place
 
 MEMBERS = sorted(path.name.removesuffix(".tar.xz") for path in ARCHIVES.glob("*.tar.xz"))
 ALONE = [name for name in MEMBERS if not name.endswith("-cluster")]
@@ -57,6 +59,14 @@ def _values(node: Any) -> dict[str, str]:
     return found
 
 
+def last_index(node: Any) -> int:
+    return max([node.get("modifiedIndex", 0), *map(last_index, node["nodes"])])
+
+
+def index_of_write(member: Member) -> int:
+    return member.put("after", "1").json()["node"]["modifiedIndex"]
+
+
 @only_pyetcd
 @pytest.mark.slow
 @pytest.mark.parametrize("name", MEMBERS)
@@ -69,7 +79,7 @@ def test_killed_members_start_with_all_their_data(name: str, tmp_path: Path) -> 
         for member in cluster.members:
             found = {key: value for key, value in contents(member).items() if key in expected}
             assert shown(found) == shown(expected)
-        assert cluster.members[0].put("after", "1").status == 201
+        assert index_of_write(cluster.members[0]) > last_index(expected["keys"])
         cluster.wait_agreed()
         for member in cluster.members:
             member.kill()
@@ -91,3 +101,27 @@ def test_saved_backup_is_restored_with_all_its_data(name: str, tmp_path: Path) -
     with cluster:
         found = {key: value for key, value in contents(member).items() if key in expected}
         assert shown(found) == shown(expected)
+
+
+@only_pyetcd
+@pytest.mark.slow
+@pytest.mark.parametrize(("source", "moment"), [("saved", "saved"), ("backups", "last")])
+@pytest.mark.parametrize("name", [name for name in MEMBERS if name.endswith(RESTORED)])
+def test_restored_cluster_is_restored_again_above_its_revisions(
+    name: str, source: str, moment: str, tmp_path: Path
+) -> None:
+    recorded = unpack(name, tmp_path)
+    revision = max(int(kv["mod_revision"]) for kv in recorded["last"]["v3"])
+    # Only release 1.4 jumps to the clock by default.
+    assert (revision > JUMPED) == name.startswith("1.4.")
+    (tmp_path / "new").mkdir()
+    cluster = Cluster(tmp_path / "new", size=1)
+    (member,) = cluster.members
+    flags = ["--name", member.name, "--data-dir", str(member.data_dir)]
+    flags += ["--initial-cluster", f"{member.name}={member.peer_url}"]
+    assert run(["snapshot", "restore", str(tmp_path / source), *flags]) == 0
+    with cluster:
+        assert shown(contents(member)) == shown(recorded[moment])
+        assert index_of_write(member) > last_index(recorded["last"]["keys"])
+        written = member.request("POST", "/v3/kv/put", body={"key": "YQ=="}).json()
+        assert int(written["header"]["revision"]) > revision

@@ -17,7 +17,6 @@ from tests.pyetcd.deployment.clusters import (
     ADMIN,
     APP,
     CLUSTER,
-    MEMBERS,
     NODE1,
     OVERRIDES,
     SHARED,
@@ -32,11 +31,11 @@ from tests.pyetcd.deployment.clusters import (
     run,
     settings,
 )
+from tests.releases.init_folder import COMMAND_LINES, write_folder
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("empty_directory")]
 
 RELEASE = RELEASES["1.4.0"]
-COMMAND_LINES = (" ".join(MEMBERS), "client app", "add node4=10.0.0.4", "renew")
 
 
 @pytest.fixture(scope="module")
@@ -44,16 +43,7 @@ def written(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, str]:
     """The directory in which release 1.4 has run `COMMAND_LINES`, and what it has printed."""
     sources = extract(RELEASE) or pytest.skip("needs the history of git")
     directory = tmp_path_factory.mktemp("old")
-    program = (
-        "import sys; from pyetcd.deployment.command import main\n"
-        "sys.exit(any(main(line.split()) for line in sys.argv[1:]))"
-    )
-    output = subprocess.check_output(
-        [sys.executable, "-c", program, *COMMAND_LINES],
-        cwd=directory,
-        env={"PYTHONPATH": str(sources), "XDG_CONFIG_HOME": str(directory / "config")},
-        text=True,
-    )
+    output = write_folder(sources, directory)
     return directory, output.replace(str(directory.resolve()), "")
 
 

@@ -60,6 +60,8 @@ nav:
   - index.md
   - Tutorials:
       - Quick start: repository/README.md
+      - first-steps.md
+      - service-tutorial.md
       - testing.md
       - v3-api.md
       - learn-raft.md

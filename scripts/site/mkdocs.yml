@@ -86,6 +86,7 @@ nav:
       - pyetcdctl.md
       - ui.md
       - python-client.md
+      - python-connections.md
       - locks.md
       - raft-library.md
   - Reference:

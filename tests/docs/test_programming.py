@@ -5,6 +5,7 @@ import inspect
 import re
 import threading
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -15,28 +16,83 @@ import raft
 import raft.objects
 import raft.testing
 from pyetcd import pytest_plugin
-from pyetcd.client import Client, Put
+from pyetcd.client import AsyncClient, Client, Put
 from pyetcd.testing import ClientLink, Cluster, Server
+from scripts.harness import hosts
+from scripts.harness.init_cluster import InitCluster
 from scripts.harness.page import Reader, blocks
+from scripts.harness.processes import OTHER_SERVER
 from tests.docs.manual import ROOT
 from tests.raft.runtime.certificates import issue
 
 pytestmark = pytest.mark.timeout(240)
 
+SECURE = re.compile(r"^## Connect to a secure cluster\n.*?(?=^## )", re.MULTILINE | re.DOTALL)
+
+
+def split_page(name: str) -> tuple[str, str]:
+    """Return the part of a page that runs on a local cluster, and the part for a secure one."""
+    page = (ROOT / "docs" / name).read_text()
+    return SECURE.sub("", page), "".join(SECURE.findall(page))
+
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "page",
-    [
-        "v2-api.md",
-        "v3-api.md",
-        "python-client.md",
-        "locks.md",
-        "pyetcdctl.md",
-    ],
-)
+@pytest.mark.parametrize("page", ["v2-api.md", "v3-api.md", "pyetcdctl.md"])
 def test_each_code_block_prints_the_documented_output(reader: Reader, page: str) -> None:
-    reader.read((ROOT / "docs" / page).read_text(), alone=True)
+    reader.read(split_page(page)[0], alone=True)
+
+
+@pytest.mark.slow
+def test_python_examples_print_the_documented_output_on_the_local_cluster(reader: Reader) -> None:
+    names = ("python-client.md", "python-connections.md", "locks.md")
+    pages = "".join(split_page(name)[0] for name in names)
+    # Without make, because it could install into the checkout's environment.
+    pages = pages.replace("\nmake run\n", f"\npython {ROOT / 'scripts' / 'local_cluster.py'}\n")
+    # The command that finds a lock's holder needs one.
+    holder = 'import os, pyetcd.client\nwith pyetcd.client.Client().lock("reports"): os.system'
+    pages, count = re.subn(
+        r"\n(pyetcdctl get --prefix reports/.*)", rf"""\npython -c '{holder}("\1")'""", pages
+    )
+    assert count == 1
+    reader.read(pages, alone=True)
+
+
+@pytest.mark.slow
+def test_python_and_curl_connect_with_a_client_folder(tmp_path: Path) -> None:
+    if reason := "needs pyetcd" if OTHER_SERVER else hosts.why_not():
+        pytest.skip(reason)
+    _, python = split_page("python-client.md")
+    _, curl = split_page("v3-api.md")
+    program = blocks(python)[0].text
+    (tmp_path / "hello.py").write_text(program)
+    with (
+        InitCluster(tmp_path, size=1) as cluster,
+        Client(cluster.endpoints, tls=cluster.admin.tls, timeout_seconds=30) as root,
+        closing(Reader(cluster.hosts, tmp_path)) as reader,
+    ):
+        folder = cluster.deployment.add_client("app").folder
+        root.user_add("app", "unused")
+        root.role_add("app")
+        root.role_grant_permission("app", "readwrite", "app/", prefix=True)
+        root.user_grant_role("app", "app")
+        reader.read(python.replace(f"```python\n{program}```", ""))
+        curl = curl.replace("https://10.0.0.1:2379", cluster.endpoints[0])
+        reader.read(f"```sh\ncd {folder}\n```\n{curl}")
+
+
+def test_client_page_says_how_to_call_each_asyncio_method() -> None:
+    page = (ROOT / "docs" / "python-client.md").read_text()
+    rows = dict(re.findall(r"^\| (`async \w+`|no keyword) \| (.*) \|$", page, re.MULTILINE))
+    listed = {name: usage for usage, row in rows.items() for name in re.findall(r"`(\w+)`", row)}
+    expected = {}
+    for name, method in inspect.getmembers(AsyncClient, inspect.isroutine):
+        if name[0] != "_" and not inspect.iscoroutinefunction(method):
+            result = str(inspect.signature(method).return_annotation)
+            if "ContextManager" in result or inspect.isasyncgenfunction(inspect.unwrap(method)):
+                expected[name] = "`async with`"
+            else:
+                expected[name] = "`async for`" if "Iterator" in result else "no keyword"
+    assert listed == expected
 
 
 def test_testing_page_lists_all_fixtures_attributes_and_methods() -> None:
@@ -76,9 +132,9 @@ def test_examples_of_testing_page_pass(reader: Reader, tmp_path: Path) -> None:
     for number, text in enumerate(code):
         (tmp_path / f"test_{number or 'config'}.py").write_text(text)
     # An installation loads the plugin itself.
-    pytest_ = "python -m pytest -q -W error -p no:asyncio -p pyetcd.pytest_plugin"
+    pytest_ = "python -m pytest -W error -p no:asyncio -p pyetcd.pytest_plugin"
     passed = f"{sum(text.count('def test_') for text in code)} passed…"
-    reader.read(f"```sh\n{pytest_}\n```\n\n```text\n{passed}\n```\n")
+    reader.read(f"```sh\n{pytest_} -q\n```\n\n```text\n{passed}\n```\n")
     # For --etcd-url
     reader.read("```sh\n# terminal server\npyetcd -data-dir memory:\n```\n")
     page = re.sub(r"^```python\n.*?^```\n", "", page, flags=re.MULTILINE | re.DOTALL)
@@ -103,6 +159,7 @@ def test_raft_library_examples_print_the_documented_output(reader: Reader, tmp_p
     # The reader has no plugins of pytest.
     alone = f"PYTEST_DISABLE_PLUGIN_AUTOLOAD=1 pytest {ROOT}/"
     assert page.count("\npytest ") == 1
+    page = page.replace("\npython examples/", f"\npython {ROOT}/examples/")
     reader.read(page.replace("\npytest ", f"\n{alone}"))
 
 

@@ -23,7 +23,7 @@ def test_certificate_identifies_the_user_unless_the_client_has_a_password(
     users = first_block("users.md", "Create users and grant permissions").replace(
         "root:root-password", "ann:secret"
     )
-    connect = first_block("python-client.md", "Connect with TLS and a password")
+    connect = first_block("python-connections.md", "Connect with TLS and a password")
     connect = connect.replace(
         "client = ", 'members = open("pyetcdctl.endpoints").read().strip().split(",")\nclient = '
     ).replace(
@@ -51,7 +51,7 @@ Error: etcdserver: permission denied
 ```python
 import os
 os.environ["PYETCDCTL_DIR"] = "{init_cluster.admin.folder}"
-{first_block("python-client.md", "Configure the client from the environment")}
+{first_block("python-connections.md", "Configure the client from the environment")}
 print(client.get_value("app/color"))
 ```
 ```text

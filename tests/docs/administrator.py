@@ -16,7 +16,7 @@ from tests.docs.machines import Machines
 
 # Longer than any command takes on a busy machine
 _SECONDS: Final = 400
-# Members need a moment to find each other, which a reader spends typing.
+# New members need a few seconds to find each other and to save their first backups.
 HEALTHY: Final = "until pyetcdctl health; do sleep 1; done"
 # For `release`: a program that accepts all settings and becomes ready, but serves nothing
 IDLE: Final = """\

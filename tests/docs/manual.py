@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from scripts.harness.page import Reader
+from scripts.harness.page import Reader, blocks, missing_lines
 
 ROOT = Path(__file__).parents[2]
 README = (ROOT / "README.md").read_text()
@@ -16,6 +16,20 @@ def sections(page: str) -> dict[str, str]:
     """Return the sections of a page in `docs` by their headings, without their subsections."""
     parts = re.split(r"\n###? ", (ROOT / "docs" / page).read_text())
     return {part.partition("\n")[0]: part for part in parts}
+
+
+def commands(text: str) -> str:
+    """Return all shell commands in a part of a page."""
+    return "".join(block.text for block in blocks(text) if block.language == "sh").strip()
+
+
+def check_samples(text: str, printed: str) -> None:
+    """Fail unless the commands have printed all sample output in a part of a page."""
+    samples = "".join(block.text for block in blocks(text) if block.language == "output")
+    assert samples
+    # The terminal echoes the answer.
+    printed = printed.replace("[y/N] ", "[y/N] y\n")
+    assert missing_lines(samples, printed, is_sample=True) == []
 
 
 @contextmanager

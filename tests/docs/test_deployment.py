@@ -5,23 +5,25 @@ from collections.abc import Callable
 
 import pytest
 
-from scripts.harness.page import blocks
 from tests.docs.administrator import HEALTHY, Administrator
 from tests.docs.machines import Machines
-from tests.docs.manual import README, ROOT
+from tests.docs.manual import README, check_samples, commands, sections
 
-PAGE = (ROOT / "docs" / "deploy.md").read_text()
-COMMANDS, [CLIENT], BY_HAND, [UNINSTALL] = (
-    block.text.splitlines() for block in blocks(PAGE) if block.language == "sh"
-)
+DEPLOY = sections("deploy.md")["Deploy the cluster"]
+ADD_CLIENT = sections("deploy.md")["Add a client"]
+COMMANDS = commands(DEPLOY).splitlines()
+BY_HAND = commands(sections("deploy.md")["Install without SSH"]).splitlines()
+UNINSTALL = commands(sections("deploy.md")["Uninstall"])
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 NEW_HOST = "db4.example.com"
 CURL = "curl --fail --max-time 20"
+# The fixed dates give the commit a fixed hash, which is part of the output.
 CLONE = """\
 git init -q
 mkdir pyetcd
 touch pyetcd/version.py
 git add pyetcd
+export GIT_AUTHOR_DATE=2026-01-01T00:00Z GIT_COMMITTER_DATE=2026-01-01T00:00Z
 git -c user.name=a -c user.email=a@b commit -q -m clone
 rm -r pyetcd"""
 
@@ -44,10 +46,13 @@ def test_documented_steps_create_a_secure_cluster_that_can_grow_and_renew(
     """One test runs all stages, because deploying takes most of the time."""
     machines.boot(*HOSTS[1:], NEW_HOST)
     admin.run(CLONE)
-    assert "HEALTHY: " in admin.run("\n".join(COMMANDS).replace("pyetcdctl health", HEALTHY))
+    output = admin.run("\n".join(COMMANDS).replace("pyetcdctl health", HEALTHY))
+    # The stand-in for pip compiles nothing.
+    check_samples(DEPLOY, output.replace("pyetcd current", "pyetcd 1.5.0 (compiled)"))
     admin.run("pyetcdctl put secret hunter2")
     stages: list[Callable[[Administrator], None]] = [
         check_machine,
+        check_members_are_listed_and_leader_is_moved,
         check_script_installs_the_same_as_apply,
         check_wrong_folders_are_refused,
         check_strangers_read_nothing,
@@ -82,9 +87,14 @@ def check_machine(admin: Administrator) -> None:
     modes = admin.run(f"ssh 10.0.0.2 'stat -c %U:%a {secrets} /var/backups/pyetcd'")
     assert modes.split() == ["pyetcd:400", "pyetcd:400", "root:600", "pyetcd:400", "pyetcd:700"]
     admin.run("ssh 10.0.0.2 'runuser -u pyetcd -- cat /etc/pyetcd/*.pem >/dev/null'")
-    # The leader saves its first backup at once, and the followers a minute or two later.
     saved = " || ".join(f"ssh {host} grep -rq hunter2 /var/backups/pyetcd" for host in HOSTS)
     admin.run(f"until {saved}; do sleep 1; done")
+
+
+def check_members_are_listed_and_leader_is_moved(admin: Administrator) -> None:
+    page = sections("members.md")
+    text = page["List the members"] + page["Transfer leadership"]
+    check_samples(text, admin.run(commands(text)))
 
 
 def check_wrong_folders_are_refused(admin: Administrator) -> None:
@@ -94,7 +104,10 @@ def check_wrong_folders_are_refused(admin: Administrator) -> None:
 
 
 def check_strangers_read_nothing(admin: Administrator) -> None:
-    admin.run("\n".join(admin.steps(CLIENT)))
+    issue, write = commands(ADD_CLIENT).splitlines()
+    output = admin.run(issue)
+    admin.run("\n".join(re.findall(r"^  (pyetcdctl .*)$", output, re.MULTILINE)))
+    check_samples(ADD_CLIENT, output + admin.run(write))
     admin.run(
         "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=root"
         " -keyout ../forged-key.pem -out ../forged.pem"

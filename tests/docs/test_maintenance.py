@@ -1,4 +1,4 @@
-"""`pyetcd apply` does each task of the maintenance page, with the real scripts and real members."""
+"""`pyetcd apply` does each task in the manual, with the real scripts and real members."""
 
 import re
 import shutil
@@ -7,20 +7,21 @@ from pathlib import Path
 
 import pytest
 
-from scripts.harness.page import blocks, missing_lines
 from scripts.harness.releases import RELEASES, extract
 from tests.docs.administrator import HEALTHY, Administrator, release
 from tests.docs.machines import Machines
-from tests.docs.manual import ROOT
+from tests.docs.manual import check_samples, commands, sections
 
 pytestmark = [pytest.mark.slow, pytest.mark.extended, pytest.mark.timeout(900)]
 
-[EDIT, APPLY], [UPGRADE], [RESTORE] = (
-    block.text.splitlines() for block in blocks((ROOT / "docs" / "maintenance.md").read_text())
-)
-ERASE, [DELETE_DATA, PRUNE] = (
-    block.text.splitlines() for block in blocks((ROOT / "docs" / "security.md").read_text())
-)
+MEMBERS, UPGRADES = sections("members.md"), sections("upgrades.md")
+SETTING = sections("maintenance.md")["Change a setting"]
+RESTORE = commands(sections("restore.md")["Restore the cluster"]).splitlines()[0]
+*ERASE, DELETE_DATA, PRUNE = commands(
+    sections("security.md")["Remove a secret that was stored by mistake"]
+).splitlines()
+# The source in the manual's plans
+ARCHIVE = "pyetcd-17615db1.tar.gz"
 HOSTS = ("10.0.0.1", "10.0.0.2", "10.0.0.3")
 INIT = "pyetcd init node1=10.0.0.1 node2=10.0.0.2 node3=10.0.0.3"
 PROCESS = "systemctl show --property=InvocationID --value pyetcd"
@@ -50,6 +51,13 @@ def apply(admin: Administrator, command: str = "pyetcd apply") -> str:
     return output
 
 
+def follow(admin: Administrator, text: str) -> str:
+    """Like `apply`, but run the commands in a part of a page, and compare their output."""
+    output = apply(admin, commands(text))
+    check_samples(text.replace(ARCHIVE, "first.tar"), output)
+    return output
+
+
 def members(admin: Administrator) -> list[str]:
     """Return NAME=HOST of all voters."""
     listed = admin.run("pyetcdctl member list")
@@ -61,15 +69,22 @@ def test_settings_and_releases_change_without_downtime(deployed: Administrator) 
     admin.run("cp shared.env ../good.env; echo ETCD_MAX_BACKUPS=many >> shared.env")
     assert "invalid settings" in admin.fail("pyetcd apply")
     assert everywhere(admin, PROCESS) == before
-    admin.run(f"cp ../good.env shared.env; {EDIT}")
-    apply(admin, APPLY)
+    admin.run("cp ../good.env shared.env")
+    follow(admin, SETTING)
     assert not set(everywhere(admin, PROCESS)) & set(before)
     everywhere(admin, "grep QUOTA_BACKEND_BYTES=1GiB /etc/pyetcd.env")
     release(admin.home / "second.tar")
-    for name, builds in (("second", 3), ("first", 0)):
-        command = UPGRADE.replace("~/pyetcd", f"../../{name}.tar")
-        assert apply(admin, command).count("compiling") == builds
-        assert everywhere(admin, VERSION) == [f"pyetcd Version: {name}"] * 3
+    upgrade = UPGRADES["Upgrade"].replace("git -C ~/pyetcd pull\n", "")
+    upgrade = upgrade.replace("\npyetcdctl health\n", f"\n{HEALTHY}\n")
+    upgrade = upgrade.replace("~/pyetcd", "../../second.tar").replace(ARCHIVE, "second.tar")
+    assert follow(admin, upgrade.replace("1.4.0 (compiled)", "first")).count("compiling") == 3
+    assert everywhere(admin, VERSION) == ["pyetcd Version: second"] * 3
+    _, roll_back = commands(UPGRADES["Roll back or downgrade"]).splitlines()
+    assert "compiling" not in apply(admin, re.sub(r"~/\S+", "../../first.tar", roll_back))
+    assert everywhere(admin, VERSION) == ["pyetcd Version: first"] * 3
+    before = everywhere(admin, PROCESS)
+    apply(admin, commands(UPGRADES["Rolling restart"]))
+    assert not set(everywhere(admin, PROCESS)) & set(before)
 
 
 def test_member_that_does_not_come_back_is_reverted(deployed: Administrator) -> None:
@@ -116,11 +131,11 @@ def test_only_one_run_works_at_a_time_and_a_killed_one_leaves_nothing(
 def test_members_are_added_and_removed(deployed: Administrator, machines: Machines) -> None:
     admin = deployed
     machines.boot("db4.example.com")
-    admin.run("pyetcd init add node4=db4.example.com")
-    apply(admin)
+    follow(admin, MEMBERS["Add a member"].replace("10.0.0.4", "db4.example.com"))
     assert "node4=db4.example.com" in members(admin)
-    admin.run("pyetcd init remove node2")
-    apply(admin)
+    # If node2 leads, the plan restarts no leader.
+    removal = MEMBERS["Remove a member"].replace(", which is the leader", "")
+    follow(admin, removal.replace("remove node4", "remove node2"))
     assert members(admin) == ["node1=10.0.0.1", "node3=10.0.0.3", "node4=db4.example.com"]
     admin.on("10.0.0.2", "test ! -e /etc/pyetcd; ls /var/lib/pyetcd/node2.etcd/member")
     # The machine still has the data of the removed member.
@@ -143,9 +158,10 @@ def test_members_are_moved_and_replaced(deployed: Administrator, machines: Machi
         assert "cannot reach node1 (10.0.0.1)" in admin.fail("pyetcd apply")
         machines.boot("10.0.0.1")
         admin.run("pyetcd apply")
+    replacement = MEMBERS["Replace a failed or lost member"].replace("10.0.0.13", "10.0.0.3")
     with admin.writing():
         machines.destroy("10.0.0.13")
-        admin.run("pyetcd init move node3=10.0.0.3\npyetcd apply")
+        check_samples(replacement.replace(ARCHIVE, "first.tar"), admin.run(commands(replacement)))
     assert members(admin) == ["node1=10.0.0.1", "node2=10.0.0.12", "node3=10.0.0.3"]
     admin.run("pyetcdctl health")
 
@@ -155,9 +171,8 @@ def test_certificates_and_authorities_are_replaced_without_a_restart(
 ) -> None:
     admin, before = deployed, everywhere(deployed, PROCESS)
     admin.run("pyetcd init client root\npyetcd init renew\ncp -r ../clients/root ../old")
-    page = blocks((ROOT / "docs" / "tls.md").read_text())
-    [plan] = (block.text for block in page if block.text.startswith("Plan:"))
-    assert not missing_lines(plan, apply(admin), is_sample=True)
+    renewal = sections("tls.md")["Renew the certificates"]
+    check_samples(renewal[renewal.index("```output\nPlan:") :], apply(admin))
     with admin.writing("../old"):
         admin.run("pyetcd init rotate\npyetcd apply\ncp -r ../clients/root ../new")
         admin.run("PYETCDCTL_DIR=../old pyetcdctl put a 1")

@@ -9,8 +9,10 @@ import pytest
 
 from pyetcd.config import parse
 from pyetcd.system.log_outputs import JOURNAL
+from pyetcd.version import PREVIOUS_RELEASE
 from scripts.harness.page import Reader, blocks
-from tests.docs.manual import CLUSTER, ROOT, unnoticed
+from scripts.harness.releases import PREVIOUS, RELEASES
+from tests.docs.manual import CLUSTER, ROOT, commands, sections, unnoticed
 
 UNIT = ROOT / "deploy" / "pyetcd.service"
 
@@ -18,11 +20,17 @@ pytestmark = pytest.mark.timeout(240)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("page", ["upgrades.md", "members.md"])
-def test_documented_cluster_changes_are_transparent_to_clients(reader: Reader, page: str) -> None:
-    reader.read(CLUSTER, alone=True)
+def test_documented_cluster_changes_are_transparent_to_clients(reader: Reader) -> None:
+    members = (ROOT / "docs" / "members.md").read_text()
+    reader.read(sections("install.md")["Install with pip, uv or pipx"] + CLUSTER, alone=True)
     with unnoticed(reader):
-        reader.read((ROOT / "docs" / page).read_text(), alone=True)
+        reader.read(sections("upgrades.md")["Upgrade members by hand"], alone=True)
+        reader.read(members[members.index("## Members started by hand") :], alone=True)
+
+
+def test_rollback_installs_the_commit_of_the_previous_release() -> None:
+    rollback = commands(sections("upgrades.md")["Roll back or downgrade"])
+    assert f"{PREVIOUS_RELEASE}.tar.gz {RELEASES[PREVIOUS]}\n" in rollback
 
 
 def unit() -> dict[str, list[str]]:

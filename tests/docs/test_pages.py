@@ -7,6 +7,7 @@ from collections.abc import Callable
 import pytest
 
 from pyetcd.testing import Server
+from pyetcd.version import VERSION
 from scripts.harness.page import Reader, blocks
 from tests.docs.manual import README, ROOT
 
@@ -40,7 +41,8 @@ def test_commands_of_every_page_are_covered_by_a_test() -> None:
 
 
 def test_only_upgrade_instructions_mention_earlier_releases() -> None:
-    release = re.compile(r"(?:[Rr]eleases?|pyetcd|newer than|older than)\s+[01]\.\d")
+    earlier = rf"(?!{re.escape(VERSION)})[01]\.\d"
+    release = re.compile(rf"(?:[Rr]eleases?|pyetcd|newer than|older than)\s+{earlier}")
     for path in (ROOT / "docs").glob("*.md"):
         for section in re.split(r"^#+ ", path.read_text(), flags=re.MULTILINE):
             if path.name != "upgrades.md" and not section.startswith("Upgrade"):

@@ -12,7 +12,7 @@ from pyetcd.system.log_outputs import JOURNAL
 from pyetcd.version import PREVIOUS_RELEASE
 from scripts.harness.page import Reader, blocks
 from scripts.harness.releases import PREVIOUS, RELEASES
-from tests.docs.manual import CLUSTER, ROOT, commands, sections, unnoticed
+from tests.docs.manual import CLUSTER, PROXIES, ROOT, commands, sections, unnoticed
 
 UNIT = ROOT / "deploy" / "pyetcd.service"
 
@@ -22,7 +22,8 @@ pytestmark = pytest.mark.timeout(240)
 @pytest.mark.slow
 def test_documented_cluster_changes_are_transparent_to_clients(reader: Reader) -> None:
     members = (ROOT / "docs" / "members.md").read_text()
-    reader.read(sections("install.md")["Install with pip, uv or pipx"] + CLUSTER, alone=True)
+    reader.read(sections("install.md")["Install with pip, uv or pipx"], alone=True)
+    reader.read(CLUSTER + PROXIES, alone=True)
     with unnoticed(reader):
         reader.read(sections("upgrades.md")["Upgrade members by hand"], alone=True)
         reader.read(members[members.index("## Members started by hand") :], alone=True)

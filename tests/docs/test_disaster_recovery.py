@@ -45,7 +45,9 @@ def test_members_that_were_started_by_hand_are_restored_from_a_directory(reader:
     settings, start = CLUSTER.split("\nStart each member")
     reader.read(settings + BACKUPS["Back up members started by hand"] + start, alone=True)
     reader.read(
-        shell("until grep -rq hello backup --exclude='*.unfinished'; do sleep 0.2; done")
+        # The write after the full backup gives the branch a change file, as in the sample output.
+        shell("until ls backup/*.db; do sleep 0.2; done; pyetcdctl put later x")
+        + shell("until ls backup/changes/*/*; do sleep 0.2; done")
         + shell("# In terminals infra0, infra1, infra2: press Ctrl-C")
         + shell("rm -r infra?.etcd")
         + shell("# In terminal infra0:\nenv $(cat infra0.env) pyetcd")

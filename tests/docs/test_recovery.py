@@ -37,7 +37,9 @@ def test_backups_are_checked_and_copied_and_deleted_keys_are_recovered(
         page = page.replace("/var/lib/pyetcd/node1.etcd", paths["ETCD_DATA_DIR"])
         init_reader.read(page.replace("12379", str(port)).replace("12380", str(peer_port)))
 
-    read(RECOVERY["Revert changes and recover deleted keys"])
+    # A restorable period needs a write at least a whole second after the first backup.
+    leader.wait_backed_up()
+    read(shell("sleep 2") + RECOVERY["Revert changes and recover deleted keys"])
     leader.wait_backed_up()
     read(
         BACKUPS["Verify backups"]

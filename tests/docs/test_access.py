@@ -1,17 +1,107 @@
-"""The pages on users, TLS and auditing are true."""
+"""The pages on users, TLS, auditing, monitoring and the web UI are true."""
 
+import json
 import re
 import shutil
 import tempfile
 import time
 from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import urlopen
 
 import pytest
 
+from scripts.harness.init_cluster import InitCluster
 from scripts.harness.page import Reader, blocks
+from scripts.harness.processes import free_port, wait_for
+from tests.docs.administrator import HEALTHY
 from tests.docs.manual import CLUSTER, ROOT, unnoticed
+from tests.other_servers import listening
 
 pytestmark = pytest.mark.timeout(240)
+
+OTHER_CLUSTERS = "\n## Authentication on other clusters"
+# The members run on this machine and at other ports, and read their folders without `apply`.
+STAND_INS = """```sh
+export XDG_CONFIG_HOME=$PWD/../../config
+pyetcd() {
+    [ $1 != apply ] || return 0
+    command pyetcd "$@"
+    for folder in ../clients/*; do cp pyetcdctl.endpoints $folder; done
+}
+ssh() { eval "$(sed "s,^sudo ,,; s,/var,../../node${1##*.}/var," <<<"$2")"; }
+```
+"""
+
+
+def scrape(configuration: str, cluster: InitCluster, directory: Path) -> None:
+    """Run Prometheus until it has scraped every member."""
+    for number, url in enumerate(cluster.endpoints, 1):
+        configuration = configuration.replace(f"10.0.0.{number}:2379", url.partition("//")[2])
+    folder = cluster.deployment.folder / "clients" / "prometheus"
+    configuration = configuration.replace("/etc/prometheus/pyetcd", str(folder))
+    path, port = cluster.admin.folder / "prometheus.yml", free_port()
+    path.write_text(f"{configuration}global: {{scrape_interval: 2s}}\n")
+
+    def are_all_up() -> bool:
+        try:
+            with urlopen(f"http://127.0.0.1:{port}/api/v1/query?query=up") as response:
+                found = [sample["value"][1] for sample in json.load(response)["data"]["result"]]
+        except HTTPError as error:  # It is still starting.
+            error.close()
+            return False
+        return found == ["1"] * len(cluster.members)
+
+    flags = f"--config.file={path}", f"--web.listen-address=127.0.0.1:{port}"
+    with listening(port, "prometheus", *flags, "--storage.tsdb.path=data", directory=directory):
+        wait_for(are_all_up, 60, "a successful scrape of every member")
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not all(map(shutil.which, ("jq", "prometheus"))), reason="needs jq, prometheus")
+def test_pages_work_on_the_recommended_cluster(
+    init_reader: Reader, init_cluster: InitCluster, tmp_path: Path
+) -> None:
+    users, audit, ui, monitoring = (
+        (ROOT / "docs" / name).read_text()
+        for name in ("users.md", "audit.md", "ui.md", "monitoring.md")
+    )
+    reader, (first, _, last) = init_reader, init_cluster.members
+    reader.read(STAND_INS + users.partition(OTHER_CLUSTERS)[0])
+    reader.read('```sh\npyetcdctl --user "root:$(cat root-password)" user list\n```\n')
+    reader.read(audit)
+    ui = ui.replace("```sh\npyetcdctl ui\n", "```sh\n# terminal ui\npyetcdctl ui --no-browser\n")
+    reader.read(ui.replace("```output\n", "```output\n# terminal ui\n"))
+
+    metrics = f"http://127.0.0.1:{free_port()}"
+    monitoring = re.sub(r"http://[\d.]+:2381", metrics, monitoring)
+    monitoring = monitoring.replace("https://10.0.0.1:2379", first.client_url)
+    # The line also has the limit, if this machine has one.
+    monitoring = re.sub(r"^Memory: .*", "Memory: …", monitoring, flags=re.MULTILINE)
+    healthy, degraded, probes, metrics_port, load = re.split(
+        "If something is wrong,|### Check the health from|Many load balancers|## Find the busiest",
+        monitoring,
+    )
+    reader.read(healthy.replace("\npyetcdctl health\n", f"\n{HEALTHY}\n") + probes)
+    [configuration] = (block.text for block in blocks(probes) if block.language == "yaml")
+    scrape(configuration, init_cluster, tmp_path)
+    reader.read(f"```sh\nPYETCDCTL_DIR=../clients/app pyetcdctl get app/color\n```\n{load}")
+    # What `apply` would do
+    first.kill()
+    first.environment["ETCD_LISTEN_METRICS_URLS"] = metrics
+    first.start()
+    first.wait_serving()
+    reader.read(metrics_port)
+    last.kill()
+    down = "until pyetcdctl health >report; grep -q '^WARNING: 2 of 3' report; do sleep 1; done"
+    reader.read(f"```sh\n{down}; cat report\n```\n{degraded}")
+
+
+def test_runbook_covers_every_alert() -> None:
+    alerts = re.findall(r"- alert: (\w+)", (ROOT / "pyetcd/monitoring/alerts.yaml").read_text())
+    rows = re.findall(r"^\| (`.*?) \|", (ROOT / "docs/monitoring.md").read_text(), re.MULTILINE)
+    assert len(alerts) > 20
+    assert {alert for alert in alerts if f"`{alert}`" not in "".join(rows)} == set()
 
 
 @pytest.mark.slow
@@ -32,16 +122,12 @@ pyetcd init client app
 
 
 @pytest.mark.slow
-def test_audit_page_prints_the_documented_record(reader: Reader) -> None:
-    reader.read((ROOT / "docs" / "audit.md").read_text())
-
-
-@pytest.mark.slow
 def test_enabling_authentication_is_transparent_to_clients_with_credentials(reader: Reader) -> None:
-    start, users = (ROOT / "docs" / "users.md").read_text().split("\n## Create users", 1)
+    page = (ROOT / "docs" / "users.md").read_text().partition(OTHER_CLUSTERS)[2]
+    start, steps = page.split("**1. ")
     reader.read(f"{start}\n```sh\npyetcdctl cluster-health --wait\n```\n")
     with unnoticed(reader, members=1):
-        reader.read(users, alone=True)
+        reader.read(steps, alone=True)
 
 
 @pytest.mark.slow

@@ -19,10 +19,7 @@ def test_certificate_identifies_the_user_unless_the_client_has_a_password(
     init_cluster: InitCluster,
 ) -> None:
     monitor = init_cluster.deployment.add_client("monitor")
-    # The cluster already has root.
-    users = first_block("users.md", "Create users and grant permissions").replace(
-        "root:root-password", "ann:secret"
-    )
+    users = first_block("users.md", "Create users and grant permissions")
     connect = first_block("python-connections.md", "Connect with TLS and a password")
     connect = connect.replace(
         "client = ", 'members = open("pyetcdctl.endpoints").read().strip().split(",")\nclient = '
@@ -34,7 +31,8 @@ def test_certificate_identifies_the_user_unless_the_client_has_a_password(
         reader.read(
             f"""```sh
 export PYETCDCTL_DIR={init_cluster.admin.folder}
-{users}pyetcdctl user grant-role ann root
+{users}pyetcdctl user add ann:secret
+pyetcdctl user grant-role ann root
 ```
 ```python
 {connect}client.put("app/color", "red")

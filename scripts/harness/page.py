@@ -33,8 +33,8 @@ _TERMINAL: Final = re.compile(
     r"# (?:In |Output in )?terminals? (\w+(?:, \w+)*?)(, after Ctrl-C|: press Ctrl-C)?:?\n"
 )
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z")
-# A word with a digit, and its unit
-_FIGURE: Final = re.compile(r"[\w.:/@%+-]*\d[\w.:/@%+-]*(?: (?:[kKMG]i?B|B|[mµ]?s|min)\b)?")
+# A word with a digit, and its unit. Each part of a key or a path counts as a word.
+_FIGURE: Final = re.compile(r"[\w.:@%+-]*\d[\w.:@%+-]*(?: (?:[kKMG]i?B|B|[mµ]?s|min)\b)?")
 # The padding and the rules of a table, whose widths depend on the figures
 _PADDING: Final = re.compile(r"([ =-])\1+")
 _OUTPUT_LANGUAGES: Final = ("text", "output")

@@ -15,6 +15,7 @@ def test_only_the_figures_of_a_sample_may_differ() -> None:
     assert missing_lines(sample, printed, is_sample=True) == []
     assert missing_lines(sample, printed) == sample.splitlines()
     assert missing_lines("Leader: none\n", printed, is_sample=True) == ["Leader: none"]
+    assert missing_lines("locks/a1\n", "leaders/b2\n", is_sample=True) == ["locks/a1"]
 
 
 def test_first_line_of_block_names_its_terminal() -> None:

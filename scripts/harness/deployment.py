@@ -11,7 +11,7 @@ import os
 import re
 import subprocess
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -23,7 +23,7 @@ from pyetcd.deployment.authority import KeyPair
 from pyetcd.deployment.layout import ROOT_PASSWORD
 from pyetcd.deployment.machines import ADMIN, CLIENTS
 from scripts.harness.credentials import Credentials
-from scripts.harness.processes import COMMAND, IMPORT_PATH, Member
+from scripts.harness.processes import COMMAND, IMPORT_PATH, NO_ANSWER, Member
 
 # No DNS server resolves names in this top-level domain.
 DOMAIN: Final = "pyetcd.test"
@@ -31,20 +31,28 @@ DOMAIN: Final = "pyetcd.test"
 SHARED_HOST: Final = "localhost"
 # Where `install.sh` puts the files of a member's folder
 _INSTALLED: Final = "/etc/pyetcd/"
+_PYETCD: Final = (sys.executable, "-m", "pyetcd")
 
 
 class Deployment:
     """The folders that `pyetcd init` writes. Methods raise CalledProcessError if it fails."""
 
     def __init__(
-        self, directory: Path, hosts: Mapping[str, str], ports: Mapping[str, int] | None = None
+        self,
+        directory: Path,
+        hosts: Mapping[str, str],
+        ports: Mapping[str, int] | None = None,
+        creator: Sequence[str] = _PYETCD,
     ) -> None:
-        """`hosts` maps member names to host names, and `ports` maps `HOST:PORT` to another port."""
+        """`hosts` maps member names to host names, and `ports` maps `HOST:PORT` to another port.
+
+        `creator` is the program that creates the folders. Later changes are made by this release.
+        """
         self.directory = directory
         self.folder = directory / "cluster"
         self.admin = Credentials(self.folder / ADMIN)
         self._ports = dict(ports or {})
-        self._init(*(f"{name}={host}" for name, host in hosts.items()))
+        self._init(*(f"{name}={host}" for name, host in hosts.items()), command=creator)
         self.root_password = (self.admin.folder / ROOT_PASSWORD).read_text().strip()
         for name in hosts:
             self._add_shared_host(name)
@@ -79,14 +87,14 @@ class Deployment:
                 settings[variable] = f"{self.directory / name}{value}"
         return settings
 
-    def _init(self, *arguments: str) -> None:
+    def _init(self, *arguments: str, command: Sequence[str] = _PYETCD) -> None:
         # `pyetcd init` keeps edited endpoints, so delete those that have other ports.
         for path in self._endpoint_files():
             path.unlink()
         # The command records its folders in the user's configuration.
         variables = {"PYTHONPATH": IMPORT_PATH, "XDG_CONFIG_HOME": str(self.directory / "config")}
         subprocess.run(
-            [sys.executable, "-m", "pyetcd", "init", *arguments, "--dir", self.folder],
+            [*command, "init", *arguments, "--dir", self.folder],
             env=os.environ | variables,
             stdout=subprocess.DEVNULL,
             check=True,
@@ -156,6 +164,12 @@ class DeployedMember(Member):
     def is_leader(self) -> bool:
         status = self._status()
         return "leader" in status and status["leader"] == status["header"]["member_id"]
+
+    def raft_index(self) -> int:
+        try:
+            return int(self._status().get("raftIndex", 0))
+        except NO_ANSWER:
+            return 0
 
     def contents(self) -> tuple[int, object]:
         """Return the revision and all keys of the v3 API."""

@@ -22,7 +22,15 @@ class InitCluster(Cluster):
     process reaches the members at their `client_url`, which has the name that they all share.
     """
 
-    def __init__(self, directory: Path, *, size: int = 3, flags: Iterable[str] = ()) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        *,
+        size: int = 3,
+        flags: Iterable[str] = (),
+        command: list[str] = COMMAND,
+    ) -> None:
+        """`command` is the program that creates the folders and runs the members."""
         super().__init__(directory, size=0, flags=flags)
         hosts = {f"node{number}": f"node{number}.{DOMAIN}" for number in range(1, size + 1)}
         self.hosts = Hosts(directory / "hosts", dict.fromkeys(hosts.values(), "127.0.0.1"))
@@ -31,11 +39,11 @@ class InitCluster(Cluster):
             for host in hosts.values()
             for port in (CLIENT_PORT, PEER_PORT)
         }
-        self.deployment = Deployment(directory, hosts, ports)
+        self.deployment = Deployment(directory, hosts, ports, command)
         # The certificate of root
         self.admin = self.deployment.admin
         for name, host in hosts.items():
-            member = DeployedMember(name, self.deployment, self.hosts.enter(COMMAND))
+            member = DeployedMember(name, self.deployment, self.hosts.enter(command))
             member.client_url = member.client_url.replace(host, SHARED_HOST)
             member.flags += self.flags
             # Instead of all addresses, which would expose the member to the network

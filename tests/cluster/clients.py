@@ -2,7 +2,8 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from functools import partial
 from itertools import count
 
 from pyetcd.client import AsyncClient, LeaseLost, Unavailable, v2
@@ -13,18 +14,22 @@ PAUSE_SECONDS = 0.1
 TTL_SECONDS = 20
 LAST = "load/last"
 COUNTER = "counter"
+HELD = "held"
 
 
 class Clients:
     """For each API and member, a writer and a watcher that use no other member.
 
-    Two more clients keep a key with a lease, and one with a TTL. Two others take turns by a lock to
-    increase a counter. A writer may get errors while its member is down. Any other error ends the
-    task group.
+    Two more clients keep a key with a lease, and one with a TTL. One holds a lock throughout, for
+    which another waits in vain, and two others take turns by a lock to increase a counter. A writer
+    may get errors while its member is down. Any other error ends the task group.
     """
 
-    def __init__(self, members: Sequence[Member], group: asyncio.TaskGroup) -> None:
-        """`members` are those of a new cluster."""
+    def __init__(self, members: Sequence[Member], group: asyncio.TaskGroup, password: str) -> None:
+        """`members` are those of a new cluster, and `password` is root's if the v2 API needs it."""
+        tls, login = members[0].tls, {"username": "root", "password": password} if password else {}
+        self._v2 = partial(v2.Client, tls=tls, timeout_seconds=START_SECONDS, **login)
+        self._v3 = partial(AsyncClient, tls=tls, timeout_seconds=START_SECONDS)
         # The acknowledged writes of each API.
         self.written: dict[str, set[str]] = {"v2": set(), "v3": set()}
         # The keys in the events of each watcher.
@@ -71,24 +76,47 @@ class Clients:
         self._down = None
 
     async def end(self) -> None:
-        """Wait until each watcher has received all events."""
+        """Stop writing, and check that the cluster and each watcher have all writes."""
         self._is_ended = True
         await asyncio.wait(self._writers)
-        async with v2.Client(self._urls) as client:
+        async with self._v2(self._urls) as client:
             await client.set(LAST, "")
-        async with AsyncClient(self._urls) as client:
+        async with self._v3(self._urls) as client:
             await client.put(LAST, "")
         async with asyncio.timeout(START_SECONDS):
             await asyncio.wait(self._watchers)
+        self._check_events()
+        await self._check_keys()
         for task in self._keepers:
             task.cancel()
 
+    async def _check_keys(self) -> None:
+        """Check that the cluster has all acknowledged writes, and that no increment was lost."""
+        async with self._v2(self._urls) as client:
+            listing = await client.get("load", recursive=True, quorum=True)
+        keys = {node.key for directory in listing.node.nodes for node in directory.nodes}
+        assert self.written["v2"] <= {key.removeprefix("/") for key in keys}
+        async with self._v3(self._urls) as client:
+            assert self.written["v3"] <= {kv.key for kv in (await client.get_prefix("load/")).kvs}
+            counter = await client.get(COUNTER)
+        assert counter is not None
+        assert 0 < self.counted <= int(counter.value) <= self.counted + self.uncertain
+
+    def _check_events(self) -> None:
+        """Check that all watchers have received each write once, in the same order."""
+        for api, written in self.written.items():
+            assert written
+            events, *others = self.events[api]
+            assert len(set(events)) == len(events)
+            assert written < set(events)
+            assert others == [events, events]
+
     async def _write_v2(self, member: Member) -> None:
-        async with v2.Client(member.client_url, timeout_seconds=START_SECONDS) as client:
+        async with self._v2(member.client_url) as client:
             await self._write("v2", member, lambda key: client.set(key, ""))
 
     async def _write_v3(self, member: Member) -> None:
-        async with AsyncClient(member.client_url, timeout_seconds=START_SECONDS) as client:
+        async with self._v3(member.client_url) as client:
             await self._write("v3", member, lambda key: client.put(key, ""))
 
     async def _write(
@@ -107,7 +135,7 @@ class Clients:
             await asyncio.sleep(PAUSE_SECONDS)
 
     async def _watch_v2(self, member: Member, events: list[str]) -> None:
-        async with v2.Client(member.client_url) as client:
+        async with self._v2(member.client_url) as client:
             watcher = v2.Watcher(client, "load", recursive=True, after_index=1)
             while LAST not in events[-1:]:
                 try:
@@ -120,7 +148,7 @@ class Clients:
 
     async def _watch_v3(self, member: Member, events: list[str]) -> None:
         async with (
-            AsyncClient(member.client_url) as client,
+            self._v3(member.client_url) as client,
             client.watch_prefix("load/", start_revision=1) as received,
         ):
             async for event in received:
@@ -130,7 +158,7 @@ class Clients:
                     break
 
     async def _count(self) -> None:
-        async with AsyncClient(self._urls, timeout_seconds=START_SECONDS) as client:
+        async with self._v3(self._urls) as client:
             while not self._is_ended:
                 try:
                     async with client.lock("lock", ttl_seconds=TTL_SECONDS):
@@ -142,7 +170,7 @@ class Clients:
                 await asyncio.sleep(PAUSE_SECONDS)
 
     async def _keep_v2(self) -> None:
-        async with v2.Client(self._urls) as client:
+        async with self._v2(self._urls) as client:
             await client.set("load/ttl", "", ttl_seconds=TTL_SECONDS)
             self._kept.add("v2")
             while True:
@@ -153,7 +181,15 @@ class Clients:
                 await asyncio.sleep(TTL_SECONDS / 4)
 
     async def _keep_v3(self) -> None:
-        async with AsyncClient(self._urls) as client, client.lease(TTL_SECONDS) as lease:
+        async with (
+            self._v3(self._urls) as client,
+            self._v3(self._urls) as rival,
+            client.lease(TTL_SECONDS) as lease,
+            client.lock(HELD, lease=lease),
+        ):
             await client.put("load/lease", "", lease=lease)
             self._kept.add("v3")
-            await asyncio.Event().wait()
+            while True:
+                with suppress(Unavailable):
+                    async with rival.lock(HELD, ttl_seconds=TTL_SECONDS):
+                        raise AssertionError("the lock has a second holder")

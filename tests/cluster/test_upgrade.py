@@ -1,6 +1,5 @@
 """Members of two releases work together during an upgrade."""
 
-import asyncio
 import random
 import sys
 from functools import partial
@@ -8,7 +7,6 @@ from pathlib import Path
 
 import pytest
 
-from pyetcd.client import Client
 from pyetcd.server.commands import COMMAND_VERSION
 from scripts.harness.load import OFTEN, compact_logs
 from scripts.harness.processes import (
@@ -19,9 +17,10 @@ from scripts.harness.processes import (
     key_path,
     wait_for,
 )
-from scripts.harness.releases import MIXED, PREVIOUS, RELEASES, extract
-from tests.cluster.clients import COUNTER, Clients
-from tests.cluster.upgrades import NEXT_RELEASE, hash_keys, restart, use_during
+from scripts.harness.releases import MIXED, PREVIOUS, RELEASES, extract, interpreter
+from tests.cluster.clients import Clients
+from tests.cluster.upgrades import NEXT_RELEASE, restart, use_during
+from tests.releases.selection import case
 
 pytestmark = [
     pytest.mark.slow,
@@ -67,31 +66,16 @@ def test_new_command_is_refused_until_all_members_are_upgraded(tmp_path: Path) -
 
 
 # `tests/releases/test_rollback.py` covers the previous release.
-@pytest.mark.parametrize("release", [name for name in MIXED if name != PREVIOUS])
+@pytest.mark.parametrize("release", [case(name, name) for name in MIXED if name != PREVIOUS])
 def test_mixed_version_cluster_is_transparent_to_clients(release: str, tmp_path: Path) -> None:
     sources = extract(RELEASES[release])
     if sources is None:
         pytest.skip(f"git does not have {release}")
     seed = random.randrange(10**6)
     sys.stdout.write(f"seed {seed}\n")
-    cluster = Cluster(tmp_path, flags=OFTEN)
-    for member in cluster.members:
-        member.command = ["env", f"PYTHONPATH={sources}", *COMMAND]
-    with cluster:
-        change = partial(upgrade, cluster, random.Random(seed))
-        clients = asyncio.run(use_during(cluster, change))
-        cluster.wait_agreed()
-        wait_for(lambda: len(set(map(hash_keys, cluster.members))) == 1, 30, "equal hashes")
-        with Client(cluster.members[0].client_url) as client:
-            counter = client.get(COUNTER)
-        assert counter is not None
-        assert 0 < clients.counted <= int(counter.value) <= clients.counted + clients.uncertain
-    for api, written in clients.written.items():
-        assert written
-        events, *others = clients.events[api]
-        assert len(set(events)) == len(events)
-        assert written < set(events)
-        assert others == [events, events]
+    command = [*interpreter(sources), "-m", "pyetcd"]
+    with Cluster(tmp_path, flags=OFTEN, command=command) as cluster:
+        use_during(cluster, partial(upgrade, cluster, random.Random(seed)))
 
 
 def upgrade(cluster: Cluster, rng: random.Random, clients: Clients) -> None:

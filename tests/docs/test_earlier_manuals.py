@@ -15,6 +15,7 @@ from scripts.harness.page import Reader, blocks
 from scripts.harness.releases import RELEASES
 from tests.docs.manual import ROOT
 from tests.raft.runtime.certificates import issue
+from tests.releases.selection import case
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(240)]
 
@@ -22,6 +23,7 @@ PAGES = (
     "pyetcdctl.md",
     "python-client.md",
     "python-client-v2.md",
+    "locks.md",
     "api.md",
     "v2-api.md",
     "v3-api.md",
@@ -50,14 +52,14 @@ def examples(page: str) -> set[str]:
 
 
 def find_pages() -> dict[str, str]:
-    """Return the pages that have examples of their own, by commit and name."""
+    """Return the pages that have examples of their own, by release and name."""
     known = examples("".join(path.read_text() for path in (ROOT / "docs").glob("*.md")))
     found = {}
-    for commit in reversed(RELEASES.values()):
+    for release, commit in reversed(RELEASES.items()):
         for name in PAGES:
             page = show(commit, f"docs/{name}")
             if not examples(page) <= known:
-                found[f"{commit}:{name}"] = page
+                found[f"{release}:{name}"] = page
                 known |= examples(page)
     return found
 
@@ -65,9 +67,10 @@ def find_pages() -> dict[str, str]:
 EARLIER = find_pages()
 
 
-@pytest.mark.parametrize("place", EARLIER)
+@pytest.mark.parametrize("place", [case(place.split(":")[0], place) for place in EARLIER])
 def test_earlier_manual_examples_work(place: str, reader: Reader, tmp_path: Path) -> None:
-    commit, name = place.split(":")
+    release, name = place.split(":")
+    commit = RELEASES[release]
     page = re.sub(r"^(pip install|pytest) .*$", "true", EARLIER[place], flags=re.MULTILINE)
     for old, new in DOCUMENTED.items():
         page = page.replace(old, new)
@@ -88,4 +91,4 @@ def test_earlier_manual_examples_work(place: str, reader: Reader, tmp_path: Path
         reader.read(re.sub(r"```text\n.*passed.*\n```\n", "", page))
     else:
         # The Python examples of the first release continue each other.
-        reader.read(page, alone=commit != RELEASES["1.0.0"])
+        reader.read(page, alone=release != "1.0.0")

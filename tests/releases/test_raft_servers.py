@@ -15,6 +15,7 @@ import pytest
 from raft.runtime.driver import CATCH_UP_BYTES
 from scripts.harness.processes import free_port, wait_for
 from scripts.harness.releases import MIXED, RELEASES, ROOT, extract
+from tests.releases.selection import case
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(180)]
 
@@ -89,7 +90,7 @@ def servers(tmp_path: Path) -> Iterator[list[Server]]:
         server.end(kill=True)
 
 
-@pytest.mark.parametrize("release", MIXED)
+@pytest.mark.parametrize("release", [case(name, name) for name in MIXED])
 def test_states_stay_equal_while_servers_switch_releases(
     release: str, servers: list[Server], tmp_path: Path
 ) -> None:

@@ -1,6 +1,5 @@
 """A cluster returns to the previous release without loss, until it has used a newer feature."""
 
-import asyncio
 import json
 import re
 import subprocess
@@ -12,10 +11,11 @@ from typing import Any
 
 import pytest
 
-from pyetcd.client import Client
 from pyetcd.ctl.main import run
 from pyetcd.maintenance.reading import read
 from pyetcd.version import PREVIOUS_RELEASE, VERSION, major_minor
+from scripts.harness import hosts
+from scripts.harness.init_cluster import InitCluster
 from scripts.harness.processes import (
     COMMAND,
     IMPORT_PATH,
@@ -26,9 +26,10 @@ from scripts.harness.processes import (
     last_number,
     wait_for,
 )
-from scripts.harness.releases import PREVIOUS, RELEASES, extract
-from tests.cluster.clients import COUNTER, Clients
-from tests.cluster.upgrades import NEXT_RELEASE, hash_keys, restart, use_during
+from scripts.harness.releases import PREVIOUS, RELEASES, extract, interpreter
+from tests.cluster.clients import Clients
+from tests.cluster.upgrades import NEXT_RELEASE, restart, use_during
+from tests.releases.strangers import Strangers
 
 pytestmark = [
     pytest.mark.slow,
@@ -40,6 +41,13 @@ SNAPSHOTS = ["--snapshot-count=20", "--snapshot-catchup-entries=5"]
 # A leader that is replaced during a stall catches up from a snapshot, because members keep so few
 # entries. The outcome of its pending writes is then unknown, and their clients get errors.
 LONG_ELECTION = "--election-timeout=3000"
+BACKUPS = ["--backup-interval=3s", "--backup-changes-interval=0.3s"]
+# What the manual tells administrators to add when they upgrade. A rollback need not remove it.
+NEW_SETTINGS = """\
+ETCD_AUDIT_LOG=true
+ETCD_CLIENT_CRL_FILE=/etc/pyetcd/crl.pem
+ETCD_PEER_CRL_FILE=/etc/pyetcd/peer-crl.pem
+"""
 SAVED = r"saved the snapshot at index (\d+)"
 
 Status = Callable[[Member], tuple[int, dict[str, Any]]]
@@ -51,8 +59,7 @@ def old_python() -> list[str]:
     sources = extract(RELEASES[PREVIOUS])
     if sources is None:
         pytest.skip(f"git does not have release {PREVIOUS}")
-    # With bytecode, restarts are faster.
-    return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={sources}", sys.executable]
+    return interpreter(sources)
 
 
 @pytest.fixture
@@ -65,14 +72,23 @@ def status(capsys: pytest.CaptureFixture[str]) -> Status:
     return ask
 
 
-def test_upgrade_and_rollback_under_load_lose_nothing(
-    tmp_path: Path, old_python: list[str], status: Status
+def test_secure_cluster_upgrades_and_rolls_back_under_load(
+    tmp_path: Path, old_python: list[str], status: Status, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    location, old = tmp_path / "backups", [*old_python, "-m", "pyetcd"]
-    location.mkdir()
-    flags = [f"--backup-dir={location}", "--backup-interval=2s", "--backup-changes-interval=0.2s"]
-    cluster = Cluster(tmp_path, flags=[*SNAPSHOTS, LONG_ELECTION, *flags], command=old)
+    """The previous release creates the cluster with `pyetcd init`."""
+    if reason := hosts.why_not():
+        pytest.skip(reason)
+    old = [*old_python, "-m", "pyetcd"]
+    flags = [*SNAPSHOTS, *BACKUPS, LONG_ELECTION, "--enable-v2", "--bcrypt-cost=4"]
+    cluster = InitCluster(tmp_path, flags=flags, command=old)
     first, second, third = members = cluster.members
+    admin = cluster.admin
+    for name, path in (
+        ("CACERT", admin.ca_file),
+        ("CERT", admin.cert_file),
+        ("KEY", admin.key_file),
+    ):
+        monkeypatch.setenv(f"ETCDCTL_{name}", str(path))
 
     def expect(*versions: str) -> None:
         """Every member, whatever its release, leads to the same answer."""
@@ -95,21 +111,28 @@ def test_upgrade_and_rollback_under_load_lose_nothing(
         clients.wait_for_events()
         with clients.without(member):
             if by_snapshot:
-                catch_up_from_snapshot(cluster, member, command)
+                catch_up_from_snapshot(cluster, member, cluster.hosts.enter(command))
             else:
-                restart(member, command)
+                restart(member, cluster.hosts.enter(command))
             member.wait_serving()
+        strangers.check(member)
 
     def change(clients: Clients) -> None:
         switch(clients, first, COMMAND, by_snapshot=True)
         expect(VERSION, PREVIOUS, PREVIOUS)
-        assert "scheduled backups (--max-backups=" in first.log
+        assert (first.data_dir / "audit").exists()
         switch(clients, second, COMMAND, by_snapshot=False)
         switch(clients, third, COMMAND, by_snapshot=False)
         expect(VERSION, VERSION, VERSION)
         # From here on, the newest snapshots and backups are those of this release.
-        backups = set(location.glob("*.db"))
-        wait_for(lambda: set(location.glob("*.db")) - backups, 30, "a full backup")
+        backups = {member: set(member.backup_dir.glob("*.db")) for member in members}
+        wait_for(
+            lambda: all(
+                set(member.backup_dir.glob("*.db")) - backups[member] for member in members
+            ),
+            30,
+            "full backups",
+        )
         write_until_snapshots(members)
         check_restore(cluster, clients, old_python, "old-during", is_loaded=True)
 
@@ -121,24 +144,14 @@ def test_upgrade_and_rollback_under_load_lose_nothing(
         clients.wait_for_events()
 
     with cluster:
-        clients = asyncio.run(use_during(cluster, change))
-        cluster.wait_agreed()
-        wait_for(lambda: len(set(map(hash_keys, members))) == 1, 30, "equal hashes")
-        with Client(first.client_url) as client:
-            assert clients.written["v3"] <= {kv.key for kv in client.get_prefix("load/").kvs}
-            counter = client.get(COUNTER)
-        assert counter is not None
-        assert 0 < clients.counted <= int(counter.value) <= clients.counted + clients.uncertain
-        assert clients.written["v2"] <= set(
-            re.findall(r"load/\w+/\d+", str(first.get("load", recursive="true").body))
-        )
+        # Issuing a certificate adopts the folders. Members get these settings at their next start.
+        with (admin.folder / "shared.env").open("a") as settings:
+            settings.write(NEW_SETTINGS)
+        strangers = Strangers(cluster)
+        with strangers.trying():
+            clients = use_during(cluster, change, cluster.deployment.root_password)
         check_restore(cluster, clients, old_python, "old-after")
         check_restore(cluster, clients, [sys.executable], "new-after")
-    for api, written in clients.written.items():
-        events, *others = clients.events[api]
-        assert len(set(events)) == len(events)
-        assert written < set(events)
-        assert others == [events, events]
 
 
 def test_new_feature_locks_out_earlier_releases_and_loses_nothing(
@@ -213,7 +226,8 @@ def check_restore(
     """Restore the backups with a release, and look for all writes acknowledged so far."""
     written = {api: set(keys) for api, keys in clients.written.items()}
     cluster.leader().wait_backed_up()
-    command = [*python, "-m", "pyetcd.ctl", "snapshot", "restore", "backups", "--data-dir", name]
+    locations = [member.backup_dir for member in cluster.members]
+    command = [*python, "-m", "pyetcd.ctl", "snapshot", "restore", *locations, "--data-dir", name]
     done = subprocess.run(
         command, cwd=cluster.directory, capture_output=True, text=True, check=False
     )
@@ -223,3 +237,5 @@ def check_restore(
     _, v2, v3 = read(cluster.directory / name)
     assert written["v2"] <= {node.path.removeprefix("/") for node in v2.store.nodes()}
     assert all(v3.store.keys.get(key.encode()) for key in written["v3"])
+    assert v2.auth.enabled
+    assert v3.auth.enabled

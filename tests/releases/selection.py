@@ -1,0 +1,13 @@
+"""Chooses the releases whose programs and processes CI tests."""
+
+import pytest
+
+from scripts.harness.releases import RELEASES
+
+# The first release differs most from this one, and users upgrade from the last two.
+_IN_CI = {*list(RELEASES)[:1], *list(RELEASES)[-2:]}
+
+
+def case(release: str, value: str) -> object:
+    """Return a parameter for a test of `release`, which is an extended test unless CI needs it."""
+    return pytest.param(value, marks=[] if release in _IN_CI else [pytest.mark.extended])

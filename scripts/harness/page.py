@@ -73,14 +73,15 @@ def blocks(guide: str) -> list[Block]:
 
 def missing_lines(expected: str, printed: str, *, is_sample: bool = False) -> list[str]:
     """Return the expected lines that were not printed. The figures of a sample may differ."""
+
+    def masked(text: str) -> str:
+        text = _TIME.sub("TIME", text)
+        return _PADDING.sub(r"\1", _FIGURE.sub("0", text)) if is_sample else text
+
     missing = []
-    if is_sample:
-        expected, printed = (
-            _PADDING.sub(r"\1", _FIGURE.sub("0", text)) for text in (expected, printed)
-        )
-    printed = _TIME.sub("TIME", printed)
-    for line in _TIME.sub("TIME", expected).splitlines():
-        pattern = ".*".join(re.escape(part) for part in line.split("…"))
+    printed = masked(printed)
+    for line in expected.splitlines():
+        pattern = ".*".join(re.escape(part) for part in masked(line).split("…"))
         if not re.search(f"^{pattern}$", printed, re.MULTILINE):
             missing.append(line)
     return missing

@@ -64,7 +64,7 @@ async def collect_visits(instances: Mapping[str, bytes]) -> dict[str, int]:
             try:
                 async with session.get(f"{url.decode()}/visits") as response:
                     visits[name] = await response.json()
-            except (aiohttp.ClientError, TimeoutError) as error:
+            except (aiohttp.ClientError, TimeoutError, ValueError) as error:
                 # An instance that has crashed stays registered until its lease expires.
                 log.warning("skipping %s: %r", name, error)
     return visits

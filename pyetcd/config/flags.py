@@ -396,7 +396,7 @@ max-txn-ops NUMBER 128
     maximum number of operations in a transaction
 quota-backend-bytes LIMIT/bytes 0
     storage quota in bytes for current keys, leases and users, which also determines the history
-    budget. 0 means 2 GiB, and -1 means no limit. A small machine lowers the default, and a
+    limit. 0 means 2 GiB, and -1 means no limit. A small machine lowers the default, and a
     container's memory limit can lower any value
 quota-connection-bytes NUMBER/bytes 536870912
     memory limit in bytes for client connections, requests, watches and unread responses. One
@@ -406,7 +406,7 @@ auto-compaction-mode periodic|revision periodic
     unit of --auto-compaction-retention: "periodic" for time, or "revision"
 auto-compaction-retention TEXT
     history to retain, as hours, a duration such as 30m, or revisions; 0 keeps all that fits the
-    history budget. Setting this flag also enlarges that budget
+    history limit. Setting this flag also raises that limit
 watch-progress-notify-interval DURATION 10m
     interval between progress notifications, which report the current revision on idle watches
 experimental-watch-progress-notify-interval DURATION 10m

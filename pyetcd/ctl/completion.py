@@ -130,7 +130,7 @@ Register-ArgumentCompleter -Native -CommandName {name} -ScriptBlock {{
 def completion(ctx: click.Context, args: tuple[str, ...]) -> None:
     """Print a shell completion script for commands, flags, keys and files.
 
-    For bash, add this line to ~/.bashrc: `source <(pyetcdctl completion bash)`
+    For bash, add this line to `~/.bashrc`: `source <(pyetcdctl completion bash)`
     """
     if len(args) != 1 or args[0] not in _SHELLS:
         raise bad_arguments(f"name one shell: {', '.join(_SHELLS)}")

@@ -71,7 +71,7 @@ def save(settings: Settings, file: str) -> None:
 @raw_arguments("<file> | <backup-dir>...")
 @pass_settings
 def status(settings: Settings, args: tuple[str, ...]) -> None:
-    """Verify a pyetcd or etcd backup, or all backups and changes in one or more --backup-dirs.
+    """Verify a pyetcd or etcd backup, or all backups and changes in backup directories.
 
     Prints each backup's hash, revision, key count, size and format version. For a directory, each
     line starts with the file name, and stderr shows which clusters the files come from, which

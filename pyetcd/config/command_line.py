@@ -104,7 +104,7 @@ CLIENT_COMMANDS: Final = frozenset(
     )
 )
 
-_BOOLEANS: Final = {
+BOOLEANS: Final = {
     **dict.fromkeys(("1", "t", "true", "y", "yes", "on"), True),
     **dict.fromkeys(("0", "f", "false", "n", "no", "off"), False),
 }
@@ -492,8 +492,8 @@ def _value(row: Flag, text: str) -> Value:
         case Kind.DURATION:
             return parse_seconds(text)
         case Kind.SWITCH:
-            if text.lower() in _BOOLEANS:
-                return _BOOLEANS[text.lower()]
+            if text.lower() in BOOLEANS:
+                return BOOLEANS[text.lower()]
             raise ValueError("expected true or false")
         case Kind.URLS:
             if not text and not row.default:
@@ -594,7 +594,7 @@ def _stray(word: str, previous_flag: str = "") -> str:
         return f"{line}; did you mean: pyetcd init {word}?"
     if word == "version":
         return f"{line}; did you mean --version?"
-    if word.lower() in _BOOLEANS:
+    if word.lower() in BOOLEANS:
         return f"{line}; set a boolean flag with an equals sign, as in --debug={word}"
     if "://" in word:
         return f"{line}; separate URLs with commas and no spaces"

@@ -109,6 +109,18 @@ class Cluster:
         except (ClientError, KeyError, ValueError):
             return -1
 
+    def lacks_authentication(self) -> bool:
+        """Return whether a member says that authentication is disabled."""
+
+        async def ask(url: str) -> bool:
+            async with self._connect(url) as endpoints:
+                return not await Admin(GatewayClient(endpoints)).auth_status()
+
+        for url in sorted(self._urls):
+            with suppress(ClientError):
+                return asyncio.run(ask(url))
+        return False
+
     def certificate(self, url: str) -> bytes:
         """Return the certificate that a member serves, in DER format, or b"" if it is unknown."""
 

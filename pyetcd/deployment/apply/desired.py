@@ -9,6 +9,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from pyetcd.config.command_line import BOOLEANS
 from pyetcd.config.flags import FLAGS
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.apply.check_settings import find_problem
@@ -50,6 +51,7 @@ CREDENTIALS: Final = {
 }
 _MEMBER_FILES: Final = (*CREDENTIALS, SETTINGS, GENERATED_SETTINGS, UNIT, SCRIPT)
 _VARIABLES: Final = {flag.environment for flag in FLAGS.values()}
+_FORCE: Final = FLAGS["force-new-cluster"].environment
 _OWN_WHEEL: Final = "pyetcd_server-*.whl"
 _SOURCES: Final = "a clone of pyetcd, its source archive, its wheel or a directory of wheels"
 
@@ -135,6 +137,17 @@ def check_folder(folder: ClusterFolder, members: list[Desired]) -> None:
             raise InitError(
                 f"invalid settings for {name}: {problem}\nCorrect {folder.admin / SHARED_SETTINGS},"
                 f" or {folder.admin / OVERRIDES / name}.env if it exists."
+            )
+
+
+def check_not_forced(members: list[Desired]) -> None:
+    """Raise InitError if a member would remove all others whenever it restarts."""
+    for desired in members:
+        if BOOLEANS.get(desired.value(_FORCE).strip().lower()):
+            raise InitError(
+                f"{desired.machine.name} has {_FORCE}, so a restart would remove the other members;"
+                f" delete that line from /etc/{SETTINGS} on {desired.machine.host}, and from the"
+                " administrator's folder"
             )
 
 

@@ -1,12 +1,13 @@
 """One run of `pyetcd apply`: surveys the machines, shows a plan, asks, and acts."""
 
 from collections.abc import Callable, Iterable
+from typing import Final
 
 from pyetcd.deployment import InitError
 from pyetcd.deployment.apply import changes, revocation
 from pyetcd.deployment.apply.cluster import View
 from pyetcd.deployment.apply.connections import Connections
-from pyetcd.deployment.apply.desired import Desired, check_folder, read_desired
+from pyetcd.deployment.apply.desired import Desired, check_folder, check_not_forced, read_desired
 from pyetcd.deployment.apply.plan import (
     Action,
     Step,
@@ -21,6 +22,11 @@ from pyetcd.deployment.apply.rollout import Options, Rollout
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.machines import Machine
 from pyetcd.deployment.rotation import TRUSTING
+
+_NO_AUTHENTICATION: Final = (
+    "Warning: authentication is disabled in the restored data, so every client certificate now has"
+    " full access. Create root and the other users, and run `pyetcdctl auth enable`."
+)
 
 
 class Run:
@@ -104,6 +110,8 @@ class Run:
         self._propose(survey, [*steps, *former], warning)
         self._connections.claim(survey)
         restore(self._rollout(survey), self._folder, steps, backup)
+        if self._connections.cluster.lacks_authentication():
+            self._say(_NO_AUTHENTICATION)
         self._finish(survey)
 
     def uninstall(self) -> None:
@@ -134,6 +142,8 @@ class Run:
     def _survey(self, *, postpones: bool = True) -> Survey:
         survey = revocation.reconcile(self._folder, self._connections.survey(self._desired))
         self._folder.draft.check_current()
+        # Not in `check_folder`, because the setting usually comes from an edit on a machine.
+        check_not_forced(survey.desired)
         self._desired = survey.desired
         if postpones:
             survey = revocation.postpone(self._folder, survey)

@@ -357,6 +357,9 @@ class _Cluster:
     def tolerance(self, _: View) -> int:
         return self._lab.world.tolerance()
 
+    def lacks_authentication(self) -> bool:
+        return not self._lab.world.has_authentication
+
     def certificate(self, url: str) -> bytes:
         for _, process in self._lab.world.running():
             if process.client_url == url:

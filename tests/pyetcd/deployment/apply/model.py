@@ -240,6 +240,7 @@ class World:
     last_id: int = 0
     # What the leader reports about disks and links
     has_full_disk: bool = False
+    has_authentication: bool = True
     # The folder of a client that must always be able to connect
     client: dict[str, bytes] | None = None
     # Lines that people have added to a machine's settings, by the member's name

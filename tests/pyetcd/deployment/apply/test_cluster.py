@@ -9,6 +9,7 @@ from threading import Thread
 import pytest
 
 from pyetcd.deployment.apply.cluster import Cluster
+from pyetcd.testing import Server
 
 pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 
@@ -40,3 +41,14 @@ def url() -> Iterator[str]:
 def test_a_member_that_is_alive_but_behind_is_not_ready(url: str, tmp_path: Path) -> None:
     [probe] = Cluster(tmp_path, [url]).view().probes
     assert (probe.member_id, probe.leader, probe.is_ready) == (1, 2, False)
+
+
+def test_only_a_member_without_authentication_is_reported_as_open(
+    etcd: Server, tmp_path: Path
+) -> None:
+    cluster = Cluster(tmp_path, ["http://127.0.0.1:1", *etcd.endpoints])
+    assert cluster.lacks_authentication()
+    etcd.client.user_add("root", "secret")
+    etcd.client.user_grant_role("root", "root")
+    etcd.client.auth_enable()
+    assert not cluster.lacks_authentication()

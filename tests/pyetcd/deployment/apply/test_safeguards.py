@@ -419,6 +419,27 @@ def test_a_restore_that_cannot_work_stops_no_member(lab: Lab) -> None:
     assert "restore node2" in lab.apply("--restore s3://bucket").events
 
 
+def test_a_restore_warns_if_it_has_disabled_authentication(lab: Lab) -> None:
+    lab.deploy(1)
+    assert "authentication is disabled" not in lab.apply("--restore").output
+    lab.world.has_authentication = False
+    assert "authentication is disabled" in lab.apply("--restore").output
+
+
+def test_a_member_is_never_left_to_force_a_new_cluster(lab: Lab) -> None:
+    lab.deploy(1)
+    host = lab.world.host(1)
+    original = host.files
+    lab.edit(1, "ETCD_FORCE_NEW_CLUSTER=true")
+    assert "a restart would remove the other members" in lab.refuse()
+    host.files = original
+    lab.world.edits.clear()
+    lab.set("ETCD_FORCE_NEW_CLUSTER=1")
+    assert "a restart would remove the other members" in lab.refuse()
+    lab.set("ETCD_FORCE_NEW_CLUSTER=off")
+    recovers(lab, "--allow-downtime")
+
+
 def test_only_a_restore_continues_an_interrupted_restore(lab: Lab) -> None:
     lab.deploy()
     when(lab, "after place node1", lambda: lab.power_off(2))

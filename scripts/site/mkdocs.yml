@@ -66,29 +66,31 @@ nav:
       - v3-api.md
       - learn-raft.md
       - more-raft.md
-  - How-to guides:
-      - install.md
-      - deploy.md
-      - maintenance.md
-      - operations.md
-      - containers.md
-      - tls.md
-      - tls-by-hand.md
-      - users.md
-      - audit.md
-      - members.md
-      - upgrades.md
-      - backups.md
-      - restore.md
-      - recovery.md
-      - monitoring.md
-      - migration.md
-      - pyetcdctl.md
-      - ui.md
+  - Write applications:
       - python-client.md
       - python-connections.md
       - locks.md
+      - pyetcdctl.md
+      - ui.md
       - raft-library.md
+  - Set up a cluster:
+      - install.md
+      - deploy.md
+      - containers.md
+      - operations.md
+      - tls-by-hand.md
+      - migration.md
+  - Operate a cluster:
+      - maintenance.md
+      - monitoring.md
+      - members.md
+      - upgrades.md
+      - users.md
+      - tls.md
+      - audit.md
+      - backups.md
+      - restore.md
+      - recovery.md
   - Reference:
       - configuration.md
       - commands.md

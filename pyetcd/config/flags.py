@@ -405,8 +405,8 @@ quota-connection-bytes NUMBER/bytes 536870912
 auto-compaction-mode periodic|revision periodic
     unit of --auto-compaction-retention: "periodic" for time, or "revision"
 auto-compaction-retention TEXT
-    history to retain, as hours, a duration such as 30m, or revisions; 0 keeps all that fits the
-    history limit. Setting this flag also raises that limit
+    history to retain, as hours, a duration such as 30m, or revisions; 0 keeps all that fits. If
+    this is set, the history may exceed the history limit and use the free part of the storage quota
 watch-progress-notify-interval DURATION 10m
     interval between progress notifications, which report the current revision on idle watches
 experimental-watch-progress-notify-interval DURATION 10m

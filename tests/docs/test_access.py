@@ -85,7 +85,11 @@ def test_pages_work_on_the_recommended_cluster(
     reader.read(healthy.replace("\npyetcdctl health\n", f"\n{HEALTHY}\n") + probes)
     [configuration] = (block.text for block in blocks(probes) if block.language == "yaml")
     scrape(configuration, init_cluster, tmp_path)
-    reader.read(f"```sh\nPYETCDCTL_DIR=../clients/app pyetcdctl get app/color\n```\n{load}")
+    # These must outnumber the user's two earlier requests, which may be less than a minute old, and
+    # on a single member, because `top` shows the prefix of the member that a client uses most.
+    url = first.client_url.replace("localhost", "node1.pyetcd.test")
+    read = f"PYETCDCTL_DIR=../clients/app pyetcdctl --endpoints={url} get app/color\n"
+    reader.read(f"```sh\n{read * 3}```\n{load}")
     # What `apply` would do
     first.kill()
     first.environment["ETCD_LISTEN_METRICS_URLS"] = metrics

@@ -33,8 +33,13 @@ _TERMINAL: Final = re.compile(
     r"# (?:In |Output in )?terminals? (\w+(?:, \w+)*?)(, after Ctrl-C|: press Ctrl-C)?:?\n"
 )
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+Z")
-# A word with a digit, and its unit. Each part of a key or a path counts as a word.
-_FIGURE: Final = re.compile(r"[\w.:@%+-]*\d[\w.:@%+-]*(?: (?:[kKMG]i?B|B|[mµ]?s|min)\b)?")
+# A word with a digit, and its unit. Each part of a key or a path counts as a word. A short hash may
+# happen to have only letters.
+_FIGURE: Final = re.compile(
+    r"[\w.:@%+-]*\d[\w.:@%+-]*(?: (?:[kKMG]i?B|B|[mµ]?s|min)\b)?|\b[a-f]{6,}\b"
+)
+# `pyetcdctl health` shows this limit only in a container or on a small machine.
+_MEMORY_LIMIT: Final = re.compile(r"(?<=^Memory: 0) of 0$", re.MULTILINE)
 # The padding and the rules of a table, whose widths depend on the figures
 _PADDING: Final = re.compile(r"([ =-])\1+")
 _OUTPUT_LANGUAGES: Final = ("text", "output")
@@ -76,7 +81,9 @@ def missing_lines(expected: str, printed: str, *, is_sample: bool = False) -> li
 
     def masked(text: str) -> str:
         text = _TIME.sub("TIME", text)
-        return _PADDING.sub(r"\1", _FIGURE.sub("0", text)) if is_sample else text
+        if not is_sample:
+            return text
+        return _MEMORY_LIMIT.sub("", _PADDING.sub(r"\1", _FIGURE.sub("0", text)))
 
     missing = []
     printed = masked(printed)

@@ -76,8 +76,6 @@ def test_pages_work_on_the_recommended_cluster(
     metrics = f"http://127.0.0.1:{free_port()}"
     monitoring = re.sub(r"http://[\d.]+:2381", metrics, monitoring)
     monitoring = monitoring.replace("https://10.0.0.1:2379", first.client_url)
-    # The line also has the limit, if this machine has one.
-    monitoring = re.sub(r"^Memory: .*", "Memory: …", monitoring, flags=re.MULTILINE)
     healthy, degraded, probes, metrics_port, load = re.split(
         "If something is wrong,|### Check the health from|Many load balancers|## Find the busiest",
         monitoring,

@@ -18,6 +18,15 @@ def test_only_the_figures_of_a_sample_may_differ() -> None:
     assert missing_lines("locks/a1\n", "leaders/b2\n", is_sample=True) == ["locks/a1"]
 
 
+def test_hash_without_a_digit_counts_as_a_figure() -> None:
+    assert missing_lines("| 13e088b0 | 6 |\n", "| fadecbba | 7 |\n", is_sample=True) == []
+
+
+def test_only_the_memory_may_have_a_limit_that_the_sample_lacks() -> None:
+    printed = "Data:    1.6 kB of 2.1 GB\nMemory:  43 MB of 4.0 GB\n"
+    assert missing_lines("Data: 1 kB\nMemory: 40 MB\n", printed, is_sample=True) == ["Data: 1 kB"]
+
+
 def test_first_line_of_block_names_its_terminal() -> None:
     page = "\n".join(
         (

@@ -16,7 +16,8 @@ from tests.docs.machines import Machines
 
 # Longer than any command takes on a busy machine
 _SECONDS: Final = 400
-# New members need a few seconds to find each other and to save their first backups.
+# New members need a few seconds to find each other and to save their first backups, and a busy
+# machine can cause a warning about a slow disk at any time.
 HEALTHY: Final = "until pyetcdctl health; do sleep 1; done"
 # For `release`: a program that accepts all settings and becomes ready, but serves nothing
 IDLE: Final = """\

@@ -82,7 +82,7 @@ def check_script_installs_the_same_as_apply(admin: Administrator) -> None:
 
 
 def check_machine(admin: Administrator) -> None:
-    assert "HEALTHY: " in admin.run("ssh 10.0.0.2 sudo pyetcdctl health")
+    assert "HEALTHY: " in admin.on("10.0.0.2", HEALTHY.replace("pyetcdctl", "sudo pyetcdctl"))
     secrets = "/etc/pyetcd/*-key.pem /etc/pyetcd/client/*-key.pem /etc/pyetcd/root-password"
     modes = admin.run(f"ssh 10.0.0.2 'stat -c %U:%a {secrets} /var/backups/pyetcd'")
     assert modes.split() == ["pyetcd:400", "pyetcd:400", "root:600", "pyetcd:400", "pyetcd:700"]
@@ -93,8 +93,10 @@ def check_machine(admin: Administrator) -> None:
 
 def check_members_are_listed_and_leader_is_moved(admin: Administrator) -> None:
     page = sections("members.md")
-    text = page["List the members"] + page["Transfer leadership"]
-    check_samples(text, admin.run(commands(text)))
+    listing, transfer = page["List the members"], page["Transfer leadership"]
+    check_samples(listing, admin.run(commands(listing)))
+    # A transfer fails if it takes longer than the election timeout, for example on a busy disk.
+    check_samples(transfer, admin.run(f"until {commands(transfer)}; do sleep 1; done"))
 
 
 def check_wrong_folders_are_refused(admin: Administrator) -> None:

@@ -1,5 +1,6 @@
 """The manual's ways to connect work on the cluster that `pyetcd init` generates."""
 
+import re
 from contextlib import closing
 
 import pytest
@@ -27,6 +28,8 @@ def test_certificate_identifies_the_user_unless_the_client_has_a_password(
         "tls_context()",
         'tls_context(ca_file="ca.pem", cert_file="client.pem", key_file="client-key.pem")',
     )
+    # On a busy machine, checking the password can take longer than the page's timeout.
+    connect = re.sub(r"timeout_seconds=\d+", "timeout_seconds=30", connect)
     with closing(Reader(init_cluster.hosts, monitor.folder)) as reader:
         reader.read(
             f"""```sh

@@ -13,6 +13,7 @@ from scripts.harness.init_cluster import InitCluster
 from scripts.harness.page import Reader, blocks
 from scripts.harness.processes import free_port
 from scripts.harness.real_etcd import ETCD
+from tests.docs.administrator import HEALTHY
 from tests.docs.manual import CLUSTER, sections, shell
 
 BACKUPS = sections("backups.md")
@@ -51,8 +52,7 @@ def test_backups_are_checked_and_copied_and_deleted_keys_are_recovered(
         + shell("until curl --fail 127.0.0.1:12379/readyz; do sleep 0.2; done")
         + RESTORE["Restore individual keys"]
         + shell("test $(pyetcdctl get --print-value-only shop/stock) = 7")
-        + shell("until pyetcdctl health; do sleep 1; done")
-        + BACKUPS["Check that backups work"]
+        + BACKUPS["Check that backups work"].replace("\npyetcdctl health\n", f"\n{HEALTHY}\n")
     )
 
 

@@ -79,6 +79,9 @@ def test_service_passes_its_tests_and_survives_the_documented_failures(
     }.items():
         wait = f"until {effect} >/dev/null; do sleep 0.2; done"
         page = replace_once(page, f"{command}\n", f"{command}\n{wait}\n")
+    # The watch can show a report before node1 has responded to its writer, which would then resign.
+    caught_up = "pyetcdctl --endpoints=https://127.0.0.1:2379 get greeter/report"
+    page = replace_once(page, "\nkill -9 $node1\n", f"\n{caught_up}\nkill -9 $node1\n")
     failures, clean_up = page.split("\n### Clean up\n")
     reader.read(failures)
     reader.read(STOP_SUCCESSOR)

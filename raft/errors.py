@@ -34,7 +34,7 @@ class ProposalDropped(RaftError):
 
 
 class OutcomeUnknown(RaftError):
-    """The proposal may or may not take effect, so check the state before retrying."""
+    """The proposal may have taken effect, or may do so later. Retry only if a repeat is safe."""
 
 
 class NotLeader(RaftError):

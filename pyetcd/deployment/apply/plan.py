@@ -360,7 +360,8 @@ def _check_source_of_data(step: Step, survey: Survey) -> None:
     if changes_machine and not has_data and view.is_ready(member) and not survey.origins(machine):
         raise InitError(
             f"{machine.name} is still running on its old machine, which cannot be reached to stop"
-            " it; shut that machine down or repair ssh, and run this again"
+            " it; shut that machine down or repair ssh, and run this again; if you have lost"
+            f" control of it, run pyetcd init remove {machine.name} first"
         )
 
 

@@ -43,6 +43,7 @@ def test_last_common_name_is_used() -> None:
         ("10.0.0.2", False),
         ("2001:db8::1", True),
         ("[2001:db8::1]", True),
+        ("2001:db8::2", False),
     ],
 )
 def test_host_is_compared_with_alternative_names(host: str, expected: bool) -> None:
@@ -62,3 +63,13 @@ def test_repeated_rejection_is_logged_once_per_interval(
         context.log_refusal(error, "10.0.0.1:5")
         counts.append(len(caplog.records))
     assert counts == [1, 1, 2]
+
+
+def test_flood_of_distinct_rejections_does_not_flood_the_log(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    context = CheckedContext(ssl.PROTOCOL_TLS_SERVER, Connections(), "client")
+    error = ssl.SSLCertVerificationError(ssl.SSL_ERROR_SSL, "bad certificate")
+    for host in range(200):
+        context.log_refusal(error, f"10.0.0.{host}:5")
+    assert 1 < len(caplog.records) < 100

@@ -210,3 +210,16 @@ async def test_ca_file_that_is_briefly_incomplete_costs_no_connection(site: Site
             install(files.trusted_ca_file, content)
             own._on_timer(Mock(time=lambda: 0))
         assert await echoes(streams)
+
+
+@pytest.mark.asyncio
+async def test_only_open_connections_from_others_count_as_incoming(site: Site) -> None:
+    """The address check takes each of them for a possible relay."""
+    own, _ = site.member("own", site.new)
+    client, _ = site.member("client", site.new)
+    async with echo_port(own) as port:
+        async with connected(port, client):
+            assert not list(client.connections.incoming())
+            (accepted,) = own.connections.incoming()
+        await until(accepted.is_closing, 30)
+        assert not list(own.connections.incoming())

@@ -35,12 +35,13 @@ class Site:
         self.records = {"a.example": ["127.0.0.5"], "127.0.0.5": ["a.example"]}
         # While this is set, lookups wait for it.
         self.outage: asyncio.Event | None = None
+        self.failure = socket.EAI_NONAME
 
     async def look_up(self, query: str) -> list[str]:
         if self.outage is not None:
             await self.outage.wait()
         if query not in self.records:
-            raise socket.gaierror(socket.EAI_NONAME, "unknown")
+            raise socket.gaierror(self.failure, "unknown")
         return self.records[query]
 
     @asynccontextmanager
@@ -106,6 +107,8 @@ def test_any_member_may_connect_through_a_connected_member(
             assert await site.admits("127.0.0.5", relay)
             assert await site.admits("127.0.0.5", "127.0.0.3")
             assert not await site.admits("127.0.0.6", "127.0.0.3")
+            # A member that is relayed has not proved its own address.
+            assert not await site.admits("127.0.0.3", "127.0.0.4")
 
     run(scenario())
 
@@ -128,6 +131,19 @@ def test_slow_dns_delays_only_the_names_that_were_never_resolved(
             del site.records["a.example"]
             site.outage.set()
             assert not await site.admits("127.0.0.6", "a.example")
+
+    run(scenario())
+
+
+def test_failing_dns_does_not_lock_out_a_name_that_was_resolved(run: Run, site: Site) -> None:
+    site.records["a.example"] = ["127.0.0.5", "127.0.0.6", "127.0.0.7"]
+
+    async def scenario() -> None:
+        async with site.serving(ENFORCE):
+            assert await site.admits("127.0.0.5", "a.example")
+            site.records, site.failure = {}, socket.EAI_AGAIN
+            for source in ("127.0.0.6", "127.0.0.7"):
+                assert await site.admits(source, "a.example")
 
     run(scenario())
 

@@ -1,6 +1,9 @@
 """Which certificates are rejected as the CRL file changes, breaks or goes back in time."""
 
+import logging
+import os
 import ssl
+import time
 from pathlib import Path
 
 import pytest
@@ -10,8 +13,10 @@ from pyetcd.certificates.contexts import TlsError
 from pyetcd.certificates.files import TlsFiles
 from pyetcd.certificates.tls import Certificates
 from pyetcd.client.v2 import tls_context
+from pyetcd.monitoring.certificates import certificate_metrics
 from pyetcd.testing.certificates import Authority
 from tests.pyetcd.certificates.helpers import crl, handshake, install, read_certificate, server_of
+from tests.virtual_time import virtual
 
 
 class Port:
@@ -56,7 +61,9 @@ class Port:
 
 
 @pytest.fixture
-def port(tmp_path: Path) -> Port:
+def port(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Port:
+    # A busy machine may need more than a second to save the revocations.
+    monkeypatch.setattr("pyetcd.certificates.revocation._STOP_SECONDS", 30)
     return Port(tmp_path)
 
 
@@ -68,7 +75,9 @@ def test_lists_in_der_and_several_lists_in_pem_apply_although_expired(port: Port
     assert port.rejected() == {"lost", "good"}
 
 
-@pytest.mark.parametrize("fault", ["missing", "empty", "cut", "cut between lists", "older"])
+@pytest.mark.parametrize(
+    "fault", ["missing", "empty", "cut", "cut between lists", "older", "same age"]
+)
 def test_faulty_file_neither_locks_out_nor_lets_in_even_after_a_restart(
     port: Port, fault: str, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -78,6 +87,7 @@ def test_faulty_file_neither_locks_out_nor_lets_in_even_after_a_restart(
         "cut": port.current[:-40],
         "cut between lists": crl(day=9),
         "older": crl(day=5, number=4, issuer=port.issuer),
+        "same age": crl(day=5, number=5, issuer=port.issuer),
     }
     port.change(contents[fault])
     port.certificates.renew()
@@ -91,6 +101,51 @@ def test_faulty_file_neither_locks_out_nor_lets_in_even_after_a_restart(
     assert not port.certificates.revocations.problem
 
 
+@virtual
+async def test_first_list_is_durable_once_the_port_has_stopped(
+    port: Port, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    saved, flushes = port.path.parent / "revoked-clients.json", []
+
+    def flush_slowly(_: object) -> None:
+        time.sleep(0.02)
+        flushes.append("renamed" if saved.exists() else "written")
+
+    for name in ("flush_file", "flush_directory"):
+        monkeypatch.setattr(f"pyetcd.certificates.revocation.{name}", flush_slowly)
+    port.certificates.start()
+    port.certificates.stop()
+    assert flushes == ["written", "renamed"]
+    port.path.write_bytes(crl(day=1, issuer=port.issuer))
+    port.certificates = Certificates(port.files, port.path.parent)
+    assert port.rejected() == {"lost"}
+
+
+def test_unreadable_file_is_retried_although_it_looks_unchanged(
+    port: Port, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Correcting a file's permissions changes neither its size nor its modification time."""
+    caplog.set_level(logging.INFO)
+    newer = crl(port.lost, port.good, day=6, issuer=port.issuer)
+    port.change(bytes(len(newer)))
+    before = port.path.stat()
+    port.path.write_bytes(newer)
+    os.utime(port.path, ns=(before.st_atime_ns, before.st_mtime_ns))
+    for _ in range(2):
+        port.certificates.renew()
+    assert port.rejected() == {"lost", "good"}
+    assert caplog.text.count("loaded the CRL") == 1
+
+
+def test_checksum_in_the_metrics_identifies_the_revoked_certificates(port: Port) -> None:
+    checksums = []
+    for day, revoked in enumerate((port.lost, port.good, port.lost), 6):
+        port.change(crl(revoked, day=day, issuer=port.issuer))
+        _, metric, _ = certificate_metrics(port.certificates)
+        checksums += [checksum for (_, checksum), _ in metric.rows]
+    assert checksums[0] == checksums[2] != checksums[1]
+
+
 def test_reloaded_list_is_saved_for_the_next_start(port: Port) -> None:
     port.change(crl(port.lost, port.good, day=6, issuer=port.issuer))
     port.certificates.stop()
@@ -102,6 +157,12 @@ def test_reloaded_list_is_saved_for_the_next_start(port: Port) -> None:
 def test_older_list_can_still_add_revocations(port: Port) -> None:
     port.change(crl(port.good, day=1, issuer=port.issuer))
     assert port.rejected() == {"lost", "good"}
+
+
+def test_older_lists_cannot_lift_a_revocation_in_two_steps(port: Port) -> None:
+    port.change(crl(port.lost, day=1, issuer=port.issuer))
+    port.change(crl(day=2, issuer=port.issuer))
+    assert port.rejected() == {"lost"}
 
 
 def test_newer_list_lifts_a_revocation_with_a_warning(

@@ -58,6 +58,50 @@ def test_client_without_files_uses_the_system_trust_store() -> None:
     assert certificates.client().check_hostname
 
 
+def test_server_of_a_ca_in_the_system_trust_store_is_accepted(
+    ca: Authority, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("SSL_CERT_FILE", ca.path)
+    certificates = Certificates(TlsFiles(*ca.issue("member")))
+    assert handshake(server_of(certificates), certificates.client())
+
+
+def test_verification_is_skipped_on_request(ca: Authority, tmp_path: Path) -> None:
+    server = server_of(Certificates(TlsFiles(*ca.issue("member"))))
+    files = TlsFiles(trusted_ca_file=Authority(tmp_path, "other").path)
+    with pytest.raises(ssl.SSLCertVerificationError):
+        handshake(server, Certificates(files).client())
+    handshake(server, Certificates(files._replace(skips_verification=True)).client())
+
+
+def test_outgoing_connections_use_the_separate_client_certificate(ca: Authority) -> None:
+    files = TlsFiles(*ca.issue("member"), trusted_ca_file=ca.path, prefix="peer-")
+    server = server_of(Certificates(files._replace(allowed_names=frozenset(["dialer"]))))
+    cert, key = ca.issue("dialer")
+    dialer = Certificates(files._replace(client_cert_file=cert, client_key_file=key))
+    assert handshake(server, dialer.client())
+
+
+def test_minimum_version_can_be_raised(ca: Authority) -> None:
+    protocol = TlsProtocol(lowest=ssl.TLSVersion.TLSv1_3)
+    server = server_of(Certificates(TlsFiles(*ca.issue("member"), protocol=protocol)))
+    client = ssl.create_default_context(cafile=ca.path)
+    assert handshake(server, client)
+    client.maximum_version = ssl.TLSVersion.TLSv1_2
+    with pytest.raises(ssl.SSLError):
+        handshake(server, client)
+
+
+def test_ed25519_certificate_is_accepted(tmp_path: Path) -> None:
+    """Its signature has no separate hash, and its key has no size."""
+    ca_cert, ca_key = openssl_pair(tmp_path, "-newkey ed25519 -subj /CN=ca")
+    (folder := tmp_path / "member").mkdir()
+    options = "-newkey ed25519 -subj /CN=member -addext subjectAltName=IP:127.0.0.1"
+    pair = openssl_pair(folder, f"{options} -CA {ca_cert} -CAkey {ca_key}")
+    certificates = Certificates(TlsFiles(*pair, trusted_ca_file=ca_cert, prefix="peer-"))
+    assert handshake(server_of(certificates), certificates.client())
+
+
 def test_system_cas_are_loaded_on_the_first_https_connection(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -125,7 +169,9 @@ def test_client_without_certificate_is_accepted_by_default(ca: Authority) -> Non
 
 
 @pytest.mark.parametrize("allowed", ["alice", "bob"])
-def test_client_needs_an_allowed_common_name(ca: Authority, allowed: str) -> None:
+def test_client_needs_an_allowed_common_name(
+    ca: Authority, allowed: str, caplog: pytest.LogCaptureFixture
+) -> None:
     files = TlsFiles(
         *ca.issue("member"), trusted_ca_file=ca.path, allowed_names=frozenset((allowed, "carol"))
     )
@@ -138,6 +184,7 @@ def test_client_needs_an_allowed_common_name(ca: Authority, allowed: str) -> Non
         with pytest.raises(ssl.SSLError, match='its common name "alice" is not allowed') as raised:
             handshake(server, client)
         assert str(raised.value).startswith("client certificate authentication failed: ")
+        assert f"rejected connection on client endpoint: {raised.value}" in caplog.text
 
 
 def test_members_check_each_others_host_names(ca: Authority) -> None:
@@ -308,6 +355,7 @@ def test_session_from_a_rotated_ca_cannot_be_resumed(
                         raise ConnectionError("refused")
                     session, reused = secure.session, bool(secure.session_reused)
                     assert session is not None
+                    assert not session.has_ticket
                     secure.unwrap()  # a session that breaks off cannot be resumed anyway
                     return session, reused
 

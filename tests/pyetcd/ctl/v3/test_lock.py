@@ -9,13 +9,15 @@ import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from pyetcd.client import AsyncClient, LeaseLost
 from pyetcd.ctl.main import run
+from pyetcd.ctl.v3 import supervision, watchdog
 from pyetcd.ctl.v3.once import run_once
 from pyetcd.testing import Server
 from scripts.harness.processes import wait_for
@@ -34,8 +36,8 @@ sys.exit(run(sys.argv[1:]))
 
 
 @contextmanager
-def ctl(endpoints: str, *words: str) -> Iterator[subprocess.Popen[bytes]]:
-    command = [sys.executable, "-c", PROGRAM, "--endpoints", endpoints, *words]
+def ctl(endpoints: str, *words: str, setup: str = "") -> Iterator[subprocess.Popen[bytes]]:
+    command = [sys.executable, "-c", setup + PROGRAM, "--endpoints", endpoints, *words]
     pipe = subprocess.PIPE
     with subprocess.Popen(command, stdout=pipe, stderr=pipe, bufsize=0, process_group=0) as process:
         try:
@@ -50,12 +52,15 @@ def next_line(process: subprocess.Popen[bytes]) -> str:
 
 
 @contextmanager
-def job(endpoints: str, script: str, *flags: str) -> Iterator[subprocess.Popen[bytes]]:
+def job(
+    endpoints: str, script: str, *flags: str, setup: str = ""
+) -> Iterator[subprocess.Popen[bytes]]:
     """Run a script that prints "ready" under a lock.
 
     Its children inherit stdout, so `communicate` returns only once all of them have exited.
     """
-    with ctl(endpoints, "lock", "--kill-on-loss", *flags, "job", "--", "sh", "-c", script) as lock:
+    words = "lock", "--kill-on-loss", *flags, "job", "--", "sh", "-c", script
+    with ctl(endpoints, *words, setup=setup) as lock:
         assert next_line(lock) == "ready"
         yield lock
 
@@ -94,7 +99,10 @@ def test_program_and_its_children_are_terminated_on_loss(etcd: Server, script, o
 def test_program_is_gone_before_the_next_holder_starts(etcd: Server, tmp_path, fault: str):
     link, beats = etcd.link(), tmp_path / "beats"
     script = f"trap 'echo stopping' TERM; echo ready; while :; do echo >>{beats}; sleep 0.05; done"
-    with job(link.url, script, "--ttl=3") as lock:
+    # A busy machine can delay the watchdog by more than its margin. The next test checks the exact
+    # times on a simulated clock.
+    setup = "from pyetcd.ctl.v3 import supervision; supervision._MARGIN_SECONDS *= 10"
+    with job(link.url, script, "--ttl=4", setup=setup) as lock:
         if fault == "partition":
             link.cut()
         else:
@@ -107,6 +115,32 @@ def test_program_is_gone_before_the_next_holder_starts(etcd: Server, tmp_path, f
         stdout, stderr = lock.communicate(timeout=WAIT_SECONDS)
     assert (lock.returncode, stdout) == (1, b"stopping\n")
     assert b"job was lost" in stderr
+
+
+@pytest.mark.parametrize(("ttl", "grace"), [(4, 1), (60, 2)])
+def test_sigkill_is_sent_just_before_the_lease_expires(monkeypatch, ttl: int, grace: int):
+    now, first_sent = 0.0, {}
+
+    def sleep(seconds: float) -> None:
+        nonlocal now
+        now += seconds
+
+    def wait_in_vain(*arguments) -> tuple[list, list, list]:
+        sleep(arguments[-1])
+        return [], [], []
+
+    def send(_: watchdog.Job, number: int) -> bool:
+        first_sent.setdefault(number, now)
+        return True
+
+    monkeypatch.setattr(watchdog, "time", SimpleNamespace(monotonic=lambda: now, sleep=sleep))
+    monkeypatch.setattr(watchdog, "select", SimpleNamespace(select=wait_in_vain))
+    monkeypatch.setattr(watchdog, "open", lambda *_, **__: nullcontext(), raising=False)
+    monkeypatch.setattr(watchdog.Job, "_signal", send)
+    lease = SimpleNamespace(ttl_seconds=ttl, _renewal=SimpleNamespace(expires_at=ttl))
+    assert watchdog.main("NAME=VALUE", *supervision._times_to_stop(lease)) == watchdog.TERMINATED
+    assert first_sent[signal.SIGKILL] == pytest.approx(ttl - 0.1)
+    assert first_sent[signal.SIGTERM] == pytest.approx(ttl - 0.1 - grace)
 
 
 def test_program_is_terminated_when_the_command_is_killed(etcd: Server):

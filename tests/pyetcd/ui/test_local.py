@@ -29,6 +29,7 @@ class FakeMember:
         self.listener = Listener(self._handle, clock=time.time)
         self.cluster = {self.url: 1}
         self.can_edit = b"true"
+        self.has_ui = True
         self.requests = []
         self.streams = set()
 
@@ -39,7 +40,9 @@ class FakeMember:
 
     def _handle(self, request):
         if request.path == b"/ui/settings.js":
-            request.respond(200, b"", b"export const canEdit = %b;" % self.can_edit)
+            request.respond(
+                200 if self.has_ui else 404, b"", b"export const canEdit = %b;" % self.can_edit
+            )
         elif request.path == b"/members":
             members = [{"id": id, "clientURLs": [url]} for url, id in self.cluster.items()]
             request.respond(200, b"", json.dumps(members).encode())
@@ -49,7 +52,8 @@ class FakeMember:
             stream.write(b"retry: 1000\n\ndata: %b\n\n" % self.url.encode())
         else:
             self.requests.append(request)
-            request.respond(200, b"Access-Control-Allow-Origin: *\r\n", b"{}")
+            body = b'{"token": "own"}' if request.path.endswith(b"/authenticate") else b"{}"
+            request.respond(200, b"Access-Control-Allow-Origin: *\r\n", body)
 
 
 class Page:
@@ -152,12 +156,45 @@ async def test_only_confirmed_members_of_the_cluster_get_requests():
         settings = (await page.send("GET", f"{page.base}/ui/settings.js"))[2]
         urls = json.loads(re.search("memberUrls = (.*);", settings)[1])
         assert urls == [page.at(given.url), page.at(other.url)]
+        assert json.dumps([*given.cluster]) in settings
         await page.members.refresh()
         assert "canEdit = false" in (await page.send("GET", f"{page.base}/ui/settings.js"))[2]
         del given.cluster[other.url]
         foreign.cluster = given.cluster
         await page.members.refresh()
         assert await statuses() == [200, 502, 200]
+
+
+async def test_members_that_are_added_or_begin_to_serve_the_ui_are_found_automatically(monkeypatch):
+    monkeypatch.setattr("pyetcd.ui.local.members.REFRESH_SECONDS", 0.01)
+    async with AsyncExitStack() as running:
+        given, late, last = [await FakeMember().start(running) for _ in range(3)]
+        given.cluster = late.cluster = last.cluster = {given.url: 1, late.url: 2}
+        late.has_ui = False
+        page = await Page().open(running, given.url)
+        assert page.members.urls == [given.url]
+        late.has_ui = True
+        given.cluster[last.url] = 3
+        await until(lambda: {*page.members.urls} == {*given.cluster})
+
+
+async def test_user_of_the_command_logs_in_once_before_its_first_request():
+    """Otherwise, the request would run as the user of the client certificate."""
+    async with AsyncExitStack() as running:
+        member = await FakeMember().start(running)
+        page = await Page().open(running, member.url, username="ann", password="secret")
+        # Neither the public pages nor a login in the browser may depend on that login.
+        await page.send("GET", f"{page.at(member.url)}/version")
+        for path in ("auth/authenticate", "kv/put", "kv/put"):
+            await page.send("POST", f"{page.at(member.url)}/v3/{path}")
+        requests = [sent for sent in member.requests if not sent.path.endswith(b"/IsAlive")]
+        assert [(sent.path, sent.header(b"authorization")) for sent in requests] == [
+            (b"/version", None),
+            (b"/v3/auth/authenticate", None),
+            (b"/v3/auth/authenticate", None),
+            (b"/v3/kv/put", b"own"),
+            (b"/v3/kv/put", b"own"),
+        ]
 
 
 async def test_only_member_is_not_mistaken_for_a_local_one_with_the_same_id():
@@ -244,6 +281,8 @@ async def test_login_of_the_command_is_renewed_until_its_password_changes(etcd_f
         assert await page.caller(etcd.url) == "etcdserver: invalid auth token"
 
         login = f"{page.at(etcd.url)}/v3/auth/authenticate"
+        text = (await page.send("POST", login, b'{"name": "root", "password": "wrong"}'))[2]
+        assert "invalid user ID or password" in text
         text = (await page.send("POST", login, b'{"name": "root", "password": "secret"}'))[2]
         stand_in = json.loads(text)["token"]
         assert await page.caller(etcd.url, Authorization=stand_in) == "root"

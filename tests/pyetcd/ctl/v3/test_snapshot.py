@@ -16,6 +16,7 @@ import pytest
 from pyetcd.bootstrap.data_dir import UNFINISHED
 from pyetcd.config import parse
 from pyetcd.ctl.main import run
+from pyetcd.ctl.restore import NO_LATER_USERS
 from pyetcd.maintenance.backup import summarize
 from pyetcd.maintenance.creating import SKIPPED_REVISIONS
 from pyetcd.maintenance.reading import read
@@ -281,6 +282,27 @@ def test_exit_codes_match_etcdctl(
     with Server() as server:
         assert run(["--endpoints", server.url, "snapshot", "save", f"{missing}/file"]) == 5
     assert run(["--endpoints", "http://127.0.0.1:1", "snapshot", "save", missing]) == 5
+
+
+def test_status_can_be_printed_as_fields(saved: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["-w", "fields", "snapshot", "status", str(saved)]) == 0
+    assert '"Revision" : 5\n"Keys" : 2\n' in capsys.readouterr().out
+
+
+def test_restore_of_a_file_with_users_warns_of_later_changes_unless_it_is_a_move(
+    saved: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def warns(file: Path, name: str, *flags: str) -> bool:
+        assert restore(file, "--data-dir", tmp_path / name, *flags) == 0
+        return NO_LATER_USERS in capsys.readouterr().err
+
+    file = tmp_path / "file"
+    with Server("--bcrypt-cost=4") as server:
+        server.client.user_add("ann", "secret")
+        assert run(["--endpoints", server.url, "snapshot", "save", str(file)]) == 0
+    assert warns(file, "restored")
+    assert not warns(file, "moved", "--bump-revision=0")
+    assert not warns(saved, "without users")
 
 
 @needs_etcd

@@ -118,11 +118,25 @@ def test_large_move_reports_a_resurrected_key_and_can_be_undone(etcd, capfd, mon
     assert {*values(etcd.client)} == {f"a/{number}" for number in range(127) if number != 7}
 
 
+@pytest.mark.parametrize("name", ["a", "z"], ids=["onto the first key", "onto the last key"])
+def test_folder_can_be_copied_but_not_moved_onto_its_own_keys(
+    etcd: Server, ctl: Ctl, name: str
+) -> None:
+    outer, inner = f"app/m/{name}", f"app/m/m/{name}"
+    etcd.client.txn([], [Put(outer, "outer"), Put(inner, "inner")])
+    words = "--prefix", "--overwrite", "app/m/", "app/"
+    code, output = ctl("mv", *words)
+    assert (code, "or overlaps it" in output) == (128, True)
+    assert ctl("cp", *words) == (0, "copied 2 keys\n")
+    assert values(etcd.client) == {f"app/{name}": b"outer", outer: b"inner", inner: b"inner"}
+
+
 @pytest.mark.parametrize(
     ("args", "reason"),
     [
         (("cp", "/app/", "x"), 'no key "/app/"\nfor a folder, add --prefix'),
         (("mv", "--prefix", "/app/", "/app/old/"), '"/app/old/" is the same as "/app/", or inside'),
+        (("cp", "--overwrite", "/app/color", "/app/"), 'is the same as "/app/color"'),
         (("cp", "a"), "needs the old and the new name"),
         (("export", "--prefix", "none/"), 'no key "none/"'),
         (("import", "missing.yaml"), "cannot read missing.yaml: "),

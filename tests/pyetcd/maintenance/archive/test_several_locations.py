@@ -17,6 +17,7 @@ from pyetcd.ctl import archive
 from pyetcd.maintenance.etcd.files import ignore
 from pyetcd.maintenance.reading import read, read_member
 from pyetcd.parsers.moment import show_moment
+from pyetcd.v3.machine.commands import AddUser
 from pyetcd.v3.messages.rpc import PutRequest
 from raft import StorageConfig
 from tests.pyetcd.maintenance.archive.machines import (
@@ -77,6 +78,7 @@ def drill(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, int
             await start(site, locations[:2])
             times["restored"] = await write(site, b"restored")
             shutil.copytree(locations[0], root / "all" / "behind")
+            await site.propose(AddUser("ann", None))
             await write(site, b"last")
 
     with without_threads():
@@ -153,6 +155,22 @@ def test_writes_that_only_a_damaged_location_holds_are_reported(pattern: str, ot
     outcome, _ = restore("current", other)
     assert outcome.status == 1
     assert "damaged" in outcome.err
+
+
+@pytest.mark.parametrize(("choose", "is_needed"), [(min, False), (max, True)])
+@pytest.mark.usefixtures("times")
+def test_status_reports_a_damaged_change_file_and_whether_a_restore_needs_it(
+    choose, is_needed: bool
+) -> None:
+    file = choose(Path("current").glob("changes/*/*.changes"))
+    file.write_bytes(b"damaged")
+    status = ctl("snapshot", "status", "current")
+    assert (status.status, file.name in status.err) == (1, True)
+    assert ("a restore would fail" in status.err) == is_needed
+
+
+def test_restore_prints_the_changes_to_users_that_it_undoes(times: dict[str, int]) -> None:
+    assert "user 'ann' was added" in restore("current", f"--at=@{times['restored']}")[0].err
 
 
 @pytest.mark.usefixtures("times")

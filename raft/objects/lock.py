@@ -74,6 +74,7 @@ class Lock(Handle[S_co]):
         # The event loop's clock, and the time on that clock at which the lease may expire.
         self._clock = time.monotonic
         self._until = -math.inf
+        # Set from the end of a successful `acquire` until the release, even if the lock expires.
         self._renewing: asyncio.Task[None] | None = None
 
     @property
@@ -197,7 +198,7 @@ class Lock(Handle[S_co]):
                 await asyncio.sleep(_RETRY_SECONDS)
 
     async def _release(self, timeout: float | None, *, quietly: bool = False) -> None:
-        if not self._owner:
+        if self._renewing is None:
             raise InvalidRequest(
                 f"cannot release the lock {self._name!r}: this object does not hold it"
             )
@@ -218,6 +219,7 @@ class Lock(Handle[S_co]):
         self._owner, self._until = "", -math.inf
         if self._renewing is not None:
             self._renewing.cancel()
+            self._renewing = None
         return detach(self._unlock(owner, timeout))
 
     async def _unlock(self, owner: str, timeout: float | None) -> None:

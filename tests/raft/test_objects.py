@@ -1,9 +1,11 @@
 """The ready-made dictionaries, counters, queues and locks, in virtual time."""
 
 import asyncio
+import gc
 import json
 import random
 import sys
+import weakref
 from collections.abc import Callable
 from contextlib import nullcontext
 from pathlib import Path
@@ -13,8 +15,10 @@ import pytest
 
 import raft
 from raft.objects import Counter, Dict, Lock, Objects, Queue
+from raft.objects.handle import detach
 from raft.runtime.membership.releases import Release
 from raft.testing import Cluster, virtual_time
+from scripts.harness.processes import free_port
 from tests.raft.runtime import applications
 from tests.raft.runtime.old_releases import restart_as
 
@@ -182,6 +186,40 @@ async def test_waiter_acquires_a_released_lock_quickly_with_few_writes() -> None
         await first.release()
         await asyncio.wait_for(waiting, 0.3)
         await second.release()
+        assert not [task for task in asyncio.all_tasks() if "Lock." in repr(task)]
+
+
+@virtual_time
+async def test_lock_cannot_be_released_while_it_is_still_being_acquired() -> None:
+    async with Cluster(Objects, 1) as cluster:
+        first, second = (Lock(cluster.servers[1], "report") for _ in range(2))
+        await second.acquire()
+        await second.release()
+        async with first:
+            waiting = asyncio.create_task(second.acquire())
+            await asyncio.sleep(0.1)
+            with pytest.raises(raft.InvalidRequest, match="does not hold it"):
+                await second.release()
+        await waiting
+        await second.release()
+        await first.acquire(timeout=0)
+        await first.release()
+
+
+@virtual_time
+async def test_detached_task_is_kept_alive_until_it_is_done() -> None:
+    """The event loop has only weak references to its tasks."""
+
+    async def wait() -> None:
+        await asyncio.Event().wait()
+
+    task = weakref.ref(detach(wait()))
+    await asyncio.sleep(1)
+    gc.collect()
+    task().cancel()
+    await asyncio.sleep(1)
+    gc.collect()
+    assert task() is None
 
 
 @virtual_time
@@ -194,6 +232,25 @@ async def test_objects_have_a_blocking_api_for_threads() -> None:
 
     async with Cluster(Objects, 1) as cluster:
         assert await cluster.call_in_thread(1, use) == "red"
+
+
+def test_interrupted_acquire_does_not_give_up_an_earlier_hold(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt(call: Any) -> None:
+        call.close()
+        raise KeyboardInterrupt
+
+    url = f"http://127.0.0.1:{free_port()}"
+    inner = raft.Server(1, Objects(), tmp_path, url, founders={1: url}, heartbeat_seconds=0.01)
+    with raft.BlockingServer(inner) as server:
+        lock = Lock(server, "report")
+        lock.acquire()
+        with monkeypatch.context() as patch:
+            patch.setattr(server, "run", interrupt)
+            with pytest.raises(KeyboardInterrupt):
+                lock.acquire()
+        lock.release()
 
 
 @virtual_time

@@ -6,8 +6,8 @@ import pytest
 
 from raft.consensus.state import MOVING, NO_ROOM
 from raft.errors import ProposalDropped
-from raft.messages import Heartbeat, Poll, PollResponse
-from tests.raft.consensus.disks import STALL_TICKS, sent
+from raft.messages import Envelope, Heartbeat, Poll, PollResponse, PreVote
+from tests.raft.consensus.disks import STALL_TICKS, follow, sent
 from tests.raft.consensus.link_patterns import PROMISED_TICKS, Case, cases, check
 from tests.raft.consensus.server import make_server
 from tests.raft.consensus.timed_cluster import ELECTION_TICKS, HUNG, TimedCluster
@@ -141,6 +141,16 @@ def test_full_leader_hands_over_within_a_few_ticks(
     assert cluster.leaders != [1]
 
 
+def test_full_leader_keeps_leading_if_too_few_disks_are_left_for_a_quorum() -> None:
+    cluster = TimedCluster(3)
+    cluster.versions = {2: RELEASE_1_3}
+    term = cluster.term
+    cluster.fill(3)
+    cluster.fill(1)
+    cluster.run(4 * ELECTION_TICKS)
+    assert (cluster.leaders, cluster.term) == ([1], term)
+
+
 def test_full_leader_does_not_override_a_requested_transfer() -> None:
     cluster = TimedCluster(3)
     leader = cluster.servers[1].core
@@ -200,3 +210,16 @@ def test_poll_notices_that_the_disk_of_a_disconnected_server_has_recovered() -> 
     assert not commits_in_time(cluster, 3 * PROMISED_TICKS)
     cluster.slow_down(3, 0)
     assert commits_in_time(cluster, ELECTION_TICKS + 2)
+
+
+def test_poll_makes_a_stalled_server_without_a_leader_probe_its_disk() -> None:
+    server = make_server()
+    follow(server, ELECTION_TICKS)
+    server.holds_writes = True
+    server.do(lambda core: core.probe_disks(everywhere=False))
+    server.tick(2 * STALL_TICKS)
+    server.finish_write()
+    server.tick(2 * ELECTION_TICKS)
+    assert (server.core.disk_stalled, server.writing) == (True, None)
+    server.step(Envelope(2, 1, server.core.term + 1, PreVote(1, 1, poll_round=7)))
+    assert server.writing is not None

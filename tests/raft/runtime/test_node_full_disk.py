@@ -42,6 +42,17 @@ async def test_node_with_full_disk_rejects_proposals_until_space_is_freed(tmp_pa
 
 
 @in_loop
+async def test_burst_on_a_full_disk_stops_at_the_space_reserved_for_votes(tmp_path: Path):
+    world = await World(tmp_path).start()
+    world.files.is_full, world.files.looked = True, False
+    await world.applies(HALF)
+    await world.until(lambda: world.files.looked)
+    await world.applies(MOST[len(HALF) :])
+    await world.until(lambda: world.node.core.disk_full)
+    await world.stop()
+
+
+@in_loop
 async def test_writes_on_a_full_disk_use_the_preallocated_log_file(tmp_path: Path):
     world = await World(tmp_path).start()
     await world.applies(HALF)

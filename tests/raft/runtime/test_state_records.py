@@ -228,6 +228,23 @@ def test_order_within_a_chunk_is_not_a_divergence() -> None:
         assert verdict([*map(as_json, state)], [*map(as_json, shuffled(rng, state))]) == EQUAL
 
 
+@pytest.mark.parametrize(
+    "capture",
+    [
+        lambda names: [[1, *batch] for batch in batches(names, 101)],
+        lambda names: [
+            dict.fromkeys(batch, value) for value in (1, 2) for batch in batches(names, 101)
+        ],
+        lambda names: [[[name] for name in batch] for batch in (names[:2], names[2:4], names[4:])],
+    ],
+)
+def test_large_batches_and_pairs_of_lists_are_not_mistaken_for_records(capture: Any) -> None:
+    names = [f"n{number}" for number in range(303)]
+    swapped = [names[150], *names[1:150], names[0], *names[151:]]
+    ours, theirs = ([*map(as_json, capture(order))] for order in (names, swapped))
+    assert verdict(ours, theirs) == EQUAL
+
+
 def test_digests_of_release_1_2_are_compared_without_the_newer_ones() -> None:
     old = StateDigests(*digests(b"[1,2]")[:3])
     assert not old.differs(digests(b"[2,1]"))

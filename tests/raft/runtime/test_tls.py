@@ -1,12 +1,17 @@
 """Servers with certificates, on real sockets."""
 
+import asyncio
+import gc
 import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 import trustme
 
 from raft import TLS, InvalidRequest, ProposalDropped, Server
+from raft.runtime.tls import RECHECK_SECONDS, Certificates
+from raft.testing import virtual_time
 from scripts.harness.processes import free_port
 from tests.raft.runtime.applications import Counter
 from tests.raft.runtime.certificates import issue
@@ -56,6 +61,31 @@ async def test_servers_need_certificates_from_the_same_ca(
         trustme.CA().cert_pem.write_to_path(tls[3].authority)
         await until(lambda: not stranger.leader)
         assert await one.propose(b"1") == 7
+
+
+@pytest.mark.asyncio
+async def test_stopped_server_leaves_no_timer_that_checks_its_certificates(tmp_path: Path) -> None:
+    def count() -> int:
+        gc.collect()
+        return sum(type(instance) is Certificates for instance in gc.get_objects())
+
+    before = count()
+    urls = {1: f"https://127.0.0.1:{free_port()}"}
+    async with make(1, urls, issue(trustme.CA(), tmp_path / "tls"), tmp_path):
+        assert count() == before + 1
+    await until(lambda: count() == before)
+
+
+@virtual_time
+async def test_closed_connections_are_not_checked_for_their_ca(tmp_path: Path) -> None:
+    """They may have lost their TLS state, and the error would leave the outdated ones open."""
+    certificates = Certificates(issue(trustme.CA(), tmp_path))
+    closed = Mock(asyncio.Transport, is_closing=lambda: True)
+    certificates.client().open.add(closed)
+    certificates.start()
+    await asyncio.sleep(RECHECK_SECONDS + 1)
+    closed.get_extra_info.assert_not_called()
+    assert not certificates.client().open
 
 
 def test_unusable_certificates_are_refused(tmp_path: Path) -> None:

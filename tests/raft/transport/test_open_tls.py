@@ -1,10 +1,15 @@
 """How tracked connections are closed and forgotten."""
 
 import asyncio
+import ssl
+from pathlib import Path
 
 import pytest
+import trustme
 
-from raft.transport.open_tls import SPREAD_SECONDS, OpenTransports
+from raft.transport import Tcp
+from raft.transport.open_tls import SPREAD_SECONDS, OpenTransports, TrackedTls
+from tests.raft.transport.conftest import Run
 from tests.virtual_time import virtual
 
 
@@ -48,3 +53,44 @@ async def test_closed_connections_do_not_accumulate() -> None:
         transports.add(transport := Transport())
         transport.abort()
     assert len(transports) <= 16
+
+
+@virtual
+async def test_connection_that_closes_before_its_turn_is_not_examined() -> None:
+    """It has lost its certificate, and the resulting error would leave the others open."""
+    transports, examined = OpenTransports(), []
+    transports.update(Transport() for _ in range(3))
+    transports.close_if(examined.append)
+    for transport in transports:
+        transport.abort()
+    await asyncio.sleep(SPREAD_SECONDS)
+    assert len(examined) == 1
+
+
+def test_outgoing_connection_on_a_unix_socket_is_tracked(
+    run: Run, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    opened: list[asyncio.Transport] = []
+
+    class Tracked(TrackedTls):
+        def on_open(self, transport: asyncio.Transport) -> None:
+            opened.append(transport)
+
+    authority = trustme.CA()
+    server, client = map(ssl.SSLContext, (ssl.PROTOCOL_TLS_SERVER, ssl.PROTOCOL_TLS_CLIENT))
+    authority.issue_cert("localhost").configure_cert(server)
+    authority.configure_trust(client)
+    client.sslobject_class = Tracked
+
+    async def scenario() -> None:
+        accepted = asyncio.Queue[asyncio.StreamWriter]()
+        async with await asyncio.start_unix_server(
+            lambda _, writer: accepted.put_nowait(writer), "./peer", ssl=server
+        ):
+            await Tcp().connect(asyncio.Protocol, "./peer", 0, tls=client)
+            (await accepted.get()).transport.abort()
+            [transport] = opened
+            transport.abort()
+
+    run(scenario())

@@ -55,6 +55,13 @@ def test_connection_that_was_already_lost_aborts_the_other(is_near_lost: bool) -
     other.transport.abort.assert_called()
 
 
+def test_half_close_of_a_closing_connection_is_not_forwarded() -> None:
+    near, far = Side(), Side()
+    join(near, far)
+    near.transport.is_closing.return_value = True
+    assert not near.protocol.eof_received()
+
+
 def test_closing_connection_is_not_used() -> None:
     """Using it would raise an error under uvloop."""
     near, far = Side(), Side()
@@ -72,3 +79,13 @@ def test_half_close_is_forwarded_unless_either_side_uses_tls(tls_side: str | Non
     join(near, far)
     stays_open = near.protocol.eof_received()
     assert stays_open == far.transport.write_eof.called == (tls_side is None)
+
+
+def test_splice_closes_once_both_sides_have_half_closed() -> None:
+    near, far = Side(), Side()
+    splices = join(near, far)
+    assert (near.protocol.eof_received(), far.protocol.eof_received()) == (True, False)
+    far.protocol.connection_lost(None)
+    assert (near.transport.close.called, near.transport.abort.called) == (True, False)
+    near.protocol.connection_lost(None)
+    assert splices == []

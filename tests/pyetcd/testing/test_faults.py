@@ -9,12 +9,13 @@ from http.client import HTTPConnection
 
 import pytest
 
-from pyetcd.client import AsyncClient, Client, Delete, Put, Refused, Txn, Unavailable, pool
+from pyetcd.client import AsyncClient, Client, Delete, Put, Refused, Txn, Unavailable
 from pyetcd.client.endpoints import Ranked
 from pyetcd.testing import Server
 from pyetcd.testing.faults import Faults
 from pyetcd.testing.leaks import LeakCheck
 from scripts.harness.processes import wait_for
+from tests.pyetcd.client.grpc.channels import shorten_wait_for_sign_of_life
 
 
 def test_closing_the_fault_injector_closes_connections_to_an_unresponsive_server() -> None:
@@ -49,7 +50,7 @@ def test_write_right_after_a_hang_fails_over(etcd: Server, fault: str, monkeypat
         link = hung.link()
         with Client(Ranked([link.url, etcd.url])) as client:
             client.put("k", "1")
-            monkeypatch.setattr(pool, "CONTINUE_SECONDS", 0.2)
+            shorten_wait_for_sign_of_life(monkeypatch, link.url)
             (hung.pause if fault == "pause" else link.cut)()
             client.put("k", "2")
         assert etcd.client.get_value("k") == b"2"

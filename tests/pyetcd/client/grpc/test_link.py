@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 import pytest
 import pytest_asyncio
 
-from pyetcd.client import AsyncClient, Unavailable, connections, outage, pool, v2
+from pyetcd.client import AsyncClient, Unavailable, connections, outage, v2
 from pyetcd.client.endpoints import Endpoints, Ranked
 from pyetcd.client.exchange import BlockingTransport, complete
 from pyetcd.client.grpc import blocking, channel, in_loop, link, transport
@@ -21,7 +21,7 @@ from pyetcd.testing import Server
 from pyetcd.v3.messages.kv import KeyValue
 from pyetcd.v3.messages.rpc import RangeResponse, ResponseHeader
 from tests.pyetcd.client.grpc.balancer import Balancer
-from tests.pyetcd.client.grpc.channels import channels_of
+from tests.pyetcd.client.grpc.channels import channels_of, shorten_wait_for_sign_of_life
 from tests.raft.transport.members import until
 
 pytestmark = pytest.mark.asyncio
@@ -96,7 +96,7 @@ async def test_write_fails_over_from_a_member_that_hung_after_its_last_response(
     monkeypatch.setattr(in_loop, "FRESH_SECONDS", 0)
     async with AsyncClient(Ranked([balancer.url, etcd.url])) as client:
         await client.put("k", "1")
-        monkeypatch.setattr(pool, "CONTINUE_SECONDS", 0.05)
+        shorten_wait_for_sign_of_life(monkeypatch, balancer.url)
         balancer.hangs = 100
         balancer.hang()
         await client.put("k", "second value")

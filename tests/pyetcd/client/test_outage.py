@@ -3,10 +3,11 @@
 import asyncio
 from itertools import pairwise
 
-from pyetcd.client.errors import Unavailable
+from pyetcd.client.errors import Refused, Unavailable
 from pyetcd.client.outage import Outage
 from pyetcd.sim.coordination.loop import ClientLoop
 from raft.sim import SECOND, Options, World
+from raft.testing.virtual_time import virtual_time
 
 
 def retry(tasks: int, is_down) -> tuple[list[float], list[float]]:
@@ -49,6 +50,34 @@ def test_few_tasks_retry_until_one_succeeds_and_then_all(caplog) -> None:
 def test_tasks_that_keep_failing_do_not_starve_another() -> None:
     _, successes = retry(100, lambda number, now: number < 99 or now < 20)
     assert successes[0] < 31
+
+
+@virtual_time
+async def test_each_outage_is_logged_and_begins_with_a_short_delay(caplog) -> None:
+    outage, loop = Outage(), asyncio.get_running_loop()
+
+    async def attempt() -> None:
+        if loop.time() < ends_at:
+            raise Unavailable(())
+
+    for seconds in (30, 0.01):
+        ends_at = loop.time() + seconds
+        await outage.until_answered(attempt)
+    assert loop.time() - ends_at < 0.1
+    assert len(caplog.records) == 2
+
+
+@virtual_time
+async def test_task_that_is_rejected_does_not_leave_the_others_waiting() -> None:
+    outage, failures = Outage(), [Refused(400), Unavailable(()), Unavailable(())]
+
+    async def attempt() -> None:
+        if failures:
+            raise failures.pop()
+
+    tasks = (outage.until_answered(attempt) for _ in range(2))
+    rejected, other = await asyncio.gather(*tasks, return_exceptions=True)
+    assert (type(rejected), other) == (Refused, None)
 
 
 def test_closing_leaves_nothing_in_the_old_event_loop() -> None:

@@ -1,105 +1,29 @@
 """The client against an `h2` server that is slow or declines calls, in virtual time."""
 
 import asyncio
-from collections.abc import Callable
+import errno
 
 import pytest
-from h2 import events
-from h2.config import H2Configuration
-from h2.connection import H2Connection
-from h2.settings import SettingCodes
 
-from pyetcd.client import AsyncClient, Unavailable, connections
-from pyetcd.client.async_stream import AsyncStream
-from pyetcd.client.grpc.methods import PROBE
+from pyetcd.client import AsyncClient, Closed, Unavailable
+from pyetcd.client.grpc.protocol import STREAM_WINDOW
+from pyetcd.client.transport import CHECK_SECONDS
 from pyetcd.client.v3.lease import keep_alive
 from pyetcd.framing import frames
 from pyetcd.v3.messages.message import prefixed
-from pyetcd.v3.messages.rpc import LeaseKeepAliveResponse, ResponseHeader
+from pyetcd.v3.messages.rpc import WatchResponse
 from raft.testing.virtual_time import virtual_time
+from tests.pyetcd.client.grpc.virtual_server import URL, Peer, Server, after, now, with_client
 
-# Every response begins with its header, so this one suits all methods.
-RESPONSE = prefixed(LeaseKeepAliveResponse(ResponseHeader(revision=7)).encode())
-GRPC = [(":status", "200"), ("content-type", "application/grpc")]
-URL = "http://127.0.0.1:1"
-
-
-class Server:
-    """Passes each call to `handle`, and keeps the names of the methods in the order of arrival."""
-
-    def __init__(self) -> None:
-        self.handle: Callable[[Peer, int], object] = Peer.respond
-        self.max_streams = 100
-        self.delay_seconds = 0.001
-        self.peers: list[Peer] = []
-        self.calls: list[str] = []
-
-    async def open_stream(self, *_: object) -> AsyncStream:
-        self.peers.append(Peer(self))
-        return self.peers[-1].stream
-
-
-class Peer:
-    """The server's end of a connection, which is also the transport of the client's end."""
-
-    def __init__(self, server: Server) -> None:
-        self.server = server
-        self.stream = AsyncStream()
-        self.stream.connection_made(self)
-        self.h2 = H2Connection(H2Configuration(client_side=False))
-        self.h2.initiate_connection()
-        self.h2.update_settings({SettingCodes.MAX_CONCURRENT_STREAMS: server.max_streams})
-        self._arrives_at = 0.0
-
-    def write(self, data: bytes) -> None:
-        for event in self.h2.receive_data(data):
-            if isinstance(event, events.RequestReceived):
-                path = dict(event.headers)[b":path"]
-                if path == PROBE:
-                    self.respond(event.stream_id)
-                else:
-                    self.server.calls.append(path.decode().rpartition("/")[2])
-                    self.server.handle(self, event.stream_id)
-        self.flush()
-
-    def flush(self) -> None:
-        loop = asyncio.get_running_loop()
-        self._arrives_at = max(self._arrives_at + 1e-6, loop.time() + self.server.delay_seconds)
-        if data := self.h2.data_to_send():
-            loop.call_at(self._arrives_at, self.stream.data_received, data)
-
-    def respond(self, stream: int) -> None:
-        self.h2.send_headers(stream, GRPC)
-        self.h2.send_data(stream, RESPONSE)
-        self.finish(stream)
-
-    def finish(self, stream: int) -> None:
-        self.h2.send_headers(stream, [("grpc-status", "0")], end_stream=True)
-        self.flush()
-
-    def is_closing(self) -> bool:
-        return False
-
-    def abort(self) -> None: ...
+# Announces that the server will close the connection, but does not decline any call
+GOAWAY = frames.frame(
+    frames.GOAWAY, 0, frames.CONNECTION, frames.number(frames.MAX_WINDOW) + bytes(4)
+)
 
 
 @pytest.fixture
 def server(monkeypatch: pytest.MonkeyPatch) -> Server:
-    fake = Server()
-    monkeypatch.setattr(connections, "open_stream", fake.open_stream)
-    return fake
-
-
-def with_client(action: Callable[[AsyncClient], object]) -> object:
-    async def main() -> object:
-        async with AsyncClient(URL) as client:
-            return await action(client)
-
-    return virtual_time(main)()
-
-
-def after(seconds: float) -> Callable[[Peer, int], object]:
-    return lambda peer, stream: asyncio.get_running_loop().call_later(seconds, peer.respond, stream)
+    return Server(monkeypatch)
 
 
 async def renew_beside_reads(client: AsyncClient) -> float:
@@ -123,21 +47,6 @@ def test_renewal_does_not_wait_for_slow_calls(server: Server) -> None:
     server.max_streams = 3
     server.handle = lambda *call: after(4 if server.calls[-1] == "Range" else 0)(*call)
     assert with_client(renew_beside_reads) < 1
-
-
-def test_call_that_makes_progress_outlasts_its_timeout(server: Server) -> None:
-    def trickle(peer: Peer, stream: int) -> None:
-        def send(position: int) -> None:
-            peer.h2.send_data(stream, RESPONSE[position : position + 1])
-            peer.flush()
-
-        peer.h2.send_headers(stream, GRPC)
-        for position in range(len(RESPONSE)):
-            asyncio.get_running_loop().call_later(4 * position, send, position)
-        asyncio.get_running_loop().call_later(4 * len(RESPONSE), peer.finish, stream)
-
-    server.handle = trickle
-    assert with_client(lambda client: client.put("k", "v")) == 7
 
 
 def test_declined_write_is_sent_again(server: Server) -> None:
@@ -170,3 +79,173 @@ def test_long_round_trip_is_not_mistaken_for_a_hang(server: Server) -> None:
 
     server.delay_seconds = 0.7
     assert with_client(renew) == 0
+
+
+@virtual_time
+async def test_cancelled_write_is_never_sent_and_holds_no_stream(server: Server) -> None:
+    server.max_streams, server.handle = 2, lambda *_: None
+    async with AsyncClient(URL) as client:
+        sent, queued = (asyncio.create_task(client.put("k", "v")) for _ in range(2))
+        read = asyncio.create_task(client.count_prefix("k"))
+        await asyncio.sleep(0.05)
+        server.handle = Peer.respond
+        queued.cancel()
+        sent.cancel()
+        await asyncio.wait_for(read, 0.01)
+    assert (server.calls, len(server.peers)) == (["Put", "Range"], 1)
+
+
+@pytest.mark.parametrize("is_connected", [False, True])
+@virtual_time
+async def test_closing_fails_all_calls_and_leaves_nothing_behind(
+    server: Server, is_connected: bool
+) -> None:
+    server.max_streams, server.handle = 2, lambda *_: None
+    server.hangs = lambda _: not is_connected
+    tasks = asyncio.all_tasks()
+    async with AsyncClient(URL) as client:
+        puts = asyncio.gather(*(client.put("k", "v") for _ in range(3)), return_exceptions=True)
+        await asyncio.sleep(0.05)
+        began_at = now()
+    assert [type(error) for error in await puts] == [Closed] * 3
+    assert (now(), server.open_peers, asyncio.all_tasks()) == (began_at, [], tasks)
+
+
+@pytest.mark.parametrize("max_streams", [1, 3])
+@virtual_time
+async def test_watches_beyond_the_limit_get_more_connections_while_they_last(
+    server: Server, max_streams: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    server.max_streams, server.handle = max_streams, Peer.begin
+    async with AsyncClient(URL) as client:
+        watches = [await client._gateway.open("watch", {}) for _ in range(4)]
+        await asyncio.sleep(5 * CHECK_SECONDS)
+        assert not caplog.records
+        assert len(server.peers) == (4 if max_streams == 1 else 2)
+        for watch in watches:
+            watch.close()
+        assert server.open_peers == server.peers[-1:]
+
+
+@virtual_time
+async def test_idle_watch_is_checked_rarely_and_closed_if_its_member_hangs(server: Server) -> None:
+    async with AsyncClient(URL, timeout_seconds=100) as client:
+        # The first call leaves a timer that is due much later than the first check.
+        await client.count_prefix("k")
+        await asyncio.sleep(1)
+        server.handle = Peer.begin
+        watch = await client._gateway.open("watch", {})
+        await watch.next()
+        (peer,) = server.peers
+        peer.events.clear()
+        await asyncio.sleep(2.5 * CHECK_SECONDS)
+        assert 0 < len(peer.events) <= 5
+        peer.is_hung = True
+        assert await asyncio.wait_for(watch.next(), 2 * CHECK_SECONDS) is None
+        assert peer.is_closed
+
+
+@virtual_time
+async def test_server_may_send_more_as_soon_as_a_slow_watcher_catches_up(server: Server) -> None:
+    def fill_window(peer: Peer, stream: int) -> None:
+        peer.begin(stream)
+        for _ in range(32):
+            peer.h2.send_data(stream, prefixed(WatchResponse(cancel_reason="x" * 16_000).encode()))
+
+    server.handle = fill_window
+    async with AsyncClient(URL) as client:
+        watch = await client._gateway.open("watch", {})
+        await asyncio.sleep(1)
+        for _ in range(33):
+            await watch.next()
+        await asyncio.sleep(0.01)
+        (peer,) = server.peers
+        assert peer.h2.local_flow_control_window(*peer.headers) == STREAM_WINDOW
+
+
+@virtual_time
+async def test_attempts_to_reach_a_healthy_member_keep_few_connections_open(server: Server) -> None:
+    open_counts = []
+
+    def hangs(_: Peer) -> bool:
+        open_counts.append(len(server.open_peers) + 1)
+        return len(server.peers) < 6
+
+    server.hangs = hangs
+    async with AsyncClient(URL) as client:
+        await keep_alive(client._gateway, 1, URL)
+        assert (max(open_counts), server.open_peers) == (3, server.peers[6:])
+
+
+@pytest.mark.parametrize("is_graceful", [False, True])
+def test_write_avoids_a_connection_that_closes_right_after_its_probe(
+    server: Server, is_graceful: bool
+) -> None:
+    def respond_and_close(peer: Peer, stream: int) -> None:
+        server.handle_probe, peer.is_hung = Peer.respond, True
+        peer.respond(stream)
+        peer.stream.data_received(peer.h2.data_to_send())
+        if is_graceful:
+            peer.stream.data_received(GOAWAY)
+        else:
+            peer.stream.eof_received()
+
+    server.handle_probe = respond_and_close
+    assert with_client(lambda client: client.put("k", "v")) == 7
+    assert [len(peer.headers) for peer in server.peers] == [0, 1]
+
+
+@pytest.mark.parametrize("is_closed", [False, True])
+@virtual_time
+async def test_write_waits_until_pending_input_has_been_read(
+    server: Server, is_closed: bool
+) -> None:
+    def read_input() -> None:
+        del peer.stream.has_input
+        if is_closed:
+            peer.stream.eof_received()
+
+    async with AsyncClient(URL) as client:
+        await client.put("k", "1")
+        (peer,) = server.peers
+        peer.stream.has_input, peer.is_hung = lambda: True, is_closed
+        asyncio.get_running_loop().call_soon(read_input)
+        await asyncio.wait_for(client.put("k", "2"), 0.01)
+    assert [len(peer.headers) for peer in server.peers] == ([1, 1] if is_closed else [2])
+
+
+@virtual_time
+async def test_connection_that_the_server_is_closing_only_finishes_its_calls(
+    server: Server,
+) -> None:
+    server.handle = after(1)
+    async with AsyncClient(URL) as client:
+        first = asyncio.create_task(client.put("k", "1"))
+        await asyncio.sleep(0.05)
+        server.peers[0].stream.data_received(GOAWAY)
+        assert [await client.put("k", "2"), await first] == [7, 7]
+        assert [(len(peer.headers), peer.is_closed) for peer in server.peers] == [
+            (1, True),
+            (1, False),
+        ]
+
+
+@pytest.mark.parametrize(
+    ("fault", "reason"), [("garbage", "sent invalid HTTP/2"), ("network", "(?i)no route")]
+)
+@virtual_time
+async def test_broken_connection_fails_its_write_at_once_with_the_reason(
+    server: Server, fault: str, reason: str
+) -> None:
+    def fail(peer: Peer, _: int) -> None:
+        if fault == "garbage":
+            asyncio.get_running_loop().call_soon(peer.stream.data_received, b"\xff" * 9)
+        else:
+            error = OSError(errno.EHOSTUNREACH, "No route to host")
+            asyncio.get_running_loop().call_soon(peer.stream.connection_lost, error)
+
+    server.handle = fail
+    async with AsyncClient(URL) as client:
+        with pytest.raises(Unavailable, match=reason) as caught:
+            await asyncio.wait_for(client.put("k", "v"), 0.01)
+        assert (caught.value.maybe_done, server.open_peers) == (True, [])

@@ -90,6 +90,17 @@ def test_each_call_gets_its_own_status_while_the_header_table_changes() -> None:
         assert call.code == code
 
 
+def test_repeated_header_block_changes_its_meaning_with_the_table() -> None:
+    client = Pair().client
+    for code in (0, 5, 0):
+        # The first block adds a status to the table, and the second refers to the newest entry.
+        for block in (b"\x88\x40\x0bgrpc-status\x01%d" % code, b"\x88\xbe"):
+            client.start(call := Call(HEADERS, b""))
+            flags = frames.END_HEADERS | frames.END_STREAM
+            client.receive(frame(frames.HEADERS, flags, call.id, block))
+            assert call.code == code
+
+
 def test_long_error_message_spans_frames_and_is_unquoted() -> None:
     pair = Pair()
     call, stream = pair.start()
@@ -97,6 +108,9 @@ def test_long_error_message_spans_frames_and_is_unquoted() -> None:
     pair.server.send_headers(stream, GRPC + status, end_stream=True)
     pair.talk()
     assert (call.code, call.reason) == (3, "ü 100%" + "~" * 20_000)
+    pair.client.ping()
+    pair.talk()
+    assert not pair.client.awaits_pong
 
 
 def test_headers_of_a_cancelled_call_still_update_the_table() -> None:
@@ -113,13 +127,24 @@ def test_uploads_wait_for_credit_and_share_it() -> None:
     pair = Pair(INITIAL_WINDOW_SIZE=1 << 20)
     (large, one), (small, two) = pair.start(bytes(500_000)), pair.start(b"renewal")
     assert (large.has_sent, small.has_sent) == (False, False)
+    assert not pair.client.changed
     pair.server.increment_flow_control_window(20_000)
     pair.talk()
     assert (large.has_sent, small.has_sent) == (False, True)
+    assert large in pair.client.changed  # Progress postpones the timeout.
     pair.server.increment_flow_control_window(500_000)
     pair.talk()
     assert pair.uploaded(one) == prefixed(bytes(500_000))
     assert pair.saw(events.StreamEnded) == [two, one]
+
+
+def test_cancelled_upload_does_not_continue() -> None:
+    pair = Pair(INITIAL_WINDOW_SIZE=1 << 20)
+    call, _ = pair.start(bytes(70_000))
+    pair.client.cancel(call)
+    pair.server.increment_flow_control_window(70_000)
+    pair.talk()
+    assert not call.has_sent
 
 
 def test_new_initial_window_applies_to_calls_in_progress() -> None:
@@ -150,7 +175,7 @@ def test_slow_reader_buffers_one_window_and_holds_up_nobody() -> None:
 def test_connection_gets_credit_for_cancelled_calls_too() -> None:
     client = Pair().client
     client._owed_bytes = frames.MAX_WINDOW // 2
-    client.receive(frame(frames.DATA, 0, number(1), b"x"))
+    client.receive(frame(frames.DATA, 0, number(1), b"x") * 2)
     credit = number(frames.MAX_WINDOW // 2 + 1)
     assert client.output == [frame(frames.WINDOW_UPDATE, 0, frames.CONNECTION, credit)]
 
@@ -168,6 +193,15 @@ def test_only_calls_that_the_server_declines_count_as_unsent() -> None:
     assert [call.has_sent for call in calls] == [False, True, True, False]
 
 
+def test_call_that_has_begun_to_respond_cannot_be_declined() -> None:
+    pair = Pair()
+    call, stream = pair.start(b"write")
+    pair.server.send_headers(stream, GRPC)
+    pair.server.reset_stream(stream, frames.REFUSED_STREAM)
+    pair.talk()
+    assert (call.is_over, call.has_sent) == (True, True)
+
+
 def test_streams_are_released_however_a_call_ends() -> None:
     pair = Pair(INITIAL_WINDOW_SIZE=10)
     calls = [pair.start(is_open=True)[0] for _ in range(3)] + [pair.start(bytes(100))[0]]
@@ -179,6 +213,8 @@ def test_streams_are_released_however_a_call_ends() -> None:
     pair.talk()
     assert (pair.server.open_inbound_streams, pair.client.calls) == (0, {})
     assert pair.saw(events.StreamReset) == [1, 5, 7]
+    pair.client.end_requests(calls[2])
+    assert not pair.client.output
 
 
 def test_truncated_message_is_no_success() -> None:
@@ -191,15 +227,16 @@ def test_truncated_message_is_no_success() -> None:
     assert (call.code, call.reason) == (NO_STATUS, "the response is incomplete")
 
 
-def test_error_page_is_kept_up_to_a_limit() -> None:
+@pytest.mark.parametrize(("status", "kind"), [(502, "application/grpc"), (200, "text/html")])
+def test_error_page_is_kept_up_to_a_limit(status: int, kind: str) -> None:
     pair = Pair()
     call, stream = pair.start()
     pair.server.send_headers(stream, [(":status", "103")])
-    pair.server.send_headers(stream, [(":status", "502")])
+    pair.server.send_headers(stream, [(":status", str(status)), ("content-type", kind)])
     for _ in range(3):
         pair.server.send_data(stream, b"<" * 3000)
     pair.talk()
-    assert (call.is_over, call.http_status, call.page) == (True, 502, b"<" * 6000)
+    assert (call.is_over, call.http_status, call.page) == (True, status, b"<" * 6000)
 
 
 def test_pings_are_answered_in_both_directions() -> None:
@@ -219,6 +256,17 @@ def test_stream_ids_are_not_reused() -> None:
     assert not pair.client.is_accepting
 
 
+def test_settings_may_arrive_byte_by_byte_and_an_acknowledgment_gets_no_response() -> None:
+    client = GrpcConnection()
+    setting = frames.MAX_CONCURRENT_STREAMS.to_bytes(2) + number(9)
+    for byte in frame(frames.SETTINGS, 0, frames.CONNECTION, setting):
+        client.receive(bytes([byte]))
+    assert client.max_calls == 9
+    client.pop_output()
+    client.receive(frame(frames.SETTINGS, frames.ACK, frames.CONNECTION, b""))
+    assert not client.output
+
+
 @pytest.mark.parametrize("answer", [b"HTTP/1.1 400 Bad Request\r\n", b"<!DOCTYPE", b"\x15\3\1\0\2"])
 def test_other_protocols_are_recognized(answer: bytes) -> None:
     with pytest.raises(NotHttp2):
@@ -235,9 +283,13 @@ def test_other_protocols_are_recognized(answer: bytes) -> None:
         frame(frames.HEADERS, 0, number(1), b"") + frame(frames.DATA, 0, number(1), b""),
         frame(frames.HEADERS, 0, number(1), b"")
         + frame(frames.CONTINUATION, 0, number(1), bytes(16384)) * 6,
+        frame(frames.HEADERS, 0, number(1), b"")
+        + frame(frames.CONTINUATION, 0, number(3), b"\x88"),
         frame(frames.CONTINUATION, 0, number(1), b""),
         frame(frames.GOAWAY, 0, frames.CONNECTION, b""),
         frame(frames.PUSH_PROMISE, 0, number(1), number(2)),
+        frame(frames.SETTINGS, 0, frames.CONNECTION, bytes(5)),
+        frame(frames.HEADERS, frames.END_HEADERS, number(1), b"\x08\x03abc"),
     ],
     ids=len,
 )

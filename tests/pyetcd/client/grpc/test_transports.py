@@ -1,0 +1,258 @@
+"""The gRPC transports of the clients and of pyetcdctl treat calls and their failures alike."""
+
+import asyncio
+import errno
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from typing import Any
+
+import pytest
+from h2 import events
+
+from pyetcd.client import Refused, Unavailable
+from pyetcd.client.async_stream import AsyncStream
+from pyetcd.client.endpoints import Endpoints, Ranked
+from pyetcd.client.exchange import BlockingTransport
+from pyetcd.client.transport import CONTINUE_SECONDS, Address
+from pyetcd.client.v3.gateway import GatewayClient
+from pyetcd.client.v3.lease import keep_alive
+from raft.testing.virtual_time import virtual_time
+from tests.pyetcd.client.grpc.virtual_server import (
+    GRPC,
+    OTHER_URL,
+    RESPONSE,
+    URL,
+    Peer,
+    Server,
+    now,
+)
+
+Connect = Callable[..., AbstractAsyncContextManager[GatewayClient]]
+
+TIMEOUT_SECONDS = 5
+FIELDS = {"header": {"revision": "7"}}
+
+
+@pytest.fixture
+def server(monkeypatch: pytest.MonkeyPatch) -> Server:
+    return Server(monkeypatch)
+
+
+@pytest.fixture(params=["asyncio", "blocking"])
+def connect(request: pytest.FixtureRequest, server: Server) -> Connect:
+    """Opens a client, and checks that closing it closes all of its connections."""
+
+    class Sockets(BlockingTransport):
+        async def open(self, address: Address, seconds: float | None) -> AsyncStream:
+            return await asyncio.wait_for(server.open_stream(address), seconds)
+
+    @asynccontextmanager
+    async def connected(*urls: str, connect_seconds: float = 0) -> AsyncIterator[GatewayClient]:
+        sockets = Sockets(
+            pytest.fail,
+            connect_seconds=connect_seconds,
+            total_seconds=0,
+            answer_seconds=TIMEOUT_SECONDS,
+        )
+        endpoints = Endpoints(
+            Ranked(urls),
+            timeout_seconds=TIMEOUT_SECONDS,
+            connect_seconds=connect_seconds,
+            transport=sockets if request.param == "blocking" else None,
+        )
+        yield GatewayClient(endpoints)
+        await endpoints.close()
+        assert not server.open_peers
+
+    return connected
+
+
+def put(gateway: GatewayClient) -> Awaitable[Any]:
+    return gateway.call("kv/put", {"key": "aw=="})
+
+
+@pytest.mark.parametrize("has_responded", [False, True])
+@virtual_time
+async def test_write_fails_over_without_reaching_a_hung_member(
+    server: Server, connect: Connect, has_responded: bool
+) -> None:
+    async with connect(URL, OTHER_URL, connect_seconds=60) as gateway:
+        if has_responded:
+            await put(gateway)
+            server.peers[0].is_hung = True
+            await asyncio.sleep(0.2)
+        server.hangs = lambda peer: peer.url == URL
+        began_at = now()
+        assert await put(gateway) == FIELDS
+        assert now() - began_at < (1 + has_responded) * CONTINUE_SECONDS + 0.1
+    assert (len(server.calls), len(server.peers[-1].headers)) == (1 + has_responded, 1)
+
+
+@virtual_time
+async def test_members_that_are_all_slow_get_a_patient_second_attempt(
+    server: Server, connect: Connect
+) -> None:
+    server.delay_seconds = CONTINUE_SECONDS + 1
+    async with connect(URL, OTHER_URL) as gateway:
+        assert await put(gateway) == FIELDS
+    assert server.calls == ["Put"]
+
+
+@pytest.mark.parametrize(("connect_seconds", "expected"), [(0, CONTINUE_SECONDS), (0.3, 0.3)])
+@virtual_time
+async def test_unreachable_members_get_one_short_attempt_each(
+    server: Server, connect: Connect, connect_seconds: float, expected: float
+) -> None:
+    server.connect_seconds, began_at = 100, now()
+    async with connect(URL, OTHER_URL, connect_seconds=connect_seconds) as gateway:
+        with pytest.raises(Unavailable) as caught:
+            await put(gateway)
+    assert now() - began_at == pytest.approx(2 * expected, abs=0.1)
+    assert not caught.value.maybe_done
+
+
+@pytest.mark.parametrize("is_connected", [False, True])
+@virtual_time
+async def test_write_without_a_response_times_out_and_is_not_repeated(
+    server: Server, connect: Connect, is_connected: bool
+) -> None:
+    async with connect(URL, OTHER_URL) as gateway:
+        if is_connected:
+            await put(gateway)
+        server.handle, began_at = lambda *_: None, now()
+        with pytest.raises(Unavailable, match="exceeded header timeout") as caught:
+            await put(gateway)
+        assert now() - began_at == pytest.approx(TIMEOUT_SECONDS, abs=0.1)
+        assert (caught.value.maybe_done, len(server.calls)) == (True, 1 + is_connected)
+        await asyncio.sleep(0.01)
+        assert not any(peer.h2.open_inbound_streams for peer in server.open_peers)
+
+
+@virtual_time
+async def test_call_that_makes_progress_outlasts_its_timeout(
+    server: Server, connect: Connect
+) -> None:
+    async with connect(URL) as gateway:
+        server.handle = lambda *_: None
+        write = asyncio.ensure_future(put(gateway))
+        await asyncio.sleep(TIMEOUT_SECONDS - 1)
+        (peer,) = server.peers
+        (stream,) = peer.headers
+        peer.h2.send_headers(stream, GRPC)
+        for byte in RESPONSE:
+            peer.flush()
+            await asyncio.sleep(TIMEOUT_SECONDS - 1)
+            peer.h2.send_data(stream, bytes([byte]))
+        peer.flush()
+        await asyncio.sleep(TIMEOUT_SECONDS - 1)
+        peer.finish(stream)
+        assert await write == FIELDS
+
+
+@pytest.mark.parametrize("flaw", ["error status", "no status", "no message"])
+@virtual_time
+async def test_write_succeeds_only_with_both_a_message_and_a_good_status(
+    server: Server, connect: Connect, flaw: str
+) -> None:
+    def respond(peer: Peer, stream: int) -> None:
+        peer.h2.send_headers(stream, GRPC)
+        if flaw != "no message":
+            peer.h2.send_data(stream, RESPONSE, end_stream=flaw == "no status")
+        if flaw != "no status":
+            peer.finish(stream, 3 if flaw == "error status" else 0)
+
+    server.handle = respond
+    kind, text = (Refused, "the reason") if flaw == "error status" else (Unavailable, "incomplete")
+    async with connect(URL) as gateway:
+        with pytest.raises(kind, match=text):
+            await put(gateway)
+    assert server.calls == ["Put"]
+
+
+@virtual_time
+async def test_renewal_returns_at_its_first_message_and_ends_its_stream(
+    server: Server, connect: Connect
+) -> None:
+    server.handle = Peer.begin
+    async with connect(URL) as gateway:
+        await asyncio.wait_for(keep_alive(gateway, 1), 0.01)
+        await asyncio.sleep(0.01)
+        (peer,) = server.peers
+        ended = {event.stream_id for event in peer.events if isinstance(event, events.StreamEnded)}
+        assert peer.is_closed or ended >= peer.headers.keys()
+
+
+@pytest.mark.parametrize("path", ["watch", "election/observe"])
+@pytest.mark.parametrize("is_lost", [False, True])
+@virtual_time
+async def test_stream_outlasts_the_timeout_until_it_fails(
+    server: Server, connect: Connect, path: str, is_lost: bool
+) -> None:
+    server.handle = Peer.begin
+    async with connect(URL) as gateway:
+        messages = await gateway.open(path, {})
+        assert (await messages.next()).fields == FIELDS
+        waiting = asyncio.create_task(messages.next())
+        await asyncio.sleep(3 * TIMEOUT_SECONDS + 1)
+        (peer,) = server.peers
+        (stream,) = peer.headers
+        peer.h2.send_data(stream, RESPONSE)
+        peer.flush()
+        assert (await waiting).fields == FIELDS
+        if is_lost:
+            peer.stream.connection_lost(TimeoutError(errno.ETIMEDOUT, "Connection timed out"))
+            assert await messages.next() is None
+        else:
+            peer.finish(stream, 14)
+            with pytest.raises(Refused, match="the reason"):
+                await messages.next()
+        messages.close()
+
+
+@virtual_time
+async def test_stream_that_is_rejected_fails_to_open(server: Server, connect: Connect) -> None:
+    server.handle = lambda peer, stream: (
+        peer.h2.send_headers(stream, GRPC),
+        peer.finish(stream, 3),
+    )
+    async with connect(URL) as gateway:
+        with pytest.raises(Refused, match="the reason"):
+            await gateway.open("watch", {})
+
+
+@pytest.mark.parametrize("urls", [[URL], [URL, OTHER_URL]])
+@virtual_time
+async def test_writes_share_a_connection_and_require_a_leader_if_they_can_fail_over(
+    server: Server, connect: Connect, urls: list[str]
+) -> None:
+    async with connect(*urls) as gateway:
+        for _ in range(2):
+            await put(gateway)
+            await asyncio.sleep(2 * TIMEOUT_SECONDS)
+    (peer,) = server.peers
+    expected = b"true" if len(urls) > 1 else None
+    assert [headers.get(b"hasleader") for headers in peer.headers.values()] == [expected] * 2
+
+
+@pytest.mark.parametrize(
+    ("probe_status", "gateway_response", "stays"),
+    [
+        (404, b"HTTP/1.0 200 OK\r\n\r\n{}", True),
+        (404, b'HTTP/1.0 400 Bad Request\r\n\r\n{"code": 3, "message": "the reason"}', True),
+        (404, b"HTTP/1.0 400 Bad Request\r\n\r\n<html>", False),
+        (404, b"", False),
+        (503, b"HTTP/1.0 500 Internal Server Error\r\n\r\n{}", False),
+    ],
+)
+@virtual_time
+async def test_client_stays_with_the_gateway_only_if_that_works(
+    server: Server, connect: Connect, probe_status: int, gateway_response: bytes, stays: bool
+) -> None:
+    server.gateway_response = gateway_response
+    server.handle_probe = lambda peer, stream: peer.h2.send_headers(
+        stream, [(":status", str(probe_status))], end_stream=True
+    )
+    async with connect(URL) as gateway:
+        with suppress(Refused, Unavailable):
+            await put(gateway)
+        assert (gateway.is_multiplexed, server.calls, server.open_peers) == (not stays, [], [])

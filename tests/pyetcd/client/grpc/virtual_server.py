@@ -1,0 +1,145 @@
+"""An `h2` server without sockets, which both gRPC transports can reach in virtual time."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from types import SimpleNamespace
+from typing import Any
+
+import pytest
+from h2 import events
+from h2.config import H2Configuration
+from h2.connection import H2Connection
+from h2.settings import SettingCodes
+
+from pyetcd.client import AsyncClient, connections, pool
+from pyetcd.client.async_stream import AsyncStream
+from pyetcd.client.grpc import blocking
+from pyetcd.client.grpc.methods import PROBE
+from pyetcd.client.transport import Address
+from pyetcd.v3.messages.message import prefixed
+from pyetcd.v3.messages.rpc import LeaseKeepAliveResponse, ResponseHeader
+from raft.testing.virtual_time import virtual_time
+
+# Every response begins with its header, so this one suits all methods.
+RESPONSE = prefixed(LeaseKeepAliveResponse(ResponseHeader(revision=7)).encode())
+GRPC = [(":status", "200"), ("content-type", "application/grpc")]
+URL, OTHER_URL = "http://127.0.0.1:1", "http://127.0.0.1:2"
+
+
+def now() -> float:
+    return asyncio.get_running_loop().time()
+
+
+class Server:
+    """Passes each call to `handle`, and keeps the names of the methods in the order of arrival."""
+
+    def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        self.handle: Callable[[Peer, int], object] = Peer.respond
+        self.handle_probe: Callable[[Peer, int], object] = Peer.respond
+        self.max_streams = 100
+        self.delay_seconds = 0.001
+        self.connect_seconds = 0.0
+        # Whether a new connection hangs from the start
+        self.hangs: Callable[[Peer], bool] = lambda _: False
+        # The response to every HTTP/1.1 request. If it is empty, the connection is closed instead.
+        self.gateway_response = b""
+        self.peers: list[Peer] = []
+        self.calls: list[str] = []
+        monkeypatch.setattr(connections, "open_stream", self.open_stream)
+        for module in (pool, blocking):
+            monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=now))
+
+    @property
+    def open_peers(self) -> list["Peer"]:
+        return [peer for peer in self.peers if not peer.is_closed]
+
+    async def open_stream(self, address: Address, *_: object) -> AsyncStream:
+        await asyncio.sleep(self.connect_seconds)
+        if not address.is_http2:
+            return _GatewayStream(self.gateway_response)
+        peer = Peer(self, f"http://{address.host_header}")
+        peer.is_hung = self.hangs(peer)
+        self.peers.append(peer)
+        return peer.stream
+
+
+class _GatewayStream(AsyncStream):
+    def __init__(self, response: bytes) -> None:
+        super().__init__()
+        self._response = response
+
+    def write(self, data: bytes) -> None:
+        if self._response:
+            self.data_received(self._response)
+        self.eof_received()
+
+    def close(self) -> None: ...
+
+
+class Peer:
+    """The server's end of a connection, which is also the transport of the client's end."""
+
+    def __init__(self, server: Server, url: str) -> None:
+        self.server = server
+        self.url = url
+        self.stream = AsyncStream()
+        self.stream.connection_made(self)
+        self.h2 = H2Connection(H2Configuration(client_side=False))
+        self.h2.initiate_connection()
+        self.h2.update_settings({SettingCodes.MAX_CONCURRENT_STREAMS: server.max_streams})
+        # A hung peer still records the calls that it receives, but sends nothing.
+        self.is_hung = self.is_closed = False
+        # The headers of each call other than a probe, by stream
+        self.headers: dict[int, dict[bytes, bytes]] = {}
+        self.events: list[events.Event] = []
+        self._arrives_at = 0.0
+
+    def write(self, data: bytes) -> None:
+        for event in self.h2.receive_data(data):
+            self.events.append(event)
+            if isinstance(event, events.RequestReceived):
+                headers = dict(event.headers)
+                if headers[b":path"] == PROBE:
+                    self.server.handle_probe(self, event.stream_id)
+                else:
+                    self.headers[event.stream_id] = headers
+                    self.server.calls.append(headers[b":path"].decode().rpartition("/")[2])
+                    self.server.handle(self, event.stream_id)
+        self.flush()
+
+    def flush(self) -> None:
+        self._arrives_at = max(self._arrives_at + 1e-6, now() + self.server.delay_seconds)
+        if not self.is_hung and (data := self.h2.data_to_send()):
+            asyncio.get_running_loop().call_at(self._arrives_at, self.stream.data_received, data)
+
+    def respond(self, stream: int) -> None:
+        self.begin(stream)
+        self.finish(stream)
+
+    def begin(self, stream: int) -> None:
+        """Send one message, and leave the stream open."""
+        self.h2.send_headers(stream, GRPC)
+        self.h2.send_data(stream, RESPONSE)
+
+    def finish(self, stream: int, code: int = 0) -> None:
+        status = [("grpc-status", str(code)), ("grpc-message", "the reason")]
+        self.h2.send_headers(stream, status, end_stream=True)
+        self.flush()
+
+    def is_closing(self) -> bool:
+        return self.is_closed
+
+    def abort(self) -> None:
+        self.is_closed = True
+
+
+def with_client(action: Callable[[AsyncClient], Awaitable[Any]]) -> Any:
+    async def main() -> object:
+        async with AsyncClient(URL) as client:
+            return await action(client)
+
+    return virtual_time(main)()
+
+
+def after(seconds: float) -> Callable[[Peer, int], object]:
+    return lambda peer, stream: asyncio.get_running_loop().call_later(seconds, peer.respond, stream)

@@ -6,6 +6,7 @@ import errno
 import pytest
 
 from pyetcd.client import AsyncClient, Closed, Unavailable
+from pyetcd.client.endpoints import Ranked
 from pyetcd.client.grpc.protocol import STREAM_WINDOW
 from pyetcd.client.transport import CHECK_SECONDS
 from pyetcd.client.v3.lease import keep_alive
@@ -13,7 +14,15 @@ from pyetcd.framing import frames
 from pyetcd.v3.messages.message import prefixed
 from pyetcd.v3.messages.rpc import WatchResponse
 from raft.testing.virtual_time import virtual_time
-from tests.pyetcd.client.grpc.virtual_server import URL, Peer, Server, after, now, with_client
+from tests.pyetcd.client.grpc.virtual_server import (
+    OTHER_URL,
+    URL,
+    Peer,
+    Server,
+    after,
+    now,
+    with_client,
+)
 
 # Announces that the server will close the connection, but does not decline any call
 GOAWAY = frames.frame(
@@ -129,7 +138,7 @@ async def test_watches_beyond_the_limit_get_more_connections_while_they_last(
 
 @virtual_time
 async def test_idle_watch_is_checked_rarely_and_closed_if_its_member_hangs(server: Server) -> None:
-    async with AsyncClient(URL, timeout_seconds=100) as client:
+    async with AsyncClient(Ranked([URL, OTHER_URL]), timeout_seconds=100) as client:
         # The first call leaves a timer that is due much later than the first check.
         await client.count_prefix("k")
         await asyncio.sleep(1)
@@ -143,6 +152,9 @@ async def test_idle_watch_is_checked_rarely_and_closed_if_its_member_hangs(serve
         peer.is_hung = True
         assert await asyncio.wait_for(watch.next(), 2 * CHECK_SECONDS) is None
         assert peer.is_closed
+        server.handle = Peer.respond
+        await client.count_prefix("k")
+        assert [peer.url for peer in server.peers] == [URL, OTHER_URL]
 
 
 @virtual_time
@@ -210,7 +222,8 @@ async def test_write_waits_until_pending_input_has_been_read(
         (peer,) = server.peers
         peer.stream.has_input, peer.is_hung = lambda: True, is_closed
         asyncio.get_running_loop().call_soon(read_input)
-        await asyncio.wait_for(client.put("k", "2"), 0.01)
+        async with asyncio.timeout(0.01):
+            await client.put("k", "2")
     assert [len(peer.headers) for peer in server.peers] == ([1, 1] if is_closed else [2])
 
 

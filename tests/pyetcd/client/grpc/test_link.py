@@ -15,6 +15,7 @@ from pyetcd.client.grpc import blocking, channel, in_loop, link, transport
 from pyetcd.client.grpc.methods import COMMON, PROBE
 from pyetcd.client.grpc.protocol import STREAM_WINDOW
 from pyetcd.client.messages import fields_of
+from pyetcd.client.v3 import kv
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.framing import frames
 from pyetcd.testing import Server
@@ -88,6 +89,13 @@ async def test_other_tasks_run_while_a_large_list_is_decoded() -> None:
         turns += 1
     assert decoding.result() == response.to_dict()
     assert turns > 5
+
+
+async def test_list_that_is_converted_in_steps_is_complete(etcd: Server, monkeypatch) -> None:
+    monkeypatch.setattr(kv, "DEFAULT_PAGE_SIZE", 2)
+    async with AsyncClient(etcd.url) as client:
+        await asyncio.gather(*(client.put(key, "") for key in "abcde"))
+        assert [found.key for found in (await client.get_prefix("")).kvs] == [*"abcde"]
 
 
 async def test_write_fails_over_from_a_member_that_hung_after_its_last_response(

@@ -111,14 +111,15 @@ async def test_unreachable_members_get_one_short_attempt_each(
     assert not caught.value.maybe_done
 
 
-@pytest.mark.parametrize("is_connected", [False, True])
+@pytest.mark.parametrize(("urls", "is_connected"), [([URL, OTHER_URL], False), ([URL], True)])
 @virtual_time
 async def test_write_without_a_response_times_out_and_is_not_repeated(
-    server: Server, connect: Connect, is_connected: bool
+    server: Server, connect: Connect, urls: list[str], is_connected: bool
 ) -> None:
-    async with connect(URL, OTHER_URL) as gateway:
+    async with connect(*urls) as gateway:
         if is_connected:
             await put(gateway)
+            await asyncio.sleep(0.5)
         server.handle, began_at = lambda *_: None, now()
         with pytest.raises(Unavailable, match="exceeded header timeout") as caught:
             await put(gateway)

@@ -263,6 +263,14 @@ async def test_lock_is_created_once_if_the_response_is_lost() -> None:
 
 
 @virtual
+async def test_key_whose_creation_was_slow_is_refreshed_before_the_lock_is_held() -> None:
+    cluster = FakeCluster()
+    cluster.before = delay("put", 4)
+    async with Lock(cluster.client(), "l", ttl_seconds=3) as lock:
+        assert lock.held
+
+
+@virtual
 async def test_key_is_removed_if_it_is_created_after_the_cancellation() -> None:
     async def arrive_late(call: str) -> None:
         if call == "put":
@@ -359,7 +367,7 @@ async def test_lock_on_unreachable_cluster_raises_and_leaves_no_task() -> None:
     cluster.become("down")
     with pytest.raises(Unavailable):
         await Lock(cluster.client(), "l").acquire()
-    assert len(asyncio.all_tasks()) == 1
+    assert (len(asyncio.all_tasks()), cluster.calls) == (1, ["put"])
 
 
 @virtual

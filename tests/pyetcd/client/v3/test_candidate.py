@@ -116,6 +116,28 @@ def test_waiter_raises_if_its_key_is_deleted(site: EtcdSite, watches: Watches, w
     assert holder.holds
 
 
+def test_later_waiter_of_a_client_waits_quietly_and_none_leaves_a_task(site: EtcdSite):
+    program, (_, holder) = site.program(), site.holder()
+    tasks, requests = asyncio.all_tasks(program.loop), []
+    first = program.attempt()
+    site.run(0.1)
+    second = program.attempt()
+    site.run(0.1)
+    program.client._endpoints._trace = requests.append
+    site.run(0.1)
+    assert not requests
+    for leaving, waiter in ((holder, first), (first, second)):
+        leaving.release()
+        assert site.within(0.1, lambda: waiter.holds)  # noqa: B023
+    # This waiter arrives when the client has no other.
+    last = program.attempt()
+    site.run(0.1)
+    second.release()
+    assert site.within(0.1, lambda: last.holds)
+    last.release()
+    assert site.within(0.1, lambda: asyncio.all_tasks(program.loop) <= tasks)
+
+
 def test_waiters_of_a_semaphore_share_a_watch_and_read_the_queue_only_twice(watches: Watches):
     async def work(space: str) -> None:
         async with client.namespace(space).semaphore(NAME, 2, lease=leases[0]):

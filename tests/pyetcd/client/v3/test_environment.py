@@ -66,6 +66,29 @@ def test_invalid_variable_is_reported(monkeypatch, variable: str, text: str, mes
         AsyncClient.from_environment()
 
 
+@pytest.mark.parametrize("flag", ["cacert", "cert", "key"])
+def test_any_tls_file_makes_https_the_default(flag: str) -> None:
+    assert ConnectionSettings(**{flag: "file.pem"}).default_scheme == "https"
+
+
+@pytest.mark.parametrize(
+    ("user", "password", "expected"),
+    [("a:b:c", "", ("a", "b:c")), ("a:b", "c", ("a:b", "c")), ("a", "c", ("a", "c"))],
+)
+def test_user_is_split_at_a_colon_only_without_a_password(
+    user: str, password: str, expected: tuple[str, str]
+) -> None:
+    settings = ConnectionSettings(user=user, password=password)
+    assert (settings.given_user, settings.has_password) == (expected, True)
+
+
+@pytest.mark.parametrize("skips", [False, True])
+@pytest.mark.parametrize("url", ["http://127.0.0.1:1", "https://127.0.0.1:1"])
+def test_skipping_verification_applies_only_to_https_endpoints(skips: bool, url: str) -> None:
+    context = ConnectionSettings(insecure_skip_tls_verify=skips).find_tls([url], "ann")
+    assert (context is not None) == (skips and url.startswith("https"))
+
+
 def test_untrusted_current_directory_is_ignored_with_a_warning() -> None:
     Path(client_folder.ENDPOINTS).write_text("https://10.0.0.9:2379")
     with pytest.warns(RuntimeWarning, match="your own pyetcd init did not write") as warnings:

@@ -205,8 +205,9 @@ async def test_oversized_request_is_reported(etcd: Server) -> None:
         {"header": HEADER, "kvs": [{"mod_revision": []}]},
     ],
 )
-async def test_response_from_a_non_etcd_server_is_reported(answer: Any) -> None:
+@pytest.mark.parametrize("read", [AsyncClient.get, AsyncClient.get_prefix])
+async def test_response_from_a_non_etcd_server_is_reported(answer: Any, read: Any) -> None:
     async with FakeMember() as member, AsyncClient(member.url) as client:
         member.tell(answer)
         with pytest.raises(NotEtcd, match="probably not valid etcd cluster endpoint"):
-            await client.get_prefix("a")
+            await read(client, "a")

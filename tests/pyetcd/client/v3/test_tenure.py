@@ -39,3 +39,18 @@ async def test_loss_does_not_mask_an_exception_from_the_interrupted_block() -> N
     asyncio.get_running_loop().call_later(1, tenure.end)
     with pytest.raises(OSError, match="rollback failed"):
         await hold()
+
+
+@pytest.mark.parametrize("is_own_task", [False, True])
+@virtual
+async def test_cancellation_without_a_loss_passes_unchanged(is_own_task: bool) -> None:
+    async def hold() -> None:
+        with Tenure().interrupting(1):
+            await awaited
+
+    awaited = asyncio.get_running_loop().create_future()
+    task = asyncio.create_task(hold())
+    await asyncio.sleep(1)
+    (task if is_own_task else awaited).cancel()
+    await asyncio.wait([task])
+    assert (task.cancelled(), task.cancelling()) == (True, is_own_task)

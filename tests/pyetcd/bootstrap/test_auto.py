@@ -276,15 +276,15 @@ async def test_silence_is_not_mistaken_for_an_earlier_release(tmp_path: Path) ->
     assert await reason(world, tmp_path) == "no member of cluster feed is responding"
 
 
-@pytest.mark.parametrize("name", ["", "a"])
+@pytest.mark.parametrize(("name", "current"), [("", OLD), ("a", OLD), ("", UNNAMED)])
 @virtual_time
 async def test_second_voter_does_not_take_an_id_from_a_lagging_list(
-    tmp_path: Path, name: str
+    tmp_path: Path, name: str, current: Member
 ) -> None:
     world = World()
     lagging = {1: UNNAMED._replace(name=name), 2: RUNNING.members[2]}
     world.serve(Membership(RUNNING.id, lagging), B)
-    world.serve(Membership(RUNNING.id, {7: OLD._replace(id=7), 2: RUNNING.members[2]}), C)
+    world.serve(Membership(RUNNING.id, {7: current._replace(id=7), 2: RUNNING.members[2]}), C)
     world.replies = {B: ["later: there is no leader"]}
     assert "have lost their data" in await reason(world, tmp_path)
 

@@ -52,6 +52,7 @@ OLD = copy("old", 1, 100, 200)
         ),
         pytest.param(restored("new", 2, 150), ["old", "new"], id="staging copy"),
         pytest.param(restored("new", 2, 300, parent=9), ["old", "new"], id="restored stranger"),
+        pytest.param(restored("new", 2, 300, parent=0), ["old", "new"], id="stranger from a file"),
         pytest.param(restored("new", 2, 300, first_revision=1), ["new"], id="low revision"),
         pytest.param(copy("new", 2, 300, 310), ["old", "new"], id="started without data"),
         pytest.param(copy("new", 1, 300, 900), ["old", "new"], id="started with the same ID"),
@@ -222,6 +223,7 @@ def test_planned_move_replaces_its_source_at_the_same_revision(location: str, fi
     fields = {"revision": source.revision, "follows": (source.file,)}
     moved = restored(location, 3, 400, parent=2, first_revision=0, **fields)
     assert Locations([source, moved]).current() == [[moved]]
+    assert Locations([source, moved]).presumably_replaced() == []
 
 
 @pytest.mark.parametrize(
@@ -249,6 +251,12 @@ def test_forced_cluster_does_not_replace_one_that_ran_beside_it_under_the_same_u
     fields = {"peer_urls": OLD.peer_urls, "follows": (OLD.file, parent.file)}
     forced = restored("old", 2, 300, parent=2, **fields)
     assert Locations([OLD, parent, forced]).current() == [[OLD], [forced]]
+
+
+def test_cluster_in_another_location_is_not_assumed_to_have_run_beside_the_parent() -> None:
+    parent = copy("new", 2, 210, 250)
+    new = restored("new", 3, 300, parent=2, peer_urls=OLD.peer_urls, follows=(parent.file,))
+    assert current(OLD, parent, new) == ["new"]
 
 
 def test_description_survives_a_json_round_trip_and_rejects_other_input() -> None:

@@ -1,15 +1,19 @@
 """A restored or forced cluster never issues a revision that an earlier branch has used."""
 
 import asyncio
+import json
 import re
 import shlex
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 import raft
+from pyetcd.bootstrap.branch_start import BranchStart
+from pyetcd.bootstrap.remote import Answer, Unreachable
 from pyetcd.maintenance import forecast
 from pyetcd.maintenance.archive.catalog import Catalog
 from pyetcd.maintenance.archive.directory import Directory
@@ -19,7 +23,9 @@ from pyetcd.server.branches.revision_floor import (
     Bump,
     floor_at,
 )
+from pyetcd.server.cluster.membership import Member
 from pyetcd.server.commands import RaiseRevisions
+from pyetcd.server.leadership.leader_priority import RAISES_REVISIONS
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.machine.commands import GrantLease
@@ -532,6 +538,9 @@ async def test_leader_proposes_only_what_the_other_releases_understand(
         await site.back_up()
         await restore(site, source=file)  # The backups show that the same step is not enough.
         assert_at_floor(site)
+        site.flags = []
+        await restore(site, CLOCK, source=file)
+        assert_at_floor(site)
 
 
 @pytest.mark.slow
@@ -636,10 +645,16 @@ async def test_forcing_a_restored_directory_that_never_ran_starts_at_the_floor(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("was_restored", [False, True])
 @virtual
-async def test_sole_member_jumps_to_the_floor_on_request_but_only_once(tmp_path: Path) -> None:
+async def test_sole_member_jumps_to_the_floor_on_request_but_only_once(
+    tmp_path: Path, was_restored: bool
+) -> None:
     async with BackedUpSite(tmp_path, 1) as site:
         await begin(site)
+        if was_restored:
+            await restore(site)
+            await site.back_up()
         revisions = set()
         for _ in range(2):
             await site.machines[0].kill()
@@ -668,6 +683,35 @@ async def test_leader_waits_briefly_for_the_evidence_of_a_late_member(tmp_path: 
         await site.start(only=[late])
         await site.until(lambda: all(machine.is_voter for machine in early))
         assert_one_step_above(site, seen)
+
+
+@pytest.mark.parametrize(
+    ("urls", "down_seconds", "known_revision"),
+    [(("http://b",), 1, 99), (("http://silent", "http://b"), 0, 99), (("http://b",), HOUR, 5)],
+    ids=["briefly down", "first URL does not respond", "down for good"],
+)
+@virtual
+async def test_leader_retries_each_url_of_a_member_before_it_does_without_its_evidence(
+    urls: tuple[str, ...], down_seconds: int, known_revision: int
+) -> None:
+    clock, proposed = asyncio.get_running_loop().time, asyncio.Queue()
+    up_at = clock() + down_seconds
+
+    async def get(url: str) -> Answer:
+        await asyncio.sleep(HOUR if "silent" in url else 0.01)
+        if clock() < up_at:
+            raise Unreachable("connection refused")
+        return Answer(200, "", json.dumps([7, Bump(0, 99), 0]).encode())
+
+    server = Mock(cluster_id=7, wall_clock=int, propose=lambda new, _: proposed.put_nowait(new))
+    server.config.election_milliseconds, server.applier.pending_bump = 1000, Bump(0, 5)
+    server.cluster.in_order.return_value = [Member(2, "b", urls)]
+    server.transport = Mock(peer_ids=[2], introduction=lambda _: RAISES_REVISIONS)
+    start = BranchStart(server, None, get)
+    start.finish(Mock())
+    command = await asyncio.wait_for(proposed.get(), 60)
+    start.stop()
+    assert command.bump == Bump(0, known_revision)
 
 
 @pytest.mark.slow

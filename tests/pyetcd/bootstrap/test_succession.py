@@ -27,7 +27,13 @@ def cluster_on(cluster_id: int, hosts: str) -> Membership:
 
 @pytest.mark.parametrize(
     ("hosts", "running", "yields"),
-    [("abcd", "cd", False), ("acd", "cd", True), ("abcdef", "def", True), ("abcdxf", "dxf", False)],
+    [
+        ("abcd", "cd", False),
+        ("acd", "cd", True),
+        ("acd", "", False),
+        ("abcdef", "def", True),
+        ("abcdxf", "dxf", False),
+    ],
 )
 @virtual_time
 async def test_member_yields_only_to_a_rival_cluster_with_a_quorum_or_as_many_machines(

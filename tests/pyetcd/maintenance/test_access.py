@@ -86,6 +86,7 @@ def test_unused_v2_api_admits_only_root(tmp_path: Path, v3_hash: str | None, v2_
     [
         v2_commands.Set("/key", "value", directory=False, ttl=None, refresh=False),
         v2_commands.CreateUser("joe", "hash", None, may_exist=False),
+        v2_commands.CreateRole("writer", (None, ("/a",)), None, None),
     ],
 )
 def test_v2_api_that_is_in_use_stays_open_with_a_warning(tmp_path: Path, command: Any) -> None:

@@ -136,10 +136,10 @@ def test_etcd_snapshot_is_restored(tmp_path: Path) -> None:
         pass
     database = b"".join(file.chunks())
     path = tmp_path / "file"
-    for content, is_copy in ((database, True), (database + sha256(database).digest(), False)):
-        path.write_bytes(content)
-        data_dir = tmp_path / f"{len(content)}"
-        restore(path, [Target("x", data_dir)], initial_cluster=NEW, skip_hash_check=is_copy)
+    for digest, skips_check in ((b"", True), (bytes(32), True), (sha256(database).digest(), False)):
+        path.write_bytes(database + digest)
+        data_dir = tmp_path / f"digest-{digest.hex()}"
+        restore(path, [Target("x", data_dir)], initial_cluster=NEW, skip_hash_check=skips_check)
         _, recovered, applier = opened(data_dir)
         assert recovered.snapshot.id == SnapshotMeta(12, 3, Configuration()).id
         restored = applier.states[1].store

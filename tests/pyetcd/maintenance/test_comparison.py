@@ -13,6 +13,7 @@ from pyetcd.maintenance.creating import Target
 from pyetcd.maintenance.etcd.files import open_snapshot_file
 from pyetcd.maintenance.reading import read, read_member
 from pyetcd.server.apply import Applier
+from pyetcd.server.branches.ancestry import Ancestry
 from pyetcd.server.branches.revision_floor import SKIPPED_REVISIONS
 from pyetcd.v2 import commands as v2_commands
 from pyetcd.v2.state import V2State
@@ -27,7 +28,7 @@ from pyetcd.v3.messages.rpc import (
     TxnRequest,
 )
 from pyetcd.v3.store.watch import RangeWatcher
-from raft import NORMAL, Entry, StorageConfig
+from raft import NORMAL, Configuration, Entry, SnapshotMeta, StorageConfig, encode_snapshot
 from tests.pyetcd.maintenance import sources
 from tests.pyetcd.maintenance.archive.machines import ctl, without_threads
 from tests.pyetcd.maintenance.sample_member import IDENTITY
@@ -217,6 +218,18 @@ def test_restore_records_the_cluster_that_its_source_came_from(save, tmp_path: P
         source = target
     ancestry = read_member(StorageConfig(source)).applier.ancestry
     assert ancestry.cluster_id == (0 if save.__name__.startswith("etcd") else IDENTITY.cluster_id)
+
+
+def test_restore_records_a_recovered_cluster_that_has_run_rather_than_its_predecessor(
+    tmp_path: Path,
+) -> None:
+    entries, source, target = sources.log_of(SAMPLE), tmp_path / "source", tmp_path / "new"
+    applier = sources.state_after(entries)
+    applier.ancestry = Ancestry(0xBAD, len(entries) - 1, 1, 1)
+    meta = SnapshotMeta(len(entries), 1, Configuration(), entries[-1].time)
+    source.write_bytes(b"".join(encode_snapshot(meta, applier.capture())))
+    assert ctl("snapshot", "restore", source, "--data-dir", target).status == 0
+    assert read_member(StorageConfig(target)).applier.ancestry.cluster_id == IDENTITY.cluster_id
 
 
 @pytest.mark.parametrize("moved_on", ["read_applied", "read_revision"])

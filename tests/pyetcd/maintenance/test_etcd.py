@@ -152,6 +152,18 @@ def test_etcd_3_requests_are_applied(tmp_path: Path) -> None:
     assert "secret" not in str(refusal.value)
 
 
+def test_logged_transaction_can_read_a_revision_that_the_restore_discards(tmp_path: Path) -> None:
+    store = Store()
+    for value in (b"old", b"new"):
+        store.put(PutRequest(b"a", value))
+    write_database(tmp_path, store, raft_index=1)
+    read = RequestOp(request_range=RangeRequest(b"a", revision=2))
+    txn = TxnRequest(success=[read, RequestOp(request_put=PutRequest(b"b"))])
+    write_log(tmp_path, entries(b"", LoggedRequest(txn=txn.encode())))
+    _, _, v3 = read_data_dir(tmp_path, keeps_history=False)
+    assert v3.store.range(RangeRequest(b"b")).kvs
+
+
 def test_request_that_etcd_cannot_have_accepted_is_refused(tmp_path: Path) -> None:
     write_database(tmp_path, Store(), raft_index=0)
     write_log(tmp_path, entries(LoggedRequest(put=PutRequest(b"", b"no key").encode())))

@@ -214,6 +214,11 @@ class BackedUpCluster(SimulatedCluster):
         ((_, value),) = metrics[f"pyetcd_backup_{name}"].rows
         return value
 
+    def finish(self, member: SimulatedMember) -> None:
+        """Begin to stop a member's backups, as a clean shutdown does."""
+        with running(loop := _TaskLoop(self.world, member.process)):
+            loop.create_task(self._backups[member].finish())
+
     def write(self, seconds: float, size: int = 1) -> None:
         """Put five new keys a second."""
         for _ in range(round(seconds * 5)):

@@ -9,6 +9,7 @@ from pyetcd.maintenance.archive.choice.best_copy import list_locations, read_bes
 from pyetcd.maintenance.archive.choice.survey import describe_copy
 from pyetcd.maintenance.archive.replay import Goal, Restored
 from pyetcd.maintenance.errors import BackupError
+from tests.pyetcd.maintenance.archive.sample_backups import changed
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage, flip
 
 
@@ -162,14 +163,30 @@ def test_named_backup_selects_the_whole_branch_only_if_changes_continue_it(
     assert str(restore(holder, other, start=first.file).location) == "ab"[is_continued]
 
 
+def test_named_backup_without_continuous_backup_is_restored_instead_of_a_later_one(
+    saved: Storage,
+) -> None:
+    first, second = (backup.name.file for backup in saved.backups)
+    listed = list_locations(
+        saved.copy(name, without=[file, *saved.changes])
+        for name, file in {"a": second, "b": first}.items()
+    )
+    for branches in listed:
+        (history,) = branches.listing.histories
+        history[:] = [changed(backup, has_changes=False) for backup in history]
+    assert read_best(listed, Goal(start=first)).backup.name.file == first
+
+
 def test_restore_is_repeated_from_another_backup_at_the_same_log_entry(saved: Storage) -> None:
     first, second = saved.backups
     last_index = second.summary.position.index
     goal = Goal(start=first.name.file, last_index=last_index)
     expected = read_best(list_locations([saved]), goal)
-    assert index_of(expected) == last_index
+    assert (index_of(expected), expected.problems) == (last_index, [])
     listed = list_locations([saved.copy("b", without=[first.name.file])])
-    assert read_same(listed, goal, expected.salt.__eq__).salt == expected.salt
+    for start in (first.name.file, "renamed.db"):
+        repeated = read_same(listed, goal._replace(start=start), expected.salt.__eq__)
+        assert repeated.salt == expected.salt
     # A location that begins after that entry cannot help.
     late = list_locations([saved.copy("c", without=[first.name.file])])
     with pytest.raises(BackupError, match="no readable backup named"):

@@ -3,12 +3,12 @@
 import pytest
 
 from pyetcd.maintenance.archive.branches import Branches
-from pyetcd.maintenance.archive.catalog import Listing
+from pyetcd.maintenance.archive.catalog import Catalog, Listing
 from pyetcd.maintenance.archive.changes import Position
-from pyetcd.maintenance.archive.choice.descent import find_forks
+from pyetcd.maintenance.archive.choice.descent import find_forks, read_contents
 from pyetcd.server.branches.ancestry import Ancestry
 from tests.pyetcd.maintenance.archive.sample_backups import backup, changed, recorded
-from tests.pyetcd.maintenance.archive.simulated import Storage
+from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage
 
 FORCED = Ancestry(1, 50, 3, 0, first_revision=1000)
 
@@ -18,6 +18,8 @@ FORCED = Ancestry(1, 50, 3, 0, first_revision=1000)
     [
         pytest.param(100, FORCED, Ancestry(1, 80, 4, 1010), [1, 0], id="restored from the forced"),
         pytest.param(100, FORCED, Ancestry(1, 80, 4, 70), [0], id="restored from its parent"),
+        pytest.param(100, FORCED, Ancestry(1, 50, 3, 1000), [1, 0], id="from the forced start"),
+        pytest.param(100, FORCED, Ancestry(1, 80, 2, 1010), [0], id="from an earlier term"),
         pytest.param(50, FORCED, Ancestry(1, 80, 5, 0), [1, 0], id="forced again"),
         pytest.param(50, FORCED, Ancestry(1, 85, 5, 0), [1, 0], id="ahead of the backups"),
         pytest.param(100, FORCED, Ancestry(1, 100, 3, 0), [0], id="better survivor"),
@@ -38,3 +40,28 @@ def test_ancestors_are_found_only_if_the_records_are_conclusive(
     child = changed(recorded(backup(300, cluster=2), root, middle), ancestry=fork)
     branches = Branches(Storage(), Listing([[root], [middle], [child]], {}))
     assert [generation for _, generation in find_forks(branches, [child])] == generations
+
+
+def test_history_that_a_cluster_has_never_seen_is_not_its_ancestor() -> None:
+    child = recorded(backup(300, cluster=2), parent=1)
+    branches = Branches(Storage(), Listing([[recorded(backup(100))], [child]], {}))
+    assert find_forks(branches, [child]) == {}
+
+
+def test_fork_is_accepted_only_if_the_backups_can_have_led_to_it() -> None:
+    with BackedUpCluster(1, interval=10**9) as cluster:
+        cluster.write(0.4)
+        cluster.run(2)
+    branches = Branches(cluster.storage, Catalog(cluster.storage).read())
+    (history,), (last, _, v3) = branches.listing.histories, cluster.storage.restore().data
+
+    def unique_writes(raft_index: int, term: int, revision: int) -> int | None:
+        contents = read_contents(branches, history, Ancestry(1, raft_index, term, revision))
+        return len(contents.after_fork.revisions) if contents.fork else None
+
+    # A forced cluster records a new term, and no revision.
+    assert unique_writes(history[0].summary.position.index, last.term + 1, 0) == 2
+    assert unique_writes(last.index, last.term, 0) is None
+    # These were restored from a source that was ahead of the backups.
+    assert unique_writes(last.index + 1, last.term, v3.revision) == 0
+    assert unique_writes(last.index + 1, last.term, v3.revision - 1) is None

@@ -194,6 +194,14 @@ def test_survivor_is_warned_only_of_backups_that_are_ahead_of_it(
     assert f"which hold {lead}" in advice if lead else advice == ""
 
 
+def test_survivor_is_warned_of_a_successor_that_recorded_no_first_revision() -> None:
+    own = changed(recorded(backup(100)), ancestry=FORCED)
+    later = changed(recorded(backup(200), own, generation=1), ancestry=Ancestry(1, 55, 2, 9))
+    advice = survivor.compare_with_log(branches_of(own, later), Survivor(1, FORCED, 60)).advice
+    assert "a later branch, which began at revision 9" in advice
+    assert f"--from {later.name.file}" in advice
+
+
 @pytest.mark.parametrize(
     ("started", "absent", "is_awaited"), [("ab", "x", True), ("ax", "b", False), ("a", "x", False)]
 )

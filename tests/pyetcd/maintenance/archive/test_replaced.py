@@ -1,12 +1,14 @@
 """Which files the deletion of a replaced branch takes, and which it leaves."""
 
 import math
+from unittest.mock import Mock
 
 import pytest
 
 from pyetcd.maintenance.archive.branches import Branches
 from pyetcd.maintenance.archive.catalog import Backup, Listing
 from pyetcd.maintenance.archive.changes import UNSHIPPED
+from pyetcd.maintenance.archive.choice import replaced
 from pyetcd.maintenance.archive.choice.replaced import plan_deletions
 from pyetcd.maintenance.errors import BackupError
 from tests.pyetcd.maintenance.archive.sample_backups import backup, recorded, skip_replays
@@ -56,6 +58,14 @@ def test_unknown_backup_does_not_select_a_branch(file: str) -> None:
         plan_deletions(Branches(Storage(), Listing([OLD, CURRENT], {})), [file], math.inf)
 
 
+def test_unreadable_backup_does_not_select_the_branch_whose_dates_surround_it() -> None:
+    """It may belong to a forced cluster, which has the same ID."""
+    name = backup(1500).name
+    branches = Branches(Storage(), Listing([OLD, CURRENT], {name: "damaged"}))
+    with pytest.raises(BackupError, match="has no readable full backup named"):
+        plan_deletions(branches, [name.file], math.inf)
+
+
 @pytest.mark.parametrize(
     ("url", "seconds", "is_postponed"), [("a", 0, False), ("b", 299, True), ("b", 300, False)]
 )
@@ -67,9 +77,14 @@ def test_only_a_successor_on_other_machines_postpones_the_deletion_by_five_minut
     assert (bool(plan.kept), bool(plan.deletions)) == (is_postponed, not is_postponed)
 
 
-def test_damaged_branch_is_kept_unless_the_records_show_that_it_is_an_ancestor() -> None:
-    # `skip_replays` makes every branch appear damaged. Only its address relates this one to OLD.
+def test_damaged_branch_is_kept_unless_the_records_show_that_it_is_an_ancestor(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    # Only its address relates this branch to OLD.
     current = [recorded(backup(5000, cluster=2), OLD[-1], parent=9)]
+    monkeypatch.setattr(
+        replaced, "read_contents", lambda _, history, fork: None if history is OLD else Mock()
+    )
     plan = plan_deletions(Branches(Storage(), Listing([OLD, current], {})), [], math.inf)
     ((kept, reason),) = plan.kept
     assert (kept, plan.deletions) == (OLD, [])

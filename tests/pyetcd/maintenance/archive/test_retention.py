@@ -128,6 +128,15 @@ def test_kept_changes_are_merged_only_where_they_touch(shipped: list, kept: tupl
     assert kept_changes(history, shipped, DEFAULTS, math.inf) == kept
 
 
+def test_kept_changes_are_split_after_the_backup_before_a_mass_deletion() -> None:
+    """Eviction keeps that backup, but may delete the next one with its changes."""
+    history = [
+        changed(backup(index, keys), position=Position(index, 1))
+        for index, keys in ((10, 100), (20, 1), (30, 1))
+    ]
+    assert kept_changes(history, [(10, 30)], DEFAULTS, math.inf) == ((10, 20), (20, 30))
+
+
 def test_prune_deletes_only_files_of_its_own_history() -> None:
     old, new, foreign = backup(MONDAY), backup(MONDAY + HOUR), backup(MONDAY - DAY)
     orphan, running, other_cluster = backup(0), backup(MONDAY + 2 * HOUR), backup(0, cluster=2)

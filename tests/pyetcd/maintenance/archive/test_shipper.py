@@ -27,6 +27,16 @@ def test_follower_reports_only_writes_that_were_shipped() -> None:
             assert cluster.metric(follower, COVERED) > began_at
 
 
+def test_follower_that_stops_does_not_leave_the_last_changes_to_the_leader() -> None:
+    with BackedUpCluster(2) as cluster:
+        cluster.write(2)
+        cluster.workers[cluster.leader][1].seconds = 60
+        cluster.write(0.4)
+        cluster.finish(cluster.followers[0])
+        cluster.run(0.3)
+        assert restored_content(cluster.storage.restore()) == cluster.content()
+
+
 def test_deleted_change_files_are_shipped_again() -> None:
     with BackedUpCluster(1, interval=10**9) as cluster:
         cluster.write(2)

@@ -189,6 +189,17 @@ def test_nothing_is_deleted_if_that_gains_nothing(new_volume: NewVolume) -> None
     assert volume.backups == backups
 
 
+def test_old_backups_give_way_to_the_log_even_if_backups_remain_paused(
+    new_volume: NewVolume,
+) -> None:
+    volume = new_volume(has_data=True, interval=4, log_file=MB // 2)
+    volume.overwrite(6)
+    newest, volume.size = volume.backups[-1], volume.used
+    volume.cluster.run(3)
+    assert volume.backups == [newest]
+    assert volume.metric("paused")
+
+
 def test_backups_pause_rather_than_take_the_space_that_the_log_needs(
     new_volume: NewVolume, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -215,6 +226,19 @@ def test_changes_that_filled_the_volume_before_an_upgrade_are_replaced(
     assert volume.used < volume.size / 2
 
 
+def test_restarted_member_keeps_its_changes_if_a_new_backup_would_not_fit_without_them(
+    new_volume: NewVolume,
+) -> None:
+    volume = new_volume(has_data=True, log_file=8 * MB)
+    volume.overwrite(2)
+    assert volume.is_complete()
+    files, volume.size = set(volume.path.rglob("*.changes")), volume.used
+    volume.restart()
+    volume.cluster.run(5)
+    assert volume.metric("paused")
+    assert set(volume.path.rglob("*.changes")) == files
+
+
 def test_running_member_never_cuts_its_newest_changes(new_volume: NewVolume) -> None:
     volume = new_volume(has_data=True)
     volume.overwrite(20)
@@ -224,13 +248,29 @@ def test_running_member_never_cuts_its_newest_changes(new_volume: NewVolume) -> 
     assert set(volume.path.rglob("*.changes")) == files
 
 
+def damage(volume: Volume, backup: Backup) -> None:
+    path = volume.path / backup.name.file
+    data = path.read_bytes()
+    path.write_bytes(data[:-1] + bytes([data[-1] ^ 1]))
+
+
+def test_damaged_backup_that_prevents_eviction_is_replaced_early(new_volume: NewVolume) -> None:
+    volume = new_volume(has_data=True, interval=15)
+    while len(volume.backups) < 2:
+        volume.overwrite(1)
+    first, damaged = volume.backups
+    damage(volume, damaged)
+    volume.size = volume.used + 2 * MB
+    volume.cluster.run(5)
+    assert first not in volume.backups
+    assert volume.backups[-1].name > damaged.name
+
+
 def test_backup_before_a_damaged_one_is_kept(new_volume: NewVolume) -> None:
     volume = new_volume(has_data=True, interval=10)
     volume.overwrite(25)
     *_, intact, newest = volume.backups
-    with (volume.path / newest.name.file).open("ab") as file:
-        file.truncate(newest.size - 1)
-        file.write(bytes([~(volume.path / newest.name.file).read_bytes()[-1] & 255]))
+    damage(volume, newest)
     volume.size = 0
     volume.cluster.run(3)
     assert volume.backups == [intact, newest]
@@ -362,7 +402,7 @@ def test_unlimited_retention_stops_the_backups_instead(new_volume: NewVolume) ->
     volume.overwrite(25)
     assert not volume.is_complete()
     assert volume.backups[0] == first
-    assert volume.least_free > MB
+    assert volume.least_free > volume.size / 2
     volume.size = 20 * MB
     assert volume.is_complete()
 

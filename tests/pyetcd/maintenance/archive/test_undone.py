@@ -1,13 +1,20 @@
 """A restore lists the later changes to users and roles that the backups show."""
 
+from pathlib import Path
+from unittest.mock import patch
+
 import pytest
 
 from pyetcd.maintenance.archive.choice.best_copy import list_locations
 from pyetcd.maintenance.archive.undone import accounts_of, report_undone
+from pyetcd.maintenance.creating import Target
+from pyetcd.maintenance.newest import restore_newest
 from pyetcd.v2 import commands as v2
 from pyetcd.v3.machine import commands as v3
 from pyetcd.v3.messages.auth import Type
+from tests.pyetcd.maintenance.archive.machines import ctl, without_threads
 from tests.pyetcd.maintenance.archive.simulated import BackedUpCluster, Storage, flip
+from tests.pyetcd.maintenance.sample_member import IDENTITY
 from tests.pyetcd.server.cluster import propose
 
 pytestmark = pytest.mark.slow
@@ -19,6 +26,7 @@ EARLIER = (
     v3.AddRole("app"),
     v3.GrantPermission("app", b"a/", b"a0", Type.READWRITE),
     v2.CreateUser("joe", "old", None, may_exist=False),
+    v2.CreateRole("writer", (None, ("/a",)), None, None),
 )
 LATER = (
     v3.EnableAuth(),
@@ -29,6 +37,7 @@ LATER = (
     v3.AddUser("a\nb", None),
     v3.GrantPermission("app", b"a/", b"a0", Type.READ),
     v2.DeleteUser("joe"),
+    v2.UpdateRole("writer", (), (), (), ("/a",)),
 )
 EXPECTED = [
     "authentication was enabled",
@@ -39,6 +48,7 @@ EXPECTED = [
     "role 'app' lost readwrite permission on ['a/', 'a0')",
     "role 'app' was granted read permission on ['a/', 'a0')",
     "v2 user 'joe' was deleted",
+    "v2 role 'writer' lost write permission on '/a'",
 ]
 
 
@@ -85,3 +95,21 @@ def test_damaged_full_backup_is_reported(backups: tuple[Storage, int]) -> None:
     damaged = storage.copy("damaged")
     flip(damaged, damaged.backups[-1].name.file)
     assert report(damaged, storage, moment)[-1].startswith("cannot list all later changes")
+
+
+def test_restores_tell_the_operator_how_access_has_changed(
+    backups: tuple[Storage, int], tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    storage, moment = backups
+    location = tmp_path / "backups"
+    for name, data in storage.content.items():
+        (location / name).parent.mkdir(parents=True, exist_ok=True)
+        (location / name).write_bytes(data)
+    caplog.set_level("INFO", "pyetcd.maintenance")
+    with without_threads(), patch("time.time", return_value=moment + 60):
+        outcome = ctl(
+            "snapshot", "restore", location, f"--at=@{moment}", "--data-dir", tmp_path / "a"
+        )
+        restore_newest(location, Target("m", tmp_path / "b"), IDENTITY)
+    assert "user 'ann' was deleted" in outcome.err
+    assert "anyone can still read and write" in caplog.text

@@ -151,8 +151,6 @@ def edits(
     """
     if generated is None:
         generated = _original_variables([], wanted.get(TOKEN, ""), DEFAULT_BACKUP_DIR)
-        if found.get(BACKUP_DIR) != DEFAULT_BACKUP_DIR:
-            generated[BACKUP_DIR] = wanted.get(BACKUP_DIR, "")
         for machine in parse_member_list(found, source):
             if machine.name == value(wanted, "ETCD_NAME"):
                 generated |= own_variables(machine)

@@ -86,8 +86,8 @@ def _revoke_replaced(folder: ClusterFolder, survey: Survey) -> bool:
     }
     for machine in replaced.values():
         folder.draft.note(
-            f"{machine.host} no longer has the keys of {machine.name}, so they are revoked, and it"
-            " gets new ones."
+            f"{machine.host} does not have the keys of {machine.name}. In case it has lost them,"
+            " they are revoked, and it gets new ones."
         )
     return bool(folder.credentials.ledger.revoke(lambda holder: holder in replaced))
 

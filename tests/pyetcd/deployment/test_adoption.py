@@ -82,6 +82,25 @@ def test_edit_of_any_file_is_kept_and_reported(written: tuple[Path, str]) -> Non
         assert str(path).replace("-key", "") in output, path
 
 
+def test_edited_script_and_copy_of_the_ca_are_kept() -> None:
+    paths = (NODE1 / "install.sh", APP / "ca.pem")
+    for path in paths:
+        append(path, "# my edit\n")
+    init("renew")
+    assert all(path.read_text().endswith("# my edit\n") for path in paths)
+
+
+@company.needs_openssl
+def test_foreign_ca_in_a_clients_folder_is_not_overwritten() -> None:
+    (APP / "ca.pem").write_text(company.authority("partner"))
+    assert "lacks the current CA" in refusal("renew")
+    company.issue(APP / "client", "app", "partner")
+    assert "lacks the current CA" in refusal("renew")
+    for path in APP.glob("client*"):
+        path.unlink()
+    assert "lacks the current CA" in refusal("renew")
+
+
 def test_ignored_edits_of_the_shared_settings_now_reach_the_members() -> None:
     append(SHARED, "ETCD_UI=off\n")
     replace(SHARED, "V2=false", "V2=true")
@@ -116,6 +135,7 @@ def test_first_revocation_turns_the_lists_on_and_admits_the_lost_serial_numbers(
     assert "Only a CA rotation" in init("list")
     init("renew")
     assert "CRL" not in SHARED.read_text()
+    assert (APP / "client.pem").read_text() != (lost / "client.pem").read_text()
     output = init("revoke", "app")
     assert is_revoked(lost / "client.pem")
     assert "must be restarted once" in output

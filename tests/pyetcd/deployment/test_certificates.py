@@ -105,6 +105,25 @@ def test_intermediate_ca_issues_certificates_with_their_chain(has_root: bool) ->
     assert all(reach(CLUSTER, CLUSTER, is_strict=has_root).values())
 
 
+def test_chain_has_each_issuer_once_and_no_other_ca() -> None:
+    partner = company.authority("partner")
+    company.authority("first")
+    # The two CAs have signed each other.
+    bundle = company.authority("second", "first")
+    bundle += company.authority("first", "second", key=("-key", "first-key.pem"))
+    pair = authority.KeyPair.load((partner + bundle).encode(), Path("first-key.pem").read_bytes())
+    assert [ca.subject.rfc4514_string() for ca in pair.chain] == ["CN=first", "CN=second"]
+
+
+def test_ca_without_a_key_usage_signs_certificates_and_lists() -> None:
+    init("a=10.0.0.1")
+    company.issue(ADMIN / "ca", "ca", None, "basicConstraints=CA:TRUE")
+    init("renew")
+    assert (
+        x509.load_pem_x509_crl((ADMIN / "crl.pem").read_bytes()).issuer.rfc4514_string() == "CN=ca"
+    )
+
+
 def test_certificates_expire_with_a_companys_ca_until_that_is_renewed() -> None:
     create()
     first = company.authority("ca", days=30)
@@ -170,6 +189,8 @@ def test_peer_port_that_would_accept_clients_is_pointed_out() -> None:
 def test_supplied_certificate_is_kept_while_it_fits() -> None:
     create()
     server = CLUSTER / "node2/server"
+    company.issue(server, "db2.example.com", ADMIN / "ca")
+    assert "not valid for db2.example.com" in refusal("renew")
     supplied = company.issue(server, "db", ADMIN / "ca", "subjectAltName=DNS:*.Example.com")
     assert f"{server}.pem is not renewed" in init("renew")
     init("move", "node2=db9.example.com")
@@ -188,8 +209,10 @@ def test_supplied_certificate_of_the_administrator_is_checked() -> None:
     assert "ca.pem has issued it" in refusal("renew")
     company.issue(ADMIN / "client", "root", ADMIN / "ca", "extendedKeyUsage=serverAuth")
     assert "lacks clientAuth" in refusal("renew")
-    supplied = company.issue(ADMIN / "client", "alice", ADMIN / "ca")
+    # Only its name tells this certificate from one that `pyetcd init` has issued.
+    supplied = company.issue(ADMIN / "client", "alice", ADMIN / "ca", days=731)
     assert "logs in as 'alice' instead of 'root'" in init("client", "app")
+    assert "Warning" not in change(ClusterFolder.generate) + init("list")
     (ADMIN / "client.pem").write_text((ADMIN / "ca.pem").read_text() + supplied)
     assert "not the first in the file" in refusal("renew")
 

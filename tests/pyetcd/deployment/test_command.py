@@ -6,6 +6,7 @@ import re
 import shlex
 import shutil
 import subprocess
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -56,6 +57,19 @@ def test_ca_key_is_durable(monkeypatch: pytest.MonkeyPatch) -> None:
     )
     init("a=10.0.0.1")
     assert {path.stat().st_ino for path in (ADMIN, ADMIN / "ca-key.pem")} <= flushed
+
+
+def test_every_directory_is_flushed_after_its_last_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    flushed: dict[int, set[str]] = {}
+
+    def flush(descriptor: int) -> None:
+        with suppress(NotADirectoryError):
+            flushed[os.fstat(descriptor).st_ino] = {*os.listdir(descriptor)}
+
+    monkeypatch.setattr("pyetcd.system.files._flush", flush)
+    init("a=10.0.0.1")
+    for folder in (Path(), CLUSTER, ADMIN, CLUSTER / "a"):
+        assert flushed[folder.stat().st_ino] == {*os.listdir(folder)}
 
 
 @pytest.mark.parametrize("name", ["node1", "node2", "node3"])
@@ -184,6 +198,15 @@ def test_existing_cluster_member_or_client_is_not_overwritten() -> None:
     assert "already exists" in refusal("add", "notes=10.0.0.4")
     assert "already exists" in refusal("client", "app")
     assert "invalid name" in refusal("client", "../admin")
+    (CLUSTER / "clients/web").mkdir()
+    assert "already exists" in refusal("client", "web")
+
+
+def test_administrators_folder_is_not_overwritten_once_the_others_are_deleted() -> None:
+    init("a=10.0.0.1")
+    shutil.rmtree(CLUSTER / "a")
+    (CLUSTER / ".gitignore").unlink()
+    assert "is not empty" in refusal("a=10.0.0.1")
 
 
 def test_new_member_gets_the_shared_settings_and_others_keep_theirs() -> None:

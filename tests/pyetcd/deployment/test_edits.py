@@ -21,6 +21,7 @@ from tests.pyetcd.deployment.clusters import (
     contents,
     create,
     init,
+    is_revoked,
     reach,
     refusal,
     replace,
@@ -61,6 +62,19 @@ def test_renewal_keeps_and_reports_edited_files_until_they_are_deleted() -> None
         assert str(path).replace("-key", "") in output
         path.unlink()
     assert "edited" not in init("renew")
+
+
+def test_edit_of_only_a_certificate_or_only_its_key_keeps_both() -> None:
+    create()
+    for path in (NODE1 / "server.pem", NODE1 / "peer-key.pem"):
+        append(path, "# my edit\n")
+    before = {
+        path: path.read_bytes()
+        for name in ("server*", "peer.pem", "peer-key.pem")
+        for path in NODE1.glob(name)
+    }
+    init("renew")
+    assert before.items() <= contents().items()
 
 
 @pytest.mark.parametrize("name", ["member", "generated.env"])
@@ -227,6 +241,14 @@ def test_unlisted_client_is_said_to_keep_its_access() -> None:
     create()
     (ADMIN / "clients.txt").write_text("")
     assert f"{APP} is not updated, because clients.txt does not list it" in init("renew")
+    assert not is_revoked(APP / "client.pem")
+
+
+def test_hidden_files_and_directories_are_ignored() -> None:
+    init("node1=10.0.0.1")
+    append(OVERRIDES.with_name(".node1.env.swp"), "unsaved")
+    OVERRIDES.with_name("old").mkdir()
+    assert change(ClusterFolder.generate) == ""
 
 
 def test_replaced_link_is_reported() -> None:

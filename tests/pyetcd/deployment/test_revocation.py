@@ -182,6 +182,35 @@ def test_supplied_certificate_is_revoked_and_cannot_be_supplied_again() -> None:
     assert "has been revoked; replace them" in refusal("renew")
 
 
+def test_supplied_certificate_is_revoked_after_its_folder_was_delivered() -> None:
+    create()
+    company.issue(APP / "client", "app", ADMIN / "ca", "authorityKeyIdentifier=none")
+    change(ClusterFolder.generate)
+    delivered = APP.rename("delivered")
+    init("revoke", "app")
+    assert is_revoked(delivered / "client.pem")
+
+
+def test_list_has_neither_an_invalid_serial_number_nor_that_of_the_ca() -> None:
+    create()
+    [ca] = x509.load_pem_x509_certificates((ADMIN / "ca.pem").read_bytes())
+    for path, serial in ((NODE2 / "client", ca.serial_number), (NODE2 / "server", 0)):
+        key = ("-key", f"{path}-key.pem", "-set_serial", str(serial))
+        company.issue(path, "node2", ADMIN / "ca", key=key)
+    assert "The serial number 0 cannot be revoked" in init("revoke", "node2")
+    crl = x509.load_pem_x509_crl((NODE1 / "crl.pem").read_bytes())
+    assert {entry.serial_number for entry in crl}.isdisjoint({0, ca.serial_number})
+
+
+def test_folder_that_is_neither_listed_nor_recorded_can_be_revoked() -> None:
+    create()
+    (CLUSTER / "clients/old").mkdir()
+    company.issue(CLUSTER / "clients/old/client", "old", ADMIN / "ca")
+    before = copy("before")
+    init("revoke", "old")
+    assert revoked_in(before) == {"clients/old/client.pem"}
+
+
 def test_shared_certificate_is_revoked_once_no_member_needs_it() -> None:
     create()
     names = "subjectAltName=IP:10.0.0.1,DNS:db2.example.com"
@@ -208,6 +237,7 @@ def test_revocation_survives_the_loss_of_files(lost: str) -> None:
         for path in CLUSTER.rglob(lost):
             path.unlink()
     init("renew")
+    change(ClusterFolder.generate)
     assert revoked_in(before) == OF_NODE2
     assert ("Only a CA rotation" in init("list")) == (lost != "crl.pem")
 

@@ -73,3 +73,10 @@ def test_member_list_on_several_lines_is_replaced_as_a_whole() -> None:
     assert settings.with_member_list(text, parse_machines(["c=c"])) == (
         b"# ETCD_INITIAL_CLUSTER=x\nETCD_INITIAL_CLUSTER=c=https://c:2380\nA=1\n"
     )
+
+
+def test_value_that_the_folder_wants_too_is_not_an_edit() -> None:
+    machines = parse_machines(["a=a"])
+    wanted = settings.own_variables(machines[0]) | settings.shared_variables(machines, "t", "/mnt")
+    for generated in (None, wanted | {settings.BACKUP_DIR: "/old"}):
+        assert settings.edits(wanted, generated, wanted, "file") == {}

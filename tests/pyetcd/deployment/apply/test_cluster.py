@@ -1,7 +1,7 @@
 """What `pyetcd apply` concludes from a member's responses."""
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
@@ -17,10 +17,14 @@ pytestmark = pytest.mark.filterwarnings("error::RuntimeWarning")
 class LaggingMember(BaseHTTPRequestHandler):
     """A member without TLS that is alive and knows its leader, but has not caught up."""
 
+    readiness = 503
+    members: Sequence[object] = ()
+
     def do_GET(self) -> None:
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        body = json.dumps({"header": {"member_id": "1", "cluster_id": "3"}, "leader": "2"})
-        self.send_response(503 if self.path == "/readyz" else 200)
+        header = {"member_id": "1", "cluster_id": "3"}
+        body = json.dumps({"header": header, "leader": "2", "members": self.members})
+        self.send_response(self.readiness if self.path == "/readyz" else 200)
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
@@ -52,3 +56,19 @@ def test_only_a_member_without_authentication_is_reported_as_open(
     etcd.client.user_grant_role("root", "root")
     etcd.client.auth_enable()
     assert not cluster.lacks_authentication()
+
+
+def test_a_change_reaches_the_cluster(etcd: Server, tmp_path: Path) -> None:
+    cluster = Cluster(tmp_path, etcd.endpoints)
+    cluster.change(cluster.view(), lambda admin: admin.user_add("app", "secret"))
+    assert [*etcd.client.user_list()] == ["app"]
+
+
+def test_a_member_that_only_the_cluster_lists_is_asked_too(
+    url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    unlisted = url.replace("http:", "https:")
+    monkeypatch.setattr(LaggingMember, "readiness", 200)
+    monkeypatch.setattr(LaggingMember, "members", [{"ID": "2", "clientURLs": [unlisted]}])
+    [error] = Cluster(tmp_path, [url]).view().errors
+    assert error.startswith(f"{unlisted}: ")

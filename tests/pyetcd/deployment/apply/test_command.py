@@ -81,6 +81,26 @@ def test_nothing_is_written_anywhere_without_consent(
         assert (lab.state(), {*Path().rglob("*")}) == (before, paths)
 
 
+def test_old_cas_are_dropped_after_one_question_even_if_nothing_else_remains(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def interrupt(moment: str) -> None:
+        if moment == "after confirm node1":
+            raise KeyboardInterrupt
+
+    lab.deploy(1)
+    lab.init("rotate")
+    lab.apply()
+    lab.observer = interrupt
+    assert lab.run("--yes --finish-rotation").status == 130
+    lab.observer = lambda _: None
+    monkeypatch.setattr("sys.stdin", Terminal("y\n"))
+    output = lab.run("--finish-rotation").output
+    assert "[y/N] \nDropping the old CAs" in output
+    assert output.count("[y/N]") == 1
+    assert "The folder has no old CAs left" in lab.apply("--finish-rotation").output
+
+
 def test_a_dry_run_fails_if_it_cannot_see_every_machine(lab: Lab) -> None:
     lab.deploy()
     lab.world.host(3).has_ssh = False
@@ -182,8 +202,14 @@ def test_a_restore_shows_times_in_the_administrators_time_zone(
         time.tzset()
         result = lab.run("--yes --restore --at @1700000000")
     time.tzset()
-    assert "as of 2023-11-15 03:43:20 IST" in result.output
+    assert "with their backups as of 2023-11-15 03:43:20 IST" in result.output
     assert "TZ=LOCAL-5:30" in lab.restore_arguments
+
+
+def test_a_restore_skips_as_many_revisions_as_requested(lab: Lab) -> None:
+    lab.deploy(1)
+    lab.apply("--restore --bump-revision 1000")
+    assert {"--bump-revision=1000", "--mark-compacted"} <= {*lab.restore_arguments}
 
 
 def test_a_clone_is_installed_as_of_its_last_commit(

@@ -9,8 +9,9 @@ from pyetcd.client.v3.admin import Member
 from pyetcd.deployment import InitError, settings
 from pyetcd.deployment.apply.cluster import Probe, View
 from pyetcd.deployment.apply.desired import CREDENTIALS, UNIT_PATH, Desired
-from pyetcd.deployment.apply.plan import Survey, is_needed, make_plan
+from pyetcd.deployment.apply.plan import Survey, is_needed, is_up, make_plan
 from pyetcd.deployment.apply.remote import Installed, Service
+from pyetcd.deployment.authority import SERVER, KeyPair
 from pyetcd.deployment.draft import digest
 from pyetcd.deployment.machines import Machine
 
@@ -59,6 +60,22 @@ class Situation:
         self.down += words
         for word in words.split():
             self.change(word, service=Service())
+        return self
+
+    def block(self, names: str) -> "Situation":
+        """Keep members running, but let them not respond."""
+        self.down += names
+        return self
+
+    def register(self, word: str) -> "Situation":
+        """Let the cluster know a member under another address than the one that it has."""
+        (machine,) = machines(word)
+        self.members = [
+            replace(member, peer_urls=(machine.url(2380),))
+            if member.name == machine.name
+            else member
+            for member in self.members
+        ]
         return self
 
     def hide(self, words: str) -> "Situation":
@@ -112,6 +129,12 @@ class Situation:
         (Situation("a b c d e").set().stop("e").hide("e d"), "restart b, restart c, restart a"),
         (Situation().change("b", version=""), "restart b"),
         (Situation().change("b", service=RUNNING._replace(is_enabled=False)), "update b"),
+        (Situation().set().block("c"), "start c, restart b, restart a"),
+        # A member that keeps its data in memory can be updated as long as it is not restarted.
+        (
+            Situation("a").change("a", has_data=False, service=RUNNING._replace(is_enabled=False)),
+            "update a",
+        ),
         # Without a quorum, stopped members come first, because they may restore it.
         (Situation().stop("b c"), "start b, start c, update a"),
         (Situation().stop("b c").set(), "start b, start c, start a"),
@@ -130,6 +153,9 @@ class Situation:
         (Situation("a b c", "a bx c"), "move b, restart c, restart a, uninstall b"),
         (Situation("a b c", "a bx c").stop("b").hide("b"), "move b, restart c, restart a"),
         (Situation("a b c", "a bx c").hide("bx"), "restart c, restart a"),
+        (Situation().register("bx"), "register b"),
+        (Situation().register("bx").stop("b"), "move b"),
+        (Situation().register("bx").set(), "move b, restart c, restart a"),
         # A new member list alone is not worth an outage.
         (Situation("a", "a b"), "update a, join b"),
         (Situation("a b", "a"), "update a, remove b, uninstall b"),
@@ -151,6 +177,10 @@ def test_a_plan_has_the_necessary_steps_in_the_safest_order(
         ),
         (Situation("a b").set(), "fewer than three members"),
         (Situation("a", "a b").set(), "fewer than three members"),
+        (
+            Situation("a", "a b c").set({"ETCD_INITIAL_CLUSTER_STATE": "existing"}),
+            "fewer than three members",
+        ),
         (Situation("a b c", "a b").stop("c").set(), "fewer than three members"),
         (Situation().stop("c").hide("c").set(), "as long as the cluster lacks c; repair or remove"),
         (Situation("a b c d e").stop("d e").hide("d e").set(), "the cluster lacks d and e"),
@@ -172,6 +202,8 @@ def test_a_restart_that_would_cost_the_quorum_needs_permission(
         (Situation("a b", "a bx").change("bx", has_data=True), "cannot move b to another machine"),
         (Situation("a").set().change("a", has_data=False), "the ETCD_DATA_DIR of a has no data"),
         (Situation("a b c", "a bx c").hide("b"), "b is still running on its old machine"),
+        (Situation("a b c d", "a bx c").hide("b"), "b is still running on its old machine"),
+        (Situation("a b c", "a bx c").register("by"), "b is still running on its old machine"),
         (Situation("a").stop("a").change("a", has_data=False), "pass --restore"),
         (Situation("a b c", "ax bx c").stop("a b c").hide("c"), "only c may still have"),
     ],
@@ -181,6 +213,40 @@ def test_a_member_is_never_started_without_a_source_for_its_data(
 ) -> None:
     with pytest.raises(InitError, match=problem):
         situation.plan(allow_downtime=True)
+
+
+def test_a_silent_member_is_restarted_only_if_it_cannot_have_data_elsewhere() -> None:
+    def survey(situation: Situation) -> Survey:
+        return situation.block("a").change("a", has_data=False).survey._replace(has_served=False)
+
+    assert [step.starts for step in make_plan(survey(Situation("a").set()))] == [True]
+    outdated = Situation("a")
+    outdated.installed[outdated.current[0]].files.update({"outdated-process": b"1"})
+    for situation in (outdated, Situation("a").set({"ETCD_DATA_DIR": "/new"})):
+        with pytest.raises(InitError, match="not all running members respond"):
+            make_plan(survey(situation))
+
+
+def test_new_certificates_are_refused_unless_old_and_new_members_trust_each_other() -> None:
+    pairs = {name: KeyPair.new_authority(name) for name in "AB"}
+
+    def files(trusted: str, issuer: str) -> dict[str, bytes]:
+        bundle = b"".join(pairs[name].certificate_pem for name in trusted)
+        return {"ca.pem": bundle, "server.pem": pairs[issuer].issue("a", [SERVER]).certificate_pem}
+
+    def plan(old: dict[str, bytes], new: dict[str, bytes]) -> str:
+        situation = Situation("a")
+        situation.installed[situation.current[0]].files.update(old)
+        situation.files |= new
+        return situation.plan()
+
+    assert plan(files("AB", "A"), files("AB", "B")) == "update a"
+    for old, new in ((files("A", "A"), files("AB", "B")), (files("AB", "A"), files("B", "B"))):
+        with pytest.raises(InitError, match="do not work with those that the running members have"):
+            plan(old, new)
+    # A machine that has lost one of the files gets it back.
+    for name, content in files("A", "A").items():
+        assert plan({name: content}, files("A", "A")) == "update a"
 
 
 def test_members_that_restore_automatically_may_start_without_data() -> None:
@@ -207,6 +273,12 @@ def test_a_machine_is_not_uninstalled_while_its_member_may_be_at_another_of_its_
     situation.installed[origin] = situation.installed.pop(current)
     steps = make_plan(situation.survey._replace(former=[origin, current]))
     assert [step.machine.name for step in steps] == ["b", "a"]
+
+
+def test_the_machine_of_a_member_that_has_already_left_is_uninstalled() -> None:
+    situation = Situation("a b c d", "a b c").stop("d")
+    situation.members.pop()
+    assert situation.plan().endswith("restart a, uninstall d")
 
 
 def test_a_registered_newcomer_is_only_started_and_a_removal_waits_for_it() -> None:
@@ -265,7 +337,12 @@ def test_a_step_says_why_if_its_changes_do_not() -> None:
 
 @pytest.mark.parametrize(
     ("file", "action"),
-    [("server.pem", "update"), ("ca.pem", "update"), ("pyetcd.service", "restart")],
+    [
+        ("server.pem", "update"),
+        ("ca.pem", "update"),
+        ("pyetcdctl.endpoints", "update"),
+        ("pyetcd.service", "restart"),
+    ],
 )
 def test_a_new_unit_needs_a_restart_but_new_certificates_do_not(file: str, action: str) -> None:
     situation = Situation()
@@ -296,6 +373,7 @@ def test_a_folder_without_a_program_keeps_the_installed_one_if_it_works() -> Non
         ("a b", "", "ab"),
         ("a b c", "", ""),
         ("a b c", "c", "ab"),
+        ("a b c", "b c", ""),
         ("a b c d", "d", "abc"),
     ],
 )
@@ -306,3 +384,20 @@ def test_the_quorum_needs_a_member_if_too_few_others_are_ready(
     assert (
         "".join(machine.name for machine in machines(current) if is_needed(machine, view)) == needed
     )
+
+
+def test_a_voter_that_is_behind_is_not_up_and_does_not_count_towards_the_quorum() -> None:
+    survey = Situation().set({"ETCD_INITIAL_CLUSTER_STATE": "existing"}).survey
+    *others, last = survey.view.probes
+    view = View((*others, last._replace(is_ready=False)))
+    assert [is_up(desired, view) for desired in survey.desired] == [True, True, False]
+    assert [is_needed(desired.machine, view) for desired in survey.desired] == [True, True, False]
+
+
+def test_a_member_is_not_up_at_another_address_or_as_a_learner_without_a_leader() -> None:
+    situation = Situation("a b c d").register("bx").set({"ETCD_INITIAL_CLUSTER_STATE": "existing"})
+    situation.members[3] = replace(situation.members[3], is_learner=True)
+    survey = situation.survey
+    *voters, learner = survey.view.probes
+    view = View((*voters, learner._replace(is_ready=False, leader=0)))
+    assert [is_up(desired, view) for desired in survey.desired] == [True, False, True, False]

@@ -47,18 +47,37 @@ def test_a_member_that_is_down_is_locked_out_until_it_has_new_keys(lab: Lab) -> 
     lab.fail()
     assert admitting(lab, peer, "PEER") == []
     lab.power_on(3)
+    admitters: set[str] = set()
+    lab.observer = lambda _: admitters.update(admitting(lab, peer, "PEER"))
     lab.apply()
     lab.check_converged()
+    assert admitters == {"node3"}
 
 
-def test_an_invisible_member_that_the_quorum_may_need_is_not_locked_out(lab: Lab) -> None:
+@pytest.mark.parametrize("shows_quorum", [True, False])
+def test_an_invisible_member_that_the_quorum_may_need_is_not_locked_out(
+    lab: Lab, shows_quorum: bool
+) -> None:
     lab.deploy()
+    lab.world.host(1).is_visible = shows_quorum
     lab.world.host(2).is_visible = False
     host = lab.world.host(3)
     host.has_ssh = host.is_visible = False
     lab.init("revoke node3")
-    assert "activate none node2" in lab.fail().events
+    assert "activate none node2" in lab.fail("--timeout 9s").events
     assert len(lab.world.quorum()) == 3
+
+
+def test_the_last_stage_of_a_revocation_shows_its_plan_if_it_starts_a_member(lab: Lab) -> None:
+    lab.deploy()
+    lab.init("revoke node1")
+
+    def crash(moment: str) -> None:
+        if moment == "after confirm node1":
+            lab.world.host(3).process, lab.observer = None, lambda _: None
+
+    lab.observer = crash
+    assert lab.apply().output.count("Plan:") == 2
 
 
 def test_a_move_that_fails_leaves_the_old_machine_a_member(lab: Lab) -> None:
@@ -92,6 +111,14 @@ def test_certificates_that_only_a_machine_has_are_revoked_when_it_leaves(lab: La
     (ADMIN / "state.json").unlink()
     lab.init("remove node3")
     lab.apply("--take-over")
+    lab.check_converged()
+
+
+def test_the_keys_of_an_erased_machine_are_revoked_even_if_the_state_is_lost(lab: Lab) -> None:
+    lab.deploy()
+    (ADMIN / "state.json").unlink()
+    lab.erase(2)
+    assert "10.0.0.2 does not have the keys of node2" in lab.apply("--take-over").output
     lab.check_converged()
 
 

@@ -3,6 +3,7 @@
 The tasks in test_interruptions.py show that none of them hinders an ordinary run.
 """
 
+import shutil
 from collections.abc import Callable
 from datetime import timedelta
 from pathlib import Path
@@ -10,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from pyetcd.client import ClientError
 from pyetcd.deployment import authority
 from pyetcd.deployment.apply import command
 from pyetcd.deployment.apply.cluster import View
@@ -20,6 +22,7 @@ from tests.pyetcd.deployment.apply.lab import Lab, members, source
 from tests.pyetcd.deployment.apply.model import (
     ADMIN,
     CRASHING,
+    ETC,
     GENERATED,
     HANGING,
     SETTINGS,
@@ -47,6 +50,14 @@ def when(lab: Lab, moment: str, action: Callable[[], object]) -> None:
     lab.observer = lambda seen: action() if seen == moment else None
 
 
+def fail_step() -> None:
+    raise StepFailed("the disk is full")
+
+
+def interrupt() -> None:
+    raise KeyboardInterrupt
+
+
 # ------------------------------------------------------------------ a member does not come back
 
 
@@ -62,7 +73,12 @@ def test_a_program_that_fails_its_checks_stops_no_member(lab: Lab) -> None:
     [
         ("crashing", SETTING, "node2 has exited"),
         ("1.6", CRASHING, "node2 has exited"),
-        ("1.6", HANGING, "node2 has not come up within the --timeout of 20 s"),
+        (
+            "1.6",
+            HANGING,
+            "node2 has not come up within the --timeout of 20 s.\n"
+            "  https://10.0.0.2:2379: connection refused",
+        ),
     ],
 )
 def test_a_member_that_does_not_come_back_gets_its_previous_program_and_settings(
@@ -110,6 +126,27 @@ def test_a_newcomer_that_the_quorum_needs_is_not_stopped_for_being_invisible(lab
     assert "left as it is, because the quorum needs it" in lab.fail("--timeout 9s").output
     lab.world.host(2).is_visible = True
     recovers(lab)
+
+
+def test_a_member_that_the_quorum_needs_is_reverted_if_downtime_is_allowed(lab: Lab) -> None:
+    lab.deploy(2)
+    lab.set(SETTING)
+    lab.world.host(2).is_visible = False
+    assert lab.fail("--allow-downtime --timeout 9s").events[-1] == "revert restart node2"
+
+
+def test_a_member_returns_to_its_old_machine_if_the_cluster_rejects_the_new_address(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def member_update(*_: object) -> None:
+        raise ClientError("rejected")
+
+    lab.deploy()
+    lab.init("move node2=10.0.0.4")
+    monkeypatch.setattr(World, "member_update", member_update)
+    assert "cannot change the address of node2: rejected" in lab.fail().output
+    lab.wait()
+    assert lab.world.is_ready(lab.world.host(2))
 
 
 def test_a_member_that_comes_up_in_another_cluster_is_reverted(
@@ -167,6 +204,12 @@ def test_a_stopped_member_is_started_before_any_other_is_restarted(lab: Lab) -> 
     assert restarted(recovers(lab)) == ["node3", "node2", "node1"]
 
 
+def test_a_running_member_whose_service_is_disabled_is_enabled_without_a_restart(lab: Lab) -> None:
+    lab.deploy(1)
+    lab.world.host(1).is_enabled = False
+    assert restarted(recovers(lab)) == []
+
+
 def test_a_degraded_cluster_gets_certificates_but_no_restarts(lab: Lab) -> None:
     lab.deploy()
     lab.power_off(3)
@@ -194,6 +237,29 @@ def test_a_fault_during_the_run_stops_the_restarts(lab: Lab, fault: str) -> None
     assert restarted(result.events) == ["node2"]
     lab.observer, lab.world.has_full_disk = lambda _: None, False
     recovers(lab)
+
+
+@pytest.mark.parametrize("numbers", [(2,), (1, 2, 3)])
+def test_the_restarts_stop_once_a_quorum_of_the_others_is_not_visible(
+    lab: Lab, numbers: tuple[int, ...]
+) -> None:
+    def block() -> None:
+        for number in numbers:
+            lab.world.host(number).is_visible = False
+
+    lab.deploy()
+    lab.set(SETTING)
+    when(lab, "after confirm node2", block)
+    result = lab.fail()
+    assert "node3 is left running, because the quorum needs it" in result.output
+    assert restarted(result.events) == ["node2"]
+
+
+def test_a_member_is_not_moved_once_the_quorum_needs_it(lab: Lab) -> None:
+    lab.deploy()
+    lab.init("move node2=10.0.0.4")
+    when(lab, "after prepare node2", lab.world.host(3).stop)
+    assert "node2 is left running, because the quorum needs it" in lab.fail().output
 
 
 def test_a_member_is_not_removed_if_the_rest_would_have_no_quorum(lab: Lab) -> None:
@@ -225,6 +291,15 @@ def test_a_cluster_grows_and_shrinks_by_two_members_at_once(lab: Lab) -> None:
     recovers(lab)
 
 
+def test_a_newcomer_is_removed_by_deleting_it_from_the_member_list(lab: Lab) -> None:
+    lab.deploy(1)
+    shared = (ADMIN / "shared.env").read_bytes()
+    lab.init("add node2=10.0.0.2")
+    assert "revoked" not in lab.apply().output
+    (ADMIN / "shared.env").write_bytes(shared)
+    recovers(lab)
+
+
 def test_a_removed_member_rejoins_without_its_old_data(lab: Lab) -> None:
     lab.deploy()
     old = lab.world.host(3).own_data
@@ -253,12 +328,10 @@ def test_a_member_moves_only_if_its_old_process_can_be_stopped(lab: Lab) -> None
     assert "node2 is still running on its old machine" in lab.refuse()
     lab.power_off(2)
     assert "10.0.0.2 may still have the service and keys of node2" in lab.apply().output
+    assert "10.0.0.2" not in lab.apply().output
 
 
 def test_a_member_is_not_uninstalled_through_its_previous_address(lab: Lab) -> None:
-    def interrupt() -> None:
-        raise KeyboardInterrupt
-
     lab.deploy()
     host = lab.world.hosts["10.0.0.4"] = lab.world.host(2)
     lab.init("move node2=10.0.0.4")
@@ -296,6 +369,16 @@ def test_the_members_of_a_cluster_without_a_quorum_start_together(lab: Lab) -> N
     assert restarted(recovers(lab)) == ["node2", "node3", "node4", "node1", "node4"]
 
 
+def test_members_that_all_hang_are_restarted_together(lab: Lab) -> None:
+    lab.deploy()
+    for host in lab.world.hosts.values():
+        host.stop()
+    lab.set(HANGING)
+    lab.fail("--timeout 9s")
+    lab.set("ETCD_MAX_WALS=5")
+    assert restarted(recovers(lab)) == ["node1", "node2", "node3"]
+
+
 def test_an_election_is_not_mistaken_for_an_outage(lab: Lab) -> None:
     lab.deploy()
     lab.set(SETTING)
@@ -318,6 +401,7 @@ def test_a_failure_is_reverted_if_the_quorum_returns_during_the_run(lab: Lab, se
     result = lab.fail("--timeout 20s")
     assert "the journal of node2" in result.output
     assert "The change on node2 was reverted" in result.output
+    assert "The change on node3" not in result.output
     lab.wait()
     assert len(lab.world.quorum()) == 3
 
@@ -325,7 +409,7 @@ def test_a_failure_is_reverted_if_the_quorum_returns_during_the_run(lab: Lab, se
 def test_a_failed_installation_is_reverted_without_a_quorum(lab: Lab) -> None:
     def fail() -> None:
         lab.world.host(2).process = None
-        raise StepFailed("the disk is full")
+        fail_step()
 
     lab.deploy()
     for number in (2, 3):
@@ -335,6 +419,31 @@ def test_a_failed_installation_is_reverted_without_a_quorum(lab: Lab) -> None:
     when(lab, "after activate restart node2", fail)
     assert "the journal of node2" in lab.fail().output
     assert not lab.world.host(2).process.has(SETTING)
+
+
+@pytest.mark.parametrize(
+    ("setting", "is_reverted"), [(CRASHING, True), (HANGING, False), (SETTING, False)]
+)
+def test_a_member_that_the_quorum_depends_on_is_reverted_only_if_it_exits(
+    lab: Lab, setting: str, is_reverted: bool
+) -> None:
+    lab.deploy()
+    lab.world.host(2).stop()
+    lab.world.host(2).is_visible = False
+    lab.power_off(3)
+    lab.set(setting, "members/node2.env")
+    result = lab.fail("--timeout 9s")
+    assert "the journal of node2" in result.output
+    assert ("revert restart node2" in result.events) == is_reverted
+
+
+def test_a_member_that_the_regained_quorum_needs_still_gets_new_certificates(lab: Lab) -> None:
+    lab.deploy()
+    lab.world.host(2).stop()
+    lab.power_off(3)
+    lab.init("renew")
+    when(lab, "after activate restart node2", lab.wait)
+    assert "confirm node1" in lab.fail().events
 
 
 def test_members_behind_a_firewall_are_not_mistaken_for_an_outage(lab: Lab) -> None:
@@ -419,6 +528,51 @@ def test_a_restore_that_cannot_work_stops_no_member(lab: Lab) -> None:
     assert "restore node2" in lab.apply("--restore s3://bucket").events
 
 
+def test_a_restore_that_fails_late_starts_the_members_that_were_in_use(lab: Lab) -> None:
+    lab.deploy()
+    lab.world.host(1).process = None
+    lab.world.host(2).is_enabled = False
+    lab.world.host(3).stop()
+    when(lab, "before restore node1", fail_step)
+    result = lab.fail("--restore")
+    assert "this run has not changed any data" in result.output
+    assert result.events[-3:] == ["send_backups node3", "start node1", "start node2"]
+
+
+def test_a_restore_gets_the_members_s3_location_credentials_proxy_and_token(lab: Lab) -> None:
+    lab.deploy(1)
+    passed = {"AWS_SECRET_ACCESS_KEY=secret", "HTTPS_PROXY=http://proxy"}
+    for line in (*passed, "ETCD_BACKUP_DIR=s3://bucket"):
+        lab.set(line)
+    lab.apply("--restore")
+    token = lab.world.host(1).variables["ETCD_INITIAL_CLUSTER_TOKEN"]
+    assert {*passed, "s3://bucket", f"--initial-cluster-token={token}"} <= {*lab.restore_arguments}
+
+
+def test_members_without_backups_are_restored_only_from_a_given_location(lab: Lab) -> None:
+    lab.deploy(1)
+    lab.set("ETCD_BACKUP_DIR=\nETCD_IF_BACKUPS_EXIST=", "members/node1.env")
+    assert "pass the backup's location" in lab.refuse("--restore")
+    Path("copy").write_text("a backup")
+    assert "replaced with copy." in lab.apply("--restore copy").output
+
+
+def test_a_restore_makes_other_copies_of_the_folder_outdated(lab: Lab) -> None:
+    lab.deploy(1)
+    outdated = lab.state()
+    assert "All machines match the folder" in lab.apply("--restore").output
+    lab.load_folder(outdated)
+    assert "cluster is outdated" in lab.refuse()
+
+
+def test_a_restore_is_not_repeated_once_its_members_may_have_accepted_writes(lab: Lab) -> None:
+    lab.deploy(1)
+    when(lab, "after start node1", interrupt)
+    assert lab.run("--yes --restore").status == 130
+    lab.observer = lambda _: None
+    recovers(lab)
+
+
 def test_a_restore_warns_if_it_has_disabled_authentication(lab: Lab) -> None:
     lab.deploy(1)
     assert "authentication is disabled" not in lab.apply("--restore").output
@@ -447,6 +601,11 @@ def test_only_a_restore_continues_an_interrupted_restore(lab: Lab) -> None:
     lab.observer = lambda _: None
     lab.power_on(2)
     assert "a restore was interrupted" in lab.refuse()
+    # A failed attempt does not even start a member again that someone has started by hand.
+    lab.world.host(3).start()
+    when(lab, "before restore node1", fail_step)
+    assert "start node3" not in lab.fail("--restore").events
+    lab.observer = lambda _: None
     recovers(lab, "--restore")
 
 
@@ -468,6 +627,29 @@ def test_an_uninstalled_cluster_starts_again_with_its_data(lab: Lab) -> None:
     (ADMIN / "shared.env").write_bytes(shared)
     recovers(lab)
     assert [host.own_data for host in lab.world.hosts.values()] == data
+
+
+def test_an_uninstall_removes_partial_installations_and_names_what_remains(lab: Lab) -> None:
+    lab.deploy()
+    lab.world.host(1).program = Program()
+    lab.world.hosts["10.0.0.2"] = Host(program=Program("", "1.5"))
+    lab.world.host(3).has_ssh = False
+    result = lab.fail("--uninstall")
+    assert result.events == ["uninstall node1", "uninstall node2"]
+    assert "cannot reach node3 (10.0.0.3), so pyetcd may still be installed there" in result.output
+    lab.world.host(3).has_ssh = True
+    output = lab.apply("--uninstall").output
+    assert "node3 keeps /var/lib/pyetcd/node3.etcd and /var/backups/pyetcd." in output
+
+
+def test_a_folder_without_a_program_keeps_the_installed_one_for_backups_in_s3(lab: Lab) -> None:
+    lab.deploy(1)
+    lab.set("ETCD_BACKUP_DIR=s3://bucket")
+    shutil.rmtree(ADMIN / "program")
+    assert (
+        "(10.0.0.1): change ETCD_BACKUP_DIR; restart"
+        in lab.apply("--dry-run --allow-downtime").output
+    )
 
 
 # ------------------------------------------------------------------------- unreachable machines
@@ -527,6 +709,13 @@ def test_a_minority_of_the_machines_is_left_alone(lab: Lab, numbers: tuple[int, 
     recovers(lab)
 
 
+def test_half_of_the_machines_are_left_alone(lab: Lab) -> None:
+    lab.deploy(2)
+    lab.init("renew")
+    lab.world.host(2).has_ssh = False
+    assert "so nothing was changed" in lab.refuse()
+
+
 @pytest.mark.parametrize("flags", ["--restore", "--finish-rotation"])
 def test_some_tasks_need_every_machine(lab: Lab, flags: str) -> None:
     lab.deploy()
@@ -536,6 +725,7 @@ def test_some_tasks_need_every_machine(lab: Lab, flags: str) -> None:
     assert "cannot reach node3" in lab.refuse(flags)
     lab.world.host(3).has_ssh = True
     recovers(lab, flags)
+    assert (ADMIN / "next-ca.pem").exists() == (flags == "--restore")
 
 
 # --------------------------------------------------------------------------------- certificates
@@ -548,6 +738,20 @@ def test_certificates_that_a_member_does_not_load_are_reverted_without_a_restart
     assert lab.fail("--timeout 9s").events[-1] == "revert none node1"
     lab.world.host(1).reloads = True
     recovers(lab)
+
+
+@pytest.mark.parametrize(
+    "setting", ["ETCD_CERT_FILE=/etc/own.pem", "ETCD_ADVERTISE_CLIENT_URLS=http://10.0.0.1:2379"]
+)
+def test_a_member_that_does_not_serve_its_issued_certificate_is_not_expected_to(
+    lab: Lab, setting: str
+) -> None:
+    lab.deploy(1)
+    lab.set(setting, "members/node1.env")
+    lab.apply("--allow-downtime")
+    lab.init("renew")
+    lab.world.host(1).reloads = False
+    assert lab.apply().events[-1] == "confirm node1"
 
 
 def test_a_rotation_is_finished_only_once_every_machine_trusts_the_new_cas(lab: Lab) -> None:
@@ -566,9 +770,12 @@ def test_a_rotation_is_finished_only_once_every_machine_trusts_the_new_cas(lab: 
     lab.check_converged()
 
 
-@pytest.mark.parametrize("name", ["ca", "peer-ca"])
-def test_a_ca_is_replaced_without_a_rotation_only_with_permission(lab: Lab, name: str) -> None:
+@pytest.mark.parametrize(("name", "setting"), [("ca", ""), ("peer-ca", ""), ("peer-ca", SETTING)])
+def test_a_ca_is_replaced_without_a_rotation_only_with_permission(
+    lab: Lab, name: str, setting: str
+) -> None:
     lab.deploy()
+    lab.set(setting)
     pair = KeyPair.new_authority("another CA")
     (ADMIN / f"{name}.pem").write_bytes(pair.certificate_pem)
     (ADMIN / f"{name}-key.pem").write_bytes(pair.key_pem)
@@ -621,6 +828,12 @@ def test_another_installation_is_neither_adopted_nor_replaced(lab: Lab, path: st
     recovers(lab, source("1.5"))
 
 
+def test_a_running_service_without_its_files_is_not_replaced(lab: Lab) -> None:
+    lab.deploy(1)
+    lab.world.host(1).files = {}
+    assert "another installation of pyetcd (a running service)" in lab.refuse()
+
+
 @pytest.mark.parametrize("file", ["shared.env", "members/node1.env", "../node1/pyetcd.env"])
 @pytest.mark.parametrize("moment", ["at the prompt", "after confirm node1"])
 def test_an_edit_of_the_folder_during_the_run_is_neither_lost_nor_overlooked(
@@ -662,6 +875,15 @@ def test_an_edit_during_the_run_is_neither_lost_nor_overlooked(lab: Lab, moment:
     lab.observer = lambda _: None
     recovers(lab)
     assert all(map(lab.world.host(2).process.has, (SETTING, "ETCD_MAX_WALS=7")))
+    assert not lab.world.host(1).process.has("ETCD_MAX_WALS=7")
+
+
+def test_a_key_that_is_replaced_on_a_machine_during_the_run_is_reported(lab: Lab) -> None:
+    lab.deploy(1)
+    lab.init("renew")
+    host = lab.world.host(1)
+    when(lab, "after confirm node1", lambda: host.files.update({ETC + "peer-key.pem": b"another"}))
+    assert "node1 does not match the folder" in lab.fail().output
 
 
 def test_an_edited_unit_is_kept_and_a_broken_program_is_rebuilt(lab: Lab) -> None:

@@ -1,0 +1,79 @@
+"""What `pyetcd apply` makes of the output of `ssh`, which a script stands in for."""
+
+import os
+from base64 import b64encode
+from collections.abc import Callable
+from contextlib import closing
+from io import BytesIO
+from pathlib import Path
+
+import pytest
+
+from pyetcd.deployment.apply.remote import Remote, StepFailed
+from pyetcd.deployment.machines import Machine
+
+Connect = Callable[[str], Remote]
+
+
+@pytest.fixture
+def connect(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Connect:
+    """A function that returns a machine on which every step runs the given commands."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(tmp_path))
+
+    def connect(commands: str) -> Remote:
+        Path("ssh").write_text(f"#!/bin/sh\nread -r script\n{commands}\n")
+        Path("ssh").chmod(0o700)
+        return Remote(Machine("a", "a.test"), "run", print)
+
+    return connect
+
+
+def report(name: str, text: str = "") -> str:
+    return f"echo 'pyetcd-report {name} {b64encode(text.encode()).decode()}'\n"
+
+
+def test_a_lock_is_kept_alive(connect: Connect, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("pyetcd.deployment.apply.remote._HEARTBEAT_SECONDS", 0.001)
+    os.mkfifo("received")
+    echo = "read -r first; read -r second; echo $first $second > received"
+    with closing(connect(report("lock", "held") + echo)) as remote:
+        assert remote.lock() == "held"
+        assert Path("received").read_text() == "alive alive\n"
+
+
+@pytest.mark.parametrize(
+    ("commands", "reason"),
+    [
+        ("", "ssh printed nothing"),
+        ("echo Welcome; echo sudo: denied; echo", "sudo: denied; log in as root"),
+    ],
+)
+def test_a_failed_login_is_explained(connect: Connect, commands: str, reason: str) -> None:
+    with closing(connect(commands)) as remote, pytest.raises(StepFailed, match=f"^{reason}"):
+        remote.lock()
+
+
+def test_a_download_is_kept_apart_from_the_login_and_the_messages(
+    connect: Connect, capsys: pytest.CaptureFixture[str]
+) -> None:
+    archive = BytesIO()
+    remote = connect(f"echo Welcome; {report('begin')}echo data; echo a warning >&2")
+    remote.run("restore", download=archive)
+    assert (archive.getvalue(), capsys.readouterr().out) == (b"data\n", "  a: a warning\n")
+
+
+@pytest.mark.parametrize(
+    ("properties", "has_exited"),
+    [
+        ("ActiveState=activating NRestarts=0 Job=", False),
+        ("ActiveState=activating NRestarts=1 Job=", True),
+        ("ActiveState=inactive NRestarts=0 Job=7", False),
+        ("ActiveState=failed NRestarts=0 Job=", True),
+    ],
+)
+def test_a_member_has_exited_if_systemd_has_restarted_it_or_will_not_start_it(
+    connect: Connect, properties: str, has_exited: bool
+) -> None:
+    remote = connect(report("begin") + report("service", properties.replace(" ", "\n")))
+    assert remote.service().has_exited == has_exited

@@ -101,19 +101,44 @@ def test_text_cannot_forge_or_bloat_a_line(disk: Disk, text: Any) -> None:
 
 
 def test_change_waits_until_its_record_is_written(disk: Disk, monkeypatch) -> None:
-    monkeypatch.setattr(queues, "WAIT_SECONDS", 60)
+    for name in ("WAIT_SECONDS", "RETRY_SECONDS"):
+        monkeypatch.setattr(queues, name, 60)
 
     async def run() -> None:
         async with running() as audit:
             seen: list[int] = []
+            for count in (1, 2):
+                seen.clear()
+                disk.responds.clear()
+                assert not change(audit).start(lambda: seen.append(len(disk.lines)))
+                await asyncio.sleep(0.01)
+                disk.responds.set()
+                await until(lambda: seen)
+                assert seen == [count]
+            # A later change still waits only for a limited time.
+            monkeypatch.setattr(queues, "WAIT_SECONDS", 0.1)
             disk.responds.clear()
-            assert not change(audit).start(lambda: seen.append(len(disk.lines)))
-            await asyncio.sleep(0.01)
+            proceeded = asyncio.Event()
+            if not change(audit).start(proceeded.set):
+                await until(proceeded.is_set)
             disk.responds.set()
-            await until(lambda: seen)
-            assert seen == [1]
 
     asyncio.run(run())
+
+
+def test_failed_output_is_tried_once_more_at_shutdown(disk: Disk, monkeypatch) -> None:
+    for name in ("RETRY_SECONDS", "CLOSE_SECONDS", "BLOCKED_SECONDS"):
+        monkeypatch.setattr(queues, name, 20)
+
+    async def run() -> None:
+        async with running() as audit:
+            disk.is_full = True
+            change(audit).finish(OK)
+            await until(lambda: metric(audit, "output_failing")[()])
+            disk.is_full = False
+
+    asyncio.run(run())
+    assert len(disk.lines) == 1
 
 
 @pytest.mark.parametrize("fault", ["blocked", "full"])
@@ -152,6 +177,7 @@ def test_bad_output_keeps_admin_records_and_counts_drops(disk: Disk, caplog, fau
             assert records[methods.index("Audit.Drop")]["target"]["records"] == dropped["denials",]
 
     asyncio.run(run())
+    assert "".join(disk.lines).count("Audit.Drop") == 1
 
 
 def test_blocked_output_does_not_prevent_closing(disk: Disk, caplog, monkeypatch) -> None:

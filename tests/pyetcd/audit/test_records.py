@@ -317,8 +317,9 @@ def test_v2_requests_are_recorded_without_secrets(tmp_path: Path, caplog) -> Non
     assert "auth: wrote user 'alice'" in caplog.messages
 
 
-def test_v2_watch_of_a_deleted_user_is_recorded(tmp_path: Path) -> None:
-    with audited(tmp_path) as member:
+@pytest.mark.parametrize("prefix", ["/k", "/other"])
+def test_v2_watch_of_a_deleted_user_is_recorded(tmp_path: Path, prefix: str) -> None:
+    with audited(tmp_path, f"--audit-key-prefixes={prefix}") as member:
         for user in ("root", "alice"):
             body = {"user": user, "password": PASSWORD, "roles": ["root"]}
             member.http("PUT", f"/v2/auth/users/{user}", body)

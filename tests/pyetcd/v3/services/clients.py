@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import replace
 from typing import Any
 
+from pyetcd.audit.log import AuditLog
 from pyetcd.config import parse
 from pyetcd.http.budget import WINDOW_BYTES, ConnectionBudget
 from pyetcd.http.outbox import UNREAD_SECONDS
@@ -33,6 +34,8 @@ class RecordedCall:
     """Implements `pyetcd.v3.transport.call.Call`, and keeps what the client would receive."""
 
     remote_address = "127.0.0.1:1"
+    certificate_serial = ""
+    method_name = ""
     has_left = False
     budget_bytes = 1 << 40
     patience_seconds = UNREAD_SECONDS
@@ -138,7 +141,13 @@ def set_quota(member: SimulatedMember, quota_bytes: int) -> None:
 class Client:
     """A client of one member."""
 
-    def __init__(self, cluster: SimulatedCluster, member: SimulatedMember, **limits: Any) -> None:
+    def __init__(
+        self,
+        cluster: SimulatedCluster,
+        member: SimulatedMember,
+        audit: AuditLog | None = None,
+        **limits: Any,
+    ) -> None:
         self.member = member
         self.store = member.v3_state.store
         self.cluster = cluster
@@ -148,13 +157,14 @@ class Client:
         Quota(member.server, member.v3_state, config).start()
         passwords = SlowPasswords(member.process)
         state = member.v3_state
-        self.methods = methods(member.server, state, config, passwords)
+        self.methods = methods(member.server, state, config, passwords, audit=audit)
 
     def begin(
         self, name: str, request: Message, common_name: str = "", **metadata: str
     ) -> RecordedCall:
         """Call a method with one request. `common_name` is that of the client's certificate."""
         call = RecordedCall(RESPONSES[name], metadata, common_name)
+        call.method_name = name
         method: Any = self.methods[name]
         try:
             method(request, call)

@@ -239,15 +239,35 @@ async def test_later_starts_neither_reset_nor_need_the_password(tmp_path: Path) 
 
 
 @virtual_time
+async def test_member_starts_if_root_has_no_password_in_either_api(tmp_path: Path) -> None:
+    async with Site(tmp_path, 1) as site:
+        (machine,) = site.machines
+        configure(site, "a", NEW)
+        await serve(site)
+        await apply(
+            machine,
+            v3_commands.ChangePassword("root", ""),
+            v2_commands.UpdateUser("root", LOCKED, (), ()),
+        )
+        await stop(site)
+        machine.start()
+        assert await site.wait(lambda: machine.server is not None and machine.server.is_ready)
+        assert v2_auth(machine).password_hash("root") == LOCKED
+
+
+@virtual_time
 async def test_initial_root_alone_does_not_count_as_client_data(tmp_path: Path) -> None:
     async with Site(tmp_path, 1) as site:
         (machine,) = site.machines
         configure(site, "a", NEW)
         await serve(site)
         assert has_only_initial_root(v2_auth(machine), machine.state.auth)
-        await apply(machine, v3_commands.ChangePassword("root", "other"))
-        await apply(machine, v2_commands.UpdateUser("root", "other", (), ()))
-        assert not has_only_initial_root(v2_auth(machine), machine.state.auth)
+        for command in (
+            v2_commands.UpdateUser("root", "other", (), ()),
+            v3_commands.ChangePassword("root", "other"),
+        ):
+            await apply(machine, command)
+            assert not has_only_initial_root(v2_auth(machine), machine.state.auth)
         assert not has_only_initial_root(V2Auth(), V3State().auth)
 
 

@@ -60,6 +60,10 @@ def v2_passwords(server: Server) -> list[str]:
 
 
 def test_one_change_of_roots_password_applies_to_both_apis(member: Server) -> None:
+    # Another user's change does not, even if that user had the same password as root.
+    token = log_in(member, "old")
+    for path, password in (("add", "own"), ("changepw", "old"), ("changepw", "own")):
+        v3_change(member, token, f"user/{path}", name="ann", password=password)
     set_v3_password(member, "old", "new")
     assert v2_passwords(member) == ["new"]
     # Scripts for earlier releases repeat the change in the v2 API.

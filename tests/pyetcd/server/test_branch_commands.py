@@ -8,9 +8,10 @@ from pyetcd.server.apply import Applier
 from pyetcd.server.branches.ancestry import FORCED, Ancestry
 from pyetcd.server.branches.revision_floor import SKIPPED_REVISIONS as STEP
 from pyetcd.server.branches.revision_floor import Bump, floor_at
-from pyetcd.server.cluster.membership import Membership
-from pyetcd.server.commands import RaiseRevisions, StartBranch, encode
+from pyetcd.server.cluster.membership import Member, Membership
+from pyetcd.server.commands import COMMAND_VERSION, RaiseRevisions, StartBranch, encode, version_of
 from pyetcd.v2.state import V2State
+from pyetcd.v3.machine.commands import SetClock
 from pyetcd.v3.machine.state import V3State
 
 IN_2026, IN_2065 = 1_770_000_000 * 10**9, 3_000_000_000 * 10**9
@@ -41,3 +42,28 @@ def test_branch_starts_above_both_the_revision_and_the_v2_index(
     applier.states[0].store.skip_to(v2_index)
     applier.apply([raft.Entry(8, 3, raft.NORMAL, encode(FORCED, command), 0)])
     assert tuple(state.revision for state in applier.states) == first
+
+
+def test_only_a_forced_command_starts_another_branch_after_the_first() -> None:
+    cluster = Membership(1, {0xA: Member(0xA, "a", ("http://a:1",))})
+    applier, revisions = Applier([V2State(), V3State()], cluster, NoObserver()), []
+    applier.ancestry = RESTORED
+    for index, (step, forced_term) in enumerate([(100, 0), (200, 0), (300, 3)], 8):
+        if forced_term:
+            cluster.publish(0xA, "a", ("http://a:2",), COMMAND_VERSION)
+        command = RaiseRevisions(Bump(5, 5, step), FLOOR, IN_2026, forced_term)
+        applier.apply([raft.Entry(index, 3, raft.NORMAL, encode(FORCED, command), 0)])
+        revisions.append(applier.states[1].revision)
+    assert (revisions, applier.branch_index) == ([105, 105, 405], 10)
+    assert applier.ancestry == Ancestry(1, 9, 3, 0, first_revision=405, started_at=IN_2026)
+
+
+def test_restored_cluster_allows_the_commands_that_built_its_state() -> None:
+    state, command = V3State(), SetClock(IN_2026, 0)
+    source = Applier([V2State(), state], Membership(1), NoObserver())
+    state.execute(command, 0)
+    restored = Applier([V2State(), V3State()], Membership(1), NoObserver())
+    restored.restore(raft.SnapshotMeta(7, 2, raft.Configuration(), 0), source.capture())
+    created = Applier([V2State(), state], Membership(1), NoObserver())
+    for applier in (restored, created):
+        assert applier.cluster.command_version == version_of(command)

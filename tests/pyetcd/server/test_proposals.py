@@ -4,16 +4,16 @@ import pytest
 
 from pyetcd.errors import EtcdError, KeyNotFound, NotSent, RaftInternal
 from pyetcd.scheduler import Scheduler
-from pyetcd.server.cluster.membership import LearnerNotReady
-from pyetcd.server.commands import COMMAND_VERSION, ReplaceMember
+from pyetcd.server.cluster.membership import NOT_UNDERSTOOD, LearnerNotReady
+from pyetcd.server.commands import COMMAND_VERSION, ReplaceMember, decode
 from pyetcd.server.requests import proposals
 from pyetcd.server.requests.proposals import SWEEP_SECONDS
 from pyetcd.sim import Load
 from pyetcd.sim.loop import ProcessLoop
 from pyetcd.v2.commands import Delete
 from pyetcd.v2.store import Event
-from pyetcd.v3.messages.rpc import PutResponse
-from raft import CONFIG, NO_ROOM, NORMAL, Rejected
+from pyetcd.v3.messages.rpc import PutRequest, PutResponse
+from raft import CONFIG, NO_ROOM, NORMAL, ProposalDropped, Rejected
 from tests.pyetcd.server.cluster import SimulatedCluster, enqueue, propose, put, queue, read
 from tests.pyetcd.v3.services.clients import RecordedCall
 
@@ -129,6 +129,32 @@ def test_writes_of_disconnected_clients_do_not_accumulate(monkeypatch, was_propo
     expected = "request timed out" if was_proposed else "the client has left"
     assert [expected in result.cause for result in results] == [True] * (9 - kept)
     assert not any(isinstance(result, NotSent) for result in results)
+
+
+@pytest.mark.parametrize(
+    ("reason", "at_once", "later"),
+    [("busy", ["ann"], ["ann", "ann"]), (NOT_UNDERSTOOD, ["ann", ""], [""])],
+)
+def test_write_loses_its_author_only_if_the_leader_does_not_understand_authors(
+    monkeypatch, reason, at_once, later
+):
+    cluster, results, authors = SimulatedCluster(1), [], []
+    server, refusals = cluster.leader.server, [reason, reason]
+    accept = server.node.propose
+
+    def refuse_at_first(data: bytes) -> None:
+        if isinstance((request := decode(data)).command, PutRequest):
+            authors.append(request.user)
+            if refusals:
+                raise ProposalDropped(refusals.pop(0))
+        accept(data)
+
+    monkeypatch.setattr(server.node, "propose", refuse_at_first)
+    server.propose(PutRequest(b"a"), results.append, user="ann")
+    assert authors == at_once
+    cluster.run(1)
+    assert authors == at_once + later
+    assert ([type(result) for result in results], server.pending.count) == ([PutResponse], 0)
 
 
 def test_queued_write_is_not_proposed_after_its_client_has_disconnected():

@@ -39,7 +39,8 @@ def test_watch_is_closed_without_an_event_once_its_password_is_invalid(query, ch
         world.other(command)
     write(world, "secret", "secret")
     world.settle()
-    assert wire.settle().response().body == b""
+    response = wire.settle().response()
+    assert (response.body, response.framing) == (b"", "chunked")
     assert world.store.watcher_count == 0
 
 
@@ -77,4 +78,5 @@ def test_stream_is_closed_instead_of_skipping_events(monkeypatch):
     world, wire = watching("wait=true&stream=true")
     write(world.with_user("other"), "one", "two", "three")
     world.settle()
-    assert wire.settle().response().body.count(b"\n") == 2
+    response = wire.settle().response()
+    assert (response.body.count(b"\n"), response.framing) == (2, "chunked")

@@ -16,6 +16,7 @@ from pyetcd.v3.machine.database import (
     DatabaseFile,
     read_applied,
     read_auth,
+    read_cluster_id,
     read_extra,
     read_store,
 )
@@ -88,6 +89,38 @@ def test_store_survives_a_round_trip() -> None:
     leases = [(lease.id, lease.ttl, lease.expiration, lease.keys) for lease in restored.leases]
     keys = {b"key/0000", b"key/0007", b"key/0014"}
     assert leases == [(-7, 60, NOW + 60 * 10**9, set()), (7, 60, NOW + 60 * 10**9, keys)]
+
+
+def test_history_survives_a_round_trip() -> None:
+    store = Store()
+    for key in (b"a", b"a", b"b", b"a"):
+        store.put(PutRequest(key, b"%d" % store.revision))
+    store.delete_range(DeleteRangeRequest(b"b"))
+    store.put(PutRequest(b"b"))
+    store.compact(4)
+    store.discard(100)
+    restored = read_store(saved(store), NOW)
+    restored.check()
+    for past in range(4, 8):
+        everything = RangeRequest(b"\0", b"\0", revision=past)
+        assert restored.range(everything).kvs == store.range(everything).kvs
+    assert [change.mod_revision for change in restored.history.between(4, 7)] == [4, 5, 6, 7]
+    assert restored.history_size == store.history_size
+
+
+def test_deleted_key_stays_deleted_if_the_history_is_omitted() -> None:
+    store = Store()
+    store.put(PutRequest(b"deleted"))
+    store.delete_range(DeleteRangeRequest(b"deleted"))
+    store.put(PutRequest(b"kept"))
+    restored = read_store(saved(store), NOW, keeps_history=False)
+    assert [kv.key for kv in restored.range(RangeRequest(b"\0", b"\0")).kvs] == [b"kept"]
+
+
+def test_lease_keeps_its_recorded_expiration() -> None:
+    store = Store()
+    store.grant_lease(7, 60, now=0)
+    assert read_store(saved(store), NOW, {7: NOW + 5}).next_expiration() == NOW + 5
 
 
 def test_database_has_all_revisions_since_the_compaction() -> None:
@@ -175,6 +208,12 @@ def test_empty_v2_chunks_are_omitted_because_earlier_releases_reject_them() -> N
     assert list(extra[1]) == [b"users", b"keys"]
 
 
+def test_only_a_database_with_the_v2_state_names_its_cluster() -> None:
+    file = DatabaseFile(Store().freeze(), V3Auth(), CLUSTER, 1, 1, v2=([b"v2"], [b"v2"]))
+    list(file.prepare())
+    assert (read_cluster_id(opened(file.chunks())), read_cluster_id(saved(Store()))) == (1, 0)
+
+
 def test_quirks_of_etcd_databases_are_understood() -> None:
     kv = KeyValue(b"a", 2, 2, 1, b"v", lease=5).encode()
     # A lease that is lost, a revision without a key, and a compaction that etcd had not finished
@@ -205,6 +244,7 @@ def test_number_close_to_overflow_is_rejected() -> None:
         (b"\xff" * 17, KeyValue(b"a", 2, 2, 1), "too large"),
         (revision(3), KeyValue(b"a", 2, 2, 1), "inconsistent metadata"),
         (revision(2), KeyValue(b"a", 3, 2, 1), "inconsistent metadata"),
+        (revision(2), KeyValue(b"a", 0, 2, 1), "inconsistent metadata"),
         (revision(2), KeyValue(b"a", 2, 2, 0), "inconsistent metadata"),
     ],
 )

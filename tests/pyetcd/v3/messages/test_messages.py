@@ -30,7 +30,7 @@ from pyetcd.v3.messages.rpc import (
     WatchCreateRequest,
     WatchResponse,
 )
-from pyetcd.v3.messages.wire import MAX_DEPTH, MAX_PACKED
+from pyetcd.v3.messages.wire import MAX_DEPTH, MAX_PACKED, SHORT_LIMIT
 from pyetcd.v3.store.version import Version, without_value
 from scripts.v3_messages import read_definitions
 from tests.cpu_time import assert_below, least_seconds, seconds_of
@@ -210,6 +210,12 @@ def test_version_is_encoded_like_a_key_value(size, lease):
         ):
             assert Event(kv=version).encode() == Event(kv=kv).encode()
             assert version.encoded_size() == len(kv.encode())
+
+
+@pytest.mark.parametrize("size", [SHORT_LIMIT - 1, SHORT_LIMIT])
+def test_version_with_a_long_key_is_encoded_like_a_key_value(size):
+    fields = bytes(size), 2, 2, 1
+    assert Event(kv=Version(*fields)).encode() == Event(kv=KeyValue(*fields)).encode()
 
 
 @pytest.mark.parametrize("text", ["/+8A\n", "/+8\r\nA\r\n", "_-8A", "/+8A"])

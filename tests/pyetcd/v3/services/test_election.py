@@ -3,7 +3,8 @@ from itertools import count
 import pytest
 
 from pyetcd.scheduler import SLICE_SECONDS
-from pyetcd.v3.errors import LEASE_NOT_FOUND, UNKNOWN
+from pyetcd.server.server import MemberServer
+from pyetcd.v3.errors import LEASE_NOT_FOUND, NO_LEADER, UNKNOWN
 from pyetcd.v3.messages import Message
 from pyetcd.v3.messages.election import (
     CampaignRequest,
@@ -13,8 +14,9 @@ from pyetcd.v3.messages.election import (
     ResignRequest,
 )
 from pyetcd.v3.messages.lease import LeaseGrantRequest, LeaseRevokeRequest
-from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest
+from pyetcd.v3.messages.rpc import DeleteRangeRequest, PutRequest, RangeRequest
 from pyetcd.v3.services.election import NO_ELECTED_LEADER, NOT_LEADER
+from pyetcd.v3.services.leader_check import MAX_MISSES
 from pyetcd.v3.store.keys import PAGE_KEYS
 from pyetcd.v3.store.ranges import PAGE_BYTES
 from tests.pyetcd.server.cluster import SimulatedCluster
@@ -73,6 +75,22 @@ def test_new_observer_on_a_lagging_member_sees_no_former_leader():
     cluster.heal()
     cluster.run(1)
     assert values(observer) == [b"current"]
+
+
+def test_only_an_observer_that_requires_a_raft_leader_is_closed_without_one(monkeypatch):
+    cluster, client = start()
+    observers = [
+        client.begin("Election.Observe", LeaderRequest(b"e"), hasleader=is_required)
+        for is_required in ("true", "")
+    ]
+    cluster.run(0.1)
+    with monkeypatch.context() as patch:
+        patch.setattr(MemberServer, "_is_reachable", lambda *_: False)
+        cluster.run(MAX_MISSES + 1)
+        assert client.ask("KV.Range", RangeRequest(b"e", serializable=True)).header
+    assert [observer.ended for observer in observers] == [NO_LEADER, None]
+    campaign(client, 1, b"one")
+    assert [values(observer) for observer in observers] == [[], [b"one"]]
 
 
 def test_thousands_of_observers_are_notified_over_several_iterations():

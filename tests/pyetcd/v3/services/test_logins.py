@@ -14,6 +14,7 @@ from pyetcd.v3.messages.lock import LockRequest, UnlockRequest
 from pyetcd.v3.messages.rpc import (
     CompactionRequest,
     PutRequest,
+    WatchCancelRequest,
     WatchCreateRequest,
     WatchProgressRequest,
     WatchRequest,
@@ -78,6 +79,48 @@ def test_stale_watch_learns_where_to_resume_after_a_compaction(world: Secured):
     assert (progress.header.revision, progress.events, call.ended) == (4, [], LOG_IN_AGAIN)
 
 
+def test_each_watch_of_a_stale_stream_learns_its_own_resumption_point():
+    world = secured()
+    store = world.client.store
+    call, requests = world.client.open("Watch.Watch", token=world.root)
+    for key in (b"changed", b"idle"):
+        requests.on_message(WatchRequest(WatchCreateRequest(key)))
+    for _ in range(3):
+        put(world, b"other")
+    change(world, {"UserChangePassword": api.AuthUserChangePasswordRequest("root", "new")})
+    call.take()
+    store.put(PutRequest(b"changed"))
+    store.compact(store.revision)
+    world.cluster.run(0.1)
+    points = [(response.watch_id, response.header.revision) for response in call.take()]
+    assert (points, call.ended) == ([(0, 4), (1, 5)], LOG_IN_AGAIN)
+
+
+def test_stale_watch_with_an_event_since_the_compaction_gets_no_progress_notification():
+    world = secured()
+    call = watch(world, token=world.alice)
+    for _ in range(2):
+        put(world)
+    world.client.store.compact(3)
+    change(world, NEW_PASSWORD)
+    call.take()
+    put(world)
+    assert (call.messages, call.ended) == ([], LOG_IN_AGAIN)
+
+
+def test_watch_can_be_cancelled_while_its_permission_is_checked_again(monkeypatch):
+    world, checks = secured(), []
+    call, requests = world.client.open("Watch.Watch", "alice")
+    requests.on_message(WatchRequest(WatchCreateRequest(b"a")))
+    change(world, DELETION)
+    monkeypatch.setattr(world.client.member.server, "read_index", checks.append)
+    put(world)
+    requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(0)))
+    (caught_up,) = checks
+    caught_up(None)
+    assert [response.canceled for response in call.take()] == [False, True]
+
+
 def test_new_watch_on_a_stream_with_a_stale_token_causes_one_new_login(world: Secured):
     call, requests = world.client.open("Watch.Watch", token=world.alice)
     requests.on_message(WatchRequest(WatchCreateRequest(b"a")))
@@ -98,6 +141,7 @@ def test_deleted_user_gets_no_progress_notification(is_requested):
     world = secured(watch_progress_seconds=1)
     call, requests = world.client.open("Watch.Watch", "alice")
     requests.on_message(WatchRequest(WatchCreateRequest(b"a", progress_notify=not is_requested)))
+    requests.on_message(WatchRequest(progress_request=WatchProgressRequest()))
     call.take()
     change(world, DELETION)
     if is_requested:
@@ -168,3 +212,14 @@ def test_command_is_not_proposed_again_after_its_sender_lost_the_permission(worl
     world.cluster.run(0.5)
     assert call.ended == PERMISSION_REFUSED
     assert world.client.store.compact_revision < 2
+
+
+def test_certificate_of_root_has_no_privileges_while_auth_is_disabled():
+    world = secured()
+    member = world.client.member
+    tokens = SimpleTokens(member.server, member.v3_state.auth, 60)
+    guard = Guard(member.server, member.v3_state, tokens, 60)
+    assert (guard.is_root("", "root"), guard.is_root("", "alice")) == (True, False)
+    change(world, {"AuthDisable": api.AuthDisableRequest()})
+    assert not guard.is_root("", "root")
+    assert guard.owner_of(world.root, "alice") == "alice", "tokens mean nothing now"

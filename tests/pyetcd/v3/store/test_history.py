@@ -37,3 +37,10 @@ def test_discarding_does_not_copy_the_rest_of_the_history():
     versions = [Version(b"a", 1, revision, revision) for revision in range(1, 101)]
     History(versions).take_before(61, limit=100)
     assert [version.mod_revision for version in versions] == [*range(61, 101)]
+
+
+@pytest.mark.parametrize("limit", [2, 3, 4])
+def test_changes_of_the_compacted_revision_are_never_discarded(limit):
+    taken = history_up_to(5).take_before(3, limit)
+    assert [version.mod_revision for version in taken] == [1, 2]
+    assert history_up_to(0).take_before(3, limit) == []

@@ -93,6 +93,19 @@ def test_proof_reaches_back_only_to(state: V3State, event) -> None:
     assert resumes(store, b"quiet", b"", first)
 
 
+def test_deletion_in_the_revision_of_an_explicit_compaction_is_remembered(state: V3State) -> None:
+    store = state.store
+    for key in (b"earlier", b"last"):
+        put(store, key)
+    delete(store, b"earlier")
+    compact(store)
+    store.compact(first := delete(store, b"last"))
+    compact(store)
+    restart(state)
+    assert not resumes(store, b"last", b"", first)
+    assert resumes(store, b"earlier", b"", first)
+
+
 def test_watch_does_not_resume_with_an_event_that_lacks_its_previous_value() -> None:
     store = Store()
     put(store, b"a")
@@ -171,6 +184,13 @@ def test_earlier_releases_ignore_the_summary(state: V3State) -> None:
         records += 1
     assert [*times.capture()] == [*state.revision_times.capture()]
     assert records == len([*times.capture()]) + 1
+
+
+def test_summary_is_omitted_without_the_revision_times_that_hide_it_from_earlier_releases() -> None:
+    summarized, plain = V3State(), V3State()
+    compact(summarized.store)
+    compact(plain.store, is_automatic=False)
+    assert [*summarized.capture()] == [*plain.capture()]
 
 
 @constants

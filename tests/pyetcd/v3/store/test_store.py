@@ -43,6 +43,20 @@ def test_comparison_without_an_operand_uses_zero_or_the_empty_value(target: Comp
     assert store.txn(TxnRequest([Compare(CompareResult.GREATER, target, b"a")])).succeeded
 
 
+@pytest.mark.parametrize(
+    ("target", "field", "actual"),
+    [(CompareTarget.VERSION, "version", 1), (CompareTarget.LEASE, "lease", 7)],
+)
+def test_numeric_comparison_uses_its_operand(target, field: str, actual: int) -> None:
+    store = Store()
+    store.grant_lease(7, 60, now=0)
+    store.put(PutRequest(b"a", lease=7))
+    for operand in (0, actual, actual + 1):
+        compare = Compare(target=target, key=b"a")
+        setattr(compare, field, operand)
+        assert store.txn(TxnRequest([compare])).succeeded == (operand == actual)
+
+
 def test_value_comparison_uses_its_operand() -> None:
     store = Store()
     store.put(PutRequest(b"a", b"1"))

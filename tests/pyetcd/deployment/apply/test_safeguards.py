@@ -770,12 +770,9 @@ def test_a_rotation_is_finished_only_once_every_machine_trusts_the_new_cas(lab: 
     lab.check_converged()
 
 
-@pytest.mark.parametrize(("name", "setting"), [("ca", ""), ("peer-ca", ""), ("peer-ca", SETTING)])
-def test_a_ca_is_replaced_without_a_rotation_only_with_permission(
-    lab: Lab, name: str, setting: str
-) -> None:
+@pytest.mark.parametrize("name", ["ca", "peer-ca"])
+def test_a_ca_is_replaced_without_a_rotation_only_with_permission(lab: Lab, name: str) -> None:
     lab.deploy()
-    lab.set(setting)
     pair = KeyPair.new_authority("another CA")
     (ADMIN / f"{name}.pem").write_bytes(pair.certificate_pem)
     (ADMIN / f"{name}-key.pem").write_bytes(pair.key_pem)

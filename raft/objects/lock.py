@@ -101,7 +101,7 @@ class Lock(Handle[S_co]):
 
         Without quorum, this returns after `timeout`, and the lock expires later.
         """
-        return self._release(timeout), partial(self._give_up, self._owner)
+        return self._release(timeout), partial(self._finish_release, self._owner)
 
     async def __aenter__(self) -> int:
         return await self._acquire(secrets.token_hex(8), None)
@@ -121,7 +121,7 @@ class Lock(Handle[S_co]):
         except BaseException:
             # An interrupt may have kept the release from starting.
             if self._blocking is not None:
-                self._blocking._call_soon(partial(self._give_up, owner))
+                self._blocking._call_soon(partial(self._finish_release, owner))
             raise
 
     async def _acquire(self, owner: str, timeout: float | None) -> int:
@@ -211,6 +211,11 @@ class Lock(Handle[S_co]):
                 f" not be renewed for {self._seconds:g} s. Another owner may have acquired it"
                 " since then"
             )
+
+    def _finish_release(self, owner: str) -> None:
+        """Complete an interrupted release, unless `owner` is only waiting for the lock."""
+        if self._renewing is not None:
+            self._give_up(owner)
 
     def _give_up(self, owner: str, timeout: float | None = None) -> asyncio.Task[None] | None:
         """Stop holding or waiting as `owner`, and start to unlock, unless that has been done."""

@@ -6,10 +6,11 @@ import json
 import random
 import sys
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -234,23 +235,53 @@ async def test_objects_have_a_blocking_api_for_threads() -> None:
         assert await cluster.call_in_thread(1, use) == "red"
 
 
-def test_interrupted_acquire_does_not_give_up_an_earlier_hold(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def interrupt(call: Any) -> None:
-        call.close()
-        raise KeyboardInterrupt
-
+@pytest.fixture
+def blocking(tmp_path: Path) -> Iterator[raft.BlockingServer[Any]]:
     url = f"http://127.0.0.1:{free_port()}"
     inner = raft.Server(1, Objects(), tmp_path, url, founders={1: url}, heartbeat_seconds=0.01)
     with raft.BlockingServer(inner) as server:
-        lock = Lock(server, "report")
-        lock.acquire()
-        with monkeypatch.context() as patch:
-            patch.setattr(server, "run", interrupt)
-            with pytest.raises(KeyboardInterrupt):
-                lock.acquire()
-        lock.release()
+        yield server
+
+
+def interrupt(server: raft.BlockingServer[Any], method: Callable[[], object]) -> None:
+    def run(call: Any) -> None:
+        call.close()
+        raise KeyboardInterrupt
+
+    with patch.object(server, "run", run), pytest.raises(KeyboardInterrupt):
+        method()
+
+
+def test_interrupted_acquire_does_not_give_up_an_earlier_hold(
+    blocking: raft.BlockingServer[Any],
+) -> None:
+    lock = Lock(blocking, "report")
+    lock.acquire()
+    interrupt(blocking, lock.acquire)
+    lock.release()
+
+
+@pytest.mark.parametrize("is_interrupted", [False, True])
+def test_failed_blocking_release_leaves_a_waiting_acquire_alone(
+    blocking: raft.BlockingServer[Any], is_interrupted: bool
+) -> None:
+    async def start_waiting() -> asyncio.Task[int]:
+        waiting = asyncio.create_task(second.__aenter__())
+        await asyncio.sleep(0)
+        return waiting
+
+    first, second = (Lock(blocking, "report") for _ in range(2))
+    with first:
+        waiting = blocking.run(start_waiting())
+        if is_interrupted:
+            interrupt(blocking, second.release)
+        else:
+            with pytest.raises(raft.InvalidRequest, match="does not hold it"):
+                second.__exit__(None, None, None)
+    blocking.run(asyncio.wait_for(waiting, 20))
+    second.release()
+    first.acquire(timeout=20)
+    first.release()
 
 
 @virtual_time

@@ -99,7 +99,10 @@ class Lock:
             self._client, self.directory, self._value, self._ttl_seconds, self.lost
         )
         try:
-            self.token = await candidate.enqueue()
+            token = await candidate.enqueue()
+            # After a `release`, another call may have acquired the lock in the meantime.
+            if candidate is self._candidate:
+                self.token = token
             await candidate.wait_first()
         except BaseException:
             await candidate.withdraw().wait_briefly()

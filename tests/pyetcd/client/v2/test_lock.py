@@ -287,6 +287,33 @@ async def test_key_is_removed_if_it_is_created_after_the_cancellation() -> None:
     assert [event.action for event in cluster.history] == ["set", "delete"]
 
 
+@pytest.mark.parametrize("slow_call", ["put", "refresh", "get", "wait"])
+@virtual
+async def test_release_ends_a_pending_acquire_without_harming_the_next_one(slow_call: str) -> None:
+    async def hook(call: str) -> None:
+        if call == slow_call:
+            await reached.put(call)
+            await asyncio.sleep(2)
+        elif call == "put" and slow_call == "refresh":
+            await asyncio.sleep(4)  # After such a slow creation, the key is refreshed at once.
+
+    cluster, reached = FakeCluster(), asyncio.Queue[str]()
+    cluster.put("/_locks/l/holder")
+    usual, cluster.before = cluster.before, hook
+    lock = Lock(cluster.client(), "l", ttl_seconds=7)
+    pending = asyncio.create_task(lock.acquire())
+    await reached.get()
+    cluster.before = usual
+    await lock.release()
+    cluster.remove("/_locks/l/holder")
+    async with lock:
+        with pytest.raises(LockLost):
+            await pending
+        (node,) = cluster.nodes.values()
+        assert (lock.held, lock.token) == (True, node.created_index)
+    assert cluster.nodes == {}
+
+
 @virtual
 async def test_release_survives_repeated_cancellation() -> None:
     async def work() -> None:

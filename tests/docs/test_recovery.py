@@ -52,7 +52,7 @@ def test_backups_are_checked_and_copied_and_deleted_keys_are_recovered(
         + shell("until curl --fail 127.0.0.1:12379/readyz; do sleep 0.2; done")
         + RESTORE["Restore individual keys"]
         + shell("test $(pyetcdctl get --print-value-only shop/stock) = 7")
-        + BACKUPS["Check that backups work"].replace("\npyetcdctl health\n", f"\n{HEALTHY}\n")
+        + shell(HEALTHY)
     )
 
 

@@ -238,7 +238,7 @@ def _explain_restart(desired: Desired, installed: Installed, view: View) -> str:
     elif view.is_leader(view.member(desired.machine)):
         text += ", which is the leader"
     if installed.is_outdated:
-        text += ", because its settings or program may have changed since it started"
+        text += " (its settings or program may have changed since it started)"
     return text + _explain_data(desired, installed, view)
 
 

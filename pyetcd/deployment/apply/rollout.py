@@ -18,7 +18,10 @@ from pyetcd.deployment.apply.remote import Remote, StepFailed, in_folder
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.machines import PEER_PORT, Machine
 
-_ADVICE: Final = "Correct the machine, the folder or the --source, and run this again."
+_ADVICE: Final = (
+    "Correct the machine, the folder or the --source, and run this again."
+    " A --source stays in effect until you pass another."
+)
 _WIDTH: Final = 96
 
 

@@ -321,8 +321,8 @@ def test_a_step_says_why_if_its_changes_do_not() -> None:
     files = situation.installed[situation.current[1]].files
     assert situation.change("b", files={**files, "outdated-process": b"1"}).lines() == [
         "c (c.test): start the member, which is down",
-        "b (b.test): restart the member, because its settings or program may have changed since it"
-        " started",
+        "b (b.test): restart the member (its settings or program may have changed since it"
+        " started)",
     ]
     assert Situation().stop("b c").set().lines()[-1].endswith("member, which is not serving")
     situation = Situation().set({"ETCD_DATA_DIR": "/new"}).change("b", has_data=False)

@@ -61,3 +61,11 @@ class Shortage:
             log.info("resolved: deleting the oldest backups in %s early", self._location)
         elif inventory.history != self._history:
             self._start_time, self._history = inventory.restorable_since, inventory.history
+
+    def recheck(self, inventory: Inventory) -> None:
+        """Check again whether the period extends past the last backup. Blocks; may raise OSError.
+
+        The changes that connect a backup to the previous one are shipped only after it is saved.
+        """
+        if self.shortened_to == inventory.history[-1].name.time:
+            self._start_time = inventory.restorable_since

@@ -160,6 +160,8 @@ class Space:
                     room = _Room(available, reserve, backup or self._backup_estimate(sizes))
                     self._fit(inventory, room, changes, is_saving=bool(backup))
                     self._free_bytes = available - inventory.total_bytes
+            if self._inventory is not None:
+                self.shortage.recheck(self._inventory)
             # Changes that left no room for the next full backup could never be evicted.
             next_backup = 0 if backup else self._backup_estimate(sizes)
             return max(reserve.required, self._kept_free) + next_backup

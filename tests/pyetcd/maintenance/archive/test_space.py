@@ -131,6 +131,19 @@ def test_small_volume_keeps_all_small_backups_despite_a_large_quota(
     assert not volume.metric("paused")
 
 
+def test_shortened_period_begins_at_the_oldest_backup_once_its_changes_are_complete(
+    new_volume: NewVolume,
+) -> None:
+    volume = new_volume(has_data=True, interval=10)
+    volume.size = 4 * MB
+    volume.overwrite(30)
+    newest = volume.backups[-1]
+    while volume.backups[-1] == newest:
+        volume.cluster.write(1)
+    volume.cluster.write(5)
+    assert volume.metric(SHORTENED) == volume.backups[0].name.time < volume.backups[-1].name.time
+
+
 def test_backups_give_way_to_growing_data(new_volume: NewVolume, tmp_path: Path) -> None:
     volume = new_volume(has_data=True, interval=4)
     volume.overwrite(20)

@@ -89,8 +89,10 @@ def test_outgoing_connection_on_a_unix_socket_is_tracked(
             lambda _, writer: accepted.put_nowait(writer), "./peer", ssl=server
         ):
             await Tcp().connect(asyncio.Protocol, "./peer", 0, tls=client)
-            (await accepted.get()).transport.abort()
+            writer = await accepted.get()
             [transport] = opened
+            writer.close()
+            await writer.wait_closed()
             transport.abort()
 
     run(scenario())

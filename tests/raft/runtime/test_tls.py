@@ -65,15 +65,16 @@ async def test_servers_need_certificates_from_the_same_ca(
 
 @pytest.mark.asyncio
 async def test_stopped_server_leaves_no_timer_that_checks_its_certificates(tmp_path: Path) -> None:
-    def count() -> int:
+    def instances() -> list[Certificates]:
         gc.collect()
-        return sum(type(instance) is Certificates for instance in gc.get_objects())
+        return [instance for instance in gc.get_objects() if type(instance) is Certificates]
 
-    before = count()
+    # Holding those of earlier tests keeps their number constant.
+    before = instances()
     urls = {1: f"https://127.0.0.1:{free_port()}"}
     async with make(1, urls, issue(trustme.CA(), tmp_path / "tls"), tmp_path):
-        assert count() == before + 1
-    await until(lambda: count() == before)
+        assert len(instances()) == len(before) + 1
+    await until(lambda: len(instances()) == len(before))
 
 
 @virtual_time

@@ -42,7 +42,7 @@ BEST = {
     "support policy": "install.html#support-policy",
     "telemetry": "security.html#telemetry-and-outside-services",
     "dependencies": "install.html#dependencies",
-    "mutation testing": "faults.html#mutation-testing",
+    "mutation testing": "verification.html#once",
     "raft library": "raft-library.html",
 }
 # The pages that a query about using pyetcd must list last

@@ -4,14 +4,25 @@ Every full backup records its `Ancestry`, and its `Beginning`, which says how fa
 histories had reached by then. `pyetcd/bootstrap/branch_choice.py` draws the conclusions.
 """
 
+from collections.abc import Callable
 from contextlib import suppress
+from operator import attrgetter
+from typing import TypeAlias
 
-from pyetcd.maintenance.archive.catalog import History, Listing, list_folders, newest_chain
+from pyetcd.maintenance.archive.catalog import (
+    History,
+    Listing,
+    list_folders,
+    newest_chain,
+    newest_folder,
+)
 from pyetcd.maintenance.archive.changes import ChangeFile, read_changes
 from pyetcd.maintenance.archive.full_backup import UNREADABLE, Beginning, End
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.server.branches.ancestry import Ancestry
 from pyetcd.server.branches.revision_floor import SKIPPED_REVISIONS, Revisions
+
+_Lister: TypeAlias = Callable[[Location, History], list[ChangeFile]]
 
 
 def ancestry_of(history: History) -> Ancestry | None:
@@ -32,13 +43,19 @@ def began_at(history: History) -> int:
     return oldest if beginning is None else min(oldest, beginning.time)
 
 
+def _end(history: History, files: list[ChangeFile]) -> End:
+    newest = history[-1]
+    index = max([newest.summary.position.index, *(file.last.index for file in files)])
+    return End(*newest.history_id, index, max(backup.name.time for backup in history))
+
+
 class Branches:
     """Relates the histories in a listing to each other. Methods block, and may raise OSError."""
 
     def __init__(self, location: Location, listing: Listing) -> None:
         self.location = location
         self.listing = listing
-        self._chains: dict[tuple[int, int], list[ChangeFile]] = {}
+        self._chains: dict[tuple[_Lister, tuple[int, int]], list[ChangeFile]] = {}
         self._shipped_at: dict[ChangeFile, float] = {}
 
     def limited_to(self, histories: list[History]) -> "Branches":
@@ -48,12 +65,7 @@ class Branches:
         return limited
 
     def end_of(self, history: History) -> End:
-        newest = history[-1]
-        indexes = [
-            newest.summary.position.index,
-            *(file.last.index for file in self._chain(history)),
-        ]
-        return End(*newest.history_id, max(indexes), max(backup.name.time for backup in history))
+        return _end(history, self._list(newest_chain, history))
 
     def ends(self) -> tuple[End, ...]:
         """Return where each history ends, counting backups that are unreadable for now."""
@@ -67,7 +79,8 @@ class Branches:
             return False
         if (beginning := beginning_of(later)) is None:
             return self.ended_at(earlier) < later[0].name.time
-        end = self.end_of(earlier)
+        # Up to release 1.4, the recorded end ignores the changes in earlier folders.
+        end = _end(earlier, self._list(newest_folder, earlier))
         return any(seen.includes(end) for seen in beginning.others)
 
     def highest_revisions(
@@ -107,16 +120,16 @@ class Branches:
             if history[0].name.cluster_id == cluster_id
         ]
 
-    def _chain(self, history: History) -> list[ChangeFile]:
-        history_id = history[0].history_id
-        if history_id not in self._chains:
-            self._chains[history_id] = newest_chain(self.location, history)
-        return self._chains[history_id]
+    def _list(self, lister: _Lister, history: History) -> list[ChangeFile]:
+        key = lister, history[0].history_id
+        if key not in self._chains:
+            self._chains[key] = lister(self.location, history)
+        return self._chains[key]
 
     def ended_at(self, history: History) -> float:
         """Return when the last file of a history was saved."""
         saved_at = history[-1].name.time
-        for file in reversed(self._chain(history)):
+        for file in sorted(self._list(newest_chain, history), key=attrgetter("last"), reverse=True):
             with suppress(ValueError, PermissionError):
                 if file not in self._shipped_at:
                     self._shipped_at[file] = read_changes(self.location, file).shipped_at

@@ -148,7 +148,24 @@ def list_folders(location: Location) -> list[Name]:
 
 
 def newest_chain(location: Location, history: Sequence[Backup]) -> list[ChangeFile]:
-    """Return the change files of the newest continuous backup in a history. Raises OSError."""
+    """Return the sorted files that continue a history's newest continuous backup. Raises OSError.
+
+    Some can be in earlier folders, because members ship to the newest backup that they can see.
+    When a backup begins, each other member may be uploading one, so at most that many lie between
+    it and the last backup that was visible.
+    """
+    continuous = [backup for backup in history if backup.summary.has_changes]
+    if not continuous:
+        return []
+    newest = continuous[-1].summary
+    # Every member has at least one peer URL.
+    recent = continuous[-1 - len(newest.peer_urls) :]
+    files = (file for backup in recent for file in list_changes(location, backup.name.folder))
+    return sorted(file for file in files if file.last.index > newest.position.index)
+
+
+def newest_folder(location: Location, history: Sequence[Backup]) -> list[ChangeFile]:
+    """Return the part of `newest_chain` that is in its backup's own folder. Raises OSError."""
     continuous = [backup for backup in history if backup.summary.has_changes]
     return list_changes(location, continuous[-1].name.folder) if continuous else []
 

@@ -120,7 +120,7 @@ def read_history(
         raise BackupError(
             next(damaged[candidate.name] for candidate in candidates if candidate.name in damaged)
         )
-    replay.run(*_change_files(branches, history, backup))
+    replay.run(*change_files(branches, history, backup))
     problems, warnings = replay.problems, list[str]()
     if backup.summary.has_changes and not problems and not replay.has_reached_moment:
         last_second = replay.time - 1 if replay.position != backup.summary.position else 0
@@ -217,7 +217,7 @@ def _replay(branches: Branches, history: History, last_index: int | None = None)
     limit = math.inf if last_index is None else last_index
     backup = next(saved for saved in reversed(history) if saved.summary.position.index <= limit)
     replay = _Replay(branches.location, backup, Goal(last_index=last_index))
-    replay.run(*_change_files(branches, history, backup))
+    replay.run(*change_files(branches, history, backup))
     return replay
 
 
@@ -231,13 +231,13 @@ def _prefer_continuous(location: Location, candidates: list[Backup]) -> list[Bac
     earlier = next((backup for backup in candidates if backup.summary.has_changes), newest)
     if earlier is newest:
         return candidates
-    files = list_changes(location, earlier.name.folder)
+    files = newest_chain(location, candidates[::-1])
     if last_index(files, earlier.summary.position.index) <= newest.summary.position.index:
         return candidates
     return [earlier, *(backup for backup in candidates if backup is not earlier)]
 
 
-def _change_files(
+def change_files(
     branches: Branches, history: History, backup: Backup
 ) -> tuple[list[ChangeFile], int]:
     """Return the files that may continue a backup, and the last index that they should reach."""
@@ -253,12 +253,10 @@ def _change_files(
         for name in list_folders(location)
         if name not in others and name.cluster_id == backup.name.cluster_id and name > backup.name
     ]
-    names = [later.name for later in history[place:]] + orphans
-    files = [file for name in names for file in list_changes(location, name.folder)]
+    names = [later.name for later in history[place + 1 :]] + orphans
+    files = newest_chain(location, history[: place + 1])
+    files += [file for name in names for file in list_changes(location, name.folder)]
     known_index = max([history[-1].summary.position.index, *(file.last.index for file in files)])
-    if place:
-        # Include the previous backup's folder: members ship to it until they notice the new backup.
-        files += list_changes(location, history[place - 1].name.folder)
     return (
         sorted(file for file in files if file.last.index > backup.summary.position.index),
         known_index,

@@ -21,7 +21,14 @@ from typing import Final
 from pyetcd.config.backups import BackupConfig
 from pyetcd.maintenance.archive import recent_entries
 from pyetcd.maintenance.archive.branches import Branches, ancestry_of, beginning_of
-from pyetcd.maintenance.archive.catalog import Backup, Catalog, History, Listing, Name, newest_chain
+from pyetcd.maintenance.archive.catalog import (
+    Backup,
+    Catalog,
+    History,
+    Listing,
+    Name,
+    newest_folder,
+)
 from pyetcd.maintenance.archive.changes import ChangeFile
 from pyetcd.maintenance.archive.choice.ambiguity import AmbiguityCheck
 from pyetcd.maintenance.archive.full_backup import (
@@ -273,7 +280,8 @@ class ScheduledBackups:
         others: tuple[End, ...] = ()
         if not history:
             others = await self._worker.run(self._find_ends)
-        chain = await self._worker.run(partial(newest_chain, self._location, history))
+        # Earlier folders are pruned sooner, so the summary must not promise their changes.
+        chain = await self._worker.run(partial(newest_folder, self._location, history))
         backup = self._next_backup(listing, history, others)
         # Pass the same `now` to `kept_changes` and to pruning, so that pruning keeps exactly the
         # changes that the backup's summary lists.
@@ -289,7 +297,10 @@ class ScheduledBackups:
             # Prune anyway: if --max-backups was lowered, this can free space on a full disk.
             await self._prune(listing, history, now)
             raise
-        await self._prune(*await self._list(), now)
+        # The summary does not account for backups that other members have saved meanwhile.
+        known = {listed.name for listed in (*history, backup)}
+        listing, history = await self._list()
+        await self._prune(listing, [listed for listed in history if listed.name in known], now)
         await self._space.make_room(self._worker)
 
     async def _list(self) -> tuple[Listing, list[Backup]]:

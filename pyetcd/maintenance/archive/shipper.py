@@ -191,7 +191,11 @@ class Shipper:
         if previous is None and len(usable) > 1:
             previous = _Chain(usable[-2], usable[-2].summary.position)
         if previous is not None and previous.backup in usable:
-            await self._complete(previous, newest)
+            # Several backups can appear at once. Each needs its own changes, because earlier
+            # folders are pruned first.
+            for following in usable[usable.index(previous.backup) + 1 :]:
+                await self._complete(previous, following)
+                previous = _Chain(following, following.summary.position)
         if upcoming is not None and upcoming.backup.name == newest.name:
             self._chain = _Chain(newest, upcoming.end, upcoming.last_file)
         else:

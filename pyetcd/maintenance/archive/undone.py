@@ -11,8 +11,8 @@ from typing import NamedTuple
 import msgpack
 
 from pyetcd.maintenance.archive.branches import Branches
-from pyetcd.maintenance.archive.catalog import History
-from pyetcd.maintenance.archive.changes import list_changes, read_ahead
+from pyetcd.maintenance.archive.catalog import History, newest_chain
+from pyetcd.maintenance.archive.changes import read_ahead
 from pyetcd.maintenance.archive.choice.survey import Survey
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.etcd.files import open_snapshot_file
@@ -114,9 +114,7 @@ def _last_users(branches: Branches, history: History) -> tuple[V2Auth, V3Auth]:
                 V2Auth.decode(msgpack.unpackb(packed, unicode_errors="surrogateescape"))
             )
     index, has_gap = newest.summary.position.index, False
-    # Members ship to the previous backup's folder until they notice the new backup.
-    files = [file for backup in history[-2:] for file in list_changes(location, backup.name.folder)]
-    files = sorted(file for file in files if file.last.index > index)
+    files = [file for file in newest_chain(location, history) if file.last.index > index]
     with closing(read_ahead(location, files)) as contents:
         for _, content in contents:
             with suppress(ValueError):  # The files after a damaged one are still worth reading.

@@ -13,13 +13,13 @@ from typing import NamedTuple
 from pyetcd.bootstrap.branch_choice import Branch, Copy
 from pyetcd.maintenance.archive.branches import Branches, began_at
 from pyetcd.maintenance.archive.catalog import Backup, Catalog, History, Name, last_index
-from pyetcd.maintenance.archive.changes import list_changes
 from pyetcd.maintenance.archive.choice.survey import Survey
 from pyetcd.maintenance.archive.full_backup import count_keys
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.archive.replay import (
     Goal,
     Restored,
+    change_files,
     find_unusable,
     read_history,
     replay_to,
@@ -236,12 +236,9 @@ def _eligible(survey: Survey, branch: Branch, goal: Goal) -> list[Copy]:
 
 def _is_continued(branches: Branches, history: History, start: str) -> bool:
     """Return whether changes lead from the backup `start` to the newest one in `history`."""
-    rest = history[[backup.name.file for backup in history].index(start) :]
-    files = [
-        file for backup in rest for file in list_changes(branches.location, backup.name.folder)
-    ]
-    reached = last_index(sorted(files), rest[0].summary.position.index)
-    return rest[0].summary.has_changes and reached >= rest[-1].summary.position.index
+    backup = next(backup for backup in history if backup.name.file == start)
+    reached = last_index(change_files(branches, history, backup)[0], backup.summary.position.index)
+    return backup.summary.has_changes and reached >= history[-1].summary.position.index
 
 
 def _has_backup(history: History, file: str) -> bool:

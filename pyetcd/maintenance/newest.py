@@ -11,7 +11,7 @@ from typing import Final
 
 from pyetcd.bootstrap import Identity, NewestBackup
 from pyetcd.maintenance.archive.branches import Branches
-from pyetcd.maintenance.archive.catalog import Catalog, History, last_index, newest_chain
+from pyetcd.maintenance.archive.catalog import Catalog, History, last_index
 from pyetcd.maintenance.archive.choice.best_copy import read_archive
 from pyetcd.maintenance.archive.choice.survey import current_histories, describe_for_peers
 from pyetcd.maintenance.archive.location import open_location
@@ -43,13 +43,13 @@ def find_newest(catalog: Catalog) -> NewestBackup:
     for history in listing.histories:
         if any(backup.name == name for backup in history):
             summary = history[-1].summary
-            index = last_index(newest_chain(location, history), summary.position.index)
+            index = last_index(branches.chain(history), summary.position.index)
             return NewestBackup(path, f"{name.cluster_id:x}-{summary.generation}", index, copies)
     return NewestBackup(path, copies=copies)
 
 
 def _is_empty(branches: Branches, history: History) -> bool:
-    size = sum(file.size for file in newest_chain(branches.location, history))
+    size = sum(file.size for file in branches.chain(history))
     return size <= _MAX_REPLAYED_BYTES and has_no_keys(branches, history)
 
 

@@ -64,8 +64,12 @@ class Branches:
         limited._chains, limited._shipped_at = self._chains, self._shipped_at
         return limited
 
+    def chain(self, history: History) -> list[ChangeFile]:
+        """Return the history's `newest_chain`, which is listed only once."""
+        return self._list(newest_chain, history)
+
     def end_of(self, history: History) -> End:
-        return _end(history, self._list(newest_chain, history))
+        return _end(history, self.chain(history))
 
     def ends(self) -> tuple[End, ...]:
         """Return where each history ends, counting backups that are unreadable for now."""
@@ -79,7 +83,8 @@ class Branches:
             return False
         if (beginning := beginning_of(later)) is None:
             return self.ended_at(earlier) < later[0].name.time
-        # Up to release 1.4, the recorded end ignores the changes in earlier folders.
+        # Ends recorded up to release 1.4 ignore the changes in earlier folders, so those cannot
+        # count here. Members ship there for only a few seconds after a new backup appears.
         end = _end(earlier, self._list(newest_folder, earlier))
         return any(seen.includes(end) for seen in beginning.others)
 
@@ -129,7 +134,7 @@ class Branches:
     def ended_at(self, history: History) -> float:
         """Return when the last file of a history was saved."""
         saved_at = history[-1].name.time
-        for file in sorted(self._list(newest_chain, history), key=attrgetter("last"), reverse=True):
+        for file in sorted(self.chain(history), key=attrgetter("last"), reverse=True):
             with suppress(ValueError, PermissionError):
                 if file not in self._shipped_at:
                     self._shipped_at[file] = read_changes(self.location, file).shipped_at

@@ -150,15 +150,14 @@ def list_folders(location: Location) -> list[Name]:
 def newest_chain(location: Location, history: Sequence[Backup]) -> list[ChangeFile]:
     """Return the sorted files that continue a history's newest continuous backup. Raises OSError.
 
-    Some can be in earlier folders, because members ship to the newest backup that they can see.
-    When a backup begins, each other member may be uploading one, so at most that many lie between
-    it and the last backup that was visible.
+    Members ship to the newest backup that they can see, and all of them may be uploading one at the
+    same time. With n members, the files can therefore be up to n folders back.
     """
     continuous = [backup for backup in history if backup.summary.has_changes]
     if not continuous:
         return []
     newest = continuous[-1].summary
-    # Every member has at least one peer URL.
+    # The number of peer URLs is an upper bound on the number of members.
     recent = continuous[-1 - len(newest.peer_urls) :]
     files = (file for backup in recent for file in list_changes(location, backup.name.folder))
     return sorted(file for file in files if file.last.index > newest.position.index)

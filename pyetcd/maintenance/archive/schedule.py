@@ -297,7 +297,8 @@ class ScheduledBackups:
             # Prune anyway: if --max-backups was lowered, this can free space on a full disk.
             await self._prune(listing, history, now)
             raise
-        # The summary does not account for backups that other members have saved meanwhile.
+        # The summary does not account for backups that other members have saved meanwhile, so
+        # pruning must not count them either.
         known = {listed.name for listed in (*history, backup)}
         listing, history = await self._list()
         await self._prune(listing, [listed for listed in history if listed.name in known], now)

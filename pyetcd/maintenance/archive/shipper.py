@@ -207,9 +207,10 @@ class Shipper:
         Call this before shipping any later entries. Verification takes those as proof that the
         earlier ones were shipped, unless the folder is marked.
         """
-        if chain is None:
-            return
         index = following.summary.position.index
+        # The backups of an idle cluster have nothing between them, and listing them all takes long.
+        if chain is None or chain.backup.summary.position.index == index:
+            return
         await self._find_end(chain)
         await self._extend(chain, index)
         is_expected = any(last == index for _, last in following.summary.kept_changes)

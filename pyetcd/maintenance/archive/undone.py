@@ -11,7 +11,7 @@ from typing import NamedTuple
 import msgpack
 
 from pyetcd.maintenance.archive.branches import Branches
-from pyetcd.maintenance.archive.catalog import History, newest_chain
+from pyetcd.maintenance.archive.catalog import History
 from pyetcd.maintenance.archive.changes import read_ahead
 from pyetcd.maintenance.archive.choice.survey import Survey
 from pyetcd.maintenance.errors import BackupError
@@ -114,7 +114,8 @@ def _last_users(branches: Branches, history: History) -> tuple[V2Auth, V3Auth]:
                 V2Auth.decode(msgpack.unpackb(packed, unicode_errors="surrogateescape"))
             )
     index, has_gap = newest.summary.position.index, False
-    files = [file for file in newest_chain(location, history) if file.last.index > index]
+    # The chain begins earlier if the newest backup is not continuous.
+    files = [file for file in branches.chain(history) if file.last.index > index]
     with closing(read_ahead(location, files)) as contents:
         for _, content in contents:
             with suppress(ValueError):  # The files after a damaged one are still worth reading.

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 from pyetcd.bootstrap.branch_choice import Copy, Locations, Mark
 from pyetcd.maintenance.archive.branches import Branches, ancestry_of, began_at, beginning_of
-from pyetcd.maintenance.archive.catalog import Backup, History, newest_chain
+from pyetcd.maintenance.archive.catalog import Backup, History
 from pyetcd.maintenance.archive.changes import clock_offsets, read_changes
 from pyetcd.maintenance.archive.replay import has_no_keys
 
@@ -67,7 +67,7 @@ def describe_for_peers(branches: Branches, is_empty: Callable[[History], bool]) 
 def describe_copy(branches: Branches, history: History) -> Copy:
     """Describe a history, assuming that it is not empty. Raises OSError."""
     newest, ancestry, beginning = history[-1], ancestry_of(history), beginning_of(history)
-    chain = newest_chain(branches.location, history)
+    chain = branches.chain(history)
     end = max([newest.summary.position, *(file.last for file in chain)])
     offsets = {backup.summary.offset for backup in history}
     if chain and not newest.summary.offset:

@@ -37,6 +37,21 @@ def test_follower_that_stops_does_not_leave_the_last_changes_to_the_leader() -> 
         assert restored_content(cluster.storage.restore()) == cluster.content()
 
 
+@pytest.mark.slow
+def test_follower_that_stops_after_a_long_idle_time_ships_the_last_changes() -> None:
+    with BackedUpCluster(2, interval=4) as cluster:
+        [follower] = cluster.followers
+        cluster.write(1)
+        cluster.run(50)
+        cluster.workers[cluster.leader][1].seconds = 60
+        cluster.workers[follower][1].seconds = 0.2
+        cluster.write(0.2)
+        cluster.finish(follower)
+        cluster.run(2)
+        assert cluster.metric(follower, "failures_total") == 0
+        assert restored_content(cluster.storage.restore()) == cluster.content()
+
+
 def test_deleted_change_files_are_shipped_again() -> None:
     with BackedUpCluster(1, interval=10**9) as cluster:
         cluster.write(2)

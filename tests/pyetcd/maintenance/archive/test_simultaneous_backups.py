@@ -7,9 +7,10 @@ from typing import NamedTuple
 import pytest
 
 from pyetcd.maintenance.archive.catalog import Catalog
-from pyetcd.maintenance.archive.choice.best_copy import list_locations
+from pyetcd.maintenance.archive.choice.best_copy import list_locations, read_best
 from pyetcd.maintenance.archive.choice.survey import describe_copy
 from pyetcd.maintenance.archive.full_backup import Beginning
+from pyetcd.maintenance.archive.replay import Goal, read_history
 from pyetcd.maintenance.archive.undone import accounts_of, report_undone
 from pyetcd.maintenance.archive.verification import verify_changes
 from pyetcd.maintenance.newest import find_newest
@@ -58,29 +59,48 @@ class Crash(NamedTuple):
     raft_index: int
 
 
+def move_changes_to_oldest_folder(storage: Storage) -> None:
+    folder = storage.backups[0].name.folder
+    for name in storage.changes:
+        storage.content[f"{folder}/{PurePosixPath(name).name}"] = storage.content.pop(name)
+
+
 @pytest.fixture(scope="module")
 def crash() -> Crash:
-    """Each of three members has saved a backup, but all changes went to the one before those."""
-    with BackedUpCluster(3, interval=5) as cluster:
+    """Five members have saved five backups, but all changes went to the one before those."""
+    with BackedUpCluster(5, interval=5) as cluster:
         storage = cluster.storage
-        while len(storage.backups) < 4:
+        while len(storage.backups) < 6:
             cluster.write(0.2)
+            cluster.run(0.3)
         propose(cluster.leader, AddUser("late", "hash"))
-        cluster.write(1)
+        cluster.write(1.4)
         cluster.run(1.5)
-        oldest, _, _, _ = storage.backups
-        for name in storage.changes:
-            moved = f"{oldest.name.folder}/{PurePosixPath(name).name}"
-            storage.content[moved] = storage.content.pop(name)
+        assert len(storage.backups) == 6
+        move_changes_to_oldest_folder(storage)
         return Crash(storage, cluster.content(), cluster.leader.server.raft_index)
 
 
-@pytest.mark.parametrize("start", [1, 2, 3])
+@pytest.mark.parametrize("start", [1, 2, 5])
 def test_restore_applies_the_changes_in_earlier_folders(crash: Crash, start: int) -> None:
     backup = crash.storage.backups[start]
     restored = crash.storage.restore(start=backup.name.file)
     assert (restored.backup, restored.problems) == (backup, [])
     assert restored_content(restored) == crash.content
+
+
+def test_changes_in_earlier_folders_lead_past_a_backup_that_is_not_continuous(crash: Crash) -> None:
+    (branches,) = list_locations([crash.storage])
+    ((*history, newest),) = branches.listing.histories
+    history.append(newest._replace(summary=newest.summary._replace(has_changes=False)))
+    restored = read_history(branches, history, history[::-1], Goal())
+    assert (restored_content(restored), restored.problems) == (crash.content, [])
+
+
+def test_backup_that_earlier_folders_continue_selects_the_furthest_location(crash: Crash) -> None:
+    storage, start = crash.storage, crash.storage.backups[1].name.file
+    copies = storage.copy("holder", storage.changes[-1:]), storage.copy("furthest", [start])
+    assert read_best(list_locations(copies), Goal(start=start)).location is copies[1]
 
 
 def test_damage_in_an_earlier_folder_is_reported_if_the_restore_needs_the_file(
@@ -99,6 +119,7 @@ def test_history_ends_with_the_changes_in_earlier_folders(crash: Crash) -> None:
     (history,) = branches.listing.histories
     assert branches.end_of(history).raft_index == crash.raft_index
     assert describe_copy(branches, history).end.raft_index == crash.raft_index
+    assert branches.ended_at(history) > history[-1].name.time
     assert find_newest(Catalog(crash.storage)).last_index == crash.raft_index
 
 
@@ -118,3 +139,17 @@ def test_undone_changes_to_users_are_found_in_earlier_folders(crash: Crash) -> N
     accounts, listed = accounts_of(v2.auth, v3.auth), list_locations([crash.storage])
     report = report_undone(listed, first.name.file, last.index, accounts, accounts)
     assert "user 'late' was added" in report
+
+
+def test_summary_does_not_promise_changes_that_only_an_earlier_folder_has() -> None:
+    """That folder is pruned first, which would then look like a gap."""
+    with BackedUpCluster(1, interval=5) as cluster:
+        storage = cluster.storage
+        while len(storage.backups) < 2:
+            cluster.write(0.2)
+        cluster.write(2)
+        cluster.workers[cluster.leader][1].seconds = 60
+        cluster.run(0.1)
+        move_changes_to_oldest_folder(storage)
+        cluster.run(4)
+        assert storage.backups[2].summary.shipped_index == 0

@@ -48,6 +48,9 @@ def test_queued_large_write_does_not_block_keep_alives_on_its_connection(tmp_pat
         stalled = [socket.create_connection((url.hostname, url.port)) for _ in range(8)]
         for upload in stalled:
             closing.enter_context(upload).sendall(head + bytes(100_000))
+        # Connections are accepted in order, so after this, the member is reading the uploads.
+        # Otherwise, the write could overtake them on its established connection.
+        member.request("GET", "/version")
         program.keep_alive()
         put = program.channel.unary_unary("/etcdserverpb.KV/Put", Message.encode)
         waiting = put.future(PutRequest(b"large", bytes(LARGE)), timeout=25)

@@ -13,6 +13,8 @@ from raft.transport.addresses import address_text
 _random: Final = SystemRandom()
 # How many random ports to try. If this many fail, the cause is something other than a collision.
 _ATTEMPTS: Final = 100
+# Browsers and `fetch` refuse to connect to some ports, of which the highest is 10080.
+_FIRST_PORT: Final = 10_081
 
 
 def loopback() -> str:
@@ -36,7 +38,7 @@ class Port:
         host = loopback()
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         for attempt in range(_ATTEMPTS):
-            self.number: int = _random.randrange(10_000, 32_768)
+            self.number: int = _random.randrange(_FIRST_PORT, 32_768)
             self.address = address_text(host, self.number)
             self._reservation = socket.socket(family, socket.SOCK_DGRAM)
             try:

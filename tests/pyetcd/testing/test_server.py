@@ -9,6 +9,7 @@ import threading
 import urllib.request
 from collections.abc import Callable
 from contextlib import ExitStack
+from itertools import count
 from pathlib import Path
 from random import Random
 from typing import Any
@@ -67,6 +68,14 @@ def test_reserved_ports_are_not_chosen_again(monkeypatch: pytest.MonkeyPatch) ->
             closing.callback(port.close)
             numbers.append(port.number)
     assert numbers[0] != numbers[1]
+
+
+def test_ports_that_browsers_block_are_not_chosen(monkeypatch: pytest.MonkeyPatch) -> None:
+    offsets = count()
+    monkeypatch.setattr(network._random, "randrange", lambda first, _: first + next(offsets))
+    port = Port()
+    port.close()
+    assert port.number > 10080
 
 
 @pytest.mark.parametrize("separator", ["=", " "])

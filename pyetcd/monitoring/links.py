@@ -8,7 +8,7 @@ from pyetcd.monitoring.report import Report
 
 
 class BrokenLink(NamedTuple):
-    """One direction of a link that carries no messages, because it is down or too slow."""
+    """One direction of a link that carries no messages."""
 
     source: int
     target: int

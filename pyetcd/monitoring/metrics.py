@@ -148,8 +148,7 @@ def _peer_metrics(server: MemberServer) -> Iterator[Metric | Histogram]:
     )
     yield gauges(
         "pyetcd_network_relayed_peers",
-        "1 for each member to which messages are relayed, because the direct link is down or too"
-        " slow.",
+        "1 for each member to which messages are relayed, because the direct link is down.",
         names,
         [((local, f"{peer:x}"), int(transport.relay_to(peer) != 0)) for peer in peers],
     )

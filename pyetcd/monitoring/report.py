@@ -47,8 +47,6 @@ class Report:
     lagging: list[int] = field(default_factory=list)
     # A [peer, relay] pair for each responsive peer to which messages are relayed
     relayed: list[list[int]] = field(default_factory=list)
-    # The peers whose messages are relayed because the link is too slow rather than down
-    slow_links: list[int] = field(default_factory=list)
     # The peers that can reach this member, but that it cannot reach
     one_way: list[int] = field(default_factory=list)
     alarms: list[str] = field(default_factory=list)
@@ -209,7 +207,6 @@ class Reporter:
             stalled=sorted(members.stalled),
             lagging=sorted(members.behind),
             relayed=[[peer, relay] for peer, relay in members.relays.items()],
-            slow_links=[peer for peer in members.relays if transport.is_too_slow(peer)],
             one_way=[
                 peer_id
                 for peer_id in transport.peer_ids

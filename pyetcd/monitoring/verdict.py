@@ -90,7 +90,7 @@ def judge(own: Report, members: Sequence[Observed]) -> Verdict:
             found += [*_resource_issues(name, member.report), *_backup_issues(name, member.report)]
             found += _audit_issues(name, member.report)
         issues += [issue._replace(member=name) for issue in found]
-    issues += _relay_issues(quorum.links, members, labels)
+    issues += _relay_issues(quorum.links, labels)
     if "NOSPACE" not in newest.alarms:
         issues += _quota_issues(members)
     issues += _restore_issues(members)
@@ -262,25 +262,18 @@ def _replication_issues(member: Observed, quorum: Quorum, labels: _Labels) -> It
         yield Issue(WARNING, "disconnected", text, _CHECK_NETWORK)
 
 
-def _relay_issues(
-    links: Sequence[BrokenLink], members: Sequence[Observed], labels: _Labels
-) -> Iterator[Issue]:
-    """Warn about each relayed link, only once if both directions have the same relay and cause."""
-    reports = [observed.report for observed in members if observed.report is not None]
-    slow = {(report.id, peer) for report in reports for peer in report.slow_links}
+def _relay_issues(links: Sequence[BrokenLink], labels: _Labels) -> Iterator[Issue]:
+    """Warn about each relayed link, only once if both directions have the same relay."""
     for source, target, relay in links:
         if not relay:
             continue
         ends, member = f"from {labels[source]} to {labels[target]}", labels[source]
-        is_slow = (source, target) in slow
-        if BrokenLink(target, source, relay) in links and is_slow == ((target, source) in slow):
+        if BrokenLink(target, source, relay) in links:
             if (labels[source], source) > (labels[target], target):
                 continue
             ends, member = f"between {labels[source]} and {labels[target]}", ""
-        state = "too slow" if is_slow else "down"
-        text = f"The link {ends} is {state}, so {labels[relay]} relays its messages."
-        check = "Check the link's bandwidth and packet loss." if is_slow else _CHECK_NETWORK
-        remedy = f"{check} Keep {labels[relay]} running until the link is repaired."
+        text = f"The link {ends} is down, so {labels[relay]} relays its messages."
+        remedy = f"{_CHECK_NETWORK} Keep {labels[relay]} running until the link is repaired."
         yield Issue(WARNING, "link_relayed", text, remedy, member)
 
 

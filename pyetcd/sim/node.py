@@ -125,9 +125,6 @@ class SimulatedPeers:
     def relay_to(self, peer_id: int) -> int:
         return 0
 
-    def is_too_slow(self, peer_id: int) -> bool:
-        return False
-
     def unconfirmed_bytes(self, peer_id: int) -> int:
         return 0
 

@@ -10,10 +10,9 @@ connections. Both use `connection.py` to perform the handshake that `handshake.p
 `dialing.py` resolves names and opens TCP and TLS connections.
 
 When `link.py` finds that a direct link has stopped working, `route.py` switches to a connection
-through a third member. It does the same for a slow link if `speed_test.py` shows that this detour
-is faster. `tunnel.py` opens the connection, and that member's `relay.py` joins its two halves with
-`splice.py`. `resend.py` repeats what was lost in between. `relay_removal.py` tells whether the
-cluster can do without a relay.
+through a third member. `tunnel.py` opens it, and that member's `relay.py` joins its two
+halves with `splice.py`. `resend.py` repeats what was lost in between. `relay_removal.py`
+tells whether the cluster can do without a relay.
 
 Speaking etcd's peer protocol would gain little, since a mixed cluster would also need identical log
 and snapshot formats. Ours is designed to expose configuration mistakes instead: a member that

@@ -19,7 +19,7 @@ MAGIC: Final = b"\0raft\r\n\r\n"
 
 # The first protocol version with receipts and relays.
 RELAY_VERSION: Final = 5
-# Appended to `Hello.text` for a speed test, because release 1.4 would reject another field.
+# Release 1.5 appends this to `Hello.text` when it looks for a detour around a slow link.
 SPEED_TEST: Final = "; speed test"
 
 MAX_HELLO_BYTES: Final = 64 * 1024
@@ -69,11 +69,6 @@ class Hello(NamedTuple):
     relay_to: int = 0
     # The member through whose tunnel this connection runs, or 0.
     relayed_by: int = 0
-
-    @property
-    def is_speed_test(self) -> bool:
-        """Whether the connection only measures a detour, which implies no broken link."""
-        return self.text.endswith(SPEED_TEST)
 
     def encode(self) -> bytes:
         """Return the payload of the frame that follows `MAGIC`."""

@@ -1,12 +1,10 @@
 """An outgoing stream, and the receipts that show whether its data arrives.
 
 On every pulse, the dialer sends a keepalive, and the other member sends a receipt if anything has
-arrived since its last one. Missing receipts reveal a broken link long before the stream times out,
-and receipts that lag behind reveal a slow one. Each receipt also lists the members to which its
-sender can relay.
+arrived since its last one. Missing receipts reveal a broken link long before the stream times out.
+Each receipt also lists the members to which its sender can relay.
 """
 
-from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -67,22 +65,13 @@ class Link:
             max_silent_ticks=local.tuning.silent_ticks,
             streams=local.streams,
         )
-        self.backlog = Backlog()
         if version >= RELAY_VERSION:
-            self.stream.backlog = self.backlog
+            self.stream.backlog = Backlog()
         # Whether any receipt has arrived, which proves that the link carries large packets.
         self.is_confirmed = False
         # The pulses since the last receipt, or since the handshake.
         self.missed_pulses = 0
-        # Whether a frame is still unconfirmed after twice the time that makes a link quiet.
-        self.is_overdue = False
-        # The most bytes that were both sent and confirmed within that time.
-        self.peak_bytes = 0
         self._quiet_pulses = local.tuning.silent_ticks
-        # The backlog's `sent_bytes` at each pulse within that time.
-        self._sent_bytes = deque([0], maxlen=2 * self._quiet_pulses + 1)
-        # The consecutive pulses during which the link was working, but overdue.
-        self._overdue_pulses = 0
         self._age_pulses = 0
         # The consecutive pulses during which the link was confirmed and not quiet.
         self._working_pulses = 0
@@ -92,11 +81,6 @@ class Link:
     def is_quiet(self) -> bool:
         """Whether receipts are overdue."""
         return self.missed_pulses >= self._quiet_pulses
-
-    @property
-    def is_slow(self) -> bool:
-        """Whether frames stay overdue although receipts arrive, which rules out a paused peer."""
-        return self._overdue_pulses >= self._quiet_pulses
 
     @property
     def can_relay(self) -> bool:
@@ -124,11 +108,6 @@ class Link:
             self.missed_pulses += 1
             is_working = self.is_confirmed and not self.is_quiet
             self._working_pulses = self._working_pulses + 1 if is_working else 0
-            self._sent_bytes.append(self.backlog.sent_bytes)
-            timely_bytes = self.backlog.confirmed_bytes - self._sent_bytes[0]
-            self.peak_bytes = max(self.peak_bytes, timely_bytes)
-            self.is_overdue = timely_bytes < 0
-            self._overdue_pulses = self._overdue_pulses + 1 if is_working and self.is_overdue else 0
             self.send_keepalive()
 
     def _receive(self, stream: PeerStream, frames: list[bytes]) -> None:

@@ -16,7 +16,7 @@ from raft.messages import Envelope, InstallSnapshot
 from raft.transport.channel import Channel
 from raft.transport.connection import Connection, Unanswered, connect, dial, greet
 from raft.transport.dialing import race, step_timeout
-from raft.transport.handshake import RELAY_VERSION, SPEED_TEST, Hello
+from raft.transport.handshake import RELAY_VERSION, Hello
 from raft.transport.link import send_receipt
 from raft.transport.route import Route
 from raft.transport.settings import Local
@@ -56,7 +56,7 @@ class Peer:
         self.introduction = ""
         # The newest protocol version that the peer supports.
         self._newest_version = OLDEST_VERSION
-        # The relay of the latest relayed incoming stream, or 0 if that is a speed test.
+        # The relay of the latest relayed incoming stream.
         self._relayed_by = 0
         self._local = local
         self._urls = self._dialable(urls)
@@ -103,10 +103,9 @@ class Peer:
     def accept(self, stream: PeerStream, hello: Hello) -> None:
         """Start receiving on a stream that the peer has dialed, replacing any older one."""
         self.own_urls = hello.peer_urls
-        self.introduction = hello.text.removesuffix(SPEED_TEST)
+        self.introduction = hello.text
         self._newest_version = hello.newest
-        if hello.relayed_by:
-            self._relayed_by = 0 if hello.is_speed_test else hello.relayed_by
+        self._relayed_by = hello.relayed_by or self._relayed_by
         self.channel.begin_receiving(stream, is_relayed=bool(hello.relayed_by))
         self.hurry()
 

@@ -54,7 +54,7 @@ class Relay:
             if len(others) >= MAX_TUNNELS_PER_PAIR:
                 max(reversed(others), key=lambda splice: splice.silent_ticks).abort()
             connection.write_answer(text=url)
-            Splice(members, connection, onward, local.splices).is_speed_test = hello.is_speed_test
+            Splice(members, connection, onward, local.splices)
         finally:
             onward.close()
 

@@ -20,9 +20,6 @@ MAX_BACKLOG_BYTES: Final = 4 * 1024 * 1024
 _MAX_STREAMS: Final = 8
 # How many discarded frames a sender tracks, in case the peer never confirms them.
 _MAX_DISCARDED_FRAMES: Final = 64 * 1024
-# A frame that receipts count, but that is never delivered, because it is labelled as resent from a
-# stream that does not exist. It is small, since part of a large frame counts as a heartbeat.
-PADDING: Final = bytes(1024)
 
 
 class Backlog:
@@ -36,28 +33,21 @@ class Backlog:
         self._frames: deque[bytes] = deque()
         # Positions in the stream, counting only payloads: the end of the last frame, the end of the
         # last confirmed one, and the start of `_frames`.
-        self.sent_bytes = 0
-        self.confirmed_bytes = 0
+        self._sent_bytes = 0
+        self._confirmed_bytes = 0
         self._start_bytes = 0
         # The end of each unconfirmed frame that precedes `_frames`.
         self._discarded_ends: deque[int] = deque(maxlen=_MAX_DISCARDED_FRAMES)
 
     @property
     def unconfirmed_bytes(self) -> int:
-        return self.sent_bytes - self.confirmed_bytes
-
-    @property
-    def max_arrived_bytes(self) -> int:
-        """An upper bound on what had arrived by the last receipt, which omits a partial frame."""
-        if self._discarded_ends:
-            return self._discarded_ends[0]
-        return self._start_bytes + (len(self._frames[0]) if self._frames else 0)
+        return self._sent_bytes - self._confirmed_bytes
 
     def add(self, frame: bytes) -> None:
         self._sent += 1
         self._frames.append(frame)
-        self.sent_bytes += len(frame)
-        while self.sent_bytes - self._start_bytes > MAX_BACKLOG_BYTES:
+        self._sent_bytes += len(frame)
+        while self._sent_bytes - self._start_bytes > MAX_BACKLOG_BYTES:
             self._discard_oldest()
 
     def confirm(self, stream_id: bytes, arrived: int) -> None:
@@ -65,10 +55,10 @@ class Backlog:
         self._stream_id = stream_id
         frames, ends = self._frames, self._discarded_ends
         while ends and self._sent - len(frames) - len(ends) < arrived:
-            self.confirmed_bytes = ends.popleft()
+            self._confirmed_bytes = ends.popleft()
         while frames and self._sent - len(frames) < arrived:
             self._start_bytes += len(frames.popleft())
-            self.confirmed_bytes = self._start_bytes
+            self._confirmed_bytes = self._start_bytes
 
     def take(self) -> list[bytes]:
         """Remove the frames, and return them labelled for another stream."""

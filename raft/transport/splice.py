@@ -21,7 +21,6 @@ class Splice:
     ) -> None:
         """Take over the connections, which lead from the first of `members` to the second."""
         self.members = members
-        self.is_speed_test = False
         self.silent_ticks = 0
         self._splices = splices
         splices.append(self)

@@ -8,7 +8,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final
 
-from raft.transport.resend import PADDING, Backlog, Tally
+from raft.transport.resend import Backlog, Tally
 
 HEADER_BYTES: Final = 4
 _ALIVE: Final = bytes(HEADER_BYTES)
@@ -149,21 +149,10 @@ class PeerStream(asyncio.Protocol):
 
     def write_keepalives(self, count: int = 1) -> None:
         """Send empty frames in a single write, or drop them if the connection is closed."""
-        self._write_frames(_ALIVE * count)
-
-    def write_padding(self, size_bytes: int) -> None:
-        """Like `write_keepalives`, but with frames that receipts count."""
-        assert self.backlog is not None, "the peer sends no receipts"
-        count = size_bytes // len(PADDING)
-        for _ in range(count):
-            self.backlog.add(PADDING)
-        self._write_frames((len(PADDING).to_bytes(HEADER_BYTES, "big") + PADDING) * count)
-
-    def _write_frames(self, frames: bytes) -> None:
         transport = self._transport
         if transport is not None and not self._is_closing and not transport.is_closing():
             self._has_written = True
-            transport.write(frames)
+            transport.write(_ALIVE * count)
 
     def close(self, reason: str) -> None:
         """Close the stream once the peer has received everything that was written.

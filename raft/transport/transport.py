@@ -225,9 +225,8 @@ class Transport:
         return via.member_id if via is not None else 0
 
     def is_too_slow(self, peer_id: int) -> bool:
-        """Return whether messages to the peer are relayed because the link is slow, not down."""
-        peer = self._peers.get(peer_id)
-        return peer is not None and peer.route.is_too_slow
+        """Deprecated, and always false, because only a link that is down is relayed."""
+        return False
 
     def unconfirmed_bytes(self, peer_id: int) -> int:
         """Return the size of the messages to the peer that are not known to have arrived."""
@@ -242,7 +241,7 @@ class Transport:
     @property
     def relayed_links(self) -> list[tuple[int, int]]:
         """The (source, target) pairs of other members whose traffic this member is relaying."""
-        pairs = {splice.members for splice in self._local.splices if not splice.is_speed_test}
+        pairs = {splice.members for splice in self._local.splices}
         return sorted(pair for pair in pairs if self._local.member_id not in pair)
 
     def stats(self, peer_id: int) -> PeerStats | None:

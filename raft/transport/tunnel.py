@@ -30,7 +30,7 @@ async def dial_through(local: Local, via: Via, hello: Hello, urls: Sequence[str]
     """Like `dial`, but connect through `via` to the recipient of `hello`, whose URLs are `urls`."""
     if not urls:
         raise OSError("it has no known URL")
-    request = local.hello(via.member_id)._replace(text=hello.text, relay_to=hello.recipient)
+    request = local.hello(via.member_id)._replace(relay_to=hello.recipient)
     connection = await dial(via.url, request, tls=local.client_tls, network=local.network)
     try:
         # The relay names the URL that it has dialed. Trusting an unknown one would let it choose

@@ -6,7 +6,7 @@ import pytest
 
 from raft import InvalidRequest
 from raft.testing import Cluster, virtual_time
-from tests.raft.transport.bottlenecks import Bottlenecks
+from raft.testing.network import Bottleneck
 
 
 class Counter:
@@ -41,15 +41,20 @@ async def test_proposal_in_flight_survives_the_loss_of_the_link_to_the_leader() 
 
 @pytest.mark.slow
 @virtual_time
-async def test_follower_behind_a_slow_link_catches_up_through_a_relay(monkeypatch) -> None:
+async def test_slow_link_to_one_follower_does_not_delay_the_quorum() -> None:
     async with Cluster(Counter) as cluster:
         leader = await cluster.leader()
-        far = next(server_id for server_id in cluster.servers if server_id != leader.leader)
-        Bottlenecks(monkeypatch).add(20_000, (leader.leader, far))
-        for _ in range(40):
-            await leader.propose(bytes(20_000))
-            await asyncio.sleep(0.2)
-        assert await cluster.servers[far].propose(b"", timeout=1) == 41
+        near, far = (server_id for server_id in cluster.servers if server_id != leader.leader)
+        cluster.network.bottlenecks = {
+            (leader.leader, near): Bottleneck(250_000),
+            (leader.leader, far): Bottleneck(12_000),
+        }
+        # These writes take 80 % of the faster link, for half a minute.
+        async with asyncio.TaskGroup() as writes:
+            for _ in range(120):
+                writes.create_task(leader.propose(bytes(50_000), timeout=0.5))
+                await asyncio.sleep(0.25)
+        assert await leader.propose(b"", timeout=0.5) == 121
 
 
 @pytest.mark.slow

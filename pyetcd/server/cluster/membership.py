@@ -79,9 +79,9 @@ class RelayNeeded(MembershipError):
 
     def __init__(self, member_id: int, relay: str, first: str, second: str) -> None:
         self.message = (
-            f"{UnhealthyCluster.message}: the link between {first} and {second} is down, or too"
-            f" slow, and they would have no quorum without {relay}, which relays their messages;"
-            " repair the link first"
+            f"{UnhealthyCluster.message}: the link between {first} and {second} is down, and they"
+            f" would have no quorum without {relay}, which relays their messages; repair the link"
+            " first"
         )
         super().__init__(member_id)
 

@@ -34,10 +34,8 @@ SLOW_WRITE_SECONDS: Final = 2.2
 _SLOW_WRITES: Final = 5
 # How long the checks of a lasting fault run. A stream that nothing replaces times out within it.
 _LASTING_SECONDS: Final = 4.0
-# Long enough for a slow link to be relayed
+# Long enough for a member behind a slow link to notice that it cannot keep up
 _SLOW_LINK_SECONDS: Final = 12.0
-# The longest interval between the speed tests that a slow link must pass to be used again
-_SPEED_TEST_SECONDS: Final = 40.0
 _REQUEST_SECONDS: Final = 0.5
 _THINK_SECONDS: Final = 0.25
 _FLAGS: Final = [
@@ -127,10 +125,7 @@ class _Run:
         await self.repair()
 
     async def slow_down_link(self, rng: Random) -> None:
-        """Let a link to or from the leader carry less than the clients write, and then repair it.
-
-        Unlike a cut link, it keeps delivering the frames that are resent through a relay.
-        """
+        """Let a link to or from the leader carry less than the clients write, and repair it."""
         leader = self._leader() or self._machines[0]
         follower = rng.choice([machine for machine in self._machines if machine is not leader])
         source, target = rng.sample([leader, follower], 2)
@@ -138,11 +133,10 @@ class _Run:
         bottleneck = Bottleneck(bytes_per_second=rng.choice((300, 1000)))
         self._network.bottlenecks = {(source.number, target.number): bottleneck}
         await asyncio.sleep(_SLOW_LINK_SECONDS)
-        if _server(source).transport.is_too_slow(_server(target).member_id):
-            self._counts["slow links relayed"] += 1
+        self._counts["slow links with a backlog"] += bottleneck.queued_bytes > 0
         self._network.bottlenecks = {}
         bottleneck.flush()
-        await self.repair(_SPEED_TEST_SECONDS)
+        await self.repair()
 
     async def prepare(self) -> None:
         """Install the case's leader, and let its stale member fall behind."""
@@ -194,12 +188,12 @@ class _Run:
             assert _server(self._impaired).node.core.disk_full, "the disk has not filled up"
         return pause
 
-    async def repair(self, extra_seconds: float = 0) -> None:
+    async def repair(self) -> None:
         log.info("repair")
         self._network.cut(())
         self._impaired.computer.disk.is_full = False
         self._impaired.computer.write_seconds = Computer.write_seconds
-        await self._wait(self._is_direct, "return to direct links", extra_seconds)
+        await self._wait(self._is_direct, "return to direct links")
         repaired_at = self._loop.time()
         for probe in self._probes:
             await self._wait(partial(self._has_served, probe, repaired_at), "serve again")
@@ -253,8 +247,8 @@ class _Run:
             for own, peer in permutations(map(_server, self._machines), 2)
         )
 
-    async def _wait(self, is_true: Callable[[], bool], what: str, extra_seconds: float = 0) -> None:
-        deadline = self._loop.time() + 20 + extra_seconds
+    async def _wait(self, is_true: Callable[[], bool], what: str) -> None:
+        deadline = self._loop.time() + 20
         while not is_true():
             assert self._loop.time() < deadline, f"the members do not {what}"
             await asyncio.sleep(0.1)

@@ -60,24 +60,6 @@ def test_every_member_warns_of_a_relayed_link_and_allows_for_losing_the_relay(me
         assert verdict.links == links
 
 
-@pytest.mark.parametrize(
-    ("slow_for_m3", "expected"),
-    [
-        ([1], ["between m1 and m3 is too slow"]),
-        ([], ["from m1 to m3 is too slow", "from m3 to m1 is down"]),
-    ],
-)
-def test_slow_link_is_not_reported_as_down(slow_for_m3, expected):
-    members = cluster(
-        m1=M1_RELAYED | {"slow_links": [3]}, m3=M3_RELAYED | {"slow_links": slow_for_m3}
-    )
-    issues = judge(members[1].report, members).issues
-    assert [issue.text for issue in issues] == [
-        f"The link {text}, so m2 relays its messages." for text in expected
-    ]
-    assert "bandwidth" in issues[0].remedy
-
-
 def test_relay_with_a_hung_disk_keeps_writes_working():
     members = cluster(m1=M1_RELAYED | {"stalled": [2]}, m3=M3_RELAYED)
     verdict = judge(members[2].report, members)

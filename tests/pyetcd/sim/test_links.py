@@ -55,7 +55,7 @@ def test_history_is_checked_through_crashes_and_a_slow_link() -> None:
     counts: Counter[str] = Counter()
     case = CUT_LINK._replace(condition=STALE, impaired=2, chaos_seed=1)
     assert 0 < check(case, counts=counts) <= PROMISED_SECONDS
-    assert counts["slow links relayed"] == 1
+    assert counts["slow links with a backlog"] == 1
 
 
 def test_cases_cover_all_patterns() -> None:

@@ -230,7 +230,6 @@ async def test_stopped_relay_closes_its_tunnels() -> None:
         await asyncio.sleep(0.1)
         assert (tunnels(b), relays(everyone)) == ([], {})
         assert (a.transport.hears(2), a.transport.hears(9)) == (False, False)
-        assert not a.transport.is_too_slow(9)
 
 
 @virtual_time

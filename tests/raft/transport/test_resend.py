@@ -30,8 +30,7 @@ def test_bytes_are_counted_even_if_their_frames_are_no_longer_kept() -> None:
         backlog.add(bytes(size))
     for arrived in range(5):
         backlog.confirm(tally.stream_id, arrived)
-        assert backlog.confirmed_bytes == arrived * size
-        assert backlog.max_arrived_bytes == min(arrived + 1, 4) * size
+        assert backlog.unconfirmed_bytes == (4 - arrived) * size
 
 
 def test_frame_is_delivered_once_whichever_stream_carries_it_first() -> None:

@@ -1,0 +1,153 @@
+"""A link that is slow but works is never relayed, not even at the request of release 1.5."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from itertools import permutations
+
+import pytest
+
+from raft.errors import PeerRejected
+from raft.messages import Envelope, Propose
+from raft.testing import virtual_time
+from raft.testing.network import MemoryNetwork
+from raft.transport import Tuning
+from raft.transport.connection import dial
+from raft.transport.handshake import SPEED_TEST
+from raft.transport.tunnel import Via, dial_through
+from tests.raft.transport.bottlenecks import Bottlenecks
+from tests.raft.transport.members import Member, cluster, heartbeat
+
+pytestmark = pytest.mark.slow
+
+KB, MB = 1000, 1000_000
+ALL_DIRECTIONS = list(permutations((1, 2, 3), 2))
+
+
+@pytest.fixture
+def bottlenecks(monkeypatch: pytest.MonkeyPatch) -> Bottlenecks:
+    return Bottlenecks(monkeypatch)
+
+
+class Traffic:
+    """Sends from member 1 to member 3, and records the route."""
+
+    def __init__(self) -> None:
+        self.network = MemoryNetwork(0)
+        self.members = [Member(id_, tuning=Tuning(), network=self.network) for id_ in (1, 2, 3)]
+        self.sender, self.recipient = self.members[0], self.members[2]
+        self.sent: list[int] = []
+        # Each change of the relay, where 0 is the direct link
+        self.routes = [0]
+        # Whether member 2 or 3 has ever reported the link as relayed
+        self.was_reported = False
+
+    async def run(self, seconds: float, bytes_per_second: int = 0) -> None:
+        for _ in range(5 * round(seconds)):
+            self.send(bytes_per_second // 5)
+            await asyncio.sleep(0.2)
+            if (relay := self.sender.transport.relay_to(3)) != self.routes[-1]:
+                self.routes.append(relay)
+            if self.recipient.transport.relay_from(1) or self.members[1].transport.relayed_links:
+                self.was_reported = True
+
+    def send(self, size: int) -> None:
+        self.sent.append(len(self.sent) + 1)
+        proposal = Envelope(1, 3, 1, Propose([(1, bytes(size))]))
+        self.sender.transport.send([proposal, heartbeat(1, 3, self.sent[-1])])
+
+
+@asynccontextmanager
+async def running() -> AsyncIterator[Traffic]:
+    traffic = Traffic()
+    async with cluster(*traffic.members):
+        await traffic.run(3)
+        yield traffic
+
+
+@pytest.mark.every_build
+@virtual_time
+async def test_slow_link_puts_no_load_on_the_other_links(bottlenecks):
+    link = bottlenecks.add(20 * KB, (1, 3))
+    async with running() as traffic:
+        await traffic.run(20, 100 * KB)
+        assert link.queued_bytes > MB
+        assert (traffic.routes, traffic.was_reported) == ([0], False)
+        assert not traffic.sender.transport.is_too_slow(3)
+
+
+@virtual_time
+async def test_slow_link_is_relayed_while_it_is_cut(bottlenecks):
+    bottlenecks.add(20 * KB, (1, 3))
+    async with running() as traffic:
+        await traffic.run(5, 100 * KB)
+        traffic.network.cut([(1, 3)])
+        await traffic.run(8)
+        assert (traffic.routes, traffic.recipient.commits) == ([0, 2], traffic.sent)
+        traffic.network.cut([])
+        await traffic.run(30)
+        assert traffic.routes == [0, 2, 0]
+
+
+@pytest.mark.parametrize(
+    ("recipient", "fields"), [(2, {"relay_to": 3}), (3, {"relayed_by": 2})], ids=["relay", "peer"]
+)
+@virtual_time
+async def test_speed_test_of_release_1_5_is_refused_quietly(recipient, fields, caplog):
+    async with running() as traffic:
+        local, url = traffic.sender.transport._local, traffic.members[recipient - 1].url
+        hello = local.hello(recipient)
+        hello = hello._replace(text=hello.text + SPEED_TEST, **fields)
+        with pytest.raises((PeerRejected, OSError), match="only a link that is down is relayed"):
+            await dial(url, hello, tls=None, network=local.network)
+        await traffic.run(1)
+        assert (traffic.was_reported, traffic.recipient.commits) == (False, traffic.sent)
+        assert caplog.messages == []
+
+
+@virtual_time
+async def test_padding_of_release_1_5_is_ignored(caplog):
+    async with running() as traffic:
+        traffic.sender.transport._peers[3].route.direct.stream.write(bytes(1024))
+        await traffic.run(1)
+        assert (traffic.recipient.commits, traffic.sender.unreachable) == (traffic.sent, [])
+        assert caplog.messages == []
+
+
+@pytest.mark.parametrize("bandwidth", [100 * KB, 1000 * MB])
+@virtual_time
+async def test_link_that_was_cut_during_a_burst_is_used_again(bottlenecks, bandwidth):
+    for direction in ALL_DIRECTIONS:
+        bottlenecks.add(bandwidth, direction)
+    async with running() as traffic:
+        traffic.network.cut([(1, 3)])
+        await traffic.run(1, MB)
+        await traffic.run(15)
+        traffic.network.cut([])
+        await traffic.run(10)
+        assert traffic.routes == [0, 2, 0]
+
+
+@virtual_time
+async def test_tunnels_do_not_make_the_recipient_forget_the_direct_stream():
+    """It would drop the frames that are resent from that stream."""
+    async with running() as traffic:
+        local, relay = traffic.sender.transport._local, Via(2, traffic.members[1].url)
+        for _ in range(10):
+            (await dial_through(local, relay, local.hello(3), [traffic.recipient.url])).close()
+            await asyncio.sleep(0.05)
+        traffic.network.cut([(1, 3)])
+        await traffic.run(2)
+        assert (traffic.routes, traffic.recipient.commits) == ([0, 2], traffic.sent)
+
+
+@virtual_time
+async def test_transport_reports_what_has_not_arrived_yet(bottlenecks):
+    bottlenecks.add(MB, *ALL_DIRECTIONS)
+    async with running() as traffic:
+        for _ in range(3):
+            traffic.send(MB)
+        await traffic.run(1)
+        assert traffic.sender.transport.unconfirmed_bytes(3) > MB
+        await traffic.run(5)
+        assert traffic.sender.transport.unconfirmed_bytes(3) < KB

@@ -9,6 +9,7 @@ from pyetcd.client.liveness import Liveness
 from pyetcd.client.outage import Outage
 from pyetcd.client.renewal import MAX_HOLDER_WATCHES, Renewals
 from pyetcd.client.v3.feed import Feed
+from pyetcd.client.v3.leader_probe import LeaderProbe
 
 
 class Background:
@@ -19,6 +20,7 @@ class Background:
         self.renewals = Renewals(endpoints)
         self.cleanups = Cleanups()
         self.liveness = Liveness(endpoints)
+        self.leader_probe = LeaderProbe(endpoints)
         self.outage = Outage()
         self.feeds: set[Feed] = set()
         self.holder_watches = asyncio.Semaphore(MAX_HOLDER_WATCHES)

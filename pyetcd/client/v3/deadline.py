@@ -1,12 +1,21 @@
-"""Applies a lock's `wait_seconds` to the steps of its acquisition."""
+"""Applies a lock's `wait_seconds` to the steps of its acquisition.
+
+The wait for a lock that is taken ends at the deadline. The requests that find out whether it is
+free may take longer, since they may have to leave a hung member, but only while the cluster works.
+"""
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import asynccontextmanager
 from typing import Final
 
-# The least time that the cluster gets to respond, so that a short wait can acquire a free lock
-_RESPONSE_SECONDS: Final = 1.0
+from pyetcd.client.v3.leader_probe import LeaderProbe
+from pyetcd.client.v3.tenure import running
+
+# How long a request may take before all endpoints are asked, and the pause before each repeat
+_PATIENCE_SECONDS: Final = 0.25
+# How long they get to respond. With the pause and the cleanup, a caller is 2.5 seconds late.
+_PROBE_SECONDS: Final = 1.25
 
 
 class NoResponse(TimeoutError):
@@ -16,32 +25,49 @@ class NoResponse(TimeoutError):
 class Deadline:
     """The time limit of one acquisition, which starts now."""
 
-    def __init__(self, wait_seconds: float | None, noun: str, name: str) -> None:
-        # A try-lock is bounded only by the timeouts of its requests. With a limit of its own, it
-        # would miss a free lock on a slow network, or whenever it has to leave a hung member.
+    def __init__(
+        self, wait_seconds: float | None, noun: str, name: str, probe: LeaderProbe
+    ) -> None:
+        # A try-lock is bounded only by the timeouts of its requests.
         self.is_single_try = wait_seconds == 0
-        self._wait_seconds = wait_seconds
-        self._began_at = asyncio.get_running_loop().time()
+        self._loop = asyncio.get_running_loop()
+        self._ends_at = self._loop.time() + wait_seconds if wait_seconds else None
         self._failure = f"did not get the {noun} {name} within {wait_seconds} s"
         self._name = name
+        self._probe = probe
 
-    def responding(self) -> AbstractAsyncContextManager[None]:
+    @asynccontextmanager
+    async def responding(self) -> AsyncIterator[None]:
         """Limit the requests that find out whether the lock is free. Raises NoResponse."""
-        seconds = max(self._wait_seconds, _RESPONSE_SECONDS) if self._wait_seconds else None
-        return self._limit(seconds, NoResponse(f"{self._failure}; no member responded in time"))
+        if self._ends_at is None:
+            yield
+            return
+        # A cluster can have a leader and still be unable to commit, as when its disks stall.
+        latest = max(self._ends_at, self._loop.time() + self._probe.failover_seconds)
+        try:
+            async with asyncio.timeout_at(latest) as limit:
+                with running(self._expire_if_silent(limit, self._ends_at)):
+                    yield
+        except TimeoutError:
+            raise NoResponse(f"{self._failure}; no member responded in time") from None
 
-    def waiting(self) -> AbstractAsyncContextManager[None]:
+    @asynccontextmanager
+    async def waiting(self) -> AsyncIterator[None]:
         """Limit the wait for a lock that is taken. Raises TimeoutError."""
         owner = f"the value of the oldest key below {self._name}/ names the owner"
         error = TimeoutError(f"{self._failure}; {owner}")
         if self.is_single_try:
             raise error
-        return self._limit(self._wait_seconds, error)
-
-    @asynccontextmanager
-    async def _limit(self, seconds: float | None, error: TimeoutError) -> AsyncIterator[None]:
         try:
-            async with asyncio.timeout_at(None if seconds is None else self._began_at + seconds):
+            async with asyncio.timeout_at(self._ends_at):
                 yield
         except TimeoutError:
             raise error from None
+
+    async def _expire_if_silent(self, limit: asyncio.Timeout, ends_at: float) -> None:
+        """Make `limit` expire once the deadline has passed and no member reports a leader."""
+        await asyncio.sleep(max(ends_at - self._loop.time() - _PROBE_SECONDS, _PATIENCE_SECONDS))
+        while await self._probe.finds_leader(_PROBE_SECONDS):
+            await asyncio.sleep(_PATIENCE_SECONDS)
+        if not limit.expired():
+            limit.reschedule(self._loop.time())

@@ -129,7 +129,7 @@ class Lease:
                 log.warning("a lock on lease %x has not been released: %s", self.id, error)
 
         cleanup = self._gateway.background.cleanups.start(work, wait_seconds, report)
-        await (cleanup.wait_briefly() if is_urgent else cleanup.wait())
+        await (cleanup.wait_briefly(MIN_WAIT_SECONDS) if is_urgent else cleanup.wait())
         return was_held and not self._was_missing
 
     async def _send_revocation(self, cleanup: Cleanup) -> None:

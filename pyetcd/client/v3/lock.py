@@ -69,7 +69,9 @@ async def acquire(
 ) -> AsyncIterator[Lock]:
     """Hold a lock for the duration of an `async with` block, as `AsyncClient.lock` describes."""
     check_name(name)
-    deadline = Deadline(check_wait(wait_seconds), admission.noun, name)
+    deadline = Deadline(
+        check_wait(wait_seconds), admission.noun, name, gateway.background.leader_probe
+    )
     if value is None:
         value = f"{socket.gethostname()}:{os.getpid()}"
     async with deadline.responding():

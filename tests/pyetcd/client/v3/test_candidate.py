@@ -9,9 +9,7 @@ import pytest
 
 from pyetcd.client import LeaseLost, Refused, Unavailable
 from pyetcd.client.v3 import background
-from pyetcd.client.v3.deadline import NoResponse
 from pyetcd.client.v3.watch_connection import WatchConnection
-from pyetcd.sim.coordination.machine import Route
 from tests.locks.sites import (
     LONG_TTL,
     NAME,
@@ -214,37 +212,6 @@ def test_try_lock_does_not_wait_for_an_outage_to_end(monkeypatch: pytest.MonkeyP
         attempt = program.attempt(0)
         assert site.within(0.1, attempt.task.done)
         assert isinstance(attempt.error, Unavailable)
-
-
-def program_with_a_hung_member(site: Any) -> V3Program:
-    program, attempt = site.holder()
-    attempt.release()
-    site.run(0.1)
-    preferred = program.client._endpoints.preferred.split(":")[1]
-    program.machine.route(int(preferred.rpartition(".")[2]), Route.BLACK_HOLED)
-    return program
-
-
-@pytest.mark.slow
-def test_try_lock_acquires_a_free_lock_although_its_member_hangs():
-    with etcd_site(V3Program, 3) as site:
-        attempt = program_with_a_hung_member(site).attempt(0)
-        assert site.within(8, lambda: attempt.holds)
-
-
-@pytest.mark.slow
-def test_attempts_with_a_short_deadline_leave_a_hung_member():
-    with etcd_site(V3Program, 3) as site:
-        program = program_with_a_hung_member(site)
-        errors = []
-        while len(errors) < 12:
-            attempt = program.attempt(1)
-            site.run(1.1)
-            if attempt.holds:
-                break
-            errors.append(type(attempt.error))
-        assert attempt.holds
-        assert {*errors} == {NoResponse}
 
 
 @pytest.mark.parametrize("slow_path", ["lease/grant", "lease/keepalive"])

@@ -66,8 +66,11 @@ class Deadline:
 
     async def _expire_if_silent(self, limit: asyncio.Timeout, ends_at: float) -> None:
         """Make `limit` expire once the deadline has passed and no member reports a leader."""
-        await asyncio.sleep(max(ends_at - self._loop.time() - _PROBE_SECONDS, _PATIENCE_SECONDS))
-        while await self._probe.finds_leader(_PROBE_SECONDS):
-            await asyncio.sleep(_PATIENCE_SECONDS)
+        pause = max(ends_at - self._loop.time() - _PROBE_SECONDS, _PATIENCE_SECONDS)
+        has_leader = True
+        while has_leader:
+            await asyncio.sleep(pause)
+            has_leader = await self._probe.finds_leader(_PROBE_SECONDS)
+            pause = _PATIENCE_SECONDS
         if not limit.expired():
             limit.reschedule(self._loop.time())

@@ -1,10 +1,12 @@
 """An outgoing stream, and the receipts that show whether its data arrives.
 
 On every pulse, the dialer sends a keepalive, and the other member sends a receipt if anything has
-arrived since its last one. Missing receipts reveal a broken link long before the stream times out.
-Each receipt also lists the members to which its sender can relay.
+arrived since its last one. Missing receipts reveal a broken link long before the stream times out,
+and receipts that lag behind reveal a congested one. Each receipt also lists the members to which
+its sender can relay.
 """
 
+from collections import deque
 from collections.abc import Callable
 from typing import Final, NamedTuple
 
@@ -72,6 +74,10 @@ class Link:
         # The pulses since the last receipt, or since the handshake.
         self.missed_pulses = 0
         self._quiet_pulses = local.tuning.silent_ticks
+        # How many bytes had been sent at each pulse, for twice the time that makes a link quiet.
+        self._sent_bytes = deque([0], maxlen=2 * self._quiet_pulses + 1)
+        # The consecutive receipts that have left frames from before that time unconfirmed.
+        self._late_receipts = 0
         self._age_pulses = 0
         # The consecutive pulses during which the link was confirmed and not quiet.
         self._working_pulses = 0
@@ -81,6 +87,11 @@ class Link:
     def is_quiet(self) -> bool:
         """Whether receipts are overdue."""
         return self.missed_pulses >= self._quiet_pulses
+
+    @property
+    def is_congested(self) -> bool:
+        """Whether the receipts keep lagging behind. A single one may itself have been delayed."""
+        return self._late_receipts > 1
 
     @property
     def can_relay(self) -> bool:
@@ -95,7 +106,7 @@ class Link:
     @property
     def offers(self) -> tuple[int, ...]:
         """The members that can be reached through this link's peer."""
-        return self._offers if self.can_relay else ()
+        return self._offers if self.can_relay and not self.is_congested else ()
 
     def send_keepalive(self) -> None:
         if self.version >= RELAY_VERSION:
@@ -103,7 +114,8 @@ class Link:
             self.stream.write_keepalives(LARGE_KEEPALIVE_BYTES // HEADER_BYTES if is_large else 1)
 
     def pulse(self) -> None:
-        if self.version >= RELAY_VERSION:
+        if self.stream.backlog is not None:
+            self._sent_bytes.append(self.stream.backlog.sent_bytes)
             self._age_pulses += 1
             self.missed_pulses += 1
             is_working = self.is_confirmed and not self.is_quiet
@@ -120,6 +132,8 @@ class Link:
             stream.abort(f"{len(frames)} frames arrived on an outgoing stream: {error}")
         else:
             stream.backlog.confirm(receipt.stream_id, receipt.arrived)
+            is_late = stream.backlog.confirmed_bytes < self._sent_bytes[0]
+            self._late_receipts = self._late_receipts + 1 if is_late else 0
             self._offers = receipt.relay_targets
             self.is_confirmed = True
             self.missed_pulses = 0

@@ -33,21 +33,21 @@ class Backlog:
         self._frames: deque[bytes] = deque()
         # Positions in the stream, counting only payloads: the end of the last frame, the end of the
         # last confirmed one, and the start of `_frames`.
-        self._sent_bytes = 0
-        self._confirmed_bytes = 0
+        self.sent_bytes = 0
+        self.confirmed_bytes = 0
         self._start_bytes = 0
         # The end of each unconfirmed frame that precedes `_frames`.
         self._discarded_ends: deque[int] = deque(maxlen=_MAX_DISCARDED_FRAMES)
 
     @property
     def unconfirmed_bytes(self) -> int:
-        return self._sent_bytes - self._confirmed_bytes
+        return self.sent_bytes - self.confirmed_bytes
 
     def add(self, frame: bytes) -> None:
         self._sent += 1
         self._frames.append(frame)
-        self._sent_bytes += len(frame)
-        while self._sent_bytes - self._start_bytes > MAX_BACKLOG_BYTES:
+        self.sent_bytes += len(frame)
+        while self.sent_bytes - self._start_bytes > MAX_BACKLOG_BYTES:
             self._discard_oldest()
 
     def confirm(self, stream_id: bytes, arrived: int) -> None:
@@ -55,10 +55,10 @@ class Backlog:
         self._stream_id = stream_id
         frames, ends = self._frames, self._discarded_ends
         while ends and self._sent - len(frames) - len(ends) < arrived:
-            self._confirmed_bytes = ends.popleft()
+            self.confirmed_bytes = ends.popleft()
         while frames and self._sent - len(frames) < arrived:
             self._start_bytes += len(frames.popleft())
-            self._confirmed_bytes = self._start_bytes
+            self.confirmed_bytes = self._start_bytes
 
     def take(self) -> list[bytes]:
         """Remove the frames, and return them labelled for another stream."""

@@ -122,6 +122,13 @@ class Route:
         elif relayed.is_quiet and (not needs_relay or any(via != self._via for via in relays)):
             self._close_relayed(relayed, "the relay has stopped responding")
 
+    def spare(self, member_id: int) -> None:
+        """Stop relaying through a member, because its own messages need the link to it."""
+        if self._relayed is not None and self._via.member_id == member_id:
+            reason = f"the link to {show_id(member_id)} is congested"
+            self._relayed.stream.abort(reason)
+            self._lost(self._relayed, reason)
+
     # ------------------------------------------------------------------------------ switching
 
     def _new_link(self, connection: Connection, url: str) -> Link:
@@ -149,7 +156,8 @@ class Route:
         self._local.events.on_reachable(self._peer_id)
 
     def _close_relayed(self, link: Link, reason: str) -> None:
-        link.stream.close(reason)
+        # A long queue would keep loading the link to the relay while it is flushed.
+        (link.stream.abort if link.is_congested else link.stream.close)(reason)
         self._lost(link, reason)
 
     def _lost(self, link: Link, reason: str) -> None:

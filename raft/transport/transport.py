@@ -390,10 +390,13 @@ class Transport:
         )
         targets = tuple(self._relay_targets())
         relays: dict[int, list[Via]] = {}
-        for peer_id, peer in self._peers.items():
+        for peer_id, peer in list(self._peers.items()):
             if (link := peer.route.direct) is not None:
                 for target in link.offers:
                     relays.setdefault(target, []).append(Via(peer_id, link.url))
+                if link.is_congested:
+                    for other in list(self._peers.values()):
+                        other.route.spare(peer_id)
         for peer_id, peer in list(self._peers.items()):
             peer.pulse(targets, relays.get(peer_id, ()))
         if self._pulses % PULSES_PER_TICK == 0:

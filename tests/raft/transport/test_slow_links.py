@@ -1,4 +1,4 @@
-"""A link that is slow but works is never relayed, not even at the request of release 1.5."""
+"""A slow link is not relayed, and a relay is not used at the expense of its own messages."""
 
 import asyncio
 from collections.abc import AsyncIterator
@@ -87,6 +87,35 @@ async def test_slow_link_is_relayed_while_it_is_cut(bottlenecks):
         traffic.network.cut([])
         await traffic.run(30)
         assert traffic.routes == [0, 2, 0]
+
+
+@pytest.mark.parametrize(("load", "is_spared"), [(40 * KB, False), (80 * KB, True)])
+@virtual_time
+async def test_relay_is_left_while_its_own_messages_are_delayed(bottlenecks, load, is_spared):
+    link = bottlenecks.add(100 * KB, (1, 2))
+    async with running() as traffic:
+        traffic.network.cut([(1, 3)])
+        for _ in range(2):
+            traffic.routes = [traffic.sender.transport.relay_to(3)]
+            for _ in range(30):
+                traffic.sender.transport.send([Envelope(1, 2, 1, Propose([(1, bytes(load))]))])
+                await traffic.run(1, load)
+                assert traffic.sender.transport.unconfirmed_bytes(2) < 4 * load
+            assert (0 in traffic.routes[1:]) == is_spared
+            await traffic.run(20)
+            assert (traffic.routes[-1], link.queued_bytes < 20 * KB) == (2, True)
+
+
+@virtual_time
+async def test_backlog_of_a_relay_is_resent_directly_instead_of_being_flushed(bottlenecks):
+    link = bottlenecks.add(100 * KB, (1, 2))
+    async with running() as traffic:
+        traffic.network.cut([(1, 3)])
+        await traffic.run(3, 300 * KB)
+        traffic.network.cut([])
+        await traffic.run(7, 200 * KB)
+        assert (traffic.routes, traffic.recipient.commits) == ([0, 2, 0], traffic.sent)
+        assert link.queued_bytes < 20 * KB
 
 
 @pytest.mark.parametrize(

@@ -28,6 +28,7 @@ from pyetcd.bootstrap import (
     needs_conversion,
 )
 from pyetcd.bootstrap.branch_start import BranchStart
+from pyetcd.bootstrap.legacy_ports import without_busy_legacy_ports
 from pyetcd.bootstrap.without_data import Waiting
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import AUTO, Config
@@ -300,6 +301,8 @@ class RunningMember:
                 peers=Certificates(config.peer_tls, directory),
             )
             check_keys(config)
+            peer_urls = () if environment.peer_network else config.listen_peer_urls
+            config = without_busy_legacy_ports(config, config.listen_client_urls + peer_urls)
             local = replace(config, listen_peer_urls=()) if environment.peer_network else config
             ports = BoundPorts.bind(local, sockets, opened)
             real_network = bootstrap.real_network(certificates.peers.client)

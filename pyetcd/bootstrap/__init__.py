@@ -10,6 +10,7 @@ with invalid flags has no side effects.
 - `succession.py` detects that another member or cluster has superseded a running member.
 - `discovery.py` and `srv.py` discover members that are not listed in the flags.
 - `identity.py` defines the IDs and names that a member stores in its log.
+- `legacy_ports.py` skips the default ports 4001 and 7001 while another program uses them.
 - `force_new_cluster.py` removes all other members from a log and starts a new branch.
 - `branch_start.py` raises the revisions of a restored cluster at its first start.
 

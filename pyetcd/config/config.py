@@ -34,7 +34,14 @@ from pyetcd.config.discovery import (
     read_discovery_v3,
     read_token,
 )
-from pyetcd.config.flags import DEFAULT_CLIENT_URLS, DEFAULT_NAME, FLAGS
+from pyetcd.config.flags import (
+    DEFAULT_CLIENT_URLS,
+    DEFAULT_NAME,
+    FLAGS,
+    LEGACY_CLIENT_URL,
+    LEGACY_PEER_URL,
+    Kind,
+)
 from pyetcd.config.logging import read_log_outputs, read_log_rotation, read_package_levels
 from pyetcd.config.root_password import RootPassword, find_root_password
 from pyetcd.config.security import IN_MEMORY, JwtConfig, read_jwt, read_tls_files
@@ -116,6 +123,9 @@ class Config:
     listen_client_urls: Urls
     # URLs that serve only metrics and health checks; may be empty
     listen_metrics_urls: Urls
+    # The legacy URLs that no flag asks for, and those of them that are unused because they are busy
+    optional_urls: frozenset[str] = frozenset()
+    skipped_urls: frozenset[str] = frozenset()
     # How many snapshots and WAL files to keep; 0 keeps all.
     max_snapshots: int
     max_wals: int
@@ -290,6 +300,7 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
         listen_peer_urls=listen_peer_urls,
         listen_client_urls=listen_client_urls,
         listen_metrics_urls=listen_metrics_urls,
+        optional_urls=_optional_urls(settings, name),
         max_snapshots=settings.number("max-snapshots"),
         max_wals=settings.number("max-wals"),
         backups=read_backups(settings, data_dir),
@@ -505,6 +516,17 @@ def _advertise_client_urls(settings: Settings) -> Urls:
     return urls
 
 
+def _optional_urls(settings: Settings, name: str) -> frozenset[str]:
+    """Return the default legacy URLs whose ports none of this member's flags mention."""
+    flags = [flag for flag in settings.explicit if FLAGS[flag].kind is Kind.URLS]
+    urls = [url for flag in flags for url in settings.urls(flag)]
+    if _lists_members(settings):
+        urls += _initial_cluster(settings, name).get(name, ())
+    ports = {address(url)[1] for url in urls}
+    legacy = LEGACY_CLIENT_URL, LEGACY_PEER_URL
+    return frozenset(url for url in legacy if address(url)[1] not in ports)
+
+
 def _check_listeners(peer_urls: Urls, client_urls: Urls, metrics_urls: Urls) -> None:
     """Reject two listeners on the same address with a clearer error than `bind` would give."""
     seen: dict[tuple[str, int], tuple[str, bool]] = {}
@@ -547,12 +569,15 @@ def _force_bump(settings: Settings) -> BumpOption:
     return option
 
 
+def _lists_members(settings: Settings) -> bool:
+    """Return whether --initial-cluster is set. As in etcd, its default value counts as unset."""
+    return settings.text("initial-cluster").strip() not in ("", FLAGS["initial-cluster"].default)
+
+
 def _initial_cluster(settings: Settings, name: str) -> UrlsMap:
     text = settings.text("initial-cluster")
-    # As in etcd, an --initial-cluster with the default value is treated as unset. With discovery,
-    # list only this member for now; `pyetcd.bootstrap` finds the others later.
-    is_unset = text.strip() in ("", FLAGS["initial-cluster"].default)
-    if is_unset or any(map(settings.text, DISCOVERY_FLAGS)):
+    # With discovery, list only this member for now; `pyetcd.bootstrap` finds the others later.
+    if not _lists_members(settings) or any(map(settings.text, DISCOVERY_FLAGS)):
         return {name: _urls(settings, "initial-advertise-peer-urls", "peer-addr")}
     try:
         return parse_urls_map(without_slashes(text))

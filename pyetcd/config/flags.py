@@ -13,8 +13,11 @@ from enum import Enum, auto
 from typing import Final, NamedTuple
 
 DEFAULT_NAME: Final = "default"
-DEFAULT_PEER_URLS: Final = "http://localhost:2380,http://localhost:7001"
-DEFAULT_CLIENT_URLS: Final = "http://localhost:2379,http://localhost:4001"
+# The ports of etcd 0.4, which the oldest guides use
+LEGACY_PEER_URL: Final = "http://localhost:7001"
+LEGACY_CLIENT_URL: Final = "http://localhost:4001"
+DEFAULT_PEER_URLS: Final = f"http://localhost:2380,{LEGACY_PEER_URL}"
+DEFAULT_CLIENT_URLS: Final = f"http://localhost:2379,{LEGACY_CLIENT_URL}"
 # The --initial-cluster-state value that lets an empty member rejoin its cluster automatically
 AUTO: Final = "auto"
 ROOT_PASSWORD_FLAG: Final = "initial-root-password-file"

@@ -18,6 +18,7 @@ from functools import partial
 from typing import Final
 
 from pyetcd.bootstrap import find_peer_urls, real_network
+from pyetcd.bootstrap.legacy_ports import without_busy_legacy_ports
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import Config
 from pyetcd.http import PROXY_HEADER, SAFE_METHODS, Listener, Request, Route, Router, cors
@@ -229,6 +230,7 @@ class Proxy:
         """
         clients = Certificates(config.client_tls._replace(prefers_http1=True))
         peers = Certificates(config.peer_tls)
+        config = without_busy_legacy_ports(config, config.listen_client_urls)
         with ExitStack() as opened:
             ports = bind_urls(config.listen_client_urls, opened)
             endpoints = await _find_endpoints(config, peers)

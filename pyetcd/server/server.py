@@ -556,9 +556,25 @@ class MemberServer:
         )
         # Startup scripts wait for the message above (etcd 2) or the one below (etcd 3).
         log.info("published local member to cluster through raft")
+        self._withdraw_skipped_urls()
         self._readiness.open()
         if self.config.initial_cluster_state == AUTO:
             request_promotion(self)
+
+    def _withdraw_skipped_urls(self) -> None:
+        """Take a legacy port that now belongs to another program off the member list."""
+        own = self.cluster.members.get(self.member_id)
+        if own is None or self.config.skipped_urls.isdisjoint(own.peer_urls):
+            return
+
+        def report(error: object) -> None:
+            if error is not None:
+                log.warning("cannot withdraw a peer URL whose port is in use: %s", error)
+
+        if urls := tuple(url for url in own.peer_urls if url not in self.config.skipped_urls):
+            self.update_member(self.member_id, urls, report)
+        else:
+            report("it is the only one; free the port, or use pyetcdctl member update")
 
     def _report_digest(self, version: int, raft_index: int, digest: int) -> None:
         # Defer the proposal, because this method is called while entries are being applied.

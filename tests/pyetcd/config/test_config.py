@@ -90,6 +90,7 @@ def test_config_without_flags_has_etcds_defaults() -> None:
         log_outputs=("stderr",),
         log_as_json=False,
         log_rotation=None,
+        optional_urls=frozenset((CLIENTS[1], PEERS[1])),
         explicit=frozenset(),
         notes=config.notes,
     )
@@ -209,6 +210,8 @@ def test_each_flag_sets_its_field() -> None:
         "log_as_json": False,
         "log_rotation": None,
         "audit": None,
+        "optional_urls": {CLIENTS[1], PEERS[1]},
+        "skipped_urls": set(),
     }
 
 

@@ -10,7 +10,10 @@ from pyetcd.parsers.backup_location import S3Url, parse_backup_location
 # The shortest intervals allowed for full and for continuous backups
 MIN_SECONDS: Final = 1.0
 MIN_CHANGES_SECONDS: Final = 0.1
-S3_EXTRA_MISSING: Final = "s3:// requires boto3; install it with: pip install 'pyetcd-server[s3]'"
+S3_EXTRA_MISSING: Final = (
+    "s3:// requires boto3; install it with `pipx inject pyetcd-server boto3` if you have used pipx,"
+    " and otherwise with `pip install boto3`"
+)
 
 
 class S3Encryption(NamedTuple):
@@ -55,10 +58,7 @@ def read_backups(settings: Settings, data_dir: Path) -> BackupConfig | None:
         location = parse_backup_location(text)
     except ValueError as error:
         raise ConfigError(f"--backup-dir: {error}") from None
-    if isinstance(location, S3Url):
-        if find_spec("boto3") is None:
-            raise ConfigError(f"--backup-dir: {S3_EXTRA_MISSING}")
-    elif location.absolute().is_relative_to(data_dir.absolute()):
+    if isinstance(location, Path) and location.absolute().is_relative_to(data_dir.absolute()):
         settings.warn(
             f"--backup-dir {text} is in --data-dir {data_dir}, so both would be lost together;"
             " use a directory on another disk"
@@ -72,6 +72,12 @@ def read_backups(settings: Settings, data_dir: Path) -> BackupConfig | None:
         changes_seconds,
         _read_encryption(settings, location),
     )
+
+
+def check_s3_support(backups: BackupConfig | None) -> None:
+    """Raise ConfigError if the backups go to S3, but this installation cannot reach it."""
+    if backups is not None and isinstance(backups.directory, S3Url) and find_spec("boto3") is None:
+        raise ConfigError(f"--backup-dir: {S3_EXTRA_MISSING}")
 
 
 def _read_encryption(settings: Settings, location: Path | S3Url) -> S3Encryption | None:

@@ -254,6 +254,14 @@ class Settings:
                 f"--{name} {text} refers to a directory named ~, because no shell has expanded it;"
                 " use $HOME or an absolute path",
             )
+        # Two characters rule out a drive letter on Windows.
+        is_s3 = name == "backup-dir" and text.lower().startswith("s3://")
+        if name.endswith("-dir") and re.match(r"[^/\\]{2,}:.", text) and not is_s3:
+            self.note(
+                logging.WARNING,
+                f"--{name} {without_credentials(text)} refers to a local directory with that name;"
+                " use the path of a mounted file system, or for backups s3://bucket/prefix",
+            )
 
     def check_support(self) -> None:
         """Warn about flags that have no effect, and raise ConfigError for unsupported ones."""

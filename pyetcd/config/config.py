@@ -16,7 +16,7 @@ from urllib.parse import urlsplit
 
 from pyetcd.certificates.files import TlsFiles
 from pyetcd.config.audit import AuditConfig, read_audit
-from pyetcd.config.backups import BackupConfig, read_backups
+from pyetcd.config.backups import BackupConfig, check_s3_support, read_backups
 from pyetcd.config.command_line import (
     ENDS_WITH_CR,
     ConfigError,
@@ -268,7 +268,13 @@ def parse(argv: Sequence[str], environ: Mapping[str, str]) -> Config:
 
     Raises ConfigError for invalid input, and ShowAndExit for `--help` and `--version`.
     """
-    settings = read(argv, environ)
+    config = config_from(read(argv, environ), environ)
+    check_s3_support(config.backups)
+    return config
+
+
+def config_from(settings: Settings, environ: Mapping[str, str]) -> Config:
+    """Validate the settings of a member that may run on another machine. Raises ConfigError."""
     check_discovery(settings)
     settings.check_support()
     _check_times(settings)

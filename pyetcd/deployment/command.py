@@ -134,6 +134,8 @@ def _run(arguments: Sequence[str]) -> None:
     parser.add_argument("words", nargs="*")
     parser.add_argument("--backup-dir", "-backup-dir")
     flags = parser.parse_intermixed_args(arguments)
+    if flags.backup_dir == "":
+        parser.error("--backup-dir is empty")
     match flags.words:
         case [command, *_] if command in _TAKES and flags.backup_dir is not None:
             parser.error(f"--backup-dir applies only to a new cluster, not to {command}")
@@ -161,7 +163,10 @@ def _run(arguments: Sequence[str]) -> None:
             cluster = ClusterFolder(path)
         else:
             cluster = prepare()
-            output = "\n\n".join(["\n".join(change(cluster)), *cluster.notes])
+            steps = "\n".join(change(cluster))
+            if change is not certificate_table:
+                cluster.check_settings()
+            output = "\n\n".join([steps, *cluster.notes])
         cluster.notes.clear()
         if change is not certificate_table:
             cluster.save({command_line: output})

@@ -138,6 +138,9 @@ class Draft:
         """Return whether a file has been generated, even if it was edited or deleted since."""
         return self._key(path) in self.state.digests
 
+    def was_generated_as(self, path: Path, content: bytes) -> bool:
+        return self.state.digests.get(self._key(path)) == digest(content)
+
     def is_edited(self, path: Path) -> bool:
         content = self.read(path)
         return content is not None and digest(content) != self.state.digests.get(self._key(path))

@@ -41,6 +41,7 @@ from pyetcd.deployment.machines import (
 from pyetcd.deployment.overrides import MemberSettings
 from pyetcd.deployment.rotation import SWITCHING, TRUSTING
 from pyetcd.deployment.settings import Variables
+from pyetcd.deployment.validation import validate
 
 
 class ClusterFolder:
@@ -76,7 +77,13 @@ class ClusterFolder:
         """Prepare the folders of a new cluster in `path`, which must be missing or empty."""
         check_cluster(machines)
         token = f"pyetcd-{secrets.token_hex(8)}"
-        shared = settings.shared_variables(machines, token, settings.check_backups(backup_dir))
+        try:
+            validate({settings.BACKUP_DIR: backup_dir})
+        except InitError as error:
+            raise InitError(
+                str(error).replace(settings.BACKUP_DIR, "invalid --backup-dir")
+            ) from None
+        shared = settings.shared_variables(machines, token, backup_dir.rstrip("/"))
         if path.exists() and any(
             entry.name != ADMIN or any(entry.iterdir()) for entry in path.iterdir()
         ):
@@ -123,6 +130,10 @@ class ClusterFolder:
 
     def variables(self, machine: Machine) -> Variables:
         return self._settings.variables(machine)
+
+    def check_settings(self) -> None:
+        """Raise InitError if a member has a setting that cannot be meant."""
+        self._settings.check()
 
     def save(self, outputs: Outputs | None = None) -> None:
         """Write all changes, and let pyetcdctl use the client folders."""
@@ -270,6 +281,7 @@ class ClusterFolder:
     def adopt(self, machine: Machine, edits: Variables, content: bytes, source: str) -> None:
         """Add the edits and comments of a member's settings, `content`, to its overrides."""
         self._settings.adopt(machine, edits, content, source)
+        self._settings.in_use().update(settings.values(edits).items())
 
     def remember(self, machines: list[Machine]) -> None:
         """Record machines that may have the service, so that it is uninstalled when they leave."""

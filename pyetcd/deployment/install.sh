@@ -317,7 +317,7 @@ source_files() {
 provide_program() {
     release=$source
     [ ! -x "$source/bin/pyetcd" ] || return 0
-    case $(setting BACKUP_DIR "$effective") in s3://*) extras='[s3]' ;; *) extras= ;; esac
+    case $(setting BACKUP_DIR "$effective") in [sS]3://*) extras='[s3]' ;; *) extras= ;; esac
     id=$(source_files | LC_ALL=C sort -z | xargs -0r cat | sha256sum | cut -c -12)${extras:+-s3}
     for release in "$releases/$id".*; do
         [ ! -s "$release/release" ] || ! works "$release" || return 0

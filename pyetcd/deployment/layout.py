@@ -8,6 +8,8 @@ from pyetcd.deployment import InitError
 from pyetcd.deployment.machines import ADMIN
 
 DEFAULT_DIR: Final = "cluster"
+# The unit's working directory, from which a member resolves relative paths
+HOME: Final = "/var/lib/pyetcd"
 # Where the cluster is if the user has entered its directory, or a folder in it
 ENCLOSING: Final = (Path(), Path(os.pardir))
 _SEARCHED: Final = (*ENCLOSING, Path(DEFAULT_DIR))

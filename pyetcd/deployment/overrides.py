@@ -1,6 +1,6 @@
 """Derives each member's settings from the administrator's folder, and moves edits back there."""
 
-from collections import Counter
+from collections import Counter, defaultdict
 from pathlib import Path
 
 from pyetcd.deployment import InitError, settings
@@ -8,6 +8,7 @@ from pyetcd.deployment.draft import Draft
 from pyetcd.deployment.layout import GENERATED_SETTINGS, OVERRIDES, SETTINGS, SHARED_SETTINGS
 from pyetcd.deployment.machines import ADMIN, Machine
 from pyetcd.deployment.settings import ADDRESS_MATCH, MEMBER_LIST, Variables
+from pyetcd.deployment.validation import validate
 
 
 class MemberSettings:
@@ -22,6 +23,9 @@ class MemberSettings:
         self.machines = settings.parse_member_list(shared, self._shared_file)
         # As it was before this command, since scripts make the same edit in every file
         self._first_list = settings.value(shared, MEMBER_LIST)
+        self._in_use: set[tuple[str, str]] | None = None
+        # The files whose edits have been adopted, by member name
+        self._edited: defaultdict[str, list[str | Path]] = defaultdict(list)
 
     def variables(self, machine: Machine) -> Variables:
         """Return a member's settings. An override with an empty value removes a variable."""
@@ -35,12 +39,48 @@ class MemberSettings:
         merged = settings.own_variables(machine) | shared | overrides
         return {name: text for name, text in merged.items() if text}
 
+    def in_use(self) -> set[tuple[str, str]]:
+        """Return the names and values that any member was given before this command.
+
+        The first call must precede any change of the member list or the generated files.
+        """
+        if self._in_use is None:
+            self._in_use = set()
+            for machine in self.machines:
+                path, copy = self._generated_files(machine)
+                found, wanted = self._read(copy) or self._read(path), self.variables(machine)
+                # The member's folder may have been deleted.
+                is_current = self._draft.was_generated_as(path, settings.render(wanted))
+                self._in_use.update(settings.values(wanted if is_current else found).items())
+        return self._in_use
+
+    def check(self) -> None:
+        """Raise InitError if a member has a setting that cannot be meant, and note any warnings."""
+        urls = Counter(settings.client_url(self.variables(machine)) for machine in self.machines)
+        for machine in self.machines:
+            variables = self.variables(machine)
+            try:
+                if (name := settings.value(variables, "ETCD_NAME")) != machine.name:
+                    raise InitError(f"ETCD_NAME is {name!r}, but must be the name in {MEMBER_LIST}")
+                if urls[url := settings.client_url(variables)] > 1:
+                    raise InitError(f"ETCD_ADVERTISE_CLIENT_URLS is {url!r} for another member too")
+                warnings = validate(settings.values(variables), self.in_use())
+            except InitError as error:
+                others = "".join(f"{source}, " for source in self._edited[machine.name])
+                raise InitError(
+                    f"invalid settings for {machine.name}: {error}\nCorrect {others}"
+                    f"{self._shared_file}, or {self._overrides_file(machine)} if it exists."
+                ) from None
+            for warning in warnings:
+                self._draft.note(f"Warning: {warning}.")
+
     def source(self, machine: Machine, name: str) -> Path:
         """Return the file in which to change one of a member's variables."""
         path = self._overrides_file(machine)
         return path if name in self._read(path) else self._shared_file
 
     def set_machines(self, machines: list[Machine]) -> None:
+        self.in_use()
         for machine in {*machines} - {*self.machines}:
             is_checked = settings.value(self._read(self._shared_file), ADDRESS_MATCH) == "true"
             if is_checked and isinstance(machine.host, str):
@@ -81,6 +121,7 @@ class MemberSettings:
             self._draft.note(f"The comments in {source} are kept in {path}.")
         if not edits:
             return
+        self._edited[machine.name].append(source)
         earlier = self._read(path)
         self._draft.write(path, settings.with_variables(self._text(path), edits))
         self._draft.note(f"The edits of {', '.join(edits)} in {source} are kept in {path}.")
@@ -91,7 +132,8 @@ class MemberSettings:
 
     def generate(self, machine: Machine) -> None:
         """Write the settings into a member's folder, after adopting any edits there."""
-        path, copy = (self._root / machine.name / name for name in (SETTINGS, GENERATED_SETTINGS))
+        path, copy = self._generated_files(machine)
+        self.in_use()
         if self._draft.is_edited(copy) and self._text(copy) != self._text(path):
             raise InitError(
                 f"{copy} has been edited, but is only a record; make the edit in"
@@ -134,6 +176,10 @@ class MemberSettings:
             before = wanted | edits | {MEMBER_LIST: self._first_list}
             if names := settings.differences(found, before):
                 self._draft.note(f"{path} now follows {self._admin} in {', '.join(names)}.")
+
+    def _generated_files(self, machine: Machine) -> tuple[Path, Path]:
+        folder = self._root / machine.name
+        return folder / SETTINGS, folder / GENERATED_SETTINGS
 
     def _overrides_file(self, machine: Machine) -> Path:
         return self._admin / OVERRIDES / f"{machine.name}.env"

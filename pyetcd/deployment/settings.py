@@ -5,7 +5,6 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final, TypeAlias
 
-from pyetcd.config.command_line import unquoted
 from pyetcd.deployment import InitError
 from pyetcd.deployment.layout import CRL, PEER_CRL
 from pyetcd.deployment.machines import (
@@ -15,7 +14,6 @@ from pyetcd.deployment.machines import (
     check_cluster,
     parse_machines,
 )
-from pyetcd.parsers.backup_location import S3Url, parse_backup_location
 
 # The values are as written, including any quotes, because systemd interprets them.
 Variables: TypeAlias = dict[str, str]
@@ -45,6 +43,8 @@ _ASSIGNMENT: Final = re.compile(
 _PEER_URL: Final = re.compile(rf"(?<==)https://([^,]*):{PEER_PORT}\b")
 # What systemd and the shell both read literally, without quotes
 _PLAIN: Final = re.compile(r"[\w./:@+=-]+", re.ASCII)
+# A part of a value in single quotes, in double quotes, or without quotes
+_PART: Final = re.compile(r"""'([^']*)'\s*|"((?:[^"\\]|\\.)*)"\s*|(.+)""")
 
 
 def own_variables(machine: Machine) -> Variables:
@@ -85,7 +85,7 @@ def _original_variables(machines: list[Machine], token: str, backup_dir: str) ->
         "ETCD_CLIENT_CERT_AUTH": "true",
         "ETCD_INITIAL_ROOT_PASSWORD_FILE": "/etc/pyetcd/root-password",
         "ETCD_ENABLE_V2": "false",
-        BACKUP_DIR: backup_dir,
+        BACKUP_DIR: quoted(backup_dir),
         "ETCD_IF_BACKUPS_EXIST": "wait",
     }
 
@@ -133,8 +133,27 @@ def render(variables: Variables) -> bytes:
 
 
 def value(variables: Variables, name: str) -> str:
-    """Return a variable without its quotes, or "" if it is not set."""
-    return unquoted(variables.get(name, ""))
+    """Return a variable as systemd passes it to the member, or "" if it is not set."""
+    return "".join(
+        single + re.sub(r'\\(["\\`$])', r"\1", double) + re.sub(r"\\(.)", r"\1", bare)
+        for single, double, bare in _PART.findall(variables.get(name, ""))
+    )
+
+
+def values(variables: Variables) -> dict[str, str]:
+    """Return the environment that the member gets."""
+    return {name: value(variables, name) for name in variables}
+
+
+def quoted(text: str) -> str:
+    """Return a value as it must be written in an environment file."""
+    return text if _PLAIN.fullmatch(text) else '"' + re.sub(r'["\\`$]', r"\\\g<0>", text) + '"'
+
+
+def client_url(variables: Variables) -> str:
+    """Return the first URL with TLS, if there is one, since the administrator has a certificate."""
+    urls = value(variables, "ETCD_ADVERTISE_CLIENT_URLS").split(",")
+    return max(urls, key=lambda url: url.startswith("https:"))
 
 
 def differences(old: Variables, new: Variables) -> list[str]:
@@ -193,20 +212,6 @@ def with_variables(text: str, variables: Variables) -> bytes:
         for written, line in _statements(text)
     )
     return kept.encode() + render(variables)
-
-
-def check_backups(text: str) -> str:
-    """Return the argument of --backup-dir in its standard form. Raises InitError."""
-    try:
-        location = parse_backup_location(text)
-    except ValueError as error:
-        raise InitError(f"--backup-dir: {error}") from None
-    if not (isinstance(location, S3Url) or text.startswith("/")) or not _PLAIN.fullmatch(text):
-        raise InitError(
-            f"invalid --backup-dir {text!r}: expected s3://bucket/prefix or an absolute path on"
-            " the members' machines, without spaces or special characters"
-        )
-    return str(location) if isinstance(location, S3Url) else location.as_posix()
 
 
 def _statements(text: str) -> Iterator[tuple[str, str]]:

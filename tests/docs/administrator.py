@@ -12,6 +12,7 @@ from io import BytesIO
 from pathlib import Path
 from typing import Final
 
+from tests.docs import pipx
 from tests.docs.machines import Machines
 
 # Longer than any command takes on a busy machine
@@ -33,6 +34,11 @@ class Administrator:
     def __init__(self, machines: Machines, directory: Path) -> None:
         self._machines = machines
         self.home = self.directory = directory
+        self.install()
+
+    def install(self, extra: str = "") -> None:
+        """Install pyetcd as the README says, or with an extra such as s3."""
+        self._commands = pipx.install(self.home / ".pipx", extra)
 
     def run(self, commands: str) -> str:
         """Run commands that must succeed, and return their output."""
@@ -74,7 +80,7 @@ class Administrator:
     def start(self, commands: str, **options) -> subprocess.Popen[str]:
         """Start commands, and do not wait for them."""
         variables = {name: text for name, text in os.environ.items() if not name.startswith("ETCD")}
-        variables["PATH"] = f"{Path(sys.executable).parent}:{variables['PATH']}"
+        variables["PATH"] = f"{self._commands}:{Path(sys.executable).parent}:{variables['PATH']}"
         return subprocess.Popen(
             self._machines.beside(["bash", "-ec", commands]),
             cwd=self.directory,

@@ -149,8 +149,8 @@ def color(admin: Administrator) -> str:
 def test_quota_is_raised_and_lost_quorum_is_regained(
     admin: Administrator, machines: Machines
 ) -> None:
-    deploy(admin, machines, "ETCD_QUOTA_BACKEND_BYTES=100000")
-    admin.run("for key in a b c; do pyetcdctl put $key $(seq -s, 12000) || true; done")
+    deploy(admin, machines, "ETCD_QUOTA_BACKEND_BYTES=16MiB")
+    admin.run("for key in $(seq 13); do seq -s, 220000 | pyetcdctl put $key || break; done")
     assert "NOSPACE" in admin.run("pyetcdctl alarm list")
     follow(admin, RECOVERY["Clear the NOSPACE alarm (quota exceeded)"])
     admin.run("until pyetcdctl put color green; do sleep 1; done")
@@ -203,7 +203,11 @@ def test_backups_move_to_s3_and_are_restored_from_there(
     with s3_server(tmp_path / "s3", 8333, reader.network.enter, "10.0.0.254") as url:
         with (admin.directory / "shared.env").open("a") as shared:
             shared.write(f"{S3_SETTINGS}AWS_ENDPOINT_URL={url}\n")
-        admin.run(f"pyetcd apply\npyetcdctl put color green\n{HEALTHY}\n{S3_STATUS}")
+        admin.run(f"pyetcd apply\npyetcdctl put color green\n{HEALTHY}")
+        assert "pipx inject pyetcd-server boto3" in admin.fail(S3_STATUS.strip())
+        admin.install("s3")
+        admin.run(S3_STATUS)
+        admin.install()  # Only the members need boto3 for a restore.
         for host in HOSTS:
             admin.on(host, "systemctl stop pyetcd; rm -r /var/lib/pyetcd/* /var/backups/pyetcd")
         admin.run("pyetcd apply --restore")

@@ -9,7 +9,7 @@ connections.py      locks the machines, finds out what they have, and records th
 desired.py          what the folder wants on each machine, including the program
 remote.py           runs the steps on a machine, and parses its status
 steps.sh            those steps
-check_settings.py   validates settings, here and with the new program on each machine
+check_settings.py   asks the new program on each machine whether it accepts the settings
 cluster.py          asks the members about the cluster, and sends them requests
 changes.py          compares what a machine has with what the folder wants
 revocation.py       holds back revocations that would cut off a working member

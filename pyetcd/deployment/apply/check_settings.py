@@ -1,7 +1,7 @@
-"""Validates a member's settings.
+"""Checks that the program on a machine accepts the member's settings.
 
-Each machine also runs this file with the program that it is about to start, which may be an older
-or newer release. It therefore uses only what all releases since 1.4 have.
+Each machine runs this file with the program that it is about to start, which may be an older or
+newer release. It therefore uses only what all releases since 1.4 have.
 """
 
 import json

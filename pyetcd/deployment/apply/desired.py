@@ -12,18 +12,16 @@ from typing import Final, NamedTuple
 from pyetcd.config.command_line import BOOLEANS
 from pyetcd.config.flags import FLAGS
 from pyetcd.deployment import InitError, settings
-from pyetcd.deployment.apply.check_settings import find_problem
 from pyetcd.deployment.draft import digest
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.layout import (
     CRL,
     GENERATED_SETTINGS,
+    HOME,
     IDENTITY,
-    OVERRIDES,
     PEER_CRL,
     SCRIPT,
     SETTINGS,
-    SHARED_SETTINGS,
     UNIT,
 )
 from pyetcd.deployment.machines import Machine
@@ -32,8 +30,6 @@ from pyetcd.deployment.settings import Variables
 # The folder, in the administrator's, that holds a source archive or wheels
 PROGRAM: Final = "program"
 UNIT_PATH: Final = f"/etc/systemd/system/{UNIT}"
-# The unit's working directory, from which a member resolves relative paths
-_HOME: Final = "/var/lib/pyetcd"
 # Where install.sh puts the files that need no restart, by their names in a member's folder
 CREDENTIALS: Final = {
     "ca.pem": ("/etc/pyetcd/ca.pem", "/etc/pyetcd/client/ca.pem"),
@@ -50,7 +46,6 @@ CREDENTIALS: Final = {
     },
 }
 _MEMBER_FILES: Final = (*CREDENTIALS, SETTINGS, GENERATED_SETTINGS, UNIT, SCRIPT)
-_VARIABLES: Final = {flag.environment for flag in FLAGS.values()}
 _FORCE: Final = FLAGS["force-new-cluster"].environment
 _OWN_WHEEL: Final = "pyetcd_server-*.whl"
 _SOURCES: Final = "a clone of pyetcd, its source archive, its wheel or a directory of wheels"
@@ -90,17 +85,15 @@ class Desired(NamedTuple):
 
     @property
     def client_url(self) -> str:
-        """The first URL with TLS, if there is one, since the administrator has a certificate."""
-        urls = self.value("ETCD_ADVERTISE_CLIENT_URLS").split(",")
-        return max(urls, key=lambda url: url.startswith("https:"))
+        return settings.client_url(self.variables)
 
     @property
     def environment(self) -> dict[str, str]:
-        return {name: self.value(name) for name in self.variables}
+        return settings.values(self.variables)
 
 
 def is_s3(location: str) -> bool:
-    return location.startswith("s3://")
+    return location.lower().startswith("s3://")
 
 
 def read_desired(folder: ClusterFolder) -> list[Desired]:
@@ -126,18 +119,13 @@ def check_folder(folder: ClusterFolder, members: list[Desired]) -> None:
     if members[0].program:
         _check_program(members[0].program, folder.admin / PROGRAM)
     for desired in members:
-        name = desired.machine.name
-        own = folder.path / name
+        own = folder.path / desired.machine.name
         if folder.draft.is_edited(own / SCRIPT):
             raise InitError(f"{own / SCRIPT} has been edited; delete it, or run it by hand")
         for path in folder.draft.files_in(own):
             if path.name not in _MEMBER_FILES:
                 folder.draft.note(f"{path} is not installed, because pyetcd init did not write it.")
-        if problem := _find_mistake(desired, members) or find_problem(desired.environment):
-            raise InitError(
-                f"invalid settings for {name}: {problem}\nCorrect {folder.admin / SHARED_SETTINGS},"
-                f" or {folder.admin / OVERRIDES / name}.env if it exists."
-            )
+    folder.check_settings()
 
 
 def check_not_forced(members: list[Desired]) -> None:
@@ -174,21 +162,8 @@ def choose_program(folder: ClusterFolder, source: Path) -> None:
             folder.draft.write(path, None)
 
 
-def _find_mistake(desired: Desired, members: list[Desired]) -> str:
-    """Describe a setting that a member would accept, although it cannot be meant, or return ""."""
-    for name in desired.variables:
-        meant = f"ETCD_{name.upper().removeprefix('ETCD_')}"
-        if name != meant and meant in _VARIABLES:
-            return f"{name} has no effect; did you mean {meant}?"
-    if (name := desired.value("ETCD_NAME")) != desired.machine.name:
-        return f"ETCD_NAME is {name!r}, but must be the name in {settings.MEMBER_LIST}"
-    if [member.client_url for member in members].count(desired.client_url) > 1:
-        return f"ETCD_ADVERTISE_CLIENT_URLS is {desired.client_url!r} for another member too"
-    return ""
-
-
 def _absolute(path: str) -> str:
-    return path and posixpath.normpath(posixpath.join(_HOME, path))
+    return path and posixpath.normpath(posixpath.join(HOME, path))
 
 
 def _archive(clone: Path, folder: ClusterFolder) -> dict[str, bytes]:

@@ -142,6 +142,7 @@ class Run:
     def _survey(self, *, postpones: bool = True) -> Survey:
         survey = revocation.reconcile(self._folder, self._connections.survey(self._desired))
         self._folder.draft.check_current()
+        self._folder.check_settings()  # The folder now has the edits from the machines.
         # Not in `check_folder`, because the setting usually comes from an edit on a machine.
         check_not_forced(survey.desired)
         self._desired = survey.desired

@@ -15,13 +15,14 @@ from typing import IO, Any, NamedTuple
 import pytest
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from pyetcd.deployment import authority, command, journal, settings
+from pyetcd.deployment import authority, command, journal, overrides, settings
 from pyetcd.deployment.apply import command as apply_command
-from pyetcd.deployment.apply import connections, desired, monitor, plan, rollout
+from pyetcd.deployment.apply import connections, monitor, plan, rollout
 from pyetcd.deployment.apply.cluster import View
 from pyetcd.deployment.apply.remote import Installed, Service, StepFailed
 from pyetcd.deployment.folders import ClusterFolder
 from pyetcd.deployment.machines import Machine
+from pyetcd.deployment.validation import validate
 from tests.pyetcd.deployment.apply import model
 from tests.pyetcd.deployment.apply.model import ADMIN, ETC, SETTINGS, Data, Host, World
 
@@ -80,7 +81,11 @@ class Lab:
         monkeypatch.setattr(plan, "trusts", model.trusts)
         monkeypatch.setattr(authority, "_is_issued_by", _is_issued_by)
         monkeypatch.setattr(authority.KeyPair, "load", _load)
-        monkeypatch.setattr(desired, "find_problem", lambda found: _find_problem(*found.items()))
+        monkeypatch.setattr(
+            overrides,
+            "validate",
+            lambda found, in_use: _validate(frozenset(found.items()), frozenset(in_use)),
+        )
 
     def init(self, line: str) -> str:
         with redirect_stdout(StringIO()) as output:
@@ -416,9 +421,8 @@ _is_issued_by = cache(authority._is_issued_by)
 _parse = cache(settings.parse)
 _certificates = cache(authority.parse_certificates)
 _load = cache(authority.KeyPair.load)
-_real_find_problem = desired.find_problem
 
 
 @cache
-def _find_problem(*variables: tuple[str, str]) -> str:
-    return _real_find_problem(dict(variables))
+def _validate(found: frozenset[tuple[str, str]], in_use: frozenset[tuple[str, str]]) -> list[str]:
+    return validate(dict(sorted(found)), in_use)

@@ -159,6 +159,9 @@ def test_bad_input_is_rejected_before_any_machine_is_contacted(lab: Lab) -> None
     [
         ("shared.env", "ETCD_SNAPSHOT_COUNT=many", "invalid settings for node1"),
         ("shared.env", "ETCD_SNAPSHOT_CONT=1", "ETCD_SNAPSHOT_CONT"),
+        ("shared.env", "ETCD_BACKUP_DIR=nas:/exports", "would be a local directory"),
+        ("members/node2.env", "ETCD_QUOTA_BACKEND_BYTES=2MiB", "invalid settings for node2"),
+        ("../node1/pyetcd.env", "ETCD_WAL_DIR=~/wal", "Correct cluster/node1/pyetcd.env, "),
         ("shared.env", "MAX_WALS=1", "did you mean ETCD_MAX_WALS?"),
         ("shared.env", "etcd_max_wals=1", "did you mean ETCD_MAX_WALS?"),
         ("shared.env", "ETCD_NAME=foo", "ETCD_NAME is 'foo'"),
@@ -176,6 +179,17 @@ def test_a_bad_folder_is_rejected_before_any_machine_is_contacted(
     output = lab.refuse()
     assert output.startswith("pyetcd: ")
     assert problem in output
+
+
+def test_an_edit_on_a_machine_is_validated_as_a_setting_in_use(lab: Lab) -> None:
+    lab.deploy(1)
+    original = lab.world.host(1).files
+    lab.edit(1, "ETCD_BACKUP_DIR=nas:/exports")
+    assert "Correct /etc/pyetcd.env on 10.0.0.1, " in lab.refuse()
+    lab.world.host(1).files = original
+    lab.world.edits.clear()
+    lab.edit(1, "ETCD_BACKUP_DIR=backups")
+    assert "Warning: ETCD_BACKUP_DIR=backups: " in lab.apply("--allow-downtime").output
 
 
 def test_edits_without_the_obvious_effect_are_pointed_out(lab: Lab) -> None:

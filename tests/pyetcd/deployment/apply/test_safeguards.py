@@ -509,7 +509,9 @@ def test_a_member_is_not_restarted_once_it_has_helped_to_regain_the_quorum(lab: 
 def test_a_restore_finds_directories_as_the_member_does(lab: Lab, data_dir: str) -> None:
     lab.deploy(1)
     old = lab.world.host(1).own_data
-    lab.set(f"ETCD_DATA_DIR={data_dir}\nETCD_WAL_DIR=wal\nETCD_BACKUP_DIR=old", "members/node1.env")
+    lab.set(
+        f"ETCD_DATA_DIR={data_dir}\nETCD_WAL_DIR=wal\nETCD_BACKUP_DIR=./old", "members/node1.env"
+    )
     recovers(lab, "--restore")
     assert lab.world.host(1).own_data != old
 

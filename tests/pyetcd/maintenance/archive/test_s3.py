@@ -334,9 +334,9 @@ def test_missing_optional_dependency_is_reported(
     isolate_aws(monkeypatch, f"http://127.0.0.1:{free_port()}")
     monkeypatch.setitem(sys.modules, "boto3", None)
     monkeypatch.delitem(sys.modules, "pyetcd.maintenance.archive.s3", raising=False)
-    with pytest.raises(ConfigError, match=r"pyetcd-server\[s3\]"):
+    with pytest.raises(ConfigError, match="pip install boto3"):
         parse(["--backup-dir=s3://bucket"], {})
     assert run(["snapshot", "restore", "s3://bucket", "--data-dir", str(tmp_path)]) == 1
-    assert "pyetcd-server[s3]" in capsys.readouterr().err
+    assert "pipx inject pyetcd-server boto3" in capsys.readouterr().err
     assert run(["snapshot", "save", "s3://bucket/file"]) != 0
     assert "writes a local file" in capsys.readouterr().err

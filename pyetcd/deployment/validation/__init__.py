@@ -1,0 +1,61 @@
+"""The validator for the flags of `pyetcd init` and the settings in the administrator's folder.
+
+A member accepts whatever etcd accepts, such as a backup directory named `nas:`, so this adds rules
+to the member's own parser. The result never depends on the machine on which it runs.
+
+names.py   misspelled variables
+paths.py   paths that are really something else, such as another host's directory
+values.py  numbers in the wrong unit, addresses, and the variables for S3
+"""
+
+import logging
+import posixpath
+from collections.abc import Container, Mapping
+
+from pyetcd.config import IN_MEMORY, ConfigError
+from pyetcd.config.command_line import read
+from pyetcd.config.config import config_from
+from pyetcd.deployment import InitError
+from pyetcd.deployment.layout import HOME
+from pyetcd.deployment.settings import BACKUP_DIR
+from pyetcd.deployment.validation import names, paths, values
+from pyetcd.parsers.redaction import redacted_value
+from pyetcd.system.logs import one_line
+
+
+def validate(variables: Mapping[str, str], in_use: Container[tuple[str, str]] = ()) -> list[str]:
+    """Return the warnings about a member's settings. Raises InitError if one cannot be meant.
+
+    A few values, such as a tiny quota, are almost always mistakes, but do work. They cause only a
+    warning if `in_use` has the name with that value, so that existing clusters keep working.
+    """
+
+    def describe(name: str, reason: str) -> str:
+        return one_line(f"{name}={redacted_value(name, variables[name])}: {reason}")
+
+    for name, text in variables.items():
+        if problem := names.find_mistake(name):
+            raise InitError(problem)
+        if reason := text and (paths.find_mistake(name, text) or values.find_mistake(name, text)):
+            raise InitError(describe(name, reason))
+    try:
+        settings = read([], _with_absolute_paths(variables))
+        config = config_from(settings, variables)
+    except ConfigError as error:
+        raise InitError(str(error)) from None
+    warnings = [note.text for note in config.notes if note.level >= logging.WARNING]
+    for name, reason in (*paths.find_doubts(variables), *values.find_doubts(variables, settings)):
+        if (name, variables[name]) not in in_use:
+            raise InitError(describe(name, reason))
+        warnings.append(describe(name, reason))
+    return warnings
+
+
+def _with_absolute_paths(variables: Mapping[str, str]) -> dict[str, str]:
+    """Resolve the paths that the parser compares, as the member will."""
+    result = dict(variables)
+    result["ETCD_DATA_DIR"] = result.get("ETCD_DATA_DIR") or f"{result.get('ETCD_NAME')}.etcd"
+    for name in ("ETCD_DATA_DIR", BACKUP_DIR):
+        if (path := result.get(name)) and path != IN_MEMORY and "://" not in path:
+            result[name] = posixpath.join(HOME, path)
+    return result

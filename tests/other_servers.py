@@ -3,13 +3,15 @@
 import shutil
 import socket
 import subprocess
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
+from urllib.parse import urlsplit
 
 import pytest
 
-from scripts.harness.processes import wait_for
+from scripts.harness.processes import free_port, wait_for
 
 NGINX = shutil.which("nginx") or ""
 NGINX_CONFIG = """
@@ -23,6 +25,25 @@ http {{
 }}
 """
 needs_nginx = pytest.mark.skipif(not NGINX, reason="needs nginx")
+
+HAPROXY = shutil.which("haproxy") or ""
+HAPROXY_CONFIG = """
+global
+    maxconn 200
+    nbthread 1
+defaults
+    mode http
+    retries 0
+    timeout connect 20s
+    timeout client 1h
+    timeout server 1h
+frontend clients
+    bind 127.0.0.1:{port}
+    use_backend members if {{ path_beg {path} }}
+backend members
+{servers}
+"""
+needs_haproxy = pytest.mark.skipif(not HAPROXY, reason="needs HAProxy")
 
 
 @contextmanager
@@ -52,3 +73,18 @@ def nginx_server(page: str, replacements: Mapping[str, object]) -> str:
 def running_nginx(server: str, port: int, directory: Path) -> AbstractContextManager[None]:
     (directory / "nginx.conf").write_text(NGINX_CONFIG.format(server=server))
     return listening(port, NGINX, "-p", directory, "-c", "nginx.conf", directory=directory)
+
+
+@contextmanager
+def running_haproxy(urls: Sequence[str], *, path: str = "/", protocol: str = "h2") -> Iterator[str]:
+    """Forward the requests for `path` to members in turn, and yield the URL of the proxy."""
+    port = free_port()
+    servers = "\n".join(
+        f"    server member{number} {urlsplit(url).netloc} proto {protocol}"
+        for number, url in enumerate(urls)
+    )
+    with TemporaryDirectory() as directory:
+        config = Path(directory, "haproxy.cfg")
+        config.write_text(HAPROXY_CONFIG.format(port=port, path=path, servers=servers))
+        with listening(port, HAPROXY, "-db", "-f", config, directory=config.parent):
+            yield f"http://127.0.0.1:{port}"

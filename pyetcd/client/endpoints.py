@@ -324,6 +324,9 @@ class Endpoints:
             if not location:
                 raise NoAnswer(Attempt(endpoint, "Location header not set", unreachable=False))
             url = urljoin(url, location)
+            if not request.repeatable and _may_follow_execution(answer.status, url, request):
+                reason = f"did not repeat a write that was redirected to {location}"
+                raise NoAnswer(Attempt(endpoint, reason, unreachable=False))
             if urlsplit(url).scheme not in ("http", "https"):
                 reason = f"Location header not valid URL: {location}"
                 raise NoAnswer(Attempt(endpoint, reason, unreachable=False))
@@ -391,6 +394,11 @@ class Endpoints:
         if is_short and port is None:
             address += f":{DEFAULT_PORT}"
         return f"{parts.scheme}://{address}{parts.path.rstrip('/')}"
+
+
+def _may_follow_execution(status: int, url: str, request: EndpointRequest) -> bool:
+    """Return whether a redirect may lead to a result or an error page, not to a new address."""
+    return status == 303 or (status == 302 and not url.endswith(request.target))
 
 
 def _connections(

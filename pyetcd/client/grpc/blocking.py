@@ -38,6 +38,7 @@ class BlockingGrpc(GrpcTransport[S]):
     ) -> Answer | None:
         fields = headers_of(method.path, common_headers(address), headers)
         call = Call(fields, method.encode(request.fields or {}), method.is_open)
+        call.is_write = not request.idempotent
         limit, first_limit = self.pool.limits(request, headers)
         deadline = self.pool.deadline()
         stream = None

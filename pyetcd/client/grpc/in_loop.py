@@ -10,6 +10,7 @@ from pyetcd.client.errors import Closed
 from pyetcd.client.grpc.channel import TimedCall
 from pyetcd.client.grpc.link import Link, OnlyGateway
 from pyetcd.client.grpc.methods import Rpc, answer_of, headers_of
+from pyetcd.client.grpc.protocol import UNAVAILABLE
 from pyetcd.client.grpc.transport import GrpcTransport
 from pyetcd.client.http import MAX_IDLE_SECONDS
 from pyetcd.client.messages import Messages, Received, end_of
@@ -19,10 +20,8 @@ from pyetcd.client.transport import FRESH_SECONDS, Address, NoAnswer
 
 # Replaces FRESH_SECONDS if there is no other endpoint, so that a probe only helps behind a balancer
 _LAST_FRESH_SECONDS: Final = 1.0
-# How often a call is sent to one endpoint if the server keeps declining it without looking at it
+# How often a call is sent to one endpoint if the server keeps declining it
 _MAX_SENDS: Final = 5
-# The gRPC status with which a member reports that it has no leader, or that a request timed out
-_UNAVAILABLE: Final = 14
 
 
 class LoopGrpc(GrpcTransport[AsyncStream]):
@@ -75,7 +74,7 @@ class LoopGrpc(GrpcTransport[AsyncStream]):
             finally:
                 if stall is not None:
                     stall.cancel()
-            if call.code == _UNAVAILABLE:
+            if call.code == UNAVAILABLE:
                 link.replace(call)
             if call.messages and request.streams:
                 call.limit = call.due = math.inf
@@ -89,8 +88,8 @@ class LoopGrpc(GrpcTransport[AsyncStream]):
                     return None
                 raise self._failure(endpoint, call, is_careful and link.is_connected)
             sends += 1
-            # Try again only if the server has declined the call, or cannot have got all of it.
-            if call.has_sent or call.http_status or sends == _MAX_SENDS:
+            may_repeat = not call.has_sent or (call.is_declined and not is_write)
+            if not may_repeat or call.http_status or sends == _MAX_SENDS:
                 break
         return answer_of(call, method, endpoint)
 

@@ -67,7 +67,7 @@ class Link:
     def submit(self, call: TimedCall, max_silence: float, *, is_write: bool) -> None:
         """Send a call to a member that has responded within `max_silence` seconds, or queue it."""
         now = self.loop.time()
-        call.heard_since = now - max_silence
+        call.heard_since, call.is_write = now - max_silence, is_write
         channel = self._channels[0] if self._channels else None
         if channel is not None and (is_write or now - channel.heard_at > _TICK_SECONDS):
             channel.look_for_input()

@@ -2,6 +2,14 @@
 
 Each call has a stream, and thus a flow-control window, of its own. A call gets more credit only
 while its reader keeps up, so a slow reader buffers a bounded amount and holds up no other call.
+
+HTTP/2 lets a server decline a call, with REFUSED_STREAM or GOAWAY, and promise that it has ignored
+the request. That is no proof: HAProxy also declines calls that it has already forwarded, and cannot
+be told from a member. A write is therefore repeated only if part of it has never left the client.
+
+Members hardly ever decline a call, because they announce a shutdown and their limit on streams in
+advance. nginx, however, declines all calls in flight after every 1000 requests. So if the server
+identifies itself, which only proxies do, a write's message waits until its headers are accepted.
 """
 
 from collections import deque
@@ -33,6 +41,8 @@ STREAM_WINDOW: Final = 512 << 10
 CONTENT_TYPE: Final = b"application/grpc"
 # The value of `Call.code` until the server has sent a gRPC status
 NO_STATUS: Final = -1
+# The gRPC status with which a member reports that it has no leader, or that a request timed out
+UNAVAILABLE: Final = 14
 
 _GREETING: Final = (
     frames.PREFACE
@@ -70,8 +80,10 @@ class Call:
         "headers",
         "http_status",
         "id",
+        "is_declined",
         "is_open",
         "is_over",
+        "is_write",
         "messages",
         "page",
         "reason",
@@ -85,6 +97,10 @@ class Call:
         self.id = b""
         # Whether the server may have the whole request, and may therefore have executed it
         self.has_sent = False
+        # Whether the request must not be executed twice
+        self.is_write = False
+        # Whether the server claims to have ignored the request
+        self.is_declined = False
         self.is_over = False
         self.http_status = 0
         # The messages that have arrived, but have not been taken yet
@@ -117,6 +133,10 @@ class GrpcConnection:
         # Whether the last PING has not been acknowledged yet
         self.awaits_pong = False
         self._has_settings = False
+        # Whether a response had a Server header, which members do not send
+        self._is_proxy = False
+        # The writes whose headers the server has not acknowledged yet, oldest first
+        self._withheld: deque[Call] = deque()
         self._next_id = 1
         self._received = b""
         self._encoder = Encoder()
@@ -142,10 +162,12 @@ class GrpcConnection:
         self.calls[stream] = call
         call._window = self._initial_window
         self.output.append(frames.header_frames(0, stream, self._encoder.encode(call.headers)))
-        while self._send_frame(call) and not call.has_sent:
-            pass
-        if not call.has_sent:
-            self._blocked[call] = None
+        if call.is_write and self._is_proxy:
+            # Unlike PINGs, SETTINGS are acknowledged in order, and are not rationed.
+            self.output.append(frame(frames.SETTINGS, 0, CONNECTION, b""))
+            self._withheld.append(call)
+        else:
+            self._send_request(call)
 
     def take(self, call: Call) -> bytes:
         """Remove and return a call's oldest message."""
@@ -173,6 +195,12 @@ class GrpcConnection:
         data = b"".join(self.output)
         self.output.clear()
         return data
+
+    def _send_request(self, call: Call) -> None:
+        while self._send_frame(call) and not call.has_sent:
+            pass
+        if not call.has_sent:
+            self._blocked[call] = None
 
     def _send_frame(self, call: Call) -> bool:
         """Send the next piece of a request, or return False if there is no credit for it."""
@@ -249,11 +277,9 @@ class GrpcConnection:
         for call in [*self.calls.values()]:
             self._fail(call, reason)
 
-    def _fail(self, call: Call, reason: str, *, is_refused: bool = False) -> None:
-        """Fail a call without a status. If `is_refused`, the server has promised to ignore it."""
-        call.reason = reason
-        if is_refused and not call.http_status:
-            call.has_sent = False
+    def _fail(self, call: Call, reason: str, *, is_declined: bool = False) -> None:
+        """Fail a call without a status."""
+        call.reason, call.is_declined = reason, is_declined
         self._remove(call)
         self.changed[call] = None
 
@@ -275,6 +301,7 @@ class GrpcConnection:
             if status < 200 and not flags & END_STREAM:
                 return
             call.http_status = status
+            self._is_proxy |= b"server" in fields
             if status != 200 or not fields.get(b"content-type", b"").startswith(CONTENT_TYPE):
                 call.page = b""
         if flags & END_STREAM:
@@ -368,9 +395,12 @@ class GrpcConnection:
         elif kind == frames.RST_STREAM and call is not None:
             code = int.from_bytes(payload)
             reason = f"the stream was reset with HTTP/2 error {code}"
-            self._fail(call, reason, is_refused=code == frames.REFUSED_STREAM)
+            self._fail(call, reason, is_declined=code == frames.REFUSED_STREAM)
         elif kind == frames.SETTINGS and not flags & frames.ACK:
             self._on_settings(payload)
+        elif kind == frames.SETTINGS and self._withheld:
+            if not (accepted := self._withheld.popleft()).is_over:
+                self._send_request(accepted)
         elif kind == frames.GOAWAY:
             self._on_goaway(payload)
         elif kind == frames.CONTINUATION:
@@ -396,7 +426,7 @@ class GrpcConnection:
         self.is_accepting = False
         last = number(_integer(payload[:4]))
         for call in [call for call in self.calls.values() if call.id > last]:
-            self._fail(call, "the server is closing the connection", is_refused=True)
+            self._fail(call, "the server is closing the connection", is_declined=True)
 
 
 def _prefix(size: int) -> bytes:

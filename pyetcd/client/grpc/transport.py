@@ -6,13 +6,13 @@ from dataclasses import replace
 from typing import Final, Generic
 
 from pyetcd.client.grpc.methods import PROBE, Rpc, common_headers, headers_of, rpc_of
-from pyetcd.client.grpc.protocol import NO_STATUS, Call, GrpcConnection, NotHttp2
+from pyetcd.client.grpc.protocol import NO_STATUS, UNAVAILABLE, Call, GrpcConnection, NotHttp2
 from pyetcd.client.http import S
 from pyetcd.client.pool import Pool
 from pyetcd.client.reasons import is_tls_error, untrusted
-from pyetcd.client.request import Answer, EndpointRequest
+from pyetcd.client.request import JSON, Answer, EndpointRequest
 from pyetcd.client.transport import (
-    VERSION_REQUEST,
+    CONTINUE_SECONDS,
     Address,
     NoAnswer,
     base_url,
@@ -25,6 +25,14 @@ from pyetcd.system import real_time as time
 # How long an endpoint is reached through its gateway before gRPC is tried again
 GATEWAY_SECONDS: Final = 300.0
 _NOT_IMPLEMENTED: Final = 501
+# Shows whether the gateway responds. A proxy may forward no other path than those of the v3 API.
+_GATEWAY_CHECK: Final = EndpointRequest(
+    "POST",
+    "/v3/kv/range",
+    b'{"key": "AA==", "count_only": true, "serializable": true}',
+    timeout_seconds=CONTINUE_SECONDS,
+    is_urgent=True,
+)
 
 
 class _Unclear(Exception):
@@ -58,7 +66,7 @@ class GrpcTransport(ABC, Generic[S]):
         if method is not None and address is not None:
             answer = await self._call(endpoint, address, method, request, headers)
             # The gateway knows best how to report a method that this server or proxy lacks.
-            if answer is not None and answer.status != _NOT_IMPLEMENTED:
+            if answer is not None and not _lacks_method(answer):
                 return answer, ""
         # If the gateway does not work either, the next request tries gRPC again.
         try:
@@ -97,7 +105,7 @@ class GrpcTransport(ABC, Generic[S]):
                 # A balancer without members closes connections, as may a server without HTTP/2. If
                 # HTTP/1.1 works, try again, because a member may have come back in the meantime.
                 if not is_up:
-                    await self._check_http1(endpoint)
+                    await self._check_gateway(endpoint)
             else:
                 if greeted is not None:
                     return greeted
@@ -119,7 +127,8 @@ class GrpcTransport(ABC, Generic[S]):
         connection, is_grpc = GrpcConnection(), False
         try:
             probe = await send_probe(stream, connection, address)
-            is_grpc = probe.code != NO_STATUS and connection.is_accepting
+            # Only a proxy without a member for this path responds to a probe with UNAVAILABLE.
+            is_grpc = probe.code not in (NO_STATUS, UNAVAILABLE) and connection.is_accepting
         except NotHttp2:
             return None
         except TimeoutError:
@@ -136,15 +145,20 @@ class GrpcTransport(ABC, Generic[S]):
             return None
         raise _Unclear
 
-    async def _check_http1(self, endpoint: str) -> None:
-        """Raise NoAnswer unless the endpoint serves HTTP/1.1."""
-        url = base_url(endpoint) + VERSION_REQUEST.target
+    async def _check_gateway(self, endpoint: str) -> None:
+        """Raise NoAnswer unless the gateway responds, so that no write is left in doubt."""
+        url, headers = base_url(endpoint) + _GATEWAY_CHECK.target, {"Content-Type": JSON}
         try:
-            answer, _ = await self.pool.exchange(endpoint, url, VERSION_REQUEST, {}, None)
+            answer, _ = await self.pool.exchange(endpoint, url, _GATEWAY_CHECK, headers, None)
         except NoAnswer as none:
             raise NoAnswer(replace(none.attempt, unsent=True)) from none
         if answer.status >= 500:
             raise NoAnswer(server_error(endpoint, answer, unsent=True))
+
+
+def _lacks_method(answer: Answer) -> bool:
+    """Return whether gRPC reported an unknown method. A proxy's error page proves nothing."""
+    return answer.status == _NOT_IMPLEMENTED and answer.body.startswith(b'{"code": 12,')
 
 
 async def send_probe(stream: S, connection: GrpcConnection, address: Address) -> Call:

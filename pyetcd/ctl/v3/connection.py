@@ -150,7 +150,8 @@ class ClusterClient:
                 return await attempt()
             except Unavailable as error:
                 is_refused = all("connection refused" in failed.reason for failed in error.attempts)
-                if not is_refused or time.monotonic() >= self._connects_until:
+                # A proxy can report a refused connection after it has forwarded a write elsewhere.
+                if error.maybe_done or not is_refused or time.monotonic() >= self._connects_until:
                     raise
             await self.sleep(_RETRY_SECONDS)
 

@@ -58,24 +58,29 @@ def test_renewal_does_not_wait_for_slow_calls(server: Server) -> None:
     assert with_client(renew_beside_reads) < 1
 
 
-def test_declined_write_is_sent_again(server: Server) -> None:
+@pytest.mark.parametrize(
+    "call",
+    [lambda client: client.count_prefix("k"), lambda client: client.put("k", bytes(100_000))],
+    ids=["read", "incomplete write"],
+)
+def test_declined_call_is_sent_again_if_that_is_harmless(server: Server, call) -> None:
     def decline(peer: Peer, stream: int) -> None:
         server.handle = Peer.respond
         peer.h2.reset_stream(stream, frames.REFUSED_STREAM)
 
     server.handle = decline
-    assert with_client(lambda client: client.put("k", "v")) == 7
-    assert server.calls == ["Put", "Put"]
+    with_client(call)
+    assert len(server.calls) == 2
 
 
 @pytest.mark.parametrize(
     ("code", "sends"), [(frames.REFUSED_STREAM, 5), (frames.INTERNAL_ERROR, 1)]
 )
-def test_write_that_is_always_reset_fails(server: Server, code: int, sends: int) -> None:
+def test_read_that_is_always_reset_fails(server: Server, code: int, sends: int) -> None:
     server.handle = lambda peer, stream: peer.h2.reset_stream(stream, code)
-    with pytest.raises(Unavailable) as caught:
-        with_client(lambda client: client.put("k", "v"))
-    assert (len(server.calls), caught.value.maybe_done) == (sends, sends == 1)
+    with pytest.raises(Unavailable):
+        with_client(lambda client: client.count_prefix("k"))
+    assert len(server.calls) == sends
 
 
 def test_long_round_trip_is_not_mistaken_for_a_hang(server: Server) -> None:

@@ -1,4 +1,4 @@
-"""The client and pyetcdctl with etcd, its gRPC proxy and nginx, in setups that people use."""
+"""The client and pyetcdctl with etcd, its gRPC proxy, nginx and HAProxy, in common setups."""
 
 import asyncio
 import re
@@ -10,13 +10,21 @@ from pathlib import Path
 import pytest
 
 from pyetcd.client import AsyncClient, Client, Refused, tls_context
+from pyetcd.client.endpoints import Ranked
 from pyetcd.client.grpc import channel
 from pyetcd.ctl.main import run
 from pyetcd.testing import Server
 from pyetcd.testing.certificates import Authority
 from scripts.harness.processes import free_port
 from scripts.harness.real_etcd import ETCD, needs_etcd
-from tests.other_servers import listening, needs_nginx, nginx_server, running_nginx
+from tests.other_servers import (
+    listening,
+    needs_haproxy,
+    needs_nginx,
+    nginx_server,
+    running_haproxy,
+    running_nginx,
+)
 from tests.pyetcd.client.grpc.channels import channels_of
 from tests.raft.transport.members import until
 
@@ -102,6 +110,32 @@ async def test_nginx(etcd: Server, tmp_path: Path, capsys, protocol: str, forwar
             await use(client)
             assert client._gateway.is_multiplexed == (forward == "grpc")
         check_pyetcdctl(capsys, f"--endpoints={url}", f"--cacert={authority.path}")
+
+
+@needs_haproxy
+@pytest.mark.parametrize(("path", "protocol"), [("/", "h2"), ("/v3/", "h1")])
+async def test_haproxy(etcd: Server, capsys, path: str, protocol: str) -> None:
+    with running_haproxy([etcd.url], path=path, protocol=protocol) as url:
+        async with AsyncClient(url) as client:
+            await use(client)
+            assert client._gateway.is_multiplexed == (protocol == "h2")
+        check_pyetcdctl(capsys, f"--endpoints={url}")
+
+
+@needs_haproxy
+async def test_write_fails_over_from_a_proxy_without_members(etcd: Server) -> None:
+    with running_haproxy([f"http://127.0.0.1:{free_port()}"]) as url:
+        async with AsyncClient(Ranked([url, etcd.url])) as client:
+            await client.put("k", "v")
+    assert etcd.client.get("k").version == 1
+
+
+@needs_haproxy
+async def test_dead_member_behind_a_proxy_does_not_cause_a_fallback(etcd: Server) -> None:
+    with running_haproxy([f"http://127.0.0.1:{free_port()}", *[etcd.url] * 3]) as url:
+        async with AsyncClient(url) as client:
+            await client.put("k", "v")
+            assert client._gateway.is_multiplexed
 
 
 @pytest.mark.skipif(not ETCD_3_4, reason="needs Debian's etcd")

@@ -180,7 +180,7 @@ def test_connection_gets_credit_for_cancelled_calls_too() -> None:
     assert client.output == [frame(frames.WINDOW_UPDATE, 0, frames.CONNECTION, credit)]
 
 
-def test_only_calls_that_the_server_declines_count_as_unsent() -> None:
+def test_call_that_the_server_declines_still_counts_as_sent() -> None:
     pair = Pair()
     calls = [pair.start(b"write")[0] for _ in range(4)]
     pair.server.reset_stream(1, frames.REFUSED_STREAM)
@@ -190,16 +190,29 @@ def test_only_calls_that_the_server_declines_count_as_unsent() -> None:
     assert not pair.client.is_accepting
     assert [call.is_over for call in calls] == [True, True, False, True]
     pair.client.lose("closed")
-    assert [call.has_sent for call in calls] == [False, True, True, False]
+    assert [call.is_declined for call in calls] == [True, False, False, True]
+    assert all(call.has_sent for call in calls)
 
 
-def test_call_that_has_begun_to_respond_cannot_be_declined() -> None:
+@pytest.mark.parametrize("is_proxy", [False, True])
+def test_write_waits_until_a_proxy_has_accepted_its_headers(is_proxy: bool) -> None:
     pair = Pair()
-    call, stream = pair.start(b"write")
-    pair.server.send_headers(stream, GRPC)
-    pair.server.reset_stream(stream, frames.REFUSED_STREAM)
+    _, stream = pair.start()
+    pair.server.send_headers(stream, GRPC + [("server", "nginx")] * is_proxy, end_stream=True)
     pair.talk()
-    assert (call.is_over, call.has_sent) == (True, True)
+    read, accepted, declined = calls = [Call(HEADERS, b"request") for _ in range(3)]
+    for call in calls:
+        call.is_write = call is not read
+        pair.client.start(call)
+    assert [call.has_sent for call in calls] == [True, not is_proxy, not is_proxy]
+    pair.client.receive(frame(frames.GOAWAY, 0, frames.CONNECTION, accepted.id + number(0)))
+    pair.client.changed.clear()
+    pair.talk()
+    assert [call.has_sent for call in calls] == [True, True, not is_proxy]
+    assert pair.uploaded(int.from_bytes(accepted.id)) == prefixed(b"request")
+    assert bool(pair.uploaded(int.from_bytes(declined.id))) != is_proxy
+    # An acknowledgement by the proxy is no sign that its member is alive.
+    assert not pair.client.changed
 
 
 def test_streams_are_released_however_a_call_ends() -> None:

@@ -16,6 +16,7 @@ from pyetcd.client.exchange import BlockingTransport
 from pyetcd.client.transport import CONTINUE_SECONDS, Address
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.lease import keep_alive
+from pyetcd.framing import frames
 from raft.testing.virtual_time import virtual_time
 from tests.pyetcd.client.grpc.virtual_server import (
     GRPC,
@@ -127,6 +128,51 @@ async def test_write_without_a_response_times_out_and_is_not_repeated(
         assert (caught.value.maybe_done, len(server.calls)) == (True, 1 + is_connected)
         await asyncio.sleep(0.01)
         assert not any(peer.h2.open_inbound_streams for peer in server.open_peers)
+
+
+def go_away(peer: Peer, stream: int) -> None:
+    """Claim that the previous stream was the last one to be processed."""
+    payload = frames.number(stream - 2) + frames.number(frames.NO_ERROR)
+    goaway = frames.frame(frames.GOAWAY, 0, frames.CONNECTION, payload)
+    asyncio.get_running_loop().call_soon(peer.stream.data_received, goaway)
+
+
+def respond_with(*headers: tuple[str, str]) -> Callable[[Peer, int], object]:
+    return lambda peer, stream: peer.h2.send_headers(stream, [*headers], end_stream=True)
+
+
+PROXY_CLAIMS = {
+    "REFUSED_STREAM": lambda peer, stream: peer.h2.reset_stream(stream, frames.REFUSED_STREAM),
+    "INTERNAL_ERROR": lambda peer, stream: peer.h2.reset_stream(stream, frames.INTERNAL_ERROR),
+    "GOAWAY": go_away,
+    "UNAVAILABLE": respond_with(*GRPC, ("grpc-status", "14"), ("grpc-message", "upstream reset")),
+    **{status: respond_with((":status", status)) for status in ("501", "502", "503", "504")},
+}
+
+
+@pytest.mark.parametrize("claim", PROXY_CLAIMS)
+@virtual_time
+async def test_write_that_was_sent_is_not_repeated_whatever_a_proxy_claims(
+    server: Server, connect: Connect, claim: str
+) -> None:
+    server.handle, server.gateway_response = PROXY_CLAIMS[claim], b"HTTP/1.0 200 OK\r\n\r\n{}"
+    async with connect(URL, OTHER_URL) as gateway:
+        with pytest.raises(Unavailable) as caught:
+            await put(gateway)
+        assert (caught.value.maybe_done, server.calls) == (True, ["Put"])
+        server.handle = Peer.respond
+        assert await put(gateway) == FIELDS
+
+
+@pytest.mark.parametrize("claim", ["REFUSED_STREAM", "UNAVAILABLE", "502", "503"])
+@virtual_time
+async def test_gateway_is_used_if_a_proxy_has_no_member_for_grpc(
+    server: Server, connect: Connect, claim: str
+) -> None:
+    server.handle_probe, server.gateway_response = PROXY_CLAIMS[claim], b"HTTP/1.0 200 OK\r\n\r\n{}"
+    async with connect(URL) as gateway:
+        assert await put(gateway) == {}
+        assert (gateway.is_multiplexed, server.calls) == (False, [])
 
 
 @virtual_time

@@ -7,10 +7,12 @@ from contextlib import AbstractAsyncContextManager, contextmanager
 from typing import Any
 
 import pytest
+import pytest_asyncio
 
 from pyetcd.client import AsyncClient, Client
 from pyetcd.testing import Server
-from tests.pyetcd.client.v3.servers import SERVERS, command_of
+from tests.pyetcd.client.v3.relay import Relay
+from tests.pyetcd.client.v3.servers import ROUTES, SERVERS, command_of
 
 FLAGS = (
     "--experimental-watch-progress-notify-interval=100ms",
@@ -74,3 +76,11 @@ def any_client(request: pytest.FixtureRequest, any_server: Server) -> Iterator[A
             awaited = Awaited(runner, AsyncClient(any_server.url))
             yield awaited
             awaited.close()
+
+
+@pytest_asyncio.fixture(params=ROUTES)
+async def any_relay(request: pytest.FixtureRequest, any_server: Server) -> AsyncIterator[Relay]:
+    """A relay to an empty store, which clients reach directly or through HAProxy."""
+    any_server.client.delete_prefix("")
+    async with Relay(any_server.url, request.param) as relay:
+        yield relay

@@ -1,10 +1,14 @@
-"""The servers with which the client must work."""
+"""The servers with which the client must work, and the routes by which it reaches them."""
 
 from typing import Final
 
+import pytest
+
 from scripts.harness.real_etcd import ETCD
+from tests.other_servers import needs_haproxy
 
 SERVERS: Final = ("pyetcd", "etcd")
+ROUTES: Final = ("direct", pytest.param("haproxy", marks=needs_haproxy))
 
 
 def command_of(server: str) -> str:

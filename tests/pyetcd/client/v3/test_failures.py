@@ -27,46 +27,54 @@ async def relay(etcd: Server) -> AsyncIterator[Relay]:
         yield relay
 
 
-async def test_read_is_retried_after_a_lost_response(relay: Relay) -> None:
-    async with relay.client() as client:
+@pytest.mark.slow
+async def test_read_is_retried_after_a_lost_response(any_relay: Relay) -> None:
+    async with any_relay.client() as client:
         await client.put("a", "1")
         for read in (client.get("a"), client.txn([Compare("a", "version", "==", 1)], [Get("a")])):
-            relay.lose_answer()
+            any_relay.lose_answer()
             assert await read
 
 
-async def test_write_is_executed_once_although_its_response_is_lost(relay: Relay) -> None:
-    async with relay.client() as client:
+@pytest.mark.slow
+async def test_write_is_executed_once_although_its_response_is_lost(any_relay: Relay) -> None:
+    async with any_relay.client() as client:
         await client.get("a")
         for version, write in enumerate(
             (client.put("a", "1"), client.txn([], [Put("a", "2")])), start=1
         ):
-            relay.lose_answer()
-            with pytest.raises(Unavailable, match=f"{relay.url} closed .* may have been applied"):
+            any_relay.lose_answer()
+            with pytest.raises(
+                Unavailable, match=f"({any_relay.url} closed|reset|502).* may have been applied"
+            ):
                 await write
             found = await client.get("a")
             assert found is not None
             assert found.version == version
 
 
-async def test_lease_works_although_its_grant_and_revoke_responses_are_lost(relay: Relay) -> None:
-    async with relay.client() as client:
+@pytest.mark.slow
+async def test_lease_works_although_its_grant_and_revoke_responses_are_lost(
+    any_relay: Relay,
+) -> None:
+    async with any_relay.client() as client:
         await client.get("a")
-        relay.lose_answer()
+        any_relay.lose_answer()
         async with client.lease() as lease:
             assert lease.is_held
             await client.put("a", "1", lease=lease)
             # The answer to the revocation
-            relay.lose_answer()
+            any_relay.lose_answer()
         assert await client.get("a") is None
 
 
 @pytest.mark.parametrize("length", [1, 300])
-async def test_watch_continues_after_last_complete_message(relay: Relay, length: int) -> None:
-    async with relay.client() as client, client.watch("a") as events:
+@pytest.mark.slow
+async def test_watch_continues_after_last_complete_message(any_relay: Relay, length: int) -> None:
+    async with any_relay.client() as client, client.watch("a") as events:
         for number in range(10):
             if number == 5:
-                relay.lose_answer(after_bytes=length)
+                any_relay.lose_answer(after_bytes=length)
             try:
                 await client.put("a", str(number))
             except Unavailable:

@@ -26,7 +26,7 @@ from pyetcd.client import (
 )
 from pyetcd.testing import Cluster, Server
 from tests.pyetcd.client.v3.relay import Relay
-from tests.pyetcd.client.v3.servers import SERVERS
+from tests.pyetcd.client.v3.servers import ROUTES, SERVERS
 
 pytestmark = pytest.mark.slow
 
@@ -163,12 +163,12 @@ async def test_concurrent_first_reads_see_one_revision(async_client: AsyncClient
 
 
 @pytest.mark.asyncio
-async def test_commit_whose_response_is_lost_is_not_repeated(any_server: Server) -> None:
-    async with Relay(any_server.url) as relay, relay.client() as client:
+async def test_commit_whose_response_is_lost_is_not_repeated(any_relay: Relay) -> None:
+    async with any_relay.client() as client:
 
         async def increment(stm: AsyncStm) -> None:
             stm.put("n", str(int(await stm.get_value("n")) + 1))
-            relay.lose_answer()
+            any_relay.lose_answer()
 
         await client.put("n", "0")
         with pytest.raises(Unavailable, match="may have been applied"):
@@ -241,8 +241,11 @@ class Bank:
 
 
 @pytest.mark.asyncio
+@pytest.mark.parametrize("route", ROUTES)
 @pytest.mark.parametrize("server", SERVERS)
-async def test_bank_transfers_survive_leader_kills_and_lost_responses(server: str) -> None:
+async def test_bank_transfers_survive_leader_kills_and_lost_responses(
+    server: str, route: str
+) -> None:
     # etcd 3.5.1 panics if the client of a read-only transaction disconnects, but 3.4 does not.
     command = "" if server == "pyetcd" else "/usr/bin/etcd --enable-v2"
     if command and not shutil.which("/usr/bin/etcd"):
@@ -251,7 +254,7 @@ async def test_bank_transfers_survive_leader_kills_and_lost_responses(server: st
     async with AsyncExitStack() as stack:
         cluster = stack.enter_context(Cluster(3, command=command))
         cluster.leader.client.txn([], [Put(account, str(BALANCE)) for account in ACCOUNTS])
-        relays = [await stack.enter_async_context(Relay(url)) for url in cluster.endpoints]
+        relays = [await stack.enter_async_context(Relay(url, route)) for url in cluster.endpoints]
         urls = [relay.url for relay in relays]
         blocking = stack.enter_context(Client(urls, timeout_seconds=1))
         client = await stack.enter_async_context(AsyncClient(urls, timeout_seconds=1))

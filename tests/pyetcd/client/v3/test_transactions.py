@@ -3,7 +3,6 @@
 import pytest
 
 from pyetcd.client import Client, Compare, Delete, Get, Put, Txn, Unavailable
-from pyetcd.testing import Server
 from tests.pyetcd.client.v3.relay import Relay
 
 pytestmark = pytest.mark.slow
@@ -68,13 +67,13 @@ def test_nested_transactions_choose_their_own_branches(any_client: Client) -> No
 
 
 @pytest.mark.asyncio
-async def test_nested_write_is_not_repeated_but_a_nested_read_is(any_server: Server) -> None:
-    async with Relay(any_server.url) as relay, relay.client() as client:
+async def test_nested_write_is_not_repeated_but_a_nested_read_is(any_relay: Relay) -> None:
+    async with any_relay.client() as client:
         await client.delete("k")
-        relay.lose_answer()
+        any_relay.lose_answer()
         with pytest.raises(Unavailable, match="may have been applied"):
             await client.txn([], [Txn([Compare("k", "version", ">", 9)], [], [Put("k", "v")])])
-        relay.lose_answer()
+        any_relay.lose_answer()
         (found,) = (await client.txn([], [Txn([], [Get("k")])])).nested[0].found
         assert found is not None
         assert found.version == 1

@@ -29,6 +29,14 @@ async def test_rejected_membership_change_is_known_not_to_be_applied(
     assert (await ctl("member", "remove", "1")).err == f"Error: {reason}\n"
 
 
+async def test_write_is_not_repeated_if_a_proxy_reports_a_refused_connection(
+    server: FakeMember, ctl: Ctl
+) -> None:
+    server.tell(b"dial tcp 127.0.0.1:2379: connect: connection refused", status=502)
+    assert "the write may have been applied" in (await ctl("put", "a", "1")).err
+    assert server.targets == ["POST /v3/kv/put"]
+
+
 @pytest.mark.parametrize(
     ("command", "typed", "is_write"),
     [

@@ -9,6 +9,7 @@ from pyetcd.client.messages import pause
 from pyetcd.client.v3.gateway import GatewayClient
 from pyetcd.client.v3.wire import (
     Get,
+    Json,
     KeyValue,
     Listing,
     Operation,
@@ -41,13 +42,30 @@ async def execute(
     gateway: GatewayClient, txn: Txn, *, idempotent: bool = False, timeout_seconds: float = 0
 ) -> TxnResult:
     """Execute a transaction. It is only retried if it is read-only or `idempotent`."""
+    request = txn.to_json()["request_txn"]
+    is_empty = not (txn.then or txn.otherwise)
+    if is_empty:
+        request["failure"] = [linearizing_operation(request["compare"])]
     answer = await gateway.call(
         "kv/txn",
-        txn.to_json()["request_txn"],
+        request,
         idempotent=idempotent or _only_reads(txn),
         timeout_seconds=timeout_seconds,
     )
+    if is_empty:
+        answer.pop("responses", None)
     return txn_result(answer, txn, revision_of(answer))
+
+
+def linearizing_operation(comparisons: list[Json]) -> Json:
+    """Return an operation without effect, for a transaction that has no other.
+
+    etcd evaluates a transaction without operations on the member's own data, which may be stale.
+    """
+    if not comparisons:
+        return {"request_txn": {}}  # etcd sends any nested transaction through its log.
+    # The comparison already requires permission to read this key.
+    return {"request_range": {"key": comparisons[0].get("key", ""), "count_only": True}}
 
 
 def _only_reads(operation: Operation) -> bool:

@@ -7,6 +7,7 @@ from typing import Final, TypeVar
 
 import click
 
+from pyetcd.client.v3.kv import linearizing_operation
 from pyetcd.ctl.grammar import GoCommand, arguments, switch
 from pyetcd.ctl.settings import Failed, Settings, pass_settings
 from pyetcd.ctl.v3.arguments import key_range
@@ -65,9 +66,16 @@ def txn(settings: Settings, interactive: bool) -> None:
         part("success requests (get, put, del):", operation),
         part("failure requests (get, put, del):", operation),
     )
+    is_empty = not (request.success or request.failure)
+    if is_empty:
+        added = linearizing_operation([condition.to_dict() for condition in request.compare])
+        request.failure = [rpc.RequestOp.from_json(added)]
 
     async def action(cluster: ClusterClient) -> None:
-        show_keys(settings, await cluster.call(request, rpc.TxnResponse))
+        response = await cluster.call(request, rpc.TxnResponse)
+        if is_empty:
+            response.responses = []
+        show_keys(settings, response)
 
     with_cluster(settings, action)
 

@@ -1,13 +1,19 @@
 """The client with clusters whose members fail."""
 
 import asyncio
+import io
+import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 
 import pytest
 
-from pyetcd.client import AsyncClient, Get
+from pyetcd.client import AsyncClient, Compare, Get, Txn, Unavailable
+from pyetcd.client.endpoints import Ranked
+from pyetcd.ctl.main import run
 from pyetcd.testing import Cluster, Server
-from tests.pyetcd.client.v3.servers import SERVERS, command_of
+from tests.other_servers import running_haproxy
+from tests.pyetcd.client.v3.servers import ROUTES, SERVERS, command_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.asyncio]
 
@@ -20,21 +26,26 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Cluster]:
         yield running
 
 
-def member_of(client: AsyncClient, cluster: Cluster) -> Server:
-    """Return the member that the client asks first."""
-    endpoints = client._endpoints
-    url = endpoints.urls[endpoints._pinned]
-    return next(member for member in cluster.members if member.url == url)
+@pytest.fixture(params=ROUTES)
+def members(request: pytest.FixtureRequest, cluster: Cluster) -> Iterator[dict[str, Server]]:
+    """The cluster's members, by the URL at which a client reaches them."""
+    with ExitStack() as proxies:
+        urls = cluster.endpoints
+        if request.param == "haproxy":
+            urls = [proxies.enter_context(running_haproxy([url])) for url in urls]
+        yield dict(zip(urls, cluster.members, strict=True))
 
 
-async def test_watch_and_lock_survive_loss_of_their_member(cluster: Cluster) -> None:
+async def test_watch_and_lock_survive_loss_of_their_member(
+    cluster: Cluster, members: dict[str, Server]
+) -> None:
     async with (
         asyncio.timeout(WAIT_SECONDS),
-        AsyncClient(cluster.endpoints) as client,
+        AsyncClient([*members]) as client,
         client.lock("l", ttl_seconds=5) as lock,
         client.watch_prefix("w/") as events,
     ):
-        victim = member_of(client, cluster)
+        victim = members[client._endpoints.preferred]
         if victim is cluster.leader:
             # Otherwise etcd could lose a write of the other client.
             victim.transfer_leadership(cluster.followers[0])
@@ -53,19 +64,68 @@ async def test_watch_and_lock_survive_loss_of_their_member(cluster: Cluster) -> 
             assert lock.is_held
 
 
-async def test_watch_and_lock_fail_over_from_a_member_without_a_leader() -> None:
+# Only clusters in this process can be partitioned.
+@pytest.mark.parametrize("cluster", ["pyetcd"], indirect=True)
+async def test_watch_and_lock_fail_over_from_a_member_without_a_leader(
+    cluster: Cluster, members: dict[str, Server]
+) -> None:
+    async with (
+        asyncio.timeout(WAIT_SECONDS),
+        AsyncClient([*members]) as client,
+        client.lock("l") as lock,
+        client.watch("w") as events,
+    ):
+        isolated = members[client._endpoints.preferred]
+        number = cluster.members.index(isolated)
+        cluster.partition([number])
+        async with AsyncClient(cluster.leader.url) as writer:
+            await writer.put("w", "1")
+            assert (await anext(events)).kv.value == b"1"
+            assert members[client._endpoints.preferred] is not isolated
+            assert (await writer.txn([lock.condition], [Get("w")])).succeeded
+
+
+async def test_graceful_stop_of_a_member_fails_no_write() -> None:
+    async def write(key: str) -> int:
+        count = 0
+        while not stopping.done():
+            await client.put(key, "")
+            count += 1
+        return count
+
     with Cluster(3) as cluster:
-        async with (
-            asyncio.timeout(WAIT_SECONDS),
-            AsyncClient(cluster.endpoints) as client,
-            client.lock("l") as lock,
-            client.watch("w") as events,
-        ):
-            isolated = member_of(client, cluster)
-            number = cluster.members.index(isolated)
-            cluster.partition([number])
-            async with AsyncClient(cluster.leader.url) as writer:
-                await writer.put("w", "1")
-                assert (await anext(events)).kv.value == b"1"
-                assert member_of(client, cluster) is not isolated
-                assert (await writer.txn([lock.condition], [Get("w")])).succeeded
+        urls = [member.url for member in cluster.followers]
+        async with AsyncClient(Ranked(urls), timeout_seconds=WAIT_SECONDS) as client:
+            await client.put("connected", "")
+            stopping = asyncio.create_task(asyncio.to_thread(cluster.followers[0].stop))
+            counts = await asyncio.gather(*(write(f"k/{number:02}") for number in range(20)))
+            assert [kv.version for kv in (await client.get_prefix("k/")).kvs] == counts
+            assert client._endpoints.preferred == urls[1]
+
+
+async def test_transaction_needs_a_quorum_unless_its_reads_are_serializable(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def pyetcdctl(version: int, timeout: str) -> tuple[int, str]:
+        monkeypatch.setattr(sys, "stdin", io.StringIO(f'ver("k") = "{version}"\n\n\n\n'))
+        code = run([f"--endpoints={survivor.url}", f"--command-timeout={timeout}", "txn"])
+        return code, capsys.readouterr().out
+
+    survivor, *others = cluster.members
+    survivor.client.put("k", "")
+    assert [pyetcdctl(1, "20s"), pyetcdctl(2, "20s")] == [(0, "SUCCESS\n"), (0, "FAILURE\n")]
+    for member in others:
+        member.kill()
+    exists = Compare("k", "version", "==", 1)
+    async with AsyncClient(survivor.url, timeout_seconds=1) as client:
+        outcomes = await asyncio.gather(
+            client.txn([exists], []),
+            client.txn([], []),
+            client.txn([exists], [Txn([], [])]),
+            client.txn([], [Txn([exists], [])]),
+            return_exceptions=True,
+        )
+    assert [type(outcome) for outcome in outcomes] == [Unavailable] * 4
+    assert not any(outcome.maybe_done for outcome in outcomes)
+    assert pyetcdctl(1, "1s") == (1, "")
+    assert survivor.client.txn([exists], [Get("k", serializable=True)]).succeeded

@@ -64,8 +64,8 @@ class Winner(NamedTuple):
     key: bytes
     create_revision: int
     lease: int
-    # The header of the transaction that created or found the key
-    header: ResponseHeader | None
+    # Has the revision of the transaction that created or found the key
+    header: ResponseHeader
 
 
 class _Claim(NamedTuple):
@@ -73,8 +73,8 @@ class _Claim(NamedTuple):
 
     create_revision: int
     mod_revision: int
-    # The header of the transaction that created or found the key
-    header: ResponseHeader | None
+    # The revision of the transaction that created or found the key
+    revision: int
     may_withdraw: bool
 
 
@@ -137,7 +137,7 @@ class Contention:
         if not has_won:
             return None
         self._wins.append((self.kv.store.installs, claim.mod_revision))
-        return Winner(key, claim.create_revision, lease, claim.header)
+        return Winner(key, claim.create_revision, lease, self.kv.header_at(claim.revision))
 
     def _check_login(self, entry: TxnRequest, login: Login, call: Call) -> None:
         """Recheck a waiter. After INVALID_TOKEN, Go's client logs in and repeats the call."""
@@ -161,16 +161,16 @@ class Contention:
             entered = await self.ask(self.kv.txn, entry, call)
             if entered.succeeded:
                 revision = entered.header.revision
-                return _Claim(revision, revision, entered.header, may_withdraw=True)
+                return _Claim(revision, revision, revision, may_withdraw=True)
             (found,) = entered.responses[0].response_range.kvs
             created, modified = found.create_revision, found.mod_revision
             if found.value == put.value and (self.kv.store.installs, modified) in self._wins:
-                return _Claim(created, modified, entered.header, may_withdraw=False)
+                return _Claim(created, modified, entered.header.revision, may_withdraw=False)
             taken = await self.ask(self.kv.txn, replacement(put, created), call)
             if taken.succeeded:
                 # An older key that exists now also existed at the time of the put.
                 is_waiting = queue.newest_before(created) is not None
-                return _Claim(created, taken.header.revision, entered.header, is_waiting)
+                return _Claim(created, taken.header.revision, entered.header.revision, is_waiting)
             # The earlier call has withdrawn the key in the meantime.
 
     async def _keep(self, key: bytes, claim: _Claim, call: Call) -> bool:

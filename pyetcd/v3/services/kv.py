@@ -89,7 +89,7 @@ class KVService(Service):
     def _range_stream(self, request: RangeRequest) -> Message:
         response = divided(self._range(request), PIECE_BYTES)
         if isinstance(response, Parts):
-            stream = Parts("", partial(_streamed, response), response.collected_bytes)
+            stream = Parts("", partial(_streamed, self, response), response.collected_bytes)
             stream.sources = response.sources
             return stream
         return RangeStreamResponse(cast(RangeResponse, response))
@@ -185,7 +185,7 @@ class KVService(Service):
             raise V3Error(*REQUEST_TOO_LARGE)
 
 
-def _streamed(response: Parts) -> Iterator[Message | None]:
+def _streamed(service: Service, response: Parts) -> Iterator[Message | None]:
     """Turn the parts of a range into the messages of a stream.
 
     Kubernetes stops reading as soon as it has all the keys that it asked for, so the header,
@@ -204,7 +204,9 @@ def _streamed(response: Parts) -> Iterator[Message | None]:
                 yield RangeStreamResponse(RangeResponse(kvs=kvs))
             kvs = cast(RangeResponse, part).kvs
     assert first is not None, "a range without a response"
-    yield RangeStreamResponse(RangeResponse(first.header, kvs, first.more, first.count))
+    assert first.header is not None, "a range without a header"
+    header = service.header_at(first.header.revision)
+    yield RangeStreamResponse(RangeResponse(header, kvs, first.more, first.count))
 
 
 def _is_serializable(request: TxnRequest) -> bool:

@@ -115,13 +115,13 @@ class MaintenanceService(WaitingService):
 
     async def hash_kv(self, request: api.HashKVRequest, call: Call) -> Message:
         """Hash the keys at a revision, where 0 means the current one."""
-        # Build the header now, because the store's revision can advance during hashing, and older
-        # clients assume that the hash is for the revision in the header.
-        header, store = self.header(), self.store
+        # The store's revision can advance during hashing, and older clients assume that the hash is
+        # for the revision in the header.
+        current, store = self.store.revision, self.store
         store.check_revision(request.revision)
-        compacted, revision = store.compact_revision, request.revision or store.revision
+        compacted, revision = store.compact_revision, request.revision or current
         digest = await self._hash(request, call, revision)
-        return api.HashKVResponse(header, digest, compacted, revision)
+        return api.HashKVResponse(self.header_at(current), digest, compacted, revision)
 
     async def _hash(self, request: Message, call: Call, revision: int) -> int:
         # Keep only the last digest, which covers all keys.

@@ -86,6 +86,12 @@ class Service:
         header.ids = self._encoded_ids
         return header
 
+    def header_at(self, revision: int) -> ResponseHeader:
+        """Return a header with the current term, for a response about an earlier revision."""
+        header = self.header()
+        header.revision = revision
+        return header
+
     def answer(self, call: Call, response: Message, request: Message | None = None) -> None:
         """Complete a call with a response of any size, pinning the versions that it refers to."""
         response = divided(response, whole_bytes(call))

@@ -264,9 +264,8 @@ class WatchStream:
     def end_compacted(self, watch_id: int) -> None:
         """Cancel a watch that needs a compacted revision."""
         self._remove(watch_id)
-        header = self.service.header()
         # Clear the revision as etcd does, so that no client mistakes this for a progress report.
-        header.revision = 0
+        header = self.service.header_at(0)
         compact_revision = self.service.store.compact_revision
         self.call.send(
             WatchResponse(header, watch_id, canceled=True, compact_revision=compact_revision)

@@ -306,8 +306,7 @@ class OneWatch:
         store.suspend(self._watcher)  # This updates `next_revision`.
         is_needed = self._sent_revision < store.compact_revision <= self.next_revision
         if is_needed and delivery.is_open and delivery.has_room:
-            header = delivery.service.header()
-            header.revision = self.next_revision - 1
+            header = delivery.service.header_at(self.next_revision - 1)
             delivery.call.send(WatchResponse(header, self._id))
 
     def _is_ready(self) -> bool:
@@ -354,7 +353,7 @@ class OneWatch:
         if events.are_large(changes, whole_bytes(delivery.call)):
             self.is_sending = True
             self._store.suspend(self._watcher)
-            response = events.large_response(delivery.responses.header_at(revision), changes)
+            response = events.large_response(delivery.service.header_at(revision), changes)
             delivery.send_large(self._watcher, changes, response, self._on_sent)
         else:
             delivery.send_events(

@@ -26,31 +26,29 @@ class SharedResponses:
 
     def __init__(self, service: Service) -> None:
         self._service = service
+        self._server = service.server
         # The most recent batch of changes, and the cached responses for it
         self._changes: list[KeyChange] = []
         self._revision = 0
+        self._term = 0
         self._responses: dict[int, Encoded] = {}
-
-    def header_at(self, revision: int) -> ResponseHeader:
-        """Return the header for a watch that has received all events up to `revision`.
-
-        Clients resume after the header's revision, so a higher one could make them miss events.
-        """
-        header = self._service.header()
-        header.revision = revision
-        return header
 
     def get(
         self, watch_id: int, revision: int, changes: list[KeyChange], *, with_prev_kv: bool
     ) -> Encoded:
-        """Return the encoded response for a watch's changes up to `revision`."""
-        if changes is not self._changes or revision != self._revision:
-            self._changes, self._revision, self._responses = changes, revision, {}
+        """Return the encoded response for a watch's changes up to `revision`.
+
+        Clients resume after the header's revision, so a higher one could make them miss events.
+        """
+        # A watch can start at a past revision, and Patroni rejects events with an outdated term.
+        term = self._server.term
+        if changes is not self._changes or revision != self._revision or term != self._term:
+            self._changes, self._revision, self._term, self._responses = changes, revision, term, {}
         # An int key is cheaper than a tuple, which matters when there are thousands of watches.
         key = 2 * watch_id + with_prev_kv
         response = self._responses.get(key)
         if response is None:
-            head = WatchResponse(self.header_at(revision), watch_id).encode()
+            head = WatchResponse(self._service.header_at(revision), watch_id).encode()
             events = [change.encode(with_prev_kv=with_prev_kv) for change in changes]
             response = Encoded(b"".join([head, *events]))
             self._responses[key] = response

@@ -167,10 +167,15 @@ class Request:
     @property
     def common_name(self) -> str:
         """The common name in the client's verified certificate, or "" if there is none."""
-        for name, _ in self.headers:
-            if name in FORWARDING_HEADERS:
-                return ""
-        return self._connection.common_name
+        return "" if self._is_forwarded() else self._connection.common_name
+
+    @property
+    def has_certificate(self) -> bool:
+        """Whether the client itself, rather than a proxy, has presented a verified certificate."""
+        return not self._is_forwarded() and self.certificate_serial != ""
+
+    def _is_forwarded(self) -> bool:
+        return any(name in FORWARDING_HEADERS for name, _ in self.headers)
 
     @property
     def is_secure(self) -> bool:

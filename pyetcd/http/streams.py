@@ -107,6 +107,10 @@ class Http2Stream(Outbox):
         return common_name(self.streams.transport) if is_direct else ""
 
     @property
+    def has_certificate(self) -> bool:
+        return FORWARDING_HEADERS.isdisjoint(self.headers) and self.certificate_serial != ""
+
+    @property
     def has_left(self) -> bool:
         return self.state == ABORTED
 

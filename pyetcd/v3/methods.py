@@ -14,6 +14,7 @@ from typing import Final
 
 from pyetcd.audit.classes import Audit
 from pyetcd.v3.machine.permissions import (
+    any_certificate,
     any_user,
     is_own_role,
     is_own_user,
@@ -121,7 +122,7 @@ METHODS: Final = by_name(
         DELEGATED,        KEYS,    WRITES,           VOTERS,            FINITE,  Audit.KEYS),
 
     Row("Cluster.MemberList", PROTO, "cluster.member_list",
-        any_user,         NEITHER, READS,            VOTERS,            FINITE,  Audit.DENIALS),
+        any_certificate,  NEITHER, READS,            VOTERS,            FINITE,  Audit.DENIALS),
     Row("Cluster.MemberAdd", PROTO, "cluster.member_add",
         root_only,        ADMIN,   WRITES,           VOTERS,            FINITE,  Audit.ADMIN),
     Row("Cluster.MemberPromote", PROTO, "cluster.member_promote",
@@ -132,7 +133,7 @@ METHODS: Final = by_name(
         root_only,        ADMIN,   WRITES,           VOTERS,            FINITE,  Audit.ADMIN),
 
     Row("Maintenance.Status", PROTO, "maintenance.status",
-        any_user,         NEITHER, READS,            LEARNERS,          FINITE,  Audit.DENIALS),
+        any_certificate,  NEITHER, READS,            LEARNERS,          FINITE,  Audit.DENIALS),
     Row("Maintenance.Alarm", PROTO, "maintenance.alarm",
         may_list_alarms,  ADMIN,   _lists_alarms,    VOTERS,            FINITE,  Audit.MAINTENANCE),
     Row("Maintenance.Defragment", PROTO, "maintenance.defragment",

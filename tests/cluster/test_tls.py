@@ -9,8 +9,10 @@ from contextlib import closing
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import grpc
 import pytest
 
+from pyetcd.ctl.main import run
 from scripts.harness.processes import OTHER_SERVER, Cluster, request, wait_for
 from tests.cluster.membership import add
 from tests.cluster.tls import Files, secure, secured
@@ -62,6 +64,37 @@ def test_client_without_valid_certificate_is_refused(cluster: Cluster, files: Fi
         assert request(f"{url}/version", tls=files.context(files.client)).status == 200
     assert member.put("fine", "1").status == 201
     assert "Traceback" not in member.log
+
+
+def test_probe_needs_only_a_certificate_of_its_own(tmp_path: Path, files: Files) -> None:
+    nameless = str(tmp_path / "nameless.pem")
+    files.ca._ca.issue_cert("probe").private_key_and_cert_chain_pem.write_to_path(nameless)
+    (tmp_path / "password").write_text("secret")
+    cluster = secured(tmp_path, files, size=1)
+    (member,) = cluster.members
+    member.environment["ETCD_INITIAL_ROOT_PASSWORD_FILE"] = str(tmp_path / "password")
+    address = urlsplit(member.client_url).netloc
+    with cluster:
+        for cert, key in ((nameless, nameless), files.client):
+            flags = [f"--endpoints={member.client_url}", f"--cacert={files.ca.path}"]
+            flags += [f"--cert={cert}", f"--key={key}"]
+            for command in ("endpoint health", "endpoint status", "member list", "alarm list"):
+                assert run([*flags, *command.split()]) == 0
+            for command in ("get health", "lease grant 60", "lease list"):
+                assert run([*flags, *command.split()]) == 1
+
+            # The clients of a reverse proxy have not shown a certificate.
+            pems = [Path(path).read_bytes() for path in (files.ca.path, key, cert)]
+            with grpc.secure_channel(address, grpc.ssl_channel_credentials(*pems)) as channel:
+                status = channel.unary_unary("/etcdserverpb.Maintenance/Status")
+                assert status(b"", timeout=30)
+                with pytest.raises(grpc.RpcError, match="user name is empty"):
+                    status(b"", timeout=30, metadata=[("via", "proxy")])
+            for headers, expected in (({}, 200), ({"Via": "proxy"}, 400)):
+                context = files.context((cert, key))
+                with closing(http.client.HTTPSConnection(address, context=context)) as connection:
+                    connection.request("POST", "/v3/maintenance/status", "{}", headers)
+                    assert connection.getresponse().status == expected
 
 
 def test_replaced_certificate_needs_no_restart(cluster: Cluster, files: Files) -> None:

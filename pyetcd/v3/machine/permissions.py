@@ -126,6 +126,10 @@ def any_user(access: Access, request: Message, _: Leases) -> bool:
     return True
 
 
+def any_certificate(access: Access, request: Message, _: Leases) -> bool:
+    return True
+
+
 def may_range(access: Access, request: Any, _: Leases) -> bool:
     # In a watch, an empty key stands for the smallest possible key.
     return access.readable.contain(request.key or b"\0", request.range_end)
@@ -203,3 +207,8 @@ def is_own_user(access: Access, request: AuthUserGetRequest, _: Leases) -> bool:
 
 def is_own_role(access: Access, request: AuthRoleGetRequest, _: Leases) -> bool:
     return request.role in access.roles
+
+
+# The rules of requests that only describe the cluster. They also apply to a verified certificate
+# that names no user, because probes and monitoring often have one.
+CLUSTER_RULES: Final[tuple[Rule, ...]] = (any_certificate, may_list_alarms)

@@ -21,9 +21,10 @@ from pyetcd.v3.errors import (
     V3Error,
     unavailable,
 )
-from pyetcd.v3.machine.permissions import ALL_KEYS, KeyRanges, Rule
+from pyetcd.v3.machine.permissions import ALL_KEYS, CLUSTER_RULES, KeyRanges, Rule
 from pyetcd.v3.machine.state import V3State
 from pyetcd.v3.messages import Message
+from pyetcd.v3.messages.rpc import RangeRequest
 from pyetcd.v3.methods import BY_REQUEST
 from pyetcd.v3.row import Touches, Unchecked
 from pyetcd.v3.services.tokens import Identity, Tokens
@@ -33,6 +34,8 @@ R = TypeVar("R", bound=Message)
 
 # The number of streams whose tokens are renewed per step
 STREAMS_PER_STEP: Final[StepSize] = 100
+# The key that `etcdctl endpoint health` reads. It counts "permission denied" as healthy.
+_HEALTH_KEY: Final = b"health"
 
 
 class Login(NamedTuple):
@@ -165,7 +168,21 @@ class Guard:
             user, revision = self._identify(call)
             if row.touches is not Touches.NEITHER and not auth.accepts_token_of(user, revision):
                 raise V3Error(*OLD_AUTH_REVISION)
-            self._check_user(user, rule, request)
+            if user in auth.users or _token_of(call) or not (user or call.has_certificate):
+                self._check_user(user, rule, request)
+            else:
+                self._check_certificate(user, rule, request)
+
+    def _check_certificate(self, name: str, rule: Rule, request: Message) -> None:
+        """Check a request whose only credential is a certificate that names no user."""
+        if rule in CLUSTER_RULES and rule(
+            self.auth.access_of(name), request, self.state.store.leases
+        ):
+            return
+        # Without a name, only a probe is denied, because "user name is empty" is what tells a
+        # client to log in with its password.
+        is_probe = isinstance(request, RangeRequest) and request.key == _HEALTH_KEY
+        raise V3Error(*(PERMISSION_REFUSED if name or is_probe else USER_NAME_EMPTY))
 
     def _check_user(self, user: str, rule: Rule, request: Message) -> None:
         # Certificates and signed tokens outlive their users, and some rules admit every user.

@@ -42,6 +42,10 @@ class Call(Client, Recipient, Protocol):
         """The common name of the client's verified certificate, or "" if there is none."""
 
     @property
+    def has_certificate(self) -> bool:
+        """Whether the client itself, rather than a proxy, has presented a verified certificate."""
+
+    @property
     def is_backlogged(self) -> bool:
         """Whether the client has so much left to read that further messages should wait."""
 

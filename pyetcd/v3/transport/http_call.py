@@ -74,6 +74,10 @@ class HttpCall:
         return self._request.common_name
 
     @property
+    def has_certificate(self) -> bool:
+        return self._request.has_certificate
+
+    @property
     def has_left(self) -> bool:
         return self.is_closed or self._request.has_left
 

@@ -24,6 +24,7 @@ from pyetcd.v3.messages import Encoded, Message
 from pyetcd.v3.messages import auth_service as auth
 from pyetcd.v3.messages.cluster import MemberAddRequest
 from pyetcd.v3.messages.lease import LeaseGrantRequest
+from pyetcd.v3.messages.maintenance import AlarmRequest
 from pyetcd.v3.messages.parts import json_pieces
 from pyetcd.v3.messages.rpc import PutRequest, RangeRequest, RangeResponse
 from pyetcd.v3.methods import METHODS, PUBLIC
@@ -91,10 +92,16 @@ class World:
     def log_in(self, user: str, password: str) -> str:
         return self.ask("Auth.Authenticate", auth.AuthenticateRequest(user, password)).token
 
-    def call(self, client: Client, row: Row, request: Message, token: str) -> Outcome:
-        """Call a method, assert that it changes nothing, and return what its caller receives."""
+    def call(
+        self, client: Client, row: Row, request: Message, token: str, name: str | None = None
+    ) -> Outcome:
+        """Call a method, assert that it changes nothing, and return what its caller receives.
+
+        `name` is the common name of the caller's certificate, if it has one.
+        """
         before = self._state()
-        call = Outcome(row.method.response, {"token": token})
+        call = Outcome(row.method.response, {"token": token}, name or "")
+        call.has_certificate = name is not None
         method: Any = client.methods[row.name]
         try:
             if row.method.client_streams:
@@ -137,6 +144,35 @@ def test_caller_without_a_valid_token_can_only_call_public_methods(world, row, t
         assert outcome.has_error(error) == (row.permission is not PUBLIC)
         assert not outcome.shows_key
         assert not outcome.shows_user
+
+
+@every_row
+@pytest.mark.parametrize(
+    ("name", "error"), [("", USER_NAME_EMPTY), ("deleted", PERMISSION_REFUSED)]
+)
+def test_certificate_without_a_user_can_only_ask_about_the_cluster(world, row, name, error):
+    for request in requests_for(row):
+        outcome = world.call(world.voter, row, request, "", name)
+        is_open = row.name in ("Cluster.MemberList", "Maintenance.Status") or (
+            row.name == "Maintenance.Alarm" and row.only_reads(request)
+        )
+        assert outcome.has_error(error) == (row.permission is not PUBLIC and not is_open)
+        assert outcome.ended == "OK" or not is_open
+        assert not outcome.shows_key
+        assert not outcome.shows_user
+
+
+@pytest.mark.parametrize("name", ["", "deleted"])
+def test_certificate_without_a_user_passes_the_health_check_of_etcdctl(world, name):
+    read = world.call(world.voter, METHODS["KV.Range"], RangeRequest(b"health"), "", name)
+    alarms = world.call(world.voter, METHODS["Maintenance.Alarm"], AlarmRequest(), "", name)
+    assert (read.ended, alarms.ended) == (PERMISSION_REFUSED, "OK")
+
+
+def test_certificate_does_not_make_up_for_a_bad_token(world):
+    row = METHODS["Maintenance.Status"]
+    for token, error in (("forged", INVALID_TOKEN), (world.deleted, PERMISSION_REFUSED)):
+        assert world.call(world.voter, row, row.method.request(), token, "").ended == error
 
 
 @every_row

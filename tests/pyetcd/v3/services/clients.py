@@ -35,6 +35,7 @@ class RecordedCall:
 
     remote_address = "127.0.0.1:1"
     certificate_serial = ""
+    has_certificate = False
     method_name = ""
     has_left = False
     budget_bytes = 1 << 40

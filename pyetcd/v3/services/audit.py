@@ -56,11 +56,12 @@ class V3Audit:
         targets = [*islice(targets_of(request), _MAX_DENIED_TARGETS)] or [{}]
         self._log.deny(call.method_name, sender, targets, error.message)
 
-    def on_watch(self, request: Message, call: Call) -> None:
+    def on_watch(self, request: Message, call: Call, user: str) -> None:
         row = BY_REQUEST[type(request)]
         if row.audit is Audit.KEYS and self._log.read_prefixes:
             if targets := self._audited_keys(request, is_read=True):
-                self._log.event(row.audit, row.name, self.sender_of(call), targets).finish(OK)
+                sender = self.sender_of(call)._replace(user=user)
+                self._log.event(row.audit, row.name, sender, targets).finish(OK)
 
     def audited(self, row: Row, method: UnaryMethod) -> UnaryMethod:
         """Wrap a method so that its admitted calls are recorded."""

@@ -60,7 +60,7 @@ class Auditor(Protocol):
 
     def on_denied(self, request: Message, call: Call, sender: Sender, error: V3Error) -> None: ...
 
-    def on_watch(self, request: Message, call: Call) -> None: ...
+    def on_watch(self, request: Message, call: Call, user: str) -> None: ...
 
 
 class Guard:
@@ -92,17 +92,19 @@ class Guard:
         call: Call,
         method: Callable[[R, Call], None],
         fail: Callable[[V3Error], None],
+        login: Login | None = None,
     ) -> None:
         """Call `method(request, call)` if the sender has permission.
 
-        Otherwise, catch up and check again. If the request is still rejected, call `fail`.
+        Otherwise, catch up and check again. If the request is still rejected, call `fail`. Pass a
+        stream's saved `login` to check that instead of the call's credentials.
         """
         try:
-            self._check(request, call)
+            self._check(request, call, login)
         except V3Error:
             # Identify the sender now, because it may disconnect during the wait.
             sender = None if self.auditor is None else self.auditor.sender_of(call)
-            again = partial(self.admit_now, request, call, method, fail, sender=sender)
+            again = partial(self.admit_now, request, call, method, fail, sender=sender, login=login)
             self._server.read_index(again)
         else:
             method(request, call)
@@ -115,6 +117,7 @@ class Guard:
         fail: Callable[[V3Error], None],
         unconfirmed: EtcdError | None = None,
         sender: Sender | None = None,
+        login: Login | None = None,
     ) -> None:
         """Like `admit`, but check only once, because the caller has just caught up.
 
@@ -125,17 +128,19 @@ class Guard:
             fail(unavailable(unconfirmed))
             return
         try:
-            self.check(request, call, sender)
+            self.check(request, call, sender, login)
             method(request, call)
         except V3Error as error:
             fail(error)
 
-    def check(self, request: Message, call: Call, sender: Sender | None = None) -> None:
+    def check(
+        self, request: Message, call: Call, sender: Sender | None = None, login: Login | None = None
+    ) -> None:
         """Record a denial and raise V3Error if the sender lacks permission for the request."""
         try:
-            self._check(request, call)
+            self._check(request, call, login)
         except V3Error as error:
-            self.record_denial(request, call, error, sender=sender)
+            self.record_denial(request, call, error, "" if login is None else login.user, sender)
             raise
 
     def permits(self, request: Message, call: Call) -> bool:
@@ -158,9 +163,11 @@ class Guard:
             sender = sender or self.auditor.sender_of(call)
             self.auditor.on_denied(request, call, sender._replace(user=user or sender.user), error)
 
-    def _check(self, request: Message, call: Call) -> None:
+    def _check(self, request: Message, call: Call, login: Login | None = None) -> None:
         auth = self.auth
-        if auth.enabled:
+        if login is not None:
+            self.check_login(request, login)
+        elif auth.enabled:
             row = BY_REQUEST[type(request)]
             rule = row.permission
             if isinstance(rule, Unchecked):

@@ -172,15 +172,21 @@ class WatchStream:
         service, guard = self.service, self.service.guard
         refuse = partial(self._refuse_user, request)
         self._is_admitting = True
+        # A stream's token cannot be replaced, so a login that has outlived it for the open watches
+        # also serves the new one.
+        login = self._login
+        if login is None or login.revision is None or not self._watches:
+            login = None
+        create = partial(self._create, login)
         if guard.auth.enabled or not self.call.metadata("token"):
-            guard.admit(request, self.call, self._create, refuse)
+            guard.admit(request, self.call, create, refuse, login)
             return
         # The client sent a token, so auth may have been enabled without this member knowing yet.
         # Catch up first, or the watch would be created without a user and cancelled later.
-        admit = partial(guard.admit_now, request, self.call, self._create, refuse)
+        admit = partial(guard.admit_now, request, self.call, create, refuse, login=login)
         service.server.read_index(admit)
 
-    def _create(self, request: WatchCreateRequest, call: Call) -> None:
+    def _create(self, login: Login | None, request: WatchCreateRequest, call: Call) -> None:
         self._is_admitting = False
         key, range_end = request.key or b"\0", request.range_end
         if not self._delivery.is_open:
@@ -194,11 +200,13 @@ class WatchStream:
         else:
             watch_id = request.watch_id or self._free_id()
             self._progress = 0
-            watch = OneWatch(self, self._delivery, watch_id, key, request)
+            if login is None:
+                login = self.service.guard.login_of(call)
+            self._login = login
+            watch = OneWatch(self, self._delivery, watch_id, key, request, login)
             self._watches[watch_id] = watch
             if (auditor := self.service.guard.auditor) is not None:
-                auditor.on_watch(request, call)
-            self._login = watch.login
+                auditor.on_watch(request, call, login.user)
             self.call.send(WatchResponse(self.service.header(), watch_id, created=True))
             watch.start()
             if request.progress_notify:
@@ -216,9 +224,12 @@ class WatchStream:
 
     def _refuse_user(self, request: WatchCreateRequest, error: V3Error) -> None:
         self._is_admitting = False
+        login, users = self._login, self.service.guard.auth.users
+        # Logging in again cannot help a known user who lacks the permission.
+        is_denied = login is not None and login.user in users and error.code == PERMISSION_DENIED
         if error.code == UNAVAILABLE:
             self._fail(error)  # The client will retry, possibly on another member.
-        elif self._login is not None and self._login.is_stale(error):
+        elif login is not None and login.is_stale(error) and not is_denied:
             self._ask_for_login(error)
         else:
             self._refuse(request, _reason(error))

@@ -20,6 +20,7 @@ from pyetcd.step_size import StepSize
 from pyetcd.v3.errors import V3Error
 from pyetcd.v3.messages import Encoded, Parts
 from pyetcd.v3.messages.rpc import WatchCreateRequest, WatchResponse
+from pyetcd.v3.services.guard import Login
 from pyetcd.v3.services.pagination import whole_bytes
 from pyetcd.v3.services.service import Service
 from pyetcd.v3.services.slow_readers import pin_events
@@ -207,6 +208,7 @@ class OneWatch:
         watch_id: int,
         key: bytes,
         request: WatchCreateRequest,
+        login: Login,
     ) -> None:
         # Whether the watch has had no events since the last progress notification
         self.is_idle = True
@@ -216,7 +218,7 @@ class OneWatch:
         self._id = watch_id
         self.request = request
         self._guard = delivery.service.guard
-        self.login = self._guard.login_of(delivery.call)
+        self.login = login
         # The auth revision at which the user's permission was last verified
         self._auth_revision = self._guard.auth.revision_in_force
         self._events = Events(watch_id, request, delivery.service.config.max_request_bytes)

@@ -111,6 +111,18 @@ def test_records_name_the_keys_of_streams_and_the_outer_branch(world, records) -
     ]
 
 
+def test_records_name_the_user_of_a_stream_that_has_outlived_its_token(world, records) -> None:
+    _, requests = world.client.open("Watch.Watch", token=world.alice)
+    create(requests)
+    same = auth.AuthUserChangePasswordRequest("alice", "pw")
+    world.client.ask("Auth.UserChangePassword", same, token=world.root)
+    records.take()
+    for key in (b"a", b"b"):
+        create(requests, key)
+    world.cluster.run(0.1)
+    assert records.take("user") == [("ok", "alice"), ("denied", "alice")]
+
+
 def test_record_of_a_transaction_shows_which_branch_ran(world, records) -> None:
     for version in (0, 1):
         txn = TxnRequest([Compare(key=b"a", version=version)])

@@ -24,6 +24,7 @@ from pyetcd.v3.services.tokens import SimpleTokens
 from tests.pyetcd.server.applied import captured
 from tests.pyetcd.v3.services.clients import RecordedCall
 from tests.pyetcd.v3.services.secured import Secured, authenticate, secured
+from tests.pyetcd.v3.services.watches import create
 
 NEW_PASSWORD = {"UserChangePassword": api.AuthUserChangePasswordRequest("alice", "new")}
 NEW_USER = {
@@ -134,6 +135,59 @@ def test_new_watch_on_a_stream_with_a_stale_token_causes_one_new_login(world: Se
     world.cluster.run(0.1)
     assert (call.take()[0].canceled, call.ended) == (True, None)
     watch(world, token=authenticate(world.client, "alice", "new"))
+
+
+def outdate_token(world: Secured) -> None:
+    """Make alice's token invalid, although her password stays the same."""
+    change(world, {"UserChangePassword": api.AuthUserChangePasswordRequest("alice", "pw")})
+    world.cluster.run(6)
+    assert world.client.ask("KV.Put", PutRequest(b"a"), token=world.alice) == INVALID_TOKEN
+
+
+def test_stream_that_has_outlived_its_token_accepts_only_permitted_watches(world: Secured):
+    call, requests = world.client.open("Watch.Watch", token=world.alice)
+    create(requests)
+    outdate_token(world)
+    create(requests, b"forbidden")
+    create(requests)
+    world.cluster.run(0.1)
+    _, rejected, accepted = call.take()
+    assert PERMISSION_REFUSED[1] in rejected.cancel_reason
+    assert (accepted.watch_id, accepted.canceled) == (1, False)
+    put(world, b"forbidden")
+    put(world)
+    assert [(response.watch_id, len(response.events)) for response in call.take()] == [
+        (0, 1),
+        (1, 1),
+    ]
+    # The added watch depends on the password, like the first.
+    requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(0)))
+    call.take()
+    change(world, NEW_PASSWORD)
+    put(world)
+    assert (call.messages, call.ended) == ([], LOG_IN_AGAIN)
+
+
+def test_login_does_not_outlast_the_watches_of_its_stream(world: Secured):
+    call, requests = world.client.open("Watch.Watch", token=world.alice)
+    create(requests)
+    requests.on_message(WatchRequest(cancel_request=WatchCancelRequest(0)))
+    outdate_token(world)
+    create(requests)
+    world.cluster.run(0.1)
+    assert call.ended == LOG_IN_AGAIN
+
+
+def test_rejected_watch_leaves_those_of_a_certificate_that_predate_auth(world: Secured):
+    change(world, {"AuthDisable": api.AuthDisableRequest()})
+    call, requests = world.client.open("Watch.Watch", "alice")
+    create(requests)
+    change(world, {"AuthEnable": api.AuthEnableRequest()})
+    create(requests, b"forbidden")
+    world.cluster.run(0.1)
+    put(world)
+    _, rejected, changed = call.take()
+    assert (rejected.canceled, len(changed.events), call.ended) == (True, 1, None)
 
 
 @pytest.mark.parametrize("is_requested", [False, True])

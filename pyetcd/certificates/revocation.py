@@ -1,4 +1,4 @@
-"""Reads a port's certificate revocation lists (CRLs), and remembers what they have revoked.
+"""Remembers what a port's certificate revocation lists (CRLs) have revoked.
 
 As in etcd, a CRL applies to all CAs, its signature is not checked, and it stays in effect after it
 expires. Unlike in etcd, a revocation outlasts a file that is missing, incomplete or older than its
@@ -11,9 +11,9 @@ import logging
 import threading
 from collections.abc import Collection, Iterable
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
-from pyetcd.certificates.pem import read_blocks
+from pyetcd.certificates.crl_file import CrlFile, Source, Sources, read_crl_file
 from pyetcd.system.files import flush_directory, flush_file
 
 log = logging.getLogger(__name__)
@@ -22,20 +22,11 @@ log = logging.getLogger(__name__)
 _STOP_SECONDS: Final = 1.0
 
 
-class Source(NamedTuple):
-    """Identifies the CRL that has revoked a certificate."""
-
-    # The CA's distinguished name
-    issuer: str
-    # The list's date as a Unix time, and its CRL number or 0. A newer list has a greater pair.
-    version: tuple[int, int]
-
-
 class Revocations:
     """The revoked certificates of one port.
 
-    Invariant: a certificate stays revoked until its CA issues a newer list without it, or until the
-    file has no list from that CA and the member does not use that CA.
+    Invariant: a certificate stays revoked until its CA issues a newer, complete list of the same
+    scope without it, or until the file has no list from that CA and the port does not use that CA.
     """
 
     def __init__(self, flag: str, path: str, saved: Path | None = None) -> None:
@@ -45,7 +36,7 @@ class Revocations:
         self._saved = saved
         self._saving: threading.Thread | None = None
         self._save_lock = threading.Lock()
-        # The source of each revoked serial number, or None if no list has ever been read
+        # The revocations in effect, or None if no list has ever been read
         self._sources = _read_saved(saved) if saved is not None else None
         self.serials: frozenset[int] = frozenset()
         # Identifies `serials`, so that members can compare them
@@ -61,7 +52,7 @@ class Revocations:
         `known_issuers` has the names of the CAs that the port uses.
         """
         try:
-            listed, versions = _read_lists(self._path)
+            file = read_crl_file(self._path)
         except ValueError as error:
             if self._sources is None:
                 raise
@@ -69,21 +60,20 @@ class Revocations:
             self._report(f"{error}. Until then, the previous list stays in effect")
             return
         self.is_unreadable = False
-        kept, lifted = {}, []
-        for serial, source in (self._sources or {}).items():
-            if serial in listed:
-                if listed[serial].issuer == source.issuer:
-                    listed[serial] = max(listed[serial], source)
-            elif _is_lifted(source, versions, known_issuers):
-                lifted.append(serial)
-            else:
-                kept[serial] = source
-        self._adopt(listed | kept)
-        if lifted:
+        sources, before = dict(file.sources), self.serials
+        for key, source in (self._sources or {}).items():
+            if key in sources:
+                if source.version > sources[key].version:
+                    sources[key] = source
+            elif not _is_lifted(source, file, known_issuers):
+                sources[key] = source
+        self._adopt(sources)
+        kept = self.serials - {serial for serial, _ in file.sources}
+        if lifted := before - self.serials:
             log.warning("%s: no longer revokes %s", self._label, _describe(lifted))
         self._report(
             f"the file is outdated or incomplete, so this member still rejects {_describe(kept)};"
-            " install the current CRL, or issue a newer one"
+            " install the current, complete CRL, or issue a newer one"
             if kept
             else ""
         )
@@ -100,8 +90,8 @@ class Revocations:
         if self._saving is not None:
             self._saving.join(_STOP_SECONDS)
 
-    def _adopt(self, sources: dict[int, Source] | None) -> None:
-        self._sources, self.serials = sources, frozenset(sources or ())
+    def _adopt(self, sources: Sources | None) -> None:
+        self._sources, self.serials = sources, frozenset(serial for serial, _ in sources or ())
         self.checksum = hashlib.sha256(str(sorted(self.serials)).encode()).hexdigest()[:12]
 
     def _report(self, problem: str) -> None:
@@ -112,7 +102,7 @@ class Revocations:
     def _write(self, path: Path) -> None:
         with self._save_lock:
             lists: dict[Source, list[str]] = {}
-            for serial, source in (self._sources or {}).items():
+            for (serial, _), source in (self._sources or {}).items():
                 lists.setdefault(source, []).append(f"{serial:x}")
             content = [
                 {**source._asdict(), "serials": serials} for source, serials in lists.items()
@@ -130,53 +120,23 @@ class Revocations:
                 log.warning("%s: cannot save a copy in %s: %s", self._label, path, error.strerror)
 
 
-def _is_lifted(
-    source: Source, versions: dict[str, tuple[int, int]], known_issuers: Collection[str]
-) -> bool:
+def _is_lifted(source: Source, file: CrlFile, known_issuers: Collection[str]) -> bool:
     """Return whether a revocation that the file lacks was removed on purpose."""
-    if source.issuer in versions:
-        return versions[source.issuer] > source.version
-    return source.issuer not in known_issuers
+    if source.issuer in file.issuers:
+        return file.complete.get((source.issuer, source.scope), source.version) > source.version
+    return source.issuer not in known_issuers and source.authority not in known_issuers
 
 
-def _read_lists(path: str) -> tuple[dict[int, Source], dict[str, tuple[int, int]]]:
-    """Return the source of each revoked serial number, and the newest version from each CA.
-
-    The file has one or more CRLs in PEM, or a single CRL in DER. Raises ValueError otherwise.
-    """
-    # Imported lazily, because it is slow to load and few servers use a CRL.
-    from cryptography import x509
-
+def _read_saved(path: Path) -> Sources | None:
     try:
-        content = Path(path).read_bytes()
-    except OSError as error:
-        raise ValueError(f"{str(error.strerror).lower()}; provide a readable CRL") from None
-    blocks = [block for block in read_blocks(content) if b"-----BEGIN X509 CRL" in block]
-    listed: dict[int, Source] = {}
-    versions: dict[str, tuple[int, int]] = {}
-    try:
-        for crl in [*map(x509.load_pem_x509_crl, blocks)] or [x509.load_der_x509_crl(content)]:
-            values = [extension.value for extension in crl.extensions]
-            numbers = [value.crl_number for value in values if isinstance(value, x509.CRLNumber)]
-            version = int(crl.last_update_utc.timestamp()), max(numbers, default=0)
-            source = Source(crl.issuer.rfc4514_string(), version)
-            versions[source.issuer] = max(version, versions.get(source.issuer, version))
-            listed |= {revoked.serial_number: source for revoked in crl}
-    except (ValueError, x509.InvalidVersion, x509.DuplicateExtension):
-        raise ValueError(
-            "not a certificate revocation list (CRL) in PEM or DER format; create one with openssl"
-            " ca -gencrl"
-        ) from None
-    return listed, versions
-
-
-def _read_saved(path: Path) -> dict[int, Source] | None:
-    try:
-        sources: dict[int, Source] = {}
+        sources: Sources = {}
         for entry in json.loads(path.read_bytes()):
             date, number = map(int, entry["version"])
-            source = Source(str(entry["issuer"]), (date, number))
-            sources |= {int(serial, 16): source for serial in entry["serials"]}
+            issuer = str(entry["issuer"])
+            # Release 1.5 saves neither of these.
+            scope, authority = str(entry.get("scope", "")), str(entry.get("authority", issuer))
+            source = Source(issuer, (date, number), scope, authority)
+            sources |= {(int(serial, 16), issuer): source for serial in entry["serials"]}
     except FileNotFoundError:
         return None
     except (OSError, ValueError, TypeError, KeyError) as error:

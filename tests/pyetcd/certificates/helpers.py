@@ -54,15 +54,25 @@ def crl(
     number: int = 0,
     issuer: x509.Name | None = None,
     encoding: serialization.Encoding = serialization.Encoding.PEM,
+    extension: x509.ExtensionType | None = None,
+    entry_extension: x509.ExtensionType | None = None,
+    critical: bool = True,
 ) -> bytes:
-    """Return a list that revokes the certificates in some files. It expired long ago."""
+    """Return a list that revokes the certificates in some files. It expired long ago.
+
+    Only the first entry gets `entry_extension`.
+    """
     date = datetime(2020, 1, 1, tzinfo=UTC) + timedelta(days=day)
     name = issuer or x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "ca")])
     builder = x509.CertificateRevocationListBuilder(name, date, date)
     if number:
         builder = builder.add_extension(x509.CRLNumber(number), critical=False)
+    if extension is not None:
+        builder = builder.add_extension(extension, critical)
     for path in revoked:
         entry = x509.RevokedCertificateBuilder(read_certificate(path).serial_number, date)
+        if entry_extension is not None and path == revoked[0]:
+            entry = entry.add_extension(entry_extension, critical)
         builder = builder.add_revoked_certificate(entry.build())
     signed = builder.sign(ec.generate_private_key(ec.SECP256R1()), hashes.SHA256())
     return signed.public_bytes(encoding)

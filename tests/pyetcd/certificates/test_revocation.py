@@ -1,5 +1,6 @@
 """Which certificates are rejected as the CRL file changes, breaks or goes back in time."""
 
+import json
 import logging
 import os
 import ssl
@@ -7,6 +8,7 @@ import time
 from pathlib import Path
 
 import pytest
+from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from pyetcd.certificates.contexts import TlsError
@@ -175,6 +177,104 @@ def test_newer_list_lifts_a_revocation_with_a_warning(
     )
     port.restart()
     assert port.rejected() == set()
+
+
+def scope(url: str = "", reason: x509.ReasonFlags | None = None, **limits: bool):
+    """Return an issuing distribution point, which limits what a list covers."""
+    flags = ("only_contains_user_certs", "only_contains_ca_certs", "only_contains_attribute_certs")
+    return x509.IssuingDistributionPoint(
+        full_name=[*map(x509.UniformResourceIdentifier, url.split())] or None,
+        relative_name=None,
+        only_some_reasons=None if reason is None else frozenset([reason]),
+        **dict.fromkeys((*flags, "indirect_crl"), False) | limits,
+    )
+
+
+UNKNOWN = x509.UnrecognizedExtension(x509.ObjectIdentifier("1.3.9999.1"), b"\x05\x00")
+MALFORMED = x509.UnrecognizedExtension(x509.CRLEntryExtensionOID.CRL_REASON, b"\x05\x00")
+SCOPES = {
+    "partition": scope("http://ca/1.crl"),
+    "reason": scope(reason=x509.ReasonFlags.certificate_hold),
+    "users": scope(only_contains_user_certs=True),
+    "CAs": scope(only_contains_ca_certs=True),
+    "attributes": scope(only_contains_attribute_certs=True),
+    "indirect": scope(indirect_crl=True),
+}
+PARTIAL = {name: {"extension": extension} for name, extension in SCOPES.items()} | {
+    "delta": {"extension": x509.DeltaCRLIndicator(5)},
+    "delta that is not critical": {"extension": x509.DeltaCRLIndicator(5), "critical": False},
+    "unknown extension": {"extension": UNKNOWN},
+    "unknown extension of an entry": {"entry_extension": UNKNOWN},
+    "malformed extension of an entry": {"entry_extension": MALFORMED},
+}
+
+
+@pytest.mark.parametrize("options", PARTIAL.values(), ids=PARTIAL)
+def test_partial_list_adds_revocations_but_lifts_none(port: Port, options: dict) -> None:
+    port.change(crl(port.good, day=6, issuer=port.issuer, **options))
+    port.restart()
+    assert port.rejected() == {"lost", "good"}
+    assert port.certificates.revocations.problem
+    port.change(crl(port.good, day=7, issuer=port.issuer))
+    assert port.rejected() == {"good"}
+    assert not port.certificates.revocations.problem
+
+
+def test_unknown_extensions_that_are_not_critical_are_ignored(port: Port) -> None:
+    options = {"extension": UNKNOWN, "entry_extension": UNKNOWN, "critical": False}
+    port.change(crl(port.good, day=6, issuer=port.issuer, **options))
+    assert port.rejected() == {"good"}
+
+
+def test_revocation_in_a_delta_outlasts_its_base(port: Port) -> None:
+    delta = crl(port.good, day=6, issuer=port.issuer, extension=x509.DeltaCRLIndicator(5))
+    for content in (port.current + delta, port.current):
+        port.change(content)
+        assert port.rejected() == {"lost", "good"}
+    port.change(crl(day=7, issuer=port.issuer))
+    assert port.rejected() == set()
+
+
+@pytest.mark.parametrize("extension", SCOPES.values(), ids=SCOPES)
+def test_only_a_list_of_the_same_scope_lifts_a_revocation(port: Port, extension) -> None:
+    port.change(crl(port.lost, day=6, issuer=port.issuer, extension=extension))
+    others = [None, scope("http://ca/2.crl"), scope(reason=x509.ReasonFlags.superseded)]
+    others += [other for other in SCOPES.values() if other is not extension]
+    port.change(b"".join(crl(day=7, issuer=port.issuer, extension=other) for other in others))
+    port.restart()
+    assert port.rejected() == {"lost"}
+    port.change(crl(day=7, issuer=port.issuer, extension=extension))
+    assert port.rejected() == set()
+
+
+def test_revocations_that_were_saved_without_a_scope_take_that_of_their_list(port: Port) -> None:
+    options = {"issuer": port.issuer, "extension": SCOPES["partition"]}
+    port.change(crl(port.lost, day=6, **options))
+    port.certificates.stop()
+    saved = port.path.parent / "revoked-clients.json"
+    (entry,) = json.loads(saved.read_text())
+    saved.write_text(json.dumps([{name: entry[name] for name in ("issuer", "version", "serials")}]))
+    port.certificates = Certificates(port.files, port.path.parent)
+    port.change(crl(day=7, **options))
+    assert port.rejected() == set()
+
+
+def test_revocations_of_an_indirect_list_stay_while_their_ca_is_used(port: Port) -> None:
+    """The first entry's certificate issuer applies to the following entries too."""
+    owner = x509.CertificateIssuer([x509.DirectoryName(port.issuer)])
+    indirect = crl(port.lost, port.good, extension=SCOPES["indirect"], entry_extension=owner)
+    port.change(indirect + crl(day=6, issuer=port.issuer))
+    port.change(crl(day=7, issuer=port.issuer))
+    port.restart()
+    assert port.rejected() == {"lost", "good"}
+    port.change(crl(day=1, extension=SCOPES["indirect"]))
+    assert port.rejected() == set()
+
+
+def test_list_of_another_ca_with_the_same_serial_number_lifts_nothing(port: Port) -> None:
+    port.change(port.current + crl(port.lost, day=6))
+    port.change(crl(day=7))
+    assert port.rejected() == {"lost"}
 
 
 def test_revocations_are_forgotten_together_with_their_ca(port: Port, tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ import sys
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import ModuleType
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 # Maps the module paths of earlier releases to the modules that now hold their contents.
 MOVED: Final = {
@@ -141,6 +141,18 @@ class _MovedModules:
 
 
 sys.meta_path.append(_MovedModules())
+
+if not TYPE_CHECKING:  # Type checkers would accept any attribute.
+
+    def __getattr__(name: str) -> object:
+        """Explain a missing name to the users of another `pyetcd`, which this one has replaced."""
+        reason = ""
+        try:
+            import_module("pyetcd.system.installation")
+        except ImportError as conflict:
+            reason = f": {conflict}"
+        raise AttributeError(f"module 'pyetcd' has no attribute {name!r}{reason}")
+
 
 if sys.flags.optimize:
     try:

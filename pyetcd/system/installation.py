@@ -1,10 +1,13 @@
 """Refuses to run if an unrelated package was installed over this one.
 
-The third-party PyPI libraries `pyetcd` and `raft` install into the same directories as our code.
+Libraries such as `etcd-sdk-python`, `pyetcd` and `raft` install into the same directories as ours.
 """
 
 import os
 from importlib.util import find_spec
+from typing import Final
+
+_SERVER: Final = "pyetcd-server"
 
 
 def _check() -> None:
@@ -14,16 +17,36 @@ def _check() -> None:
     # `raft` may be missing, because the client can be installed without it.
     raft = os.path.exists(os.path.join(directory, "..", "raft")) and find_spec("raft")
     if os.path.exists(os.path.join(directory, "client.py")):
-        name = "pyetcd"
+        path = os.path.join(directory, "client.py")
     elif raft and raft.origin and _is_another_library(raft.origin):
-        name, directory = "raft", os.path.dirname(raft.origin)
+        path = raft.origin
     else:
         return
+    directory = os.path.dirname(path)
+    if owners := _owners_of(path):
+        raise ImportError(
+            f"{directory} has files of another library, {' and '.join(owners)}, which cannot be in"
+            f" the same environment as {_SERVER}. Run: pip uninstall {' '.join(owners)} {_SERVER}."
+            " Then install the one that you need, or each in an environment of its own."
+        )
     raise ImportError(
-        f"{directory} has files of another library, {name} of PyPI, which cannot be in the same"
-        f" environment as pyetcd-server. Run: pip uninstall {name} pyetcd-server. Then install the"
-        " one that you need, or each in an environment of its own."
+        f"{directory} has files of another library, although pip has no record of it. Run: pip"
+        f" uninstall {_SERVER}. Then delete that directory, and install {_SERVER} again."
     )
+
+
+def _owners_of(path: str) -> list[str]:
+    """Return the other distributions that have installed a file of a top-level package."""
+    # Imported lazily, because it would slow down pyetcdctl's startup.
+    from importlib.metadata import distributions
+
+    site, *parts = path.rsplit(os.sep, 2)
+    names = {
+        distribution.name
+        for distribution in distributions(path=[site])
+        if any([*file.parts] == parts for file in distribution.files or ())
+    }
+    return sorted(names - {_SERVER})
 
 
 def _is_another_library(path: str) -> bool:

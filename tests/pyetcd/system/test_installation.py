@@ -43,23 +43,51 @@ def install(site: Path) -> Path:
     return package
 
 
+def record(site: Path, name: str, *paths: str) -> None:
+    """Record that a distribution has installed some files, as pip does."""
+    info = site / f"{name.replace('-', '_')}-1.0.dist-info"
+    info.mkdir()
+    (info / "METADATA").write_text(f"Name: {name}\nVersion: 1.0\n")
+    (info / "RECORD").write_text("".join(f"{path},,\n" for path in paths))
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("library", ["pyetcd", "raft"])
-def test_conflicting_pypi_package_is_reported(tmp_path: Path, library: str) -> None:
-    package = install(tmp_path)
-    if library == "pyetcd":
-        (package / "__init__.py").unlink()
-        (package / "__init__.py").write_text("class EtcdException(Exception): ...")
-        (package / "client.py").write_text("class Client: ...")
-    else:
-        (tmp_path / "raft").mkdir()
-        (tmp_path / "raft" / "__init__.py").write_text("from .collection import Collection")
+@pytest.mark.parametrize(
+    ("library", "package"), [("pyetcd", "pyetcd"), ("etcd-sdk-python", "pyetcd"), ("raft", "raft")]
+)
+def test_library_that_is_installed_last_is_named(
+    tmp_path: Path, library: str, package: str
+) -> None:
+    install(tmp_path)
+    record(tmp_path, "pyetcd-server", "pyetcd/__init__.py", "raft/__init__.py")
+    record(tmp_path, "unrelated", "unrelated/client.py")
+    (tmp_path / package).mkdir(exist_ok=True)
+    paths = [f"{package}/__init__.py", f"{package}/client.py"]
+    for path in paths:
+        (tmp_path / path).unlink(missing_ok=True)
+        (tmp_path / path).write_text("class Client: ...")
+    record(tmp_path, library, *paths)
     imported = run(tmp_path, "-c", "from pyetcd.client import Client")
     last_line = imported.stderr.splitlines()[-1]
-    assert last_line.startswith(f"ImportError: {tmp_path / library} has files of another library")
-    assert f"pip uninstall {library} pyetcd-server" in last_line
+    assert last_line.startswith(f"ImportError: {tmp_path / package} has files of another library")
+    assert f"pip uninstall {library} pyetcd-server." in last_line
     started = run(tmp_path, "-m", "pyetcd", "--version")
     assert (started.returncode, started.stderr) == (1, f"pyetcd: {last_line[13:]}\n")
+
+
+@pytest.mark.slow
+def test_program_of_a_library_that_was_installed_first_learns_of_the_conflict(
+    tmp_path: Path,
+) -> None:
+    def error() -> str:
+        return run(tmp_path, "-c", "import pyetcd; pyetcd.client()").stderr.splitlines()[-1]
+
+    package = install(tmp_path)
+    assert error() == "AttributeError: module 'pyetcd' has no attribute 'client'"
+    (package / "client.py").write_text("def client(): ...")
+    assert "pip has no record of it" in error()
+    record(tmp_path, "etcd-sdk-python", "pyetcd/client.py")
+    assert "pip uninstall etcd-sdk-python pyetcd-server." in error()
 
 
 @pytest.mark.parametrize(

@@ -9,12 +9,13 @@ PYTHON ?= $(shell /usr/bin/python3 -c '$(SUITABLE)' 2>/dev/null && echo /usr/bin
 # The versions of the runtime dependencies, which the install script and the image also use
 LOCK := pyetcd/deployment/constraints.txt
 DEPENDENCIES := pyproject.toml $(wildcard $(LOCK))
-PIP := -m pip --disable-pip-version-check install --quiet --constraint $(LOCK)
+CONSTRAINT := --constraint $(LOCK)
+PIP = -m pip --disable-pip-version-check install --quiet $(CONSTRAINT)
 BIN := .venv/bin
 RUNTIME := .venv/runtime.stamp
 TOOLS := .venv/tools.stamp
 # Without bytecode, because most modules of the tools are never imported.
-PIP_TOOLS := $(PIP) --no-compile
+PIP_TOOLS = $(PIP) --no-compile
 PYTEST := $(BIN)/python -m pytest
 SITE := .venv/site.stamp
 COMPILED_RUNTIME := build/wheel/runtime.stamp
@@ -52,7 +53,7 @@ More tests (CONTRIBUTING.md)
   test-slow          the slow tests; test-slow-cluster, -faults, -docs, -pyetcd, -backups, -clients, -sim, -scripts and -others run a part
   test-wheel         the tests on the compiled modules
   test-pure          the tests without the C extensions of the dependencies
-  test-conda         the tests on the compiled modules, with the newest Python
+  test-conda         the tests on the compiled modules, with the newest Python and dependencies
   test-extended      what CI leaves out; run it before a release
 
 Simulations and faults (tests/faults.md)
@@ -169,11 +170,13 @@ test-extended: $(TOOLS) site test-wheel test-pure
 # Tests that replace parts of the sources are left out, as are the simulators and the reader of etcd's files.
 UNCOMPILED := raft/sim raft/lab pyetcd/sim pyetcd/bbolt
 PYTEST_COMPILED = PYTHONSAFEPATH=1 $(<D)/bin/python -m pytest -q -o pythonpath=
+# Makes warnings errors in the members' processes too, except for mypyc's (see pyproject.toml).
+STRICT := PYTHONWARNINGS='error,ignore:the (type'
 define TEST_COMPILED
 PYTHONSAFEPATH=1 $(<D)/bin/python -c 'from raft.consensus import core; assert core.__file__.endswith(".so"), f"not compiled: {core}"'
 $(PYTEST_COMPILED) -m "(not slow or every_build) and not sources_only" \
 	tests/raft tests/pyetcd $(addprefix --ignore tests/,$(UNCOMPILED))
-$(PYTEST_COMPILED) $(CRASHES) tests/cluster/test_user_story.py
+$(STRICT) $(PYTEST_COMPILED) $(CRASHES) tests/cluster/test_user_story.py tests/cluster/test_tls.py
 endef
 
 test-wheel: $(WHEEL)
@@ -394,7 +397,7 @@ $(SEAWEEDFS):
 $(COMPILED_RUNTIME) $(CONDA_RUNTIME): $(DEPENDENCIES) setup.py $(shell find raft pyetcd -name '*.py')
 	@echo "compiling pyetcd into $(@D): a minute or two on two cores"
 	@$(PYTHON) -m venv --clear $(@D)
-	@PYETCD_COMPILE=1 $(@D)/bin/python -m pip install --verbose --constraint $(LOCK) . 2>&1 \
+	@PYETCD_COMPILE=1 $(@D)/bin/python -m pip install --verbose $(CONSTRAINT) . 2>&1 \
 		| tee $(@D)/pip.log | grep --line-buffered -o 'compiling pyetcd: .*' || true
 	@test -x $(@D)/bin/pyetcd || { tail -n 40 $(@D)/pip.log; exit 1; }
 	@touch $@
@@ -403,6 +406,8 @@ $(COMPILED_RUNTIME) $(CONDA_RUNTIME): $(DEPENDENCIES) setup.py $(shell find raft
 $(CONDA_RUNTIME): export MYPYC_OPT_LEVEL := 0
 $(CONDA_RUNTIME): override PYTHON := build/conda/bin/python
 $(CONDA_RUNTIME): $(CONDA)
+# The newest dependencies instead of the locked ones, because those are what pip installs for users.
+$(CONDA_RUNTIME) $(CONDA_WHEEL): CONSTRAINT :=
 
 helm: $(HELM)
 

@@ -22,14 +22,16 @@ REFUSED: Final = frozenset((Weakness.MD5, Weakness.SHA1, Weakness.BROKEN_KEY))
 def weaknesses_of(certificates: Iterable["x509.Certificate"]) -> frozenset[Weakness]:
     # Imported lazily, because it is slow to load and only members with TLS need it.
     from cryptography.exceptions import UnsupportedAlgorithm
-    from cryptography.hazmat.primitives.asymmetric import dsa, rsa
+    from cryptography.hazmat.primitives.asymmetric import ec
 
     found = set()
     for certificate in certificates:
         try:
             key = certificate.public_key()
-            if isinstance(key, rsa.RSAPublicKey | dsa.DSAPublicKey) and key.key_size < 2048:
-                found.add(Weakness.BROKEN_KEY if key.key_size < 1024 else Weakness.SHORT_KEY)
+            # RSA and DSA keys are recognized by their size, because cryptography deprecates DSA.
+            bits = getattr(key, "key_size", None)
+            if bits is not None and bits < 2048 and not isinstance(key, ec.EllipticCurvePublicKey):
+                found.add(Weakness.BROKEN_KEY if bits < 1024 else Weakness.SHORT_KEY)
             digest = certificate.signature_hash_algorithm
         except UnsupportedAlgorithm:
             continue

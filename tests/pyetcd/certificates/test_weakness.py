@@ -7,8 +7,9 @@ from pathlib import Path
 import pytest
 
 from pyetcd.certificates.tls import Certificates
+from pyetcd.certificates.weakness import Weakness, weaknesses_of
 from pyetcd.config import parse
-from tests.pyetcd.certificates.helpers import handshake, server_of
+from tests.pyetcd.certificates.helpers import handshake, read_certificate, server_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.every_build]
 
@@ -97,6 +98,24 @@ def test_peer_port_accepts_sound_certificates_and_with_the_flag_weak_ones(folder
     assert connects(server=strong, client=member(folder, "rsa1024", prefix="peer-"))
     lenient = member(folder, "strong", "--allow-weak-certificates", prefix="peer-")
     assert connects(server=lenient, client=member(folder, "md5", prefix="peer-"))
+
+
+@pytest.mark.parametrize(
+    ("algorithm", "weaknesses"),
+    [
+        ("ec -pkeyopt ec_paramgen_curve:P-256", set()),
+        ("ed25519", set()),
+        ("dsa:parameters", {Weakness.SHORT_KEY}),
+    ],
+)
+@pytest.mark.filterwarnings("ignore:DSA")
+def test_only_rsa_and_dsa_keys_need_2048_bits(tmp_path: Path, algorithm: str, weaknesses) -> None:
+    for command in (
+        "dsaparam -out parameters 1024",
+        f"req -x509 -nodes -newkey {algorithm} -subj /CN=ca -keyout key -out cert",
+    ):
+        subprocess.run(["openssl", *command.split()], cwd=tmp_path, check=True, capture_output=True)
+    assert weaknesses_of([read_certificate(str(tmp_path / "cert"))]) == weaknesses
 
 
 def test_replacing_the_weak_certificate_ends_the_tolerance(folder: Path) -> None:

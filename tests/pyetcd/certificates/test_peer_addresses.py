@@ -9,9 +9,11 @@ from pathlib import Path
 
 import pytest
 import trustme
+from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from pyetcd.certificates.tls import Certificates
 from pyetcd.config import parse
+from pyetcd.deployment.authority import KeyPair
 from tests.pyetcd.certificates.helpers import echo_port, echoes
 from tests.raft.transport.conftest import Run, run
 from tests.raft.transport.members import until
@@ -58,7 +60,17 @@ class Site:
         """Connect with a certificate for `hosts`, and leave the connection open."""
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self._ca.configure_trust(context)
-        self._ca.issue_cert(*hosts, common_name="peer").configure_cert(context)
+        if hosts:
+            self._ca.issue_cert(*hosts, common_name="peer").configure_cert(context)
+        else:
+            # trustme would add an empty list of names, which cryptography 51 refuses.
+            ca = KeyPair.load(self._ca.cert_pem.bytes(), self._ca.private_key_pem.bytes())
+            pair, path = (
+                ca.issue("peer", [ExtendedKeyUsageOID.CLIENT_AUTH]),
+                self._directory / "own",
+            )
+            path.write_bytes(pair.key_pem + pair.certificate_pem)
+            context.load_cert_chain(path)
         streams = await asyncio.open_connection(
             "127.0.0.1", self._port, ssl=context, local_addr=(source, 0)
         )

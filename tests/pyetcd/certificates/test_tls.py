@@ -238,9 +238,9 @@ def test_self_signed_certificates_are_reused_until_they_expire(tmp_path: Path) -
     first = Path(files.cert_file).read_bytes()
     Certificates(files)
     assert Path(files.cert_file).read_bytes() == first
-    create_if_needed(SelfSigned((), 0), tmp_path / "cert", tmp_path / "key")
+    create_if_needed(SelfSigned(("a",), 0), tmp_path / "cert", tmp_path / "key")
     ended = (tmp_path / "cert").read_bytes()
-    create_if_needed(SelfSigned((), 1), tmp_path / "cert", tmp_path / "key")
+    create_if_needed(SelfSigned(("a",), 1), tmp_path / "cert", tmp_path / "key")
     assert (tmp_path / "cert").read_bytes() != ended
 
 

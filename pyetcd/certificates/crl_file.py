@@ -28,6 +28,8 @@ class Source(NamedTuple):
     scope: str
     # The certificate's CA, which differs from `issuer` only in an indirect CRL
     authority: str
+    # The identifier of the list's signing key in hex, or "". It tells CAs of the same name apart.
+    key: str
 
 
 # The newest source of each revocation, by serial number and the list's issuer
@@ -37,8 +39,7 @@ Sources: TypeAlias = dict[tuple[int, str], Source]
 class CrlFile(NamedTuple):
     sources: Sources
     issuers: set[str]
-    # The version of the newest complete list, by issuer and scope
-    complete: dict[tuple[str, str], Version]
+    complete_lists: list[Source]
 
 
 def read_crl_file(path: str) -> CrlFile:
@@ -51,7 +52,7 @@ def read_crl_file(path: str) -> CrlFile:
     except OSError as error:
         raise ValueError(f"{str(error.strerror).lower()}; provide a readable CRL") from None
     blocks = [block for block in read_blocks(content) if b"-----BEGIN X509 CRL" in block]
-    file = CrlFile({}, set(), {})
+    file = CrlFile({}, set(), [])
     try:
         for crl in [*map(x509.load_pem_x509_crl, blocks)] or [x509.load_der_x509_crl(content)]:
             _add_list(file, crl)
@@ -71,17 +72,19 @@ def read_crl_file(path: str) -> CrlFile:
 def _add_list(file: CrlFile, crl: "x509.CertificateRevocationList") -> None:
     from cryptography import x509
 
-    issuer, number, scope = crl.issuer.rfc4514_string(), 0, ""
+    issuer, number, scope, key = crl.issuer.rfc4514_string(), 0, "", ""
     is_complete = _are_understood(crl.extensions)
     for extension in crl.extensions:
         if isinstance(extension.value, x509.CRLNumber):
             number = extension.value.crl_number
         elif isinstance(extension.value, x509.IssuingDistributionPoint):
             scope = extension.value.public_bytes().hex()
+        elif isinstance(extension.value, x509.AuthorityKeyIdentifier):
+            key = (extension.value.key_identifier or b"").hex()
         elif isinstance(extension.value, x509.DeltaCRLIndicator):
             is_complete = False
     version = int(crl.last_update_utc.timestamp()), number
-    source = Source(issuer, version, scope, issuer)
+    source = Source(issuer, version, scope, issuer, key)
     for entry in crl:
         try:
             extensions = entry.extensions
@@ -93,11 +96,11 @@ def _add_list(file: CrlFile, crl: "x509.CertificateRevocationList") -> None:
             if isinstance(extension.value, x509.CertificateIssuer):
                 for name in extension.value.get_values_for_type(x509.DirectoryName):
                     source = source._replace(authority=name.rfc4514_string())
-        key = entry.serial_number, issuer
-        file.sources[key] = max(source, file.sources.get(key, source))
+        revoked = entry.serial_number, issuer
+        file.sources[revoked] = max(source, file.sources.get(revoked, source))
     file.issuers.add(issuer)
     if is_complete:
-        file.complete[issuer, scope] = max(version, file.complete.get((issuer, scope), version))
+        file.complete_lists.append(source)
 
 
 def _are_understood(extensions: "x509.Extensions") -> bool:

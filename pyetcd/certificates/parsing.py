@@ -24,6 +24,18 @@ def parse_certificates(encoded: Iterable[bytes]) -> list["x509.Certificate"]:
     return parsed
 
 
+def identities_in(certificate: "x509.Certificate") -> set[str]:
+    """Return the names of a certificate's subject and issuer, and their key identifiers in hex."""
+    from cryptography import x509
+
+    found = {certificate.subject.rfc4514_string(), certificate.issuer.rfc4514_string()}
+    with suppress(ValueError, x509.DuplicateExtension, x509.UnsupportedGeneralNameType):
+        for value in (extension.value for extension in certificate.extensions):
+            if isinstance(value, x509.SubjectKeyIdentifier | x509.AuthorityKeyIdentifier):
+                found.add((value.key_identifier or b"").hex())
+    return found - {""}
+
+
 def common_name_of(certificate: "x509.Certificate") -> str:
     """Return the common name, or "" if there is none. Of several, the last one counts, as in Go."""
     from cryptography import x509

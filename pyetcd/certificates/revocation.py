@@ -49,7 +49,7 @@ class Revocations:
     def load(self, known_issuers: Collection[str]) -> None:
         """Read the file. Raises ValueError if it is unusable and no earlier list is known.
 
-        `known_issuers` has the names of the CAs that the port uses.
+        `known_issuers` has the names and key identifiers of the CAs that the port uses.
         """
         try:
             file = read_crl_file(self._path)
@@ -61,12 +61,12 @@ class Revocations:
             return
         self.is_unreadable = False
         sources, before = dict(file.sources), self.serials
-        for key, source in (self._sources or {}).items():
-            if key in sources:
-                if source.version > sources[key].version:
-                    sources[key] = source
+        for revoked, source in (self._sources or {}).items():
+            if revoked in sources:
+                if source.version > sources[revoked].version:
+                    sources[revoked] = source
             elif not _is_lifted(source, file, known_issuers):
-                sources[key] = source
+                sources[revoked] = source
         self._adopt(sources)
         kept = self.serials - {serial for serial, _ in file.sources}
         if lifted := before - self.serials:
@@ -123,7 +123,14 @@ class Revocations:
 def _is_lifted(source: Source, file: CrlFile, known_issuers: Collection[str]) -> bool:
     """Return whether a revocation that the file lacks was removed on purpose."""
     if source.issuer in file.issuers:
-        return file.complete.get((source.issuer, source.scope), source.version) > source.version
+        # A CA that has renewed its key keeps a separate list for the old one.
+        needs_same_key = source.key in known_issuers
+        return any(
+            (crl.issuer, crl.scope) == (source.issuer, source.scope)
+            and crl.version > source.version
+            and (crl.key in ("", source.key) or not needs_same_key)
+            for crl in file.complete_lists
+        )
     return source.issuer not in known_issuers and source.authority not in known_issuers
 
 
@@ -133,9 +140,9 @@ def _read_saved(path: Path) -> Sources | None:
         for entry in json.loads(path.read_bytes()):
             date, number = map(int, entry["version"])
             issuer = str(entry["issuer"])
-            # Release 1.5 saves neither of these.
+            # Release 1.5 saves none of these.
             scope, authority = str(entry.get("scope", "")), str(entry.get("authority", issuer))
-            source = Source(issuer, (date, number), scope, authority)
+            source = Source(issuer, (date, number), scope, authority, str(entry.get("key", "")))
             sources |= {(int(serial, 16), issuer): source for serial in entry["serials"]}
     except FileNotFoundError:
         return None

@@ -20,7 +20,7 @@ from pyetcd.certificates.connections import CheckedContext, Connections
 from pyetcd.certificates.contexts import TlsError, set_up_client, set_up_server
 from pyetcd.certificates.expiry import Expiry, read_expiry
 from pyetcd.certificates.files import FileState, TlsFiles, file_state
-from pyetcd.certificates.parsing import parse_certificates, read_common_name
+from pyetcd.certificates.parsing import identities_in, parse_certificates, read_common_name
 from pyetcd.certificates.pem import read_certificates, read_pem
 from pyetcd.certificates.revocation import Revocations
 from pyetcd.certificates.self_signed import create_if_needed
@@ -96,7 +96,7 @@ class Certificates:
         self._needs_recheck = False
         # The weaknesses that remote certificates may have, because our own have them too
         self._tolerated: frozenset[Weakness] = frozenset()
-        # The names of the trusted CAs, and of those that have issued our certificates
+        # The names and key identifiers of the trusted CAs, and of our certificates' issuers
         self._issuers: set[str] = set()
         self.revocations: Revocations | None = None
         if files.crl_file:
@@ -212,11 +212,7 @@ class Certificates:
         if self.server is not None:
             self.server.newest = self._server_context(tolerated)
         self._clients, self._tolerated = {"": client}, tolerated
-        self._issuers = {
-            name.rfc4514_string()
-            for certificate in chain(*parsed.values())
-            for name in (certificate.subject, certificate.issuer)
-        }
+        self._issuers = set(chain(*map(identities_in, chain(*parsed.values()))))
         if bundles := [encoded[path] for _, path in files.authorities()]:
             # OpenSSL reads more formats than we do, but lists only the certificates of CAs.
             trusted = chain(client.get_ca_certs(binary_form=True), *bundles)

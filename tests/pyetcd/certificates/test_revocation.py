@@ -271,6 +271,27 @@ def test_revocations_of_an_indirect_list_stay_while_their_ca_is_used(port: Port)
     assert port.rejected() == set()
 
 
+@pytest.mark.parametrize("is_retired", [False, True])
+def test_list_for_a_new_key_of_the_ca_lifts_nothing_while_the_old_key_is_used(
+    port: Port, tmp_path: Path, is_retired: bool
+) -> None:
+    old = x509.AuthorityKeyIdentifier.from_issuer_public_key(
+        read_certificate(port.ca.path).public_key()
+    )
+    new = x509.AuthorityKeyIdentifier(b"new", None, None)
+    options = {"issuer": port.issuer, "critical": False}
+    port.change(crl(port.lost, day=6, extension=old, **options))
+    port.restart()
+    port.change(crl(day=7, extension=new, **options))
+    assert port.rejected() == {"lost"}
+    if is_retired:
+        Authority(tmp_path).issue("member")
+        port.certificates.renew()
+    else:
+        port.change(crl(day=7, extension=old, **options))
+    assert not port.certificates.revocations.serials
+
+
 def test_list_of_another_ca_with_the_same_serial_number_lifts_nothing(port: Port) -> None:
     port.change(port.current + crl(port.lost, day=6))
     port.change(crl(day=7))

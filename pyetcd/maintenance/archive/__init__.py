@@ -23,6 +23,7 @@ locks. Files are ordered by their position in the log, because wall clocks can b
     schedule.py      saves a running member's full backups
     shipper.py       ships a running member's changes from the buffer in `recent_entries.py`
     worker.py        runs blocking calls for `schedule.py` and `shipper.py`
+    gaps.py          tells lost changes from expired ones
     replay.py        restores a full backup and applies the changes after it
     choice/          chooses among branches and locations, and deletes replaced branches
     wrong_path.py    tells an empty location from a wrong path

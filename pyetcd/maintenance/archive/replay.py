@@ -30,6 +30,7 @@ from pyetcd.maintenance.archive.changes import (
     read_changes,
 )
 from pyetcd.maintenance.archive.full_backup import State, count_keys, read_state
+from pyetcd.maintenance.archive.gaps import find_gaps
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.errors import BackupError
 from pyetcd.maintenance.etcd.files import Data, ignore
@@ -120,9 +121,23 @@ def read_history(
         raise BackupError(
             next(damaged[candidate.name] for candidate in candidates if candidate.name in damaged)
         )
-    replay.run(*change_files(branches, history, backup))
+    files, known_index = change_files(branches, history, backup)
+    replay.run(files, known_index)
     problems, warnings = replay.problems, list[str]()
-    if backup.summary.has_changes and not problems and not replay.has_reached_moment:
+    # Only a request for an earlier state can settle for less than the newest full backup.
+    is_earlier = bool(start) or moment < history[-1].name.time
+    if replay.is_cut_short and is_earlier and _is_period_over(location, history, files, replay):
+        warnings.append(
+            f"the changes after {show_moment(replay.time)} have expired or were never saved;"
+            " restoring the state at that time, without any later writes"
+        )
+    elif replay.is_cut_short:
+        reason = replay.damage or f"the changes after entry {replay.position.index} are missing"
+        problems.append(
+            f"{reason}; stopped before this gap, so the changes after"
+            f" {show_moment(replay.time)} are not restored"
+        )
+    elif backup.summary.has_changes and not problems and not replay.has_reached_moment:
         last_second = replay.time - 1 if replay.position != backup.summary.position else 0
         last_second = max(last_second, history[-1].last_complete_second)
         if last_second < moment < math.inf:
@@ -176,6 +191,17 @@ def read_history(
     )
 
 
+def _is_period_over(
+    location: Location, history: History, files: list[ChangeFile], replay: "_Replay"
+) -> bool:
+    """Return whether a replay ran out of changes because its restorable period ends there."""
+    index = replay.position.index
+    if replay.damage or index >= history[-1].summary.position.index:
+        return False
+    folders = [list_changes(location, backup.name.folder) for backup in history]
+    return not any(first <= index + 1 <= last for first, last in find_gaps(history, files, folders))
+
+
 def find_unusable(branches: Branches, cluster_id: int) -> dict[Name, str]:
     """Map each unreadable backup, and each missing backup of another cluster, to an error."""
     location, names = branches.location, branches.listing.names
@@ -197,7 +223,8 @@ def has_no_keys(branches: Branches, history: History) -> bool:
         replay = _replay(branches, history)
     except (BackupError, PermissionError):
         return False
-    return not (replay.problems or count_keys(replay.state.v2, replay.state.v3))
+    is_damaged = replay.problems or replay.is_cut_short
+    return not (is_damaged or count_keys(replay.state.v2, replay.state.v3))
 
 
 def replay_to(branches: Branches, history: History, last_index: int | None = None) -> State:
@@ -275,6 +302,8 @@ class _Replay:
         # If a clock correction shows that the replay went past the target time, these hold the
         # index of the last entry to apply and the corrected time of the entry after it.
         self._last_index, self._late_second = math.inf, 0
+        # Whether the changes ran out too early, and the error if a bad file was the cause
+        self.is_cut_short, self.damage = False, ""
         self._load()
 
     @property
@@ -312,20 +341,15 @@ class _Replay:
         return v3.revision_times.offset if is_current else None
 
     def run(self, files: Sequence[ChangeFile], known_index: int) -> None:
-        """Apply the files, and report a gap if the entries run out before `known_index`."""
-        damage = self._apply_files(files)
+        """Apply the files, and record whether the entries run out before `known_index`."""
+        self.damage = self._apply_files(files)
         if self._last_index < self.position.index:
             del self.state  # Free the memory before reloading the backup.
             self._load()
-            damage = self._apply_files(files)
+            self.damage = self._apply_files(files)
         if self._next is not None and not self.problems and self._goal.last_index is None:
             self._check_next(files[-1], *self._next)
-        if self._next is None and self.position.index < known_index:
-            reason = damage or f"the changes after entry {self.position.index} are missing"
-            self.problems.append(
-                f"{reason}; stopped before this gap, so the changes after"
-                f" {show_moment(self.time)} are not restored"
-            )
+        self.is_cut_short = self._next is None and self.position.index < known_index
 
     def _load(self) -> None:
         name, goal = self._backup.name, self._goal

@@ -2,7 +2,6 @@
 
 import math
 from collections.abc import Callable, Container, Iterator
-from itertools import pairwise
 from typing import Final, NamedTuple, TypeVar
 
 from pyetcd.maintenance.archive.branches import Branches
@@ -15,6 +14,7 @@ from pyetcd.maintenance.archive.changes import (
     read_ahead,
 )
 from pyetcd.maintenance.archive.choice.best_copy import list_locations, read_best
+from pyetcd.maintenance.archive.gaps import find_gaps
 from pyetcd.maintenance.archive.location import Location
 from pyetcd.maintenance.archive.replay import Goal
 from pyetcd.maintenance.errors import Archived, BackupError
@@ -108,7 +108,7 @@ class _Verification:
             files = sorted(file for name in names for file in folders.get(name, []))
             self._read(files)
             problems += [self._errors[name] for name in own if name in self._errors]
-            for first, last in _gaps(
+            for first, last in find_gaps(
                 history, files, [folders.get(backup.name, []) for backup in history]
             ):
                 owner = next(
@@ -191,38 +191,6 @@ def _was_pending(history: History, first: int, last: int) -> bool:
         return first > shipped_index
     # For a backup from release 1.3, at least notice that a whole folder is missing.
     return all(_index(backup) != first - 1 for backup in history)
-
-
-def _gaps(
-    history: History, files: list[ChangeFile], folders: list[list[ChangeFile]]
-) -> Iterator[tuple[int, int]]:
-    """Yield the first and last index of each run of entries that is missing.
-
-    Entries should exist up to the last file in each folder, and in every range kept by retention.
-    """
-    expected = [
-        (_index(backup), max(change_file.last.index for change_file in folder))
-        for backup, folder in zip(history, folders, strict=True)
-        if folder
-    ]
-    expected += [
-        (max(after, _index(backup)), min(last, _index(following)))
-        for backup, following in pairwise(history)
-        for after, last in history[-1].summary.kept_changes
-        # Later spans belong to another full backup, which an operator may have deleted.
-        if after <= _index(backup)
-    ]
-    reached, remaining = 0, iter(files)
-    file = next(remaining, None)
-    for after, last in sorted(gap for gap in expected if gap[0] < gap[1]):
-        reached = max(reached, after)
-        while reached < last:
-            if file is not None and file.first_index <= reached + 1:
-                reached, file = max(reached, file.last.index), next(remaining, None)
-            else:
-                gap_end = last if file is None else min(last, file.first_index - 1)
-                yield reached + 1, gap_end
-                reached = gap_end
 
 
 def _index(backup: Backup) -> int:

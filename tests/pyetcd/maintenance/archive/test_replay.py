@@ -250,3 +250,54 @@ def test_change_file_that_cannot_be_accessed_fails_the_verification(
 
     storage.read = denying
     assert verify_changes(storage)[1] == [f"memory/{denied}: Permission denied"]
+
+
+@pytest.fixture(scope="module")
+def with_daily_backup() -> Storage:
+    """A daily backup whose changes have expired, and three recent backups with theirs."""
+    with BackedUpCluster(1, interval=4, max_files=3) as cluster:
+        cluster.write(5)
+        cluster.leader.clock.jump(86_400 * 10**9)
+        cluster.write(18)
+        cluster.run(1.5)
+    assert verify_changes(cluster.storage)[1] == []
+    return cluster.storage
+
+
+@pytest.mark.slow
+def test_backup_whose_changes_have_expired_is_restored_with_a_warning(
+    with_daily_backup: Storage,
+) -> None:
+    storage, daily = with_daily_backup, with_daily_backup.backups[0]
+    for restored in (
+        storage.restore(daily.name.time),
+        storage.restore(daily.name.time + 3600),
+        storage.restore(start=daily.name.file),
+    ):
+        assert (restored.backup, restored.entries, restored.problems) == (daily, 0, [])
+        (warning,) = restored.warnings
+        assert "have expired" in warning
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("lost", [slice(1), slice(1, 2), slice(-1, None), slice(None)])
+def test_lost_changes_of_an_earlier_backup_do_not_pass_for_expired(
+    with_daily_backup: Storage, lost: slice
+) -> None:
+    daily, *_, earlier, following, _ = with_daily_backup.backups
+    names = [name for name in with_daily_backup.changes if name.startswith(earlier.name.folder)]
+    storage = with_daily_backup.copy("copy", without=names[lost])
+    assert "stopped before this gap" in storage.restore(following.name.time - 1).problems[0]
+    assert "stopped before this gap" in storage.restore(start=earlier.name.file).problems[0]
+    assert storage.restore(daily.name.time + 3600).problems == []
+
+
+@pytest.mark.slow
+def test_falling_back_to_a_daily_backup_counts_as_data_loss(with_daily_backup: Storage) -> None:
+    storage = with_daily_backup.copy("copy")
+    daily, *recent = storage.backups
+    for backup in recent:
+        flip(storage, backup.name.file)
+    for restored in (storage.restore(), storage.restore(recent[1].name.time)):
+        assert restored.backup == daily
+        assert restored.problems
